@@ -19,6 +19,7 @@ use server::Server;
 mod server;
 mod hosts;
 mod api;
+mod node_answers;
 mod access;
 mod messages;
 mod live;
@@ -38,9 +39,11 @@ mod routes;
 mod changes;
 mod requester;
 mod input;
+mod nodes;
 
 mod broker;
 mod backup_query;
+mod nodes_query;
 mod passwords;
 mod rights;
 mod secret;
@@ -77,13 +80,14 @@ pub use backup_query::{BackupPart, BackupQuery, BackupReader};
 pub use broker::{
     AccessAnswer, AccessDocument, AccessError, AuditEntry, BrokerHandle, ChangeReply, ChangeResult,
     CurrentTls, HttpAccess, NodeAction, NodeRefusal, NodeReply, PublishOutcome, PublishReply,
-    PublishedMessage, Query, ResetOutcome, Setup, TopicsGathered,
+    PublishedMessage, Query, ResetOutcome, Setup,
 };
 pub use call::{ApiArgs, ApiClient, CallError};
 pub use health::{Finding, Health, Level};
 pub use hosts::Hosts;
 pub use message_commands::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
 pub use node_commands::{NodeActionError, drain, hand_over, remove, undrain};
+pub use nodes_query::{AskedBy, NodeAnswers, NodesQuery};
 pub use page::{Page, PageQuery};
 pub use passwords::PasswordHasher;
 pub use publishers::Publishers;
@@ -145,6 +149,7 @@ async fn serve(listener: TcpListener, mut setup: Setup, stopped: oneshot::Receiv
     let (hosts, setup) = (Arc::new(setup.hosts.clone()), Arc::new(setup));
     let router = api::router(Arc::clone(&setup)).layer(from_fn_with_state(hosts, hosts::check));
     let server = Server::new(router, connections_max, tls);
+    tokio::spawn(node_answers::serve(Arc::clone(&setup)));
     let mut upkeep = tokio::time::interval(UPKEEP);
     let keep = async {
         loop {

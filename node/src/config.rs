@@ -324,6 +324,9 @@ pub struct Mqtt {
 pub struct Retention {
     /// Age after which a message is deleted, unless a durable session needs it.
     pub age: Duration,
+    /// Size of all partitions, in bytes, above which the largest ones lose their oldest messages, unless a durable session
+    /// needs them. `None`: a tenth of the disk.
+    pub node_bytes: Option<u64>,
     /// Size of a partition, in bytes, above which its oldest messages are deleted, unless a durable session needs them.
     pub bytes: u64,
     /// Size of a partition, in bytes, above which its oldest messages are deleted in any case. Sessions that needed

@@ -300,7 +300,7 @@ pub enum HistoryRequest {
     /// What the clients of a worker have published in an interval.
     Counted(TopicBatch),
     /// Levels of the tree of topics, as this node has counted them.
-    Topics(TopicsQuestion, Box<dyn FnOnce(TopicsAnswer) + Send>),
+    Topics(TopicsQuestion, HistoryReply<TopicsAnswer>),
     /// Messages in each hour.
     Density(HistoryReply<HistoryDensity>),
 }

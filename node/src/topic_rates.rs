@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 
 use foldhash::fast::RandomState;
+use serde::{Deserialize, Serialize};
 
 /// Length of an interval of group time. Unit: ms.
 pub const INTERVAL: u64 = 10_000;
@@ -20,6 +21,12 @@ const RANKED_MAX: usize = 1_000;
 /// Stands for a number of subscribers that would take too long to count. A sum with it is larger.
 pub const UNCOUNTED: u64 = 1 << 48;
 
+/// Converts a count of one interval to a rate.
+pub fn per_second(count: u64) -> f64 {
+    // The numbers of ten seconds fit a float.
+    count as f64 * 1_000.0 / INTERVAL as f64
+}
+
 /// What came to a topic in an interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicCount {
@@ -33,7 +40,7 @@ pub struct TopicCount {
     pub value: Vec<u8>,
 }
 
-/// What came to all topics of a worker in an interval.
+/// What came to all topics of a worker in a second.
 #[derive(Clone, Debug, Default)]
 pub struct TopicBatch {
     topics: HashMap<Box<str>, TopicCount, RandomState>,
@@ -41,19 +48,19 @@ pub struct TopicBatch {
     names: usize,
     /// Topics beyond the limit.
     others: TopicCount,
-    /// Number of the interval, since 1970.
-    interval: u64,
+    /// Number of the second, since 1970.
+    second: u64,
 }
 
 impl TopicBatch {
-    /// An empty batch for the interval of this group time.
+    /// An empty batch for the second of this group time.
     pub fn new(time: u64) -> Self {
-        Self { interval: time / INTERVAL, ..Self::default() }
+        Self { second: time / 1_000, ..Self::default() }
     }
 
-    /// Whether its interval is over at this group time.
+    /// Whether its second is over at this group time.
     pub fn is_over(&self, time: u64) -> bool {
-        time / INTERVAL > self.interval
+        time / 1_000 > self.second
     }
 
     /// The count of a topic, to be changed.
@@ -70,68 +77,58 @@ impl TopicBatch {
 }
 
 /// Order of the levels of an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
-#[repr(i32)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum TopicOrder {
     /// By name.
-    Name = 0,
+    #[default]
+    Name,
     /// Most messages first.
-    Messages = 1,
+    Messages,
     /// Most bytes first.
-    Bytes = 2,
+    Bytes,
 }
 
 /// A question to a node about its topics.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicsQuestion {
     /// The levels below this topic; empty: the first levels.
-    #[prost(string, tag = "1")]
     pub under: String,
     /// Their order.
-    #[prost(enumeration = "TopicOrder", tag = "2")]
-    pub order: i32,
+    pub order: TopicOrder,
     /// Only names after this one, in the order of names.
-    #[prost(string, optional, tag = "3")]
     pub after: Option<String>,
     /// Levels of the answer in the order of names, at most.
-    #[prost(uint32, tag = "4")]
-    pub limit: u32,
-    /// Not empty: count the subscribers of these topics instead.
-    #[prost(string, repeated, tag = "5")]
-    pub subscribers_of: Vec<String>,
+    pub limit: usize,
+    /// Only names that begin with this text.
+    pub prefix: String,
 }
 
 /// The answer of a node.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicsAnswer {
     /// The levels.
-    #[prost(message, repeated, tag = "1")]
     pub levels: Vec<TopicLevel>,
-    /// Number of subscribers of each topic.
-    #[prost(uint64, repeated, tag = "2")]
-    pub subscribers: Vec<u64>,
+    /// Number of all levels that the question selects.
+    pub count: usize,
+    /// Messages to topics beyond the limit of the node, as a level without a name.
+    pub others: TopicLevel,
 }
 
 /// One level of the tree of topics. Messages and bytes are those of an interval, with the levels below.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicLevel {
     /// The level.
-    #[prost(string, tag = "1")]
     pub name: String,
     /// Messages.
-    #[prost(uint64, tag = "2")]
     pub messages: u64,
     /// Bytes of payloads.
-    #[prost(uint64, tag = "3")]
     pub bytes: u64,
     /// Number of topics.
-    #[prost(uint64, tag = "4")]
     pub topics: u64,
     /// Group time of the last message, ms since 1970.
-    #[prost(uint64, tag = "5")]
     pub time: u64,
     /// Beginning of the last payload to this very topic. `None`: there are only topics below.
-    #[prost(bytes = "vec", optional, tag = "6")]
     pub value: Option<Vec<u8>>,
 }
 
@@ -152,8 +149,8 @@ impl TopicLevel {
 pub fn sort(levels: &mut [TopicLevel], order: TopicOrder) {
     match order {
         TopicOrder::Name => levels.sort_unstable_by(|one, other| one.name.cmp(&other.name)),
-        TopicOrder::Messages => levels.sort_unstable_by_key(|one| std::cmp::Reverse(one.messages)),
-        TopicOrder::Bytes => levels.sort_unstable_by_key(|one| std::cmp::Reverse(one.bytes)),
+        TopicOrder::Messages => levels.sort_by_key(|one| std::cmp::Reverse(one.messages)),
+        TopicOrder::Bytes => levels.sort_by_key(|one| std::cmp::Reverse(one.bytes)),
     }
 }
 
@@ -163,6 +160,8 @@ pub struct TopicRates {
     topics: BTreeMap<Box<str>, TopicRate>,
     /// Bytes of their names.
     names: usize,
+    /// Topics beyond the limit.
+    others: TopicRate,
     /// Number of the interval that is being added up.
     interval: u64,
 }
@@ -176,25 +175,80 @@ struct TopicRate {
     idle: u32,
 }
 
+impl TopicRate {
+    fn add(&mut self, count: TopicCount) {
+        self.current.messages += count.messages;
+        self.current.bytes += count.bytes;
+        if count.time >= self.current.time {
+            (self.current.time, self.current.value) = (count.time, count.value);
+        }
+    }
+
+    /// The last complete interval. A topic that had no message in it shows what has come since.
+    fn shown(&self) -> &TopicCount {
+        if self.last.messages > 0 { &self.last } else { &self.current }
+    }
+
+    /// The interval with the last message.
+    fn newest(&self) -> &TopicCount {
+        if self.current.messages > 0 { &self.current } else { &self.last }
+    }
+}
+
+/// A level whose topics are being added up. It borrows, because most levels are not on the page.
+#[derive(Default)]
+struct LevelSum<'a> {
+    name: &'a str,
+    messages: u64,
+    bytes: u64,
+    topics: u64,
+    time: u64,
+    value: Option<&'a [u8]>,
+}
+
+impl<'a> LevelSum<'a> {
+    fn of(name: &'a str, rate: &'a TopicRate, is_topic: bool) -> Self {
+        let (shown, newest) = (rate.shown(), rate.newest());
+        let value = is_topic.then_some(&*newest.value);
+        Self { name, messages: shown.messages, bytes: shown.bytes, topics: 1, time: newest.time, value }
+    }
+
+    /// Adds another sum if it is of the same level. Returns whether it is.
+    fn merge(&mut self, other: &Self) -> bool {
+        let is_same = self.name == other.name;
+        if is_same {
+            self.messages += other.messages;
+            self.bytes += other.bytes;
+            self.topics += other.topics;
+            self.time = self.time.max(other.time);
+            self.value = self.value.or(other.value);
+        }
+        is_same
+    }
+
+    fn level(&self) -> TopicLevel {
+        let Self { name, messages, bytes, topics, time, value } = *self;
+        TopicLevel { name: name.to_owned(), messages, bytes, topics, time, value: value.map(<[u8]>::to_vec) }
+    }
+}
+
 impl TopicRates {
-    /// Adds the counts of a worker. Each worker sends them at the end of each interval, also if nothing came.
+    /// Adds the counts of a worker. Each worker sends them once a second, also if nothing came.
     pub fn add(&mut self, batch: TopicBatch) {
-        if batch.interval > self.interval {
-            self.interval = batch.interval;
+        let interval = batch.second * 1_000 / INTERVAL;
+        if interval > self.interval {
+            self.interval = interval;
             self.end_interval();
         }
+        self.others.add(batch.others);
         for (topic, count) in batch.topics {
-            if !self.topics.contains_key(&topic) {
-                if self.is_full() {
-                    continue;
-                }
+            if let Some(rate) = self.topics.get_mut(&topic) {
+                rate.add(count);
+            } else if self.is_full() {
+                self.others.add(count);
+            } else {
                 self.names += topic.len();
-            }
-            let rate = self.topics.entry(topic).or_default();
-            rate.current.messages += count.messages;
-            rate.current.bytes += count.bytes;
-            if count.time >= rate.current.time {
-                (rate.current.time, rate.current.value) = (count.time, count.value);
+                self.topics.entry(topic).or_default().add(count);
             }
         }
     }
@@ -220,48 +274,43 @@ impl TopicRates {
             stays
         });
         self.names = names;
+        self.others.last = std::mem::take(&mut self.others.current);
     }
 
     /// The levels below a topic, with the messages of the last complete interval.
     pub fn levels(&self, question: &TopicsQuestion) -> TopicsAnswer {
-        let prefix = if question.under.is_empty() { String::new() } else { format!("{}/", question.under) };
-        let mut levels: BTreeMap<&str, TopicLevel> = BTreeMap::new();
-        let below = self
-            .topics
-            .range::<str, _>((Bound::Included(&*prefix), Bound::Unbounded))
-            .take_while(|(topic, _)| topic.starts_with(&prefix));
-        for (topic, rate) in below {
-            let rest = &topic[prefix.len()..];
+        let above = if question.under.is_empty() { String::new() } else { format!("{}/", question.under) };
+        let (prefix, after) = (format!("{above}{}", question.prefix), question.after.as_deref());
+        let mut levels: Vec<LevelSum<'_>> = Vec::new();
+        for (topic, rate) in self.with_prefix(&prefix) {
+            let rest = &topic[above.len()..];
             let (name, is_topic) = rest.split_once('/').map_or((rest, true), |(name, _)| (name, false));
-            let last = &rate.last;
-            let newest = if rate.current.messages > 0 { &rate.current } else { last };
-            let one = TopicLevel {
-                name: name.to_owned(),
-                messages: last.messages,
-                bytes: last.bytes,
-                topics: 1,
-                time: newest.time,
-                value: is_topic.then(|| newest.value.clone()),
-            };
-            match levels.get_mut(name) {
-                Some(level) => {
-                    let topics = level.topics + 1;
-                    level.add(one);
-                    level.topics = topics;
-                }
-                None => drop(levels.insert(name, one)),
+            let one = LevelSum::of(name, rate, is_topic);
+            if after.is_none_or(|after| name > after)
+                && !levels.last_mut().is_some_and(|last| last.merge(&one))
+            {
+                levels.push(one);
             }
         }
-        let mut levels: Vec<TopicLevel> = levels.into_values().collect();
-        if question.order() == TopicOrder::Name {
-            let after = question.after.as_deref();
-            levels.retain(|level| after.is_none_or(|after| *level.name > *after));
-            levels.truncate(question.limit as usize);
-        } else {
-            sort(&mut levels, question.order());
-            levels.truncate(RANKED_MAX);
+        // The topics of a level are not always neighbours: `a-b` lies between `a` and `a/b`.
+        levels.sort_by_key(|level| level.name);
+        levels.dedup_by(|later, first| first.merge(later));
+        match question.order {
+            TopicOrder::Name => {}
+            TopicOrder::Messages => levels.sort_by_key(|level| std::cmp::Reverse(level.messages)),
+            TopicOrder::Bytes => levels.sort_by_key(|level| std::cmp::Reverse(level.bytes)),
         }
-        TopicsAnswer { levels, subscribers: Vec::new() }
+        let limit = if question.order == TopicOrder::Name { question.limit } else { RANKED_MAX };
+        TopicsAnswer {
+            count: levels.len(),
+            levels: levels.iter().take(limit).map(LevelSum::level).collect(),
+            others: LevelSum::of("", &self.others, false).level(),
+        }
+    }
+
+    fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a TopicRate)> {
+        let from = self.topics.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from.map(|(topic, rate)| (&**topic, rate)).take_while(move |(topic, _)| topic.starts_with(prefix))
     }
 }
 
@@ -284,6 +333,17 @@ mod tests {
     }
 
     #[test]
+    fn a_new_topic_shows_at_once_and_those_beyond_the_limit_count_as_others() {
+        let mut rates = TopicRates::default();
+        let question = TopicsQuestion { limit: 9, prefix: "a".into(), ..TopicsQuestion::default() };
+        rates.add(batch(1, &[("a", 1), ("a-b", 2), ("a/b", 4)]));
+        assert_eq!(names(&rates, &question), [("a".to_owned(), 5, 2, true), ("a-b".to_owned(), 2, 1, true)]);
+        let many: Vec<String> = (0..TOPICS_MAX).map(|number| number.to_string()).collect();
+        rates.add(batch(1, &many.iter().map(|topic| (topic.as_str(), 1)).collect::<Vec<_>>()));
+        assert_eq!((rates.topics.len(), rates.levels(&question).others.messages), (TOPICS_MAX, 3));
+    }
+
+    #[test]
     fn levels_add_up_what_is_below_them() {
         let mut rates = TopicRates::default();
         rates.add(batch(1, &[("a", 1), ("a/b", 2), ("a/c/d", 4), ("b/x", 3)]));
@@ -291,7 +351,7 @@ mod tests {
         rates.add(batch(2, &[]));
         let question = |under: &str, order: TopicOrder| TopicsQuestion {
             under: under.into(),
-            order: order.into(),
+            order,
             limit: 10,
             ..TopicsQuestion::default()
         };

@@ -66,6 +66,7 @@ impl Bench {
             limits: StorageLimits {
                 age: Duration::from_secs(86_400),
                 bytes: 1 << 30,
+                node_bytes: None,
                 hard_bytes: 1 << 34,
                 store_bytes_max: 0,
                 reserve_bytes: 0,
@@ -73,7 +74,6 @@ impl Bench {
             replicas: 1,
             clock: Arc::clone(&clock) as Arc<dyn Clock>,
             inbox: Arc::clone(&inbox),
-            history: Arc::new(Mailbox::blocking()),
             workers: vec![Arc::clone(&worker)],
             flush_on_thread: true,
             fsync: "always".to_owned(),

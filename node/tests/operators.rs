@@ -311,8 +311,8 @@ fn topics_are_counted_on_all_nodes_together_level_by_level() {
     }
     assert_eq!(ask(cluster.node(0), "/api/v1/topics?limit=1")["items"][0]["name"], "kelp");
     cluster.kill(2);
-    eventually("a dead node is not waited for", || {
-        ask(cluster.node(0), "/api/v1/topics")["missing_nodes"] == serde_json::json!([])
+    eventually("a dead node is named", || {
+        ask(cluster.node(0), "/api/v1/topics")["missing_nodes"] == serde_json::json!([3])
     });
 }
 

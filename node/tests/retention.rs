@@ -134,6 +134,30 @@ fn a_session_that_keeps_up_holds_back_nothing_whatever_retained_messages_it_want
     drop(clients);
 }
 
+#[test]
+fn the_lowest_limit_of_a_node_cuts_the_largest_partitions_on_all_nodes() {
+    let mut cluster = common::cluster::Cluster::three_with(|cluster| {
+        cluster.home(2).set_variable("HOLDFAST_RETENTION_NODE_BYTES", "2MiB");
+    });
+    cluster.wait_spread();
+    let mut publisher = cluster.node(0).clean(5, "publisher");
+    publisher
+        .store_all((0..6_400).map(|number| Message::new(&format!("t/{}", number % 64), 1, &[7; KIB])), 200);
+    for number in 0..3 {
+        let node = cluster.node(number);
+        let mut kept = 0;
+        eventually("the logs are cut to the limit", || {
+            let (_, view) = common::request(node, "GET", "/api/v1/cluster", "");
+            let partitions = view["partitions"].as_array().expect("a list");
+            let sum = |field: &str| partitions.iter().filter_map(|one| one[field].as_u64()).sum::<u64>();
+            kept = sum("next_offset") - sum("first_offset");
+            sum("next_offset") == 6_400 && kept <= 2_048
+        });
+        assert!(kept > 200, "{kept} messages are left");
+        assert!(common::request(node, "GET", "/api/v1/messages?limit=1", "").1["complete_since"].is_string());
+    }
+}
+
 /// `first_offset` of the only partition.
 fn counted_first(page: &str) -> u64 {
     let rest = page.split("\"first_offset\":").nth(1).expect("a partition");

@@ -183,6 +183,7 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
         limits: StorageLimits {
             age: Duration::from_secs(3_600),
             bytes: 4_096,
+            node_bytes: None,
             hard_bytes: 1 << 30,
             store_bytes_max: 0,
             reserve_bytes: 0,
@@ -190,7 +191,6 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
         replicas: 1,
         clock: clock.clone(),
         inbox: Arc::new(Mailbox::blocking()),
-        history: Arc::new(Mailbox::blocking()),
         workers: vec![Arc::clone(events)],
         flush_on_thread: false,
         fsync: "always".to_owned(),

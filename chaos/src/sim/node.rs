@@ -119,7 +119,6 @@ impl Node {
             replicas: config.members.len().max(1) as u32,
             clock: Arc::clone(&environment.clock) as Arc<dyn Clock>,
             inbox: Arc::clone(&hub_inbox),
-            history: Arc::new(Mailbox::blocking()),
             workers: inboxes.clone(),
             flush_on_thread: false,
             fsync: "always".to_owned(),

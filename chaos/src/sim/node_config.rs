@@ -52,6 +52,7 @@ impl NodeConfig {
         let limits = StorageLimits {
             age: Duration::from_secs([1, 5, 3_600][seed.below(3) as usize]),
             bytes: 1 << 30,
+            node_bytes: None,
             hard_bytes: 1 << 34,
             store_bytes_max: 0,
             reserve_bytes: 1 << 20,

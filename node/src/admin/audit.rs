@@ -13,7 +13,7 @@ use super::problem::Problem;
 use super::rights::ADMIN;
 use super::routes::Routes;
 use crate::access::CredentialId;
-use crate::state::access::{AccessKind, AuditedChange};
+use crate::state::access::{AccessKind, AuditedAction, AuditedChange};
 
 /// Adds the route of the audit records.
 pub(super) fn add(routes: Routes) -> Routes {
@@ -33,7 +33,7 @@ struct Record {
 /// A changed row. Its content is not there, because it may hold secrets.
 #[derive(Debug, Serialize)]
 struct Change {
-    kind: &'static str,
+    kind: String,
     name: String,
     /// Client id of a credential that is for one client.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,13 +60,20 @@ impl From<AuditedChange> for Change {
             Some(id) => (id.user.unwrap_or_default().into(), id.client_id.map(Into::into)),
             None => (name, None),
         };
-        Self { kind, name, client_id, before, after }
+        Self { kind: kind.to_owned(), name, client_id, before, after }
+    }
+}
+
+impl From<AuditedAction> for Change {
+    fn from(AuditedAction { kind, name, client_id }: AuditedAction) -> Self {
+        Self { kind, name, client_id, before: None, after: None }
     }
 }
 
 impl From<AuditEntry> for Record {
-    fn from(AuditEntry { time, author, changes }: AuditEntry) -> Self {
-        let changes = changes.into_iter().map(Change::from).collect();
+    fn from(AuditEntry { time, author, changes, actions }: AuditEntry) -> Self {
+        let changes =
+            changes.into_iter().map(Change::from).chain(actions.into_iter().map(Change::from)).collect();
         Self { time, author: author.name, address: author.address, changes }
     }
 }

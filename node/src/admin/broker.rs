@@ -12,6 +12,7 @@ use super::answer::{
     TracedMessage,
 };
 use super::backup_query::{BackupQuery, BackupReader};
+use super::nodes_query::NodesQuery;
 use super::page::{Page, PageQuery};
 use super::passwords::PasswordHasher;
 use super::problem::Problem;
@@ -24,10 +25,11 @@ use crate::logins::Refusal;
 use crate::message::{Fences, Record};
 use crate::metrics::Metrics;
 use crate::routing::Routing;
-use crate::state::access::{AccessKind, AccessOp, AccessOutcome, AuditRecord, AuditedChange, Author};
+use crate::state::access::{
+    AccessKind, AccessOp, AccessOutcome, AuditRecord, AuditedAction, AuditedChange, Author,
+};
 use crate::state::session::record::Position;
 use crate::sys_topics::RateStep;
-use crate::topic_rates::{TopicsAnswer, TopicsQuestion};
 
 /// An operator's action on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,12 +156,14 @@ pub enum Query {
         /// Channel for the reply.
         reply: oneshot::Sender<Vec<RateStep>>,
     },
-    /// Ask all nodes about their topics.
-    Topics {
-        /// The question.
-        question: TopicsQuestion,
-        /// Channel for the reply.
-        reply: oneshot::Sender<TopicsGathered>,
+    /// A question between the admin threads of the nodes.
+    Nodes(NodesQuery),
+    /// Number of the subscribers on this node.
+    Subscribers {
+        /// Topic Names.
+        topics: Vec<String>,
+        /// Channel for the reply: a number for each topic.
+        reply: oneshot::Sender<Vec<u64>>,
     },
     /// Shared subscriptions in the order of their names.
     SharedSubscriptions {
@@ -263,15 +267,6 @@ pub enum Query {
     },
 }
 
-/// What the nodes know about their topics.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TopicsGathered {
-    /// One answer for each node.
-    pub answers: Vec<TopicsAnswer>,
-    /// Nodes that have not answered.
-    pub missing: Vec<u64>,
-}
-
 /// A message of an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishedMessage {
@@ -355,12 +350,14 @@ pub struct AuditEntry {
     pub author: Author,
     /// The changed rows, without their documents.
     pub changes: Vec<AuditedChange>,
+    /// Actions that changed no row.
+    pub actions: Vec<AuditedAction>,
 }
 
 impl From<&AuditRecord> for AuditEntry {
     fn from(record: &AuditRecord) -> Self {
-        let AuditRecord { stamp, author, changes } = record;
-        Self { time: Time(*stamp), author: author.clone().unwrap_or_default(), changes: changes.clone() }
+        let AuditRecord { stamp, author, changes, actions } = record.clone();
+        Self { time: Time(stamp), author: author.unwrap_or_default(), changes, actions }
     }
 }
 

@@ -11,12 +11,24 @@ use serde_json::json;
 use super::broker::{AccessAnswer, AccessError, Query, Setup};
 use super::problem::Problem;
 use super::requester::ADMINISTERED;
-use crate::state::access::{AccessChange, AccessKind, AccessOp, AccessOutcome, Author};
+use crate::state::access::{AccessChange, AccessKind, AccessOp, AccessOutcome, AuditedAction, Author};
 
 /// Time that a change may take. The broker itself waits five seconds for nodes that do not confirm it.
 const CHANGE_MAX: Duration = Duration::from_secs(20);
 
 impl Setup {
+    /// Writes an audit record of actions that change no row. A cluster of a feature level without audit records writes none.
+    ///
+    /// # Errors
+    /// [`Problem`] if the record is not committed. The caller does not carry out the actions.
+    pub(super) async fn audit(&self, author: &Author, actions: Vec<AuditedAction>) -> Result<(), Problem> {
+        let op = AccessOp { changes: Vec::new(), author: Some(author.clone()), actions };
+        match self.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await? {
+            Ok(_) | Err(AccessError::FeatureLevel) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Makes all of these changes or none, and returns when they are in force. `None` as author: no audit record.
     ///
     /// # Errors
@@ -26,7 +38,7 @@ impl Setup {
         author: Option<&Author>,
         changes: Vec<AccessChange>,
     ) -> Result<AccessAnswer, Problem> {
-        let op = AccessOp { changes, author: author.cloned() };
+        let op = AccessOp { changes, author: author.cloned(), actions: Vec::new() };
         Ok(self.ask_within(CHANGE_MAX, |reply| Query::ChangeAccess { op, confirm: true, reply }).await??)
     }
 }

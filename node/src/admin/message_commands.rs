@@ -192,7 +192,17 @@ impl TopicsArgs {
             vec![name, rate("messages_per_second"), rate("bytes_per_second"), topics, subscribers, value]
         });
         let names = ["topic", "messages/s", "bytes/s", "topics", "subscribers", "last value"];
-        Ok(columns(&names, rows.collect()))
+        let mut text = columns(&names, rows.collect());
+        if items(&page).is_empty() {
+            text += "no topics: a topic shows a second after a message to it, and for an hour\n";
+        }
+        if let Some(rate) = page["others"]["messages_per_second"].as_f64() {
+            text += &format!("{rate:.1} messages/s go to more topics than a node counts\n");
+        }
+        for node in page["missing_nodes"].as_array().into_iter().flatten() {
+            text += &format!("node {node} does not answer: its clients are not counted\n");
+        }
+        Ok(text)
     }
 }
 

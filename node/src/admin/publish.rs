@@ -1,5 +1,6 @@
 //! Publishes a message for a script or an operator. The answer comes when the message is stored on a majority of the nodes.
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use base64::Engine;
@@ -10,8 +11,11 @@ use serde::Deserialize;
 use super::broker::{PublishOutcome, PublishedMessage, Query};
 use super::input::{Body, Shared, checked_body};
 use super::problem::Problem;
+use super::requester::Requester;
 use super::rights::OPERATOR;
 use super::routes::Routes;
+use crate::history::POSITION;
+use crate::state::access::AuditedAction;
 use crate::topic::is_wildcard;
 
 /// Bytes of a topic, as for clients.
@@ -38,6 +42,12 @@ struct Message {
     /// Seconds until it expires.
     expiry_seconds: Option<u32>,
     content_type: Option<String>,
+    /// Payload Format Indicator.
+    #[serde(default)]
+    is_text: bool,
+    response_topic: Option<String>,
+    /// As base64.
+    correlation_data: Option<String>,
     #[serde(default)]
     user_properties: Vec<UserProperty>,
 }
@@ -53,8 +63,13 @@ fn at_least_once() -> u8 {
     1
 }
 
-async fn publish(State(setup): Shared, body: Body<Message>) -> Result<StatusCode, Problem> {
+async fn publish(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    body: Body<Message>,
+) -> Result<StatusCode, Problem> {
     let message = message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
+    setup.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
     match setup.ask(|reply| Query::Publish { message: Box::new(message), reply }).await? {
         PublishOutcome::Stored => Ok(StatusCode::NO_CONTENT),
         PublishOutcome::Full => {
@@ -68,9 +83,11 @@ async fn publish(State(setup): Shared, body: Body<Message>) -> Result<StatusCode
 /// Checks a message as the broker checks those of clients.
 fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     let Message { topic, payload, payload_base64, qos, retain, expiry_seconds, .. } = message;
-    let is_name = !topic.is_empty() && topic.len() <= TOPIC_BYTES_MAX && !topic.contains('\0');
-    if !is_name || is_wildcard(&topic) {
-        return Err("`topic` must have from 1 to 4096 bytes, and no wildcard");
+    let is_name = |topic: &str| {
+        (1..=TOPIC_BYTES_MAX).contains(&topic.len()) && !topic.contains('\0') && !is_wildcard(topic)
+    };
+    if !is_name(&topic) || !message.response_topic.as_deref().is_none_or(is_name) {
+        return Err("`topic` and `response_topic` must have from 1 to 4096 bytes, and no wildcard");
     }
     if topic.starts_with('$') {
         return Err("topics that begin with `$` belong to the broker");
@@ -89,10 +106,22 @@ fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     if !texts.chain(&message.content_type).all(is_text) {
         return Err("a property has at most 65535 bytes, and no U+0000");
     }
+    if message.is_text {
+        std::str::from_utf8(&payload).map_err(|_| "the payload is not UTF-8, although `is_text` says so")?;
+        Property::PayloadFormatIndicator(true).encode(&mut properties);
+    }
+    if let Some(topic) = &message.response_topic {
+        Property::ResponseTopic(topic).encode(&mut properties);
+    }
+    if let Some(text) = &message.correlation_data {
+        let data = STANDARD.decode(text).ok().filter(|data| data.len() <= usize::from(u16::MAX));
+        Property::CorrelationData(&data.ok_or("`correlation_data` is base64 of at most 65535 bytes")?)
+            .encode(&mut properties);
+    }
     if let Some(kind) = &message.content_type {
         Property::ContentType(kind).encode(&mut properties);
     }
-    for UserProperty { name, value } in &message.user_properties {
+    for UserProperty { name, value } in message.user_properties.iter().filter(|one| one.name != POSITION) {
         Property::UserProperty(name, value).encode(&mut properties);
     }
     Ok(PublishedMessage { topic, payload, qos, retain, expiry: expiry_seconds, properties })

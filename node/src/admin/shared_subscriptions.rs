@@ -1,8 +1,8 @@
 //! Shared subscriptions: a list, and their reset to another place in the log.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
 use serde::Deserialize;
 
 use super::answer::SharedSubscription;
@@ -10,10 +10,11 @@ use super::broker::{Query, ResetOutcome};
 use super::input::{Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_page};
 use super::page::PageAnswer;
 use super::problem::Problem;
-use super::requester::now_ms;
+use super::requester::{Requester, now_ms};
 use super::rights::{OPERATOR, VIEWER};
 use super::routes::Routes;
 use crate::history::{HistoryPosition, HistoryRequest};
+use crate::state::access::AuditedAction;
 use crate::state::session::record::Position;
 
 /// Adds the routes.
@@ -41,7 +42,12 @@ struct Reset {
     to: String,
 }
 
-async fn reset(State(setup): Shared, name: Id, body: Body<Reset>) -> Result<StatusCode, Problem> {
+async fn reset(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    name: Id,
+    body: Body<Reset>,
+) -> Result<StatusCode, Problem> {
     let share = checked_id(name)?;
     let Reset { to } = checked_body(body)?;
     let next = if to == "now" {
@@ -55,6 +61,7 @@ async fn reset(State(setup): Shared, name: Id, body: Body<Reset>) -> Result<Stat
         let offsets = setup.read(|reply| HistoryRequest::Offsets(after, reply)).await?;
         (0..).zip(offsets).map(|(partition, next)| Position { partition, next }).collect()
     };
+    setup.audit(&requester.author, vec![AuditedAction::new("reset", &share, None)]).await?;
     let asked = share.clone();
     match setup.ask(|reply| Query::ResetShare { share: asked, next, reply }).await? {
         ResetOutcome::Sent => Ok(StatusCode::ACCEPTED),

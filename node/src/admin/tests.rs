@@ -147,7 +147,8 @@ fn answer(query: Query, ready: bool) {
         Query::PublisherHash { reply, .. } => drop(reply.send(7)),
         Query::FurthestBehind { reply, .. } => drop(reply.send(Page::default())),
         Query::Rates { reply, .. } => drop(reply.send(vec![RateStep::default()])),
-        Query::Topics { reply, .. } => drop(reply.send(gathered_topics())),
+        Query::Subscribers { reply, .. } => drop(reply.send(vec![1])),
+        Query::Nodes(query) => relay(query),
         Query::Publish { reply, .. } => drop(reply.send(PublishOutcome::Stored)),
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
@@ -182,10 +183,34 @@ fn shared_subscriptions() -> Page<SharedSubscription> {
     Page { items: vec![one], next: None }
 }
 
-fn gathered_topics() -> TopicsGathered {
-    let level = TopicLevel { name: "x".into(), value: Some(b"hi".to_vec()), ..TopicLevel::default() };
-    let answers = vec![TopicsAnswer { levels: vec![level], subscribers: vec![1] }];
-    TopicsGathered { answers, missing: vec![2] }
+fn topics() -> TopicsAnswer {
+    let level =
+        TopicLevel { name: "x".into(), messages: 1, value: Some(b"hi".to_vec()), ..TopicLevel::default() };
+    TopicsAnswer { levels: vec![level.clone()], count: 1, others: level }
+}
+
+/// Passes questions back to the thread of the server, which is node 1. Node 2 is missing.
+fn relay(query: NodesQuery) {
+    use std::cell::RefCell;
+    type Replies = Vec<Option<oneshot::Sender<NodeAnswers<bytes::Bytes>>>>;
+    type Questions = tokio::sync::mpsc::Sender<(AskedBy, bytes::Bytes)>;
+    thread_local!(static OPEN: RefCell<(Option<Questions>, Replies)> = RefCell::default());
+    OPEN.with_borrow_mut(|(questions, replies)| match query {
+        NodesQuery::Listen { reply } => {
+            let (sender, receiver) = tokio::sync::mpsc::channel(64);
+            *questions = Some(sender);
+            drop(reply.send(receiver));
+        }
+        NodesQuery::Ask { question, reply, .. } => {
+            let by = AskedBy { node: 1, number: replies.len() as u64 };
+            replies.push(Some(reply));
+            questions.as_ref().expect("it listens first").try_send((by, question)).expect("room");
+        }
+        NodesQuery::Answer { to, answer } => {
+            let reply = replies[usize::try_from(to.number).expect("few")].take().expect("one answer");
+            drop(reply.send(NodeAnswers { answers: vec![(1, answer)], missing: vec![2] }));
+        }
+    });
 }
 
 /// Answers of the simulated log, which has one message.
@@ -205,7 +230,8 @@ fn read(request: HistoryRequest) {
         })),
         HistoryRequest::Message(_, _, reply) => reply(Ok(Some(message))),
         HistoryRequest::Last { reply, .. } => reply(Ok((Some(message), true))),
-        HistoryRequest::Counted(_) | HistoryRequest::Topics(..) => {}
+        HistoryRequest::Counted(_) => {}
+        HistoryRequest::Topics(_, reply) => reply(Ok(topics())),
         HistoryRequest::Offsets(_, reply) => reply(Ok(vec![1])),
         HistoryRequest::Density(reply) => {
             reply(Ok(HistoryDensity { first: 0, hours: vec![1], complete_since: None }));

@@ -9,14 +9,16 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{Payload, Time};
-use super::broker::{Query, Setup, TopicsGathered};
+use super::broker::Setup;
 use super::input::{Shared, Url, checked};
+use super::nodes::NodeQuestion;
+use super::nodes_query::NodeAnswers;
 use super::page::{PageQuery, cursor};
 use super::problem::Problem;
 use super::requester::Requester;
 use super::rights::{Least, VIEWER};
 use super::routes::Routes;
-use crate::topic_rates::{INTERVAL, TopicLevel, TopicOrder, TopicsQuestion, UNCOUNTED, sort};
+use crate::topic_rates::{TopicLevel, TopicOrder, TopicsAnswer, TopicsQuestion, UNCOUNTED, per_second, sort};
 
 /// Levels of a page. The subscribers of each are counted.
 const LEVELS_MAX: usize = 100;
@@ -34,16 +36,9 @@ struct TopicsQuery {
     #[serde(default)]
     under: String,
     #[serde(default)]
-    order: Order,
-}
-
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Order {
-    #[default]
-    Name,
-    Messages,
-    Bytes,
+    order: TopicOrder,
+    #[serde(default)]
+    prefix: String,
 }
 
 /// A page of levels.
@@ -51,16 +46,32 @@ enum Order {
 struct TopicPage {
     items: Vec<Topic>,
     next_cursor: Option<String>,
+    /// Number of the levels behind this page, at least.
+    more: usize,
+    /// Messages to topics beyond the limit of a node, on any level.
+    others: Option<Rate>,
     /// Nodes that have not answered, so that their clients are not counted.
     missing_nodes: Vec<u64>,
+}
+
+#[derive(Serialize)]
+struct Rate {
+    messages_per_second: f64,
+    bytes_per_second: f64,
+}
+
+impl Rate {
+    fn of(level: &TopicLevel) -> Self {
+        Self { messages_per_second: per_second(level.messages), bytes_per_second: per_second(level.bytes) }
+    }
 }
 
 /// One level.
 #[derive(Serialize)]
 struct Topic {
     name: String,
-    messages_per_second: f64,
-    bytes_per_second: f64,
+    #[serde(flatten)]
+    rate: Rate,
     /// Topics at and below this level.
     topics: u64,
     /// Time of the last message.
@@ -76,25 +87,19 @@ async fn topics(
     Extension(requester): Extension<Requester>,
     url: Url<TopicsQuery>,
 ) -> Result<Json<TopicPage>, Problem> {
-    let TopicsQuery { limit, cursor: from, under, order } = checked(url)?;
+    let TopicsQuery { limit, cursor: from, under, order, prefix } = checked(url)?;
     let page = PageQuery::new(limit, from.as_deref())?;
     let page = PageQuery { limit: page.limit.min(LEVELS_MAX), ..page };
-    let order = match order {
-        Order::Name => TopicOrder::Name,
-        Order::Messages => TopicOrder::Messages,
-        Order::Bytes => TopicOrder::Bytes,
-    };
-    let question = TopicsQuestion {
-        under: under.trim_end_matches('/').to_owned(),
-        order: order.into(),
-        after: page.after,
-        // One more says whether there are more.
-        limit: u32::try_from(page.limit + 1).unwrap_or(u32::MAX),
-        subscribers_of: Vec::new(),
-    };
-    let TopicsGathered { answers, missing } = setup.ask_nodes(question.clone()).await?;
+    let under = under.trim_end_matches('/').to_owned();
+    let question =
+        TopicsQuestion { under: under.clone(), order, after: page.after, limit: page.limit, prefix };
+    let NodeAnswers { answers, missing } =
+        setup.ask_nodes::<TopicsAnswer>(&NodeQuestion::Topics(question)).await?;
+    let count = answers.iter().map(|(_, answer)| answer.count).max().unwrap_or(0);
+    let mut others = TopicLevel::default();
+    answers.iter().for_each(|(_, answer)| others.add(answer.others.clone()));
     let mut levels: BTreeMap<String, TopicLevel> = BTreeMap::new();
-    for level in answers.into_iter().flat_map(|answer| answer.levels) {
+    for level in answers.into_iter().flat_map(|(_, answer)| answer.levels) {
         match levels.get_mut(&level.name) {
             Some(known) => known.add(level),
             None => drop(levels.insert(level.name.clone(), level)),
@@ -102,20 +107,18 @@ async fn topics(
     }
     let mut levels: Vec<TopicLevel> = levels.into_values().collect();
     sort(&mut levels, order);
-    let continues = order == TopicOrder::Name && levels.len() > page.limit;
+    let more = count.max(levels.len()).saturating_sub(page.limit);
+    let continues = order == TopicOrder::Name && more > 0;
     levels.truncate(page.limit);
-    let subscribers = setup.subscribers(&question.under, &levels).await?;
+    let subscribers = setup.subscribers(&under, &levels).await?;
     let next_cursor = levels.last().filter(|_| continues).map(|last| cursor(&last.name));
     let shows_values = Least::Payloads.is_met_by(requester.rights);
     let items = levels.into_iter().map(|level| Topic::of(level, &subscribers, shows_values));
-    Ok(Json(TopicPage { items: items.collect(), next_cursor, missing_nodes: missing }))
+    let others = (others.messages > 0).then(|| Rate::of(&others));
+    Ok(Json(TopicPage { items: items.collect(), next_cursor, more, others, missing_nodes: missing }))
 }
 
 impl Setup {
-    async fn ask_nodes(&self, question: TopicsQuestion) -> Result<TopicsGathered, Problem> {
-        self.ask(|reply| Query::Topics { question, reply }).await
-    }
-
     /// Number of subscribers of each level that is a topic.
     async fn subscribers(
         &self,
@@ -129,11 +132,10 @@ impl Setup {
         }
         let topic =
             |name: &&String| if under.is_empty() { (*name).clone() } else { format!("{under}/{name}") };
-        let question =
-            TopicsQuestion { subscribers_of: names.iter().map(topic).collect(), ..TopicsQuestion::default() };
+        let question = NodeQuestion::Subscribers(names.iter().map(topic).collect());
         let mut counts = vec![0; names.len()];
-        for answer in self.ask_nodes(question).await?.answers {
-            counts.iter_mut().zip(answer.subscribers).for_each(|(sum, count)| *sum += count);
+        for (_, answer) in self.ask_nodes::<Vec<u64>>(&question).await?.answers {
+            counts.iter_mut().zip(answer).for_each(|(sum, count)| *sum += count);
         }
         Ok(names.into_iter().cloned().zip(counts).filter(|(_, count)| *count < UNCOUNTED).collect())
     }
@@ -141,11 +143,8 @@ impl Setup {
 
 impl Topic {
     fn of(level: TopicLevel, subscribers: &BTreeMap<String, u64>, shows_value: bool) -> Self {
-        // An interval is ten seconds, so the numbers fit a float.
-        let per_second = |count: u64| count as f64 * 1_000.0 / INTERVAL as f64;
         Self {
-            messages_per_second: per_second(level.messages),
-            bytes_per_second: per_second(level.bytes),
+            rate: Rate::of(&level),
             topics: level.topics,
             time: Time(level.time),
             value: level.value.filter(|_| shows_value).map(|value| Payload(Bytes::from(value))),

@@ -59,6 +59,7 @@ pub(super) fn limits(config: &Config) -> StorageLimits {
     StorageLimits {
         age: config.retention.age,
         bytes: config.retention.bytes,
+        node_bytes: config.retention.node_bytes,
         hard_bytes: config.retention.hard_bytes,
         store_bytes_max: config.storage.bytes_max.unwrap_or(0),
         reserve_bytes: config.storage.reserve_bytes,

@@ -109,7 +109,6 @@ impl NodeChannels {
             replicas: config.replicas,
             clock: Arc::clone(&self.clock),
             inbox: Arc::clone(&self.inbox),
-            history: Arc::clone(&self.history),
             workers: self.workers.clone(),
             flush_on_thread: true,
             fsync: fsync_name(config.storage.fsync).to_owned(),

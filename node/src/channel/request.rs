@@ -11,7 +11,6 @@ use crate::message::EntryFlags;
 use crate::routing::{Cover, Partition};
 use crate::state::session::op::{Attach, Kind, ShareWindow};
 use crate::state::session::record::{Owner, Window};
-use crate::topic_rates::TopicsAnswer;
 
 /// Connection that waits for an answer, and the number of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,15 +113,6 @@ pub enum Request {
         /// Client Identifier.
         client_id: Box<str>,
     },
-    /// This node has answered a question about topics.
-    TopicsAnswered {
-        /// The node that has asked, which may be this one.
-        to: u64,
-        /// Number of the question there.
-        number: u64,
-        /// The answer.
-        answer: TopicsAnswer,
-    },
     /// The derived state has been written out.
     Flushed(FlushResult),
     /// Syncs the log, then ends the hub.
@@ -134,7 +124,7 @@ impl Request {
     pub fn needs_boot(&self) -> bool {
         match self {
             Self::Qos0(_) | Self::Interest(_) | Self::Query(_) | Self::Flushed(_) | Self::Stop => false,
-            Self::AccessFiles(_) | Self::AccessInForce { .. } | Self::TopicsAnswered { .. } => false,
+            Self::AccessFiles(_) | Self::AccessInForce { .. } => false,
             // The hub checks each of these messages by itself.
             Self::ShareMessage { .. } | Self::MembersReported(_) => false,
             Self::Publish(_)

@@ -95,9 +95,15 @@ fn mqtt(layers: &Layers) -> Option<Mqtt> {
 fn retention(layers: &Layers) -> Option<Retention> {
     Some(Retention {
         age: layers.time("retention.age")?,
-        bytes: layers.number("retention.bytes")?,
+        node_bytes: layers.number("retention.node_bytes"),
+        bytes: partition_bytes(layers)?,
         hard_bytes: layers.number("retention.hard_bytes")?,
     })
+}
+
+/// `retention.bytes`, or the hard limit if it is unset.
+fn partition_bytes(layers: &Layers) -> Option<u64> {
+    layers.number("retention.bytes").or_else(|| layers.number("retention.hard_bytes"))
 }
 
 fn storage(layers: &Layers, workers: usize) -> Option<Storage> {
@@ -147,8 +153,7 @@ fn check_hosts(layers: &Layers, mistakes: &mut Mistakes) {
 }
 
 fn check_retention(layers: &Layers, mistakes: &mut Mistakes) {
-    let (Some(soft), Some(hard)) = (layers.number("retention.bytes"), layers.number("retention.hard_bytes"))
-    else {
+    let (Some(soft), Some(hard)) = (partition_bytes(layers), layers.number("retention.hard_bytes")) else {
         return;
     };
     if hard < soft {

@@ -330,7 +330,10 @@ fn the_times_of_a_cluster_must_fit_together() {
 
 #[test]
 fn limits_must_fit_together() {
-    assert_eq!(mistakes_of("[retention]\nhard_bytes = \"2MiB\"\n"), [(2, "retention.hard_bytes".to_owned())]);
+    assert_eq!(
+        mistakes_of("[retention]\nhard_bytes = \"2MiB\"\nbytes = \"3MiB\"\n"),
+        [(2, "retention.hard_bytes".to_owned())]
+    );
     assert_eq!(
         mistakes_of("[mqtt]\nconnect_bytes_max = \"2MiB\"\n[retention]\nbytes = \"32GiB\"\n"),
         [(4, "retention.hard_bytes".to_owned()), (2, "mqtt.connect_bytes_max".to_owned())]

@@ -41,7 +41,7 @@ pub(super) fn delete_ended_blocks(now: u64, groups: &Groups) -> Option<AccessOp>
         AccessChange::new(AccessKind::Block, name, None).expecting(Some(row.version))
     };
     let changes: Vec<AccessChange> = ended.take(ITEMS_MAX).map(delete).collect();
-    (!changes.is_empty()).then_some(AccessOp { changes, author: None })
+    (!changes.is_empty()).then_some(AccessOp { changes, author: None, actions: Vec::new() })
 }
 
 /// Answers a question about access control.

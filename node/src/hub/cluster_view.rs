@@ -9,6 +9,7 @@ use super::groups::Groups;
 use super::lease::BootLease;
 use super::maintenance::Maintenance;
 use super::members::{ClusterNodes, NodeUsage};
+use super::peer_message::NodeFigures;
 use super::peers::Peers;
 use super::serving::Serving;
 use crate::admin::{
@@ -114,6 +115,11 @@ impl ClusterView<'_> {
         } else {
             format!("no boot epoch was granted yet (asked {requested_ago} ms ago)")
         })
+    }
+
+    /// Figures of this node for the others.
+    pub(super) fn figures(&self) -> NodeFigures {
+        NodeFigures { retention_bytes: self.maintenance.space.retention_bytes() }
     }
 
     /// Nodes and partitions of the cluster.

@@ -119,7 +119,11 @@ impl Hub {
                 AccessError::FeatureLevel
             }
             Some(_) if access_queries::is_in_file(&op, &self.groups) => AccessError::InFile,
-            Some(_) if group.is_none() && !self.access.admit_change(self.clock.monotonic()) => {
+            Some(_)
+                if group.is_none()
+                    && op.actions.is_empty()
+                    && !self.access.admit_change(self.clock.monotonic()) =>
+            {
                 AccessError::TooMany
             }
             Some(serving) => {

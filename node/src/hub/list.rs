@@ -83,27 +83,7 @@ impl ClusterView<'_> {
             Query::SharedSubscriptions { page, reply } => {
                 let _ = reply.send(shared_subscriptions::list(self.groups, &page));
             }
-            Query::Ready { .. }
-            | Query::ResetShare { .. }
-            | Query::Topics { .. }
-            | Query::Rates { .. }
-            | Query::Publish { .. }
-            | Query::FurthestBehind { .. }
-            | Query::PublisherHash { .. }
-            | Query::Watch(_)
-            | Query::Trace { .. }
-            | Query::Cluster { .. }
-            | Query::Node { .. }
-            | Query::Client { .. }
-            | Query::AccessRow { .. }
-            | Query::AccessRows { .. }
-            | Query::Audit { .. }
-            | Query::ChangeAccess { .. }
-            | Query::Refusals { .. }
-            | Query::Limits { .. }
-            | Query::HandOver { .. }
-            | Query::Backup(_)
-            | Query::Disconnect { .. } => unreachable!("the hub queues only lists"),
+            _ => unreachable!("the hub queues only lists"),
         }
     }
 

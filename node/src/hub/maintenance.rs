@@ -12,6 +12,7 @@ use super::error::HubError;
 use super::group_time::Now;
 use super::groups::Groups;
 use super::on_commit::{OnApplied, OnCommit};
+use super::peers::Peers;
 use super::proposals::ProposalQueue;
 use super::retention::Retention;
 use super::state_machines::StateMachines;
@@ -84,7 +85,7 @@ impl Maintenance {
         self.backlog.furthest()
     }
 
-    /// Does what is due by the clock and appends actions for the rest. `peer_full`: the disk of another node is full.
+    /// Does what is due by the clock and appends actions for the rest.
     ///
     /// # Errors
     /// [`HubError`] if the disk cannot be read. The caller ends the process.
@@ -92,7 +93,7 @@ impl Maintenance {
         &mut self,
         now: Now,
         groups: &Groups,
-        peer_full: bool,
+        peers: &Peers,
         actions: &mut Vec<MaintenanceAction>,
     ) -> Result<(), HubError> {
         if now.monotonic >= self.deadlines_at {
@@ -102,8 +103,12 @@ impl Maintenance {
         self.count_backlog(now.monotonic, groups);
         if self.space.is_check_due(now.monotonic, &self.limits) {
             let usage = groups.reader.usage()?;
-            let usage = DiskUsage { used: usage.log_bytes + usage.state_bytes, free: usage.free_bytes };
-            if self.space.update(usage, &self.limits, peer_full) {
+            let usage = DiskUsage {
+                used: usage.log_bytes + usage.state_bytes,
+                free: usage.free_bytes,
+                total: usage.total_bytes,
+            };
+            if self.space.update(usage, &self.limits, peers.any_full()) {
                 self.retention.check_soon();
             }
             actions.push(MaintenanceAction::UpdateGauges);
@@ -111,7 +116,12 @@ impl Maintenance {
         if self.retention.is_check_due(now.monotonic, &groups.machines.next_offsets) {
             actions.push(MaintenanceAction::CheckRetention);
         }
-        let starts = self.retention.search(now, &self.limits, groups);
+        if !self.retention.is_searching() {
+            return Ok(());
+        }
+        // All replicas of a partition begin at the same offset, so the smallest disk decides.
+        let node_bytes = self.space.retention_bytes().into_iter().chain(peers.retention_bytes()).min();
+        let starts = self.retention.search(now, &StorageLimits { node_bytes, ..self.limits }, groups);
         if !starts.is_empty() {
             actions.push(MaintenanceAction::CutLogs(starts));
         }

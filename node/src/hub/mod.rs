@@ -16,7 +16,7 @@ mod pending_connect;
 mod fences;
 mod gauges;
 mod list;
-mod topic_questions;
+mod node_questions;
 mod cluster_view;
 mod serving;
 mod lease;
@@ -79,6 +79,7 @@ use leaders::BalanceView;
 use lease::{BootLease, LeaseAction, LeaseView};
 use maintenance::{Maintenance, MaintenanceAction, propose_expired};
 use members::ClusterNodes;
+use node_questions::NodeQuestions;
 use on_commit::{FencedFor, OnApplied, OnCommit};
 pub use open::{HubConfig, OpenError, OpenedHub, open};
 use outgoing_takeover::OutgoingTakeover;
@@ -91,7 +92,6 @@ use session_limit::NewSessions;
 use share::ShareExchange;
 use stop_phase::{HAND_OVER_MAX, StopPhase};
 use sys_topics::SysTopicsPublisher;
-use topic_questions::TopicQuestions;
 use worker_queues::WorkerQueues;
 
 /// Time after which an idle hub begins a turn.
@@ -117,7 +117,7 @@ pub struct Hub {
     /// Queries for lists, of which each turn answers one.
     lists: VecDeque<Query>,
     stop: StopPhase,
-    topic_questions: TopicQuestions,
+    node_questions: NodeQuestions,
     input_drains: InputDrains,
     pending_connects: BTreeMap<String, PendingConnect>,
     outgoing_takeovers: BTreeMap<String, OutgoingTakeover>,
@@ -228,7 +228,7 @@ impl Hub {
         self.workers.flush();
         self.lease.publish_serving();
         self.answer_list();
-        self.topic_questions.check_deadlines(self.clock.monotonic());
+        self.node_questions.check_deadlines(self.clock.monotonic());
         self.nodes.check_local_node(self.groups.meta(), self.serving.is_some())
     }
 
@@ -373,7 +373,7 @@ impl Hub {
     fn run_maintenance(&mut self) -> Result<(), HubError> {
         let now = self.clock.now();
         let mut actions = Vec::new();
-        self.maintenance.run(now, &self.groups, self.peers.any_full(), &mut actions)?;
+        self.maintenance.run(now, &self.groups, &self.peers, &mut actions)?;
         for action in actions {
             match (action, &mut self.serving) {
                 (MaintenanceAction::ProposeExpired, Some(serving)) => {

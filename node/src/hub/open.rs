@@ -21,6 +21,7 @@ use super::leaders::Leaders;
 use super::lease::BootLease;
 use super::maintenance::Maintenance;
 use super::members::{ClusterNodes, LocalNode};
+use super::node_questions::NodeQuestions;
 use super::peers::{NonMemberAnswer, Peers};
 use super::qos0::Qos0Exchange;
 use super::reads::subscribe_time_max;
@@ -28,13 +29,11 @@ use super::share::ShareExchange;
 use super::state_machines::{StateMachineError, StateMachines};
 use super::stop_phase::StopPhase;
 use super::sys_topics::SysTopicsPublisher;
-use super::topic_questions::TopicQuestions;
 use super::worker_queues::WorkerQueues;
 use crate::access::FileAccess;
 use crate::channel::{Event, Mailbox, Request};
 use crate::clock::Clock;
 use crate::config::Fault;
-use crate::history::HistoryRequest;
 use crate::routing::{Partition, Routing};
 use crate::shared_state::SharedState;
 use crate::state::meta::ClusterKey;
@@ -66,8 +65,6 @@ pub struct HubConfig {
     pub clock: Arc<dyn Clock>,
     /// Mailbox of the hub.
     pub inbox: Arc<Mailbox<Request>>,
-    /// Mailbox of the thread that reads the history.
-    pub history: Arc<Mailbox<HistoryRequest>>,
     /// Mailbox of each worker.
     pub workers: Vec<Arc<Mailbox<Event>>>,
     /// Whether derived state is flushed on a thread of its own, or within the turn, as a simulation needs it.
@@ -177,7 +174,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         access: AccessControl::new(Arc::clone(&shared), config.access, worker_count),
         lists: VecDeque::new(),
         stop: StopPhase::default(),
-        topic_questions: TopicQuestions::new(node, config.history),
+        node_questions: NodeQuestions::new(node, config.seed),
         input_drains: InputDrains::default(),
         pending_connects: BTreeMap::new(),
         outgoing_takeovers: BTreeMap::new(),

@@ -13,7 +13,6 @@ use crate::routing::Partition;
 use crate::shared_state::LeaderView;
 use crate::state::session::record::{Owner, Window};
 use crate::sys_topics::Report;
-use crate::topic_rates::{TopicsAnswer, TopicsQuestion};
 
 const MESSAGE: u8 = 1;
 const BULK: u8 = 2;
@@ -22,7 +21,7 @@ const BULK: u8 = 2;
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct PeerMessage {
     /// Kind of the message. `None` is a kind of a later version, which is ignored.
-    #[prost(oneof = "PeerMessageKind", tags = "1, 2, 3, 4, 5, 8, 10, 11, 12, 13, 14, 15, 16, 17")]
+    #[prost(oneof = "PeerMessageKind", tags = "1, 2, 3, 4, 5, 8, 10, 11, 12, 13, 14, 15, 30, 31")]
     pub(super) kind: Option<PeerMessageKind>,
 }
 
@@ -65,34 +64,23 @@ pub(super) enum PeerMessageKind {
     /// Quota of the receiver in the totals of the cluster.
     #[prost(message, tag = "15")]
     QuotaGrant(QuotaGrant),
-    /// A question about the topics of the receiver.
-    #[prost(message, tag = "16")]
-    TopicsAsked(TopicsAsked),
-    /// The answer.
-    #[prost(message, tag = "17")]
-    TopicsAnswered(TopicsAnswered),
+    /// A question of the sender's admin thread. The tags 16 and 17 are not used again.
+    #[prost(message, tag = "30")]
+    Question(NumberedDocument),
+    /// The answer of the sender's admin thread.
+    #[prost(message, tag = "31")]
+    Answer(NumberedDocument),
 }
 
-/// A question about the topics of the receiver.
+/// A question between admin threads, or its answer.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(super) struct TopicsAsked {
-    /// Number of the question, for the answer.
-    #[prost(uint64, tag = "1")]
-    pub(super) number: u64,
-    /// The question.
-    #[prost(message, required, tag = "2")]
-    pub(super) question: TopicsQuestion,
-}
-
-/// The answer to a question about topics.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(super) struct TopicsAnswered {
+pub(super) struct NumberedDocument {
     /// Number of the question.
     #[prost(uint64, tag = "1")]
     pub(super) number: u64,
-    /// The answer.
-    #[prost(message, required, tag = "2")]
-    pub(super) answer: TopicsAnswer,
+    /// The content, which the hub does not read.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) json: Bytes,
 }
 
 /// Status of a node.
@@ -122,6 +110,17 @@ pub(super) struct NodeStatus {
     /// Its quota in the totals of the cluster. `None`: there are none.
     #[prost(message, optional, tag = "8")]
     pub(super) quota: Option<QuotaReport>,
+    /// Its figures for operators. `None`: its version neither reports them nor answers questions.
+    #[prost(message, optional, tag = "20")]
+    pub(super) figures: Option<NodeFigures>,
+}
+
+/// Figures of a node.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct NodeFigures {
+    /// Bytes that all partitions may have on its disk. `None`: it has not looked at the disk yet.
+    #[prost(uint64, optional, tag = "1")]
+    pub(super) retention_bytes: Option<u64>,
 }
 
 /// Committed indexes of the session groups that a node leads.

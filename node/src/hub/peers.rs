@@ -8,7 +8,7 @@ use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, Send
 use holdfast_log::{Bulk, GroupId, Message, NodeId, Proposal, Refusal};
 
 use super::groups::Groups;
-use super::peer_message::{self, NodeStatus, PeerMessageKind};
+use super::peer_message::{self, NodeFigures, NodeStatus, PeerMessageKind};
 use crate::metrics::{Direction, Traffic};
 
 /// Bytes of messages in one frame, unless a single message is larger.
@@ -118,6 +118,21 @@ impl Peers {
     fn recent_status(&self, node: NodeId) -> Option<&NodeStatus> {
         let known = self.statuses.get(&node).filter(|(_, came)| self.received_at < *came + SILENCE_MAX);
         known.map(|(status, _)| status)
+    }
+
+    /// The figures that a node has reported lately.
+    pub(super) fn node_figures(&self, node: NodeId) -> Option<&NodeFigures> {
+        self.recent_status(node)?.figures.as_ref()
+    }
+
+    /// Whether a node is expected to answer a question of the admin API: it has just connected, or reports its figures.
+    pub(super) fn answers_questions(&self, node: NodeId) -> bool {
+        self.is_up(node) && (!self.statuses.contains_key(&node) || self.node_figures(node).is_some())
+    }
+
+    /// The lowest limit of another node for the bytes of all partitions.
+    pub(super) fn retention_bytes(&self) -> Option<u64> {
+        self.statuses.keys().filter_map(|node| self.node_figures(*node)?.retention_bytes).min()
     }
 
     /// Whether another node refuses new messages because its disk is full.

@@ -91,9 +91,6 @@ impl Hub {
                 let connection = from.connection;
                 self.workers.send(from.worker, Event::CredentialsFound { connection, found });
             }
-            Request::TopicsAnswered { to, number, answer } => {
-                self.topic_questions.answered_here(NodeId::new(to), number, answer, &mut self.peers);
-            }
             Request::Flushed(flushed) => {
                 self.groups.engine.flush_end(flushed.0?);
                 self.maintenance.flush_ended();
@@ -166,9 +163,8 @@ impl Hub {
             }
             Query::ResetShare { share, next, reply } => drop(reply.send(self.reset_share(share, next))),
             Query::Rates { since, reply } => drop(reply.send(self.sys_topics.rates(since))),
-            Query::Topics { question, reply } => {
-                self.topic_questions.ask(question, reply, &mut self.peers, &mut self.workers);
-            }
+            Query::Nodes(query) => self.node_questions.handle(query, self.groups.meta(), &mut self.peers),
+            Query::Subscribers { topics, reply } => self.workers.count_subscribers(topics, reply),
             Query::Watch(watch) if self.lease.serving() => {
                 self.workers.watch(watch, &self.groups.machines.next_offsets);
             }
@@ -381,12 +377,8 @@ impl Hub {
                 let now = self.clock.monotonic();
                 self.access.quotas.receive_grant(&grant, &self.groups, &mut self.peers, now);
             }
-            PeerMessageKind::TopicsAsked(asked) => {
-                self.topic_questions.answer_here(from, asked, &mut self.workers);
-            }
-            PeerMessageKind::TopicsAnswered(answered) => {
-                self.topic_questions.answered(from, answered.number, answered.answer);
-            }
+            PeerMessageKind::Question(question) => self.node_questions.asked(from, question, &mut self.peers),
+            PeerMessageKind::Answer(answer) => self.node_questions.answered(from, answer),
             PeerMessageKind::ShareMessages(messages) => {
                 for message in messages.messages.into_iter().filter_map(|message| message.kind) {
                     self.receive_share_message(from, message);
@@ -425,6 +417,7 @@ impl Hub {
             marks: Some(commit_marks(&self.groups)),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
             verified_secrets: self.groups.leaders.shared().logins.take_new_digests(),
+            figures: Some(self.view().figures()),
             quota: self.access.quotas.report(&self.groups, now.monotonic),
         };
         let quota = status.quota;

@@ -84,10 +84,13 @@ impl Retention {
 fn log_starts(floors: &[u64], now: Now, limits: &StorageLimits, groups: &Groups) -> Vec<(GroupId, Offset)> {
     let engine = &groups.engine;
     let older_than = Stamp::new(now.group.saturating_sub(millis(limits.age)));
+    let statuses = groups.route.all_partitions().filter_map(|partition| engine.status(partition.group()));
+    let sizes = statuses.map(|status| status.log_bytes).collect();
+    let bytes = limits.bytes.min(partition_bytes_max(sizes, limits.node_bytes.unwrap_or(u64::MAX)));
     let mut starts = Vec::new();
     for partition in groups.route.all_partitions() {
         let group = partition.group();
-        let soft = engine.log_start_for(group, older_than, limits.bytes).map_or(0, Offset::get);
+        let soft = engine.log_start_for(group, older_than, bytes).map_or(0, Offset::get);
         let hard = engine.log_start_for(group, Stamp::new(0), limits.hard_bytes).map_or(0, Offset::get);
         let start = soft.min(floors[partition.index()]).max(hard);
         let first = engine.status(group).map_or(0, |status| status.first_offset.get());
@@ -96,4 +99,29 @@ fn log_starts(floors: &[u64], now: Now, limits: &StorageLimits, groups: &Groups)
         }
     }
     starts
+}
+
+/// The size to which the largest partitions are cut so that all together have `total` bytes (max-min fairness).
+fn partition_bytes_max(mut sizes: Vec<u64>, mut total: u64) -> u64 {
+    sizes.sort_unstable();
+    for (at, size) in sizes.iter().enumerate() {
+        let share = total / (sizes.len() - at) as u64;
+        if *size > share {
+            return share;
+        }
+        total -= size;
+    }
+    u64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_partitions_share_what_the_small_ones_leave() {
+        assert_eq!(partition_bytes_max(vec![10, 80, 10], 100), u64::MAX);
+        assert_eq!(partition_bytes_max(vec![10, 500, 0], 100), 90);
+        assert_eq!(partition_bytes_max(vec![60, 500, 10], 100), 45);
+    }
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_log::Entry;
+use tokio::sync::oneshot;
 
-use crate::channel::{Event, Mailbox, Refused, ReplyTo, Request};
+use crate::channel::{CountSubscribers, Event, Mailbox, Refused, ReplyTo, Request, Tally};
 use crate::history::Watch;
 use crate::routing::{Partition, dispatcher};
 use crate::state::session::Outcome;
@@ -105,6 +106,14 @@ impl WorkerQueues {
         let worker = dispatcher(&watch.filter, self.len());
         self.start_entries(worker, next);
         self.send(worker, Event::Watch(Box::new(watch)));
+    }
+
+    /// Asks all workers how many of their sessions get the messages of each topic.
+    pub(super) fn count_subscribers(&mut self, topics: Vec<String>, reply: oneshot::Sender<Vec<u64>>) {
+        // The receiver may have given up.
+        let tally = Arc::new(Tally::new(self.len(), topics.len(), |sums| drop(reply.send(sums))));
+        let question = CountSubscribers { topics: topics.into(), tally };
+        self.send_to_all(|| Event::CountSubscribers(question.clone()));
     }
 
     /// Settles the oldest `count` records that the worker has outstanding for the partition.

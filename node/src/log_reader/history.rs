@@ -96,7 +96,7 @@ impl HistoryReader {
                     );
                 }
                 HistoryRequest::Counted(batch) => self.topics.add(batch),
-                HistoryRequest::Topics(question, reply) => reply(self.topics.levels(&question)),
+                HistoryRequest::Topics(question, reply) => reply(Ok(self.topics.levels(&question))),
                 HistoryRequest::Density(reply) => reply(Ok(self.density())),
             }
         }

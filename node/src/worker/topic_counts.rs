@@ -1,7 +1,7 @@
 //! Counts of the messages that clients of this worker publish, by topic.
 
 use crate::message::Record;
-use crate::topic_rates::TopicBatch;
+use crate::topic_rates::{INTERVAL, TopicBatch};
 
 /// Messages of an interval that are all counted. Of further ones each sixteenth counts for sixteen, so that a fast publisher costs
 /// nothing that could be noticed.
@@ -10,10 +10,12 @@ const SAMPLED: u64 = 16;
 /// Bytes of a payload that are kept.
 const VALUE_BYTES: usize = 128;
 
-/// The counts of the current interval.
+/// The counts of the current second.
 #[derive(Debug, Default)]
 pub(super) struct TopicCounts {
     batch: TopicBatch,
+    /// Number of the interval since 1970, and its messages.
+    interval: u64,
     messages: u64,
 }
 
@@ -39,12 +41,14 @@ impl TopicCounts {
         count.value.extend_from_slice(&record.payload[..record.payload.len().min(VALUE_BYTES)]);
     }
 
-    /// Takes the counts if their interval is over.
+    /// Takes the counts if their second is over.
     pub(super) fn take_complete(&mut self, time: u64) -> Option<TopicBatch> {
         if !self.batch.is_over(time) {
             return None;
         }
-        self.messages = 0;
+        if time / INTERVAL != self.interval {
+            (self.interval, self.messages) = (time / INTERVAL, 0);
+        }
         Some(std::mem::replace(&mut self.batch, TopicBatch::new(time)))
     }
 }

@@ -80,7 +80,7 @@ async fn write(
 ) -> Result<(), (usize, String)> {
     let failed = |problem: Problem| (number, problem.detail().to_owned());
     let change = users::replacement(&setup, &id, new).await.map_err(failed)?;
-    let op = AccessOp { changes: vec![change], author: Some(author) };
+    let op = AccessOp { changes: vec![change], author: Some(author), actions: Vec::new() };
     let answer = setup.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await;
     answer.map_err(failed)?.map_err(|error| failed(error.into()))?;
     Ok(())

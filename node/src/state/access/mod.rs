@@ -19,10 +19,10 @@ mod packed;
 mod tests;
 
 use op::StoredRow;
-pub use op::{AccessChange, AccessKind, AccessOp, AuditRecord, AuditedChange, Author};
+pub use op::{AccessChange, AccessKind, AccessOp, AuditRecord, AuditedAction, AuditedChange, Author};
 use packed::PackedRows;
 
-/// Audit records that one group keeps.
+/// Audit records that one group keeps of changes, and as many of actions.
 const AUDIT_MAX: usize = 2_000;
 /// First byte of the key of a row; its kind and its name follow.
 pub const ROW: u8 = b'a';
@@ -119,7 +119,12 @@ impl AccessTable {
             });
         }
         if let Some(author) = &op.author {
-            let record = AuditRecord { stamp: at.stamp, author: Some(author.clone()), changes: audited };
+            let record = AuditRecord {
+                stamp: at.stamp,
+                author: Some(author.clone()),
+                changes: audited,
+                actions: op.actions.clone(),
+            };
             self.add_audit(at.version, record, changes);
         }
         AccessOutcome::Applied(at.version)
@@ -185,9 +190,15 @@ impl AccessTable {
 
     fn add_audit(&mut self, version: u64, record: AuditRecord, changes: &mut Changes) {
         changes.put(audit_key(version), &record);
+        // Many actions must not push out the records of changed rights.
+        let is_change = record.actions.is_empty();
         self.audit.insert(version, record);
-        while self.audit.len() > AUDIT_MAX {
-            let Some((version, _)) = self.audit.pop_first() else { return };
+        if self.audit.len() <= AUDIT_MAX {
+            return;
+        }
+        let mut alike = self.audit.iter().rev().filter(|(_, other)| other.actions.is_empty() == is_change);
+        if let Some(version) = alike.nth(AUDIT_MAX).map(|(version, _)| *version) {
+            self.audit.remove(&version);
             changes.delete(audit_key(version));
         }
     }

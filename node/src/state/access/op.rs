@@ -77,6 +77,31 @@ pub struct AccessOp {
     /// Who asked for it. `None`: no audit record is written.
     #[prost(message, optional, tag = "2")]
     pub author: Option<Author>,
+    /// Actions of the author that change no row. They only go into the audit record.
+    #[prost(message, repeated, tag = "10")]
+    pub actions: Vec<AuditedAction>,
+}
+
+/// An action of an operator that changes no row.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuditedAction {
+    /// Kind of the action, as the API shows it.
+    #[prost(string, tag = "1")]
+    pub kind: String,
+    /// Its object, such as a topic.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The client that it concerns.
+    #[prost(string, optional, tag = "3")]
+    pub client_id: Option<String>,
+}
+
+impl AuditedAction {
+    /// An action with the first 256 bytes of each name.
+    pub fn new(kind: &str, name: &str, client_id: Option<&str>) -> Self {
+        let short = |text: &str| text[..text.floor_char_boundary(256)].to_owned();
+        Self { kind: kind.to_owned(), name: short(name), client_id: client_id.map(short) }
+    }
 }
 
 /// A change of one row.
@@ -119,6 +144,9 @@ pub struct AuditRecord {
     /// The changes.
     #[prost(message, repeated, tag = "3")]
     pub changes: Vec<AuditedChange>,
+    /// The actions.
+    #[prost(message, repeated, tag = "10")]
+    pub actions: Vec<AuditedAction>,
 }
 
 /// A change of one row.

@@ -7,7 +7,11 @@ fn put(kind: AccessKind, name: &str, document: &str) -> AccessChange {
 }
 
 fn op(changes: Vec<AccessChange>) -> AccessOp {
-    AccessOp { changes, author: Some(Author { name: "ann".into(), address: "10.0.0.1:7".into() }) }
+    AccessOp {
+        changes,
+        actions: Vec::new(),
+        author: Some(Author { name: "ann".into(), address: "10.0.0.1:7".into() }),
+    }
 }
 
 /// A table, and what it has written.

@@ -1,0 +1,50 @@
+//! Answers of this node to the questions of all nodes. The node that asks has checked the rights of its requester.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use super::broker::{Query, Setup};
+use super::nodes::NodeQuestion;
+use super::nodes_query::NodesQuery;
+use super::problem::Problem;
+use crate::history::HistoryRequest;
+
+/// Time between two attempts to reach a hub that does not run yet.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Answers questions. It never returns.
+pub(super) async fn serve(setup: Arc<Setup>) {
+    loop {
+        if let Ok(mut questions) = setup.ask(|reply| Query::Nodes(NodesQuery::Listen { reply })).await {
+            while let Some((to, question)) = questions.recv().await {
+                let setup = Arc::clone(&setup);
+                tokio::spawn(async move {
+                    let answer = match serde_json::from_slice(&question) {
+                        Ok(question) => answer(&setup, question).await.unwrap_or_default(),
+                        Err(_) => Bytes::new(),
+                    };
+                    (setup.broker.send)(Query::Nodes(NodesQuery::Answer { to, answer }));
+                });
+            }
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+async fn answer(setup: &Setup, question: NodeQuestion) -> Result<Bytes, Problem> {
+    Ok(match question {
+        NodeQuestion::Topics(question) => {
+            json(&setup.read(|reply| HistoryRequest::Topics(question, reply)).await?)
+        }
+        NodeQuestion::Subscribers(topics) => {
+            json(&setup.ask(|reply| Query::Subscribers { topics, reply }).await?)
+        }
+    })
+}
+
+fn json(answer: &impl Serialize) -> Bytes {
+    serde_json::to_vec(answer).expect("an answer is plain data").into()
+}

@@ -1,0 +1,52 @@
+//! Questions about state that only one node has in its memory. The node that serves a request asks the others.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::broker::{Query, Setup};
+use super::nodes_query::{NodeAnswers, NodesQuery};
+use super::problem::Problem;
+use crate::topic_rates::TopicsQuestion;
+
+/// A question to a node. Its JSON form goes over the link. A node that does not know a question counts as missing.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum NodeQuestion {
+    /// Levels of the tree of topics, as the node has counted them.
+    Topics(TopicsQuestion),
+    /// Number of its subscribers of each topic.
+    Subscribers(Vec<String>),
+}
+
+impl Setup {
+    /// Asks all members, this node included. Answers and missing nodes are in the order of their numbers.
+    ///
+    /// # Errors
+    /// [`Problem`] with status 503 if the broker of this node does not answer.
+    pub(super) async fn ask_nodes<T: DeserializeOwned>(
+        &self,
+        question: &NodeQuestion,
+    ) -> Result<NodeAnswers<T>, Problem> {
+        self.ask_members(None, question).await
+    }
+
+    /// Like [`Setup::ask_nodes`]; with `only` it asks just this node.
+    pub(super) async fn ask_members<T: DeserializeOwned>(
+        &self,
+        only: Option<u64>,
+        question: &NodeQuestion,
+    ) -> Result<NodeAnswers<T>, Problem> {
+        let question = serde_json::to_vec(question).expect("a question is plain data").into();
+        let found = self.ask(|reply| Query::Nodes(NodesQuery::Ask { only, question, reply })).await?;
+        let (mut answers, mut missing) = (Vec::new(), found.missing);
+        for (node, json) in found.answers {
+            match serde_json::from_slice(&json) {
+                Ok(answer) => answers.push((node, answer)),
+                Err(_) => missing.push(node),
+            }
+        }
+        answers.sort_by_key(|(node, _)| *node);
+        missing.sort_unstable();
+        Ok(NodeAnswers { answers, missing })
+    }
+}
