@@ -92,7 +92,7 @@ pub enum TopicOrder {
 /// A question to a node about its topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicsQuestion {
-    /// The levels below this topic; empty: the first levels.
+    /// The levels below this topic, which ends with a slash; empty: the first levels.
     pub under: String,
     /// Their order.
     pub order: TopicOrder,
@@ -279,7 +279,7 @@ impl TopicRates {
 
     /// The levels below a topic, with the messages of the last complete interval.
     pub fn levels(&self, question: &TopicsQuestion) -> TopicsAnswer {
-        let above = if question.under.is_empty() { String::new() } else { format!("{}/", question.under) };
+        let above = &question.under;
         let (prefix, after) = (format!("{above}{}", question.prefix), question.after.as_deref());
         let mut levels: Vec<LevelSum<'_>> = Vec::new();
         for (topic, rate) in self.with_prefix(&prefix) {
@@ -358,11 +358,11 @@ mod tests {
         let first = question("", TopicOrder::Name);
         let all = [("a".to_owned(), 15, 4, true), ("b".to_owned(), 3, 1, false)];
         assert_eq!(names(&rates, &first), all);
-        let ranked = question("a", TopicOrder::Messages);
+        let ranked = question("a/", TopicOrder::Messages);
         assert_eq!(names(&rates, &ranked), [("c".to_owned(), 12, 2, false), ("b".to_owned(), 2, 1, true)]);
         let after = TopicsQuestion { after: Some("a".into()), ..first };
         assert_eq!(names(&rates, &after), all[1..]);
-        assert!(names(&rates, &question("a/b", TopicOrder::Name)).is_empty());
+        assert!(names(&rates, &question("a/b/", TopicOrder::Name)).is_empty());
         // Without new messages the rate falls to zero, and an hour later the topic is forgotten.
         rates.add(batch(3, &[]));
         assert_eq!(names(&rates, &ranked)[0].1, 0);

@@ -90,7 +90,8 @@ async fn topics(
     let TopicsQuery { limit, cursor: from, under, order, prefix } = checked(url)?;
     let page = PageQuery::new(limit, from.as_deref())?;
     let page = PageQuery { limit: page.limit.min(LEVELS_MAX), ..page };
-    let under = under.trim_end_matches('/').to_owned();
+    // With its last slash `under` can name an empty level.
+    let under = if under.is_empty() || under.ends_with('/') { under } else { under + "/" };
     let question =
         TopicsQuestion { under: under.clone(), order, after: page.after, limit: page.limit, prefix };
     let NodeAnswers { answers, missing } =
@@ -130,8 +131,7 @@ impl Setup {
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let topic =
-            |name: &&String| if under.is_empty() { (*name).clone() } else { format!("{under}/{name}") };
+        let topic = |name: &&String| format!("{under}{name}");
         let question = NodeQuestion::Subscribers(names.iter().map(topic).collect());
         let mut counts = vec![0; names.len()];
         for (_, answer) in self.ask_nodes::<Vec<u64>>(&question).await?.answers {
