@@ -18,6 +18,7 @@ pub mod session;
 pub mod channel;
 pub mod admin;
 pub mod state;
+pub mod integration;
 pub mod sys_topics;
 pub mod history;
 pub mod topic_rates;

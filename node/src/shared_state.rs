@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use crate::access::Policy;
+use crate::access::{Policy, Secrets};
 use crate::limits::SharedLimits;
 use crate::logins::Logins;
 use crate::metrics::NodeTotals;
@@ -71,6 +71,8 @@ pub struct SharedState {
     totals: NodeTotals,
     /// Users and rules; `None`: none are configured.
     policy: RwLock<Option<Arc<Policy>>>,
+    /// The files of `access.secrets_dir`.
+    secrets: RwLock<Arc<Secrets>>,
     /// What this node remembers about clients that authenticate.
     pub logins: Logins,
     limits: SharedLimits,
@@ -99,6 +101,7 @@ impl SharedState {
             hub_bytes: AtomicUsize::new(0),
             totals: NodeTotals::default(),
             policy: RwLock::default(),
+            secrets: RwLock::default(),
             logins: Logins::default(),
             limits: SharedLimits::default(),
         }
@@ -113,6 +116,16 @@ impl SharedState {
     /// Sets users and rules for clients that connect from now on.
     pub fn set_policy(&self, policy: Arc<Policy>) {
         *self.policy.write().unwrap_or_else(PoisonError::into_inner) = Some(policy);
+    }
+
+    /// The files of `access.secrets_dir`, as they were last read.
+    pub fn secrets(&self) -> Arc<Secrets> {
+        Arc::clone(&self.secrets.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Sets the files of `access.secrets_dir`.
+    pub fn set_secrets(&self, secrets: Secrets) {
+        *self.secrets.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(secrets);
     }
 
     /// Rate limits.

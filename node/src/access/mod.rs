@@ -34,7 +34,7 @@ pub use provider::{
     BasicSettings, CertificateRuleDocument, CertificateSettings, ClientCertificate, ClusterSecret,
     CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer, ProviderDocument,
     ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service, ServiceSettings,
-    Shown, TokenPlace, TokenSettings, Tokens,
+    Shown, TokenPlace, TokenSettings, Tokens, check_secret_name,
 };
 pub use role::{Role, Rule, Verdict};
 pub use stored::{

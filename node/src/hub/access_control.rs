@@ -56,6 +56,7 @@ pub(super) struct AccessControl {
 impl AccessControl {
     /// Access control with the files of this node. Nothing is in force before [`AccessControl::load`].
     pub(super) fn new(shared: Arc<SharedState>, files: Arc<FileAccess>, workers: usize) -> Self {
+        shared.set_secrets(files.secrets.clone());
         Self {
             shared,
             files,
@@ -111,6 +112,7 @@ impl AccessControl {
 
     /// Puts changed files in force.
     pub(super) fn files_changed(&mut self, files: Arc<FileAccess>, meta: &Meta, workers: &mut WorkerQueues) {
+        self.shared.set_secrets(files.secrets.clone());
         self.files = files;
         self.load(meta, workers);
         self.files_sent = Some(self.sent);

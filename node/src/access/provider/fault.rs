@@ -36,7 +36,7 @@ pub enum ProviderFault {
 ///
 /// # Errors
 /// [`ProviderFault::SecretName`] if it leads elsewhere.
-pub(super) fn check_secret_name(name: &str) -> Result<(), ProviderFault> {
+pub fn check_secret_name(name: &str) -> Result<(), ProviderFault> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     if name.is_empty() || name.starts_with('.') || !name.chars().all(is_good) {
         return Err(ProviderFault::SecretName(name.to_owned()));

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 pub(super) use certificate::{CertificateRule, admit_certificate};
 pub use certificate::{CertificateRuleDocument, ClientCertificate};
-pub use fault::ProviderFault;
+pub use fault::{ProviderFault, check_secret_name};
 pub use key_set::KeySet;
 pub use scram::{Mechanism, ScramExchange};
 pub use secrets::{ClusterSecret, Secrets};

@@ -54,14 +54,14 @@ impl Mechanism {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
     }
 
-    fn hash(self, data: &[u8]) -> digest::Digest {
+    pub(crate) fn hash(self, data: &[u8]) -> digest::Digest {
         match self {
             Self::Sha256 => digest::digest(&digest::SHA256, data),
             Self::Sha512 => digest::digest(&digest::SHA512, data),
         }
     }
 
-    fn hmac(self, key: &[u8], data: &[u8]) -> hmac::Tag {
+    pub(crate) fn hmac(self, key: &[u8], data: &[u8]) -> hmac::Tag {
         let algorithm = match self {
             Self::Sha256 => hmac::HMAC_SHA256,
             Self::Sha512 => hmac::HMAC_SHA512,
@@ -69,7 +69,7 @@ impl Mechanism {
         hmac::sign(&hmac::Key::new(algorithm, key), data)
     }
 
-    fn salted(self, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
+    pub(crate) fn salted(self, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let (algorithm, length) = match self {
             Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, 32),
             Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, 64),

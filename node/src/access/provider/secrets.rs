@@ -31,7 +31,7 @@ impl Secrets {
     }
 
     /// The secret in the file with this name.
-    pub(super) fn get(&self, name: &str) -> Option<&[u8]> {
+    pub fn get(&self, name: &str) -> Option<&[u8]> {
         self.files.get(name).map(|content| &**content).filter(|content| !content.is_empty())
     }
 

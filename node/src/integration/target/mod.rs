@@ -1,0 +1,136 @@
+//! Targets that take batches of messages: HTTP and Kafka.
+//!
+//! A target makes one attempt and names the class of a failure. Order, delays and dead letters belong to the scheduler.
+
+mod http;
+mod kafka;
+mod body;
+mod template;
+mod values;
+mod timeout;
+mod arrived;
+mod outcome;
+mod batch;
+
+use serde::Deserialize;
+
+use super::failure::{Failure, InvalidSetting, Step, Steps};
+use super::outbound::Outbound;
+
+pub use batch::{Batch, MaySend, Message, MessageId, TargetContext};
+pub use http::{HttpSettings, HttpTarget};
+pub use kafka::{KafkaSettings, KafkaTarget};
+pub use outcome::{Outcome, Preview, Reply};
+
+/// The settings of an integration that belong to its kind. Unknown fields are errors.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum TargetSettings {
+    /// An HTTP server.
+    Http(Box<HttpSettings>),
+    /// A Kafka cluster.
+    Kafka(Box<KafkaSettings>),
+}
+
+/// Defaults of the scheduler that depend on the kind of target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TargetDefaults {
+    /// `batch.messages_max`.
+    pub messages_max: usize,
+    /// `concurrency`.
+    pub concurrency: usize,
+}
+
+impl TargetSettings {
+    /// Checks the settings together with `batch.messages_max`. It reads no file and resolves no name.
+    ///
+    /// # Errors
+    /// The first [`InvalidSetting`].
+    pub fn check(&self, messages_max: usize) -> Result<(), InvalidSetting> {
+        match self {
+            Self::Http(settings) => settings.check(messages_max),
+            Self::Kafka(settings) => settings.check(),
+        }
+    }
+
+    /// Defaults of the scheduler for this kind.
+    pub fn defaults(&self) -> TargetDefaults {
+        match self {
+            Self::Http(_) => TargetDefaults { messages_max: 1, concurrency: 8 },
+            Self::Kafka(_) => TargetDefaults { messages_max: 4_096, concurrency: 1 },
+        }
+    }
+
+    /// Whether requests contain client id, user name or certificate name of the publisher.
+    pub fn needs_names(&self) -> bool {
+        match self {
+            Self::Http(settings) => settings.needs_names(),
+            Self::Kafka(_) => true,
+        }
+    }
+}
+
+/// A target with its connections. The runner makes a new one for each epoch.
+pub enum Target {
+    /// An HTTP server.
+    Http(Box<HttpTarget>),
+    /// A Kafka cluster.
+    Kafka(Box<KafkaTarget>),
+}
+
+impl Target {
+    /// Prepares a target. It connects at the first batch.
+    ///
+    /// # Errors
+    /// [`InvalidSetting`] if [`TargetSettings::check`] fails.
+    pub fn new(
+        settings: &TargetSettings,
+        context: TargetContext,
+        outbound: &Outbound,
+    ) -> Result<Self, InvalidSetting> {
+        Ok(match settings {
+            TargetSettings::Http(own) => Self::Http(Box::new(HttpTarget::new(own, context, outbound)?)),
+            TargetSettings::Kafka(own) => Self::Kafka(Box::new(KafkaTarget::new(own, context, outbound)?)),
+        })
+    }
+
+    /// Makes one attempt to deliver a batch. Each request is limited by the setting `timeout`.
+    ///
+    /// Several calls may run at once, and dropping the future ends its requests. After a failure the caller may send the
+    /// messages again in any batches: the target remembers those that have arrived, and does not repeat them.
+    ///
+    /// # Errors
+    /// A [`Failure`]. The caller treats all messages of the batch as unfinished.
+    pub async fn send(&self, batch: Batch<'_>) -> Outcome {
+        match self {
+            Self::Http(target) => target.send(batch).await,
+            Self::Kafka(target) => target.send(batch).await.map(|()| None),
+        }
+    }
+
+    /// Resolves, connects and logs in, and then sends `message` if there is one. The steps end at the first failure.
+    pub async fn test(&self, message: Option<Message<'_>>) -> Vec<Step> {
+        let mut steps = Steps::default();
+        let connected = match self {
+            Self::Http(target) => target.test(&mut steps).await,
+            Self::Kafka(target) => target.test(&mut steps).await,
+        };
+        if let (Ok(()), Some(message)) = (connected, message) {
+            let batch = Batch { messages: &[message], may_send: &|| true };
+            // The step records the failure.
+            let _ = steps.run("send", timeout::TIMEOUT_MAX, self.send(batch)).await;
+        }
+        steps.0
+    }
+
+    /// Renders a message as it would leave, and sends nothing.
+    ///
+    /// # Errors
+    /// The [`Failure`] that would make the message a dead letter.
+    pub fn preview(&self, message: &Message<'_>) -> Result<Preview, Failure> {
+        match self {
+            Self::Http(target) => target.preview(message),
+            Self::Kafka(target) => target.preview(message),
+        }
+    }
+}
