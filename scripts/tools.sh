@@ -8,6 +8,7 @@
 #   scripts/tools.sh fuzz     cargo-fuzz, into .tools/bin
 #   scripts/tools.sh test     mosquitto and its clients, Prometheus, pytest with paho-mqtt into .tools/python, and the clients
 #                             of node/tests/interop
+#   scripts/tools.sh kafka    the Kafka server Tansu and the client librdkafka, into .tools; a part of `test`
 #   scripts/tools.sh release  dpkg-dev, which knows the packages of libraries
 #   scripts/tools.sh containers   what scripts/release-test.sh needs: iproute2, and the types of Kubernetes into .tools/kubernetes
 #   scripts/tools.sh browser  Chromium with its driver, and certutil, to try MQTT.js in a page
@@ -34,8 +35,9 @@ main() {
     release) need_dpkg_dev ;;
     containers) need_iproute && need_kubernetes ;;
     libclang) shift && have_libclang "$@" ;;
-    test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients ;;
-    *) sed -n '2,18s/^# \{0,1\}//p' "$0" && exit 2 ;;
+    kafka) need_kafka ;;
+    test) need_kafka && need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients ;;
+    *) sed -n '2,19s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
 }
 
@@ -158,6 +160,19 @@ need_python_packages() {
     rm -rf "$tools/python"
     pip_install_or_get_pip "$tools/python" -r "$requirements" || refuse python3 python3-pip
     cp "$requirements" "$tools/python/requirements.txt"
+}
+
+# The targets of the Kafka integration. openssl makes the certificates of targets.
+need_kafka() {
+    have openssl || if can_apt; then apt_install openssl; else refuse openssl; fi
+    for name in librdkafka tansu; do
+        wanted=$root/node/tests/clients/requirements-$name.txt
+        cmp -s "$wanted" "$tools/$name/requirements.txt" && continue
+        say "installing $name into .tools (once)"
+        rm -rf "${tools:?}/$name"
+        pip_install_or_get_pip "$tools/$name" --only-binary :all: -r "$wanted" || refuse python3 python3-pip
+        cp "$wanted" "$tools/$name/requirements.txt"
+    done
 }
 
 # Third-party clients for the interoperability tests: in Python, on Node.js and in Rust.
