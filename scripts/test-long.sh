@@ -6,6 +6,7 @@ seed=$1
 echo "again with: ./just test-long seed=$seed"
 export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-4096}"
 export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-10000}"
+export EVENT_MOVES="${EVENT_MOVES:-1000}"
 export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
 export SIM_SEED="$seed" SIM_SEEDS="${SIM_SEEDS:-1000}" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
 cargo build --profile test --workspace --bins --tests

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::access::AnonymousClients;
+use crate::events::EventKinds;
 use crate::limits::Limits;
 
 mod check;
@@ -92,6 +93,8 @@ pub struct Config {
     pub shutdown_grace: Duration,
     /// `mqtt`: limits for clients.
     pub mqtt: Mqtt,
+    /// `events.publish`: lifecycle events for subscribers.
+    pub events: EventKinds,
     /// `retention`: limits for stored messages.
     pub retention: Retention,
     /// `storage`: the disk.

@@ -12,6 +12,9 @@ pub const SLOTS: u16 = 4096;
 /// Group number of the meta group.
 pub const META: GroupId = GroupId::new(0);
 
+/// The `$` topics that are in the log: lifecycle events, dead letters, and dead letters that are sent again.
+const LOGGED_PREFIXES: [&str; 3] = ["$events/", "$dead_letter/", "$integration/"];
+
 const SESSION_BASE: u32 = 1;
 const PARTITION_BASE: u32 = 1_000;
 
@@ -119,9 +122,9 @@ impl Routing {
     }
 
     /// The partitions whose messages `filter` can match: one for an exact filter, all for one with wildcards. Topics that
-    /// begin with `$` are in none, because no client may publish to them.
+    /// begin with `$` are in none, because no client may publish to them; only events and dead letters are logged.
     pub fn covers(self, filter: &str) -> Cover {
-        if filter.starts_with('$') {
+        if filter.starts_with('$') && !LOGGED_PREFIXES.iter().any(|prefix| filter.starts_with(prefix)) {
             return Cover::None;
         }
         if filter.contains(['+', '#']) { Cover::All } else { Cover::One(self.partition(filter)) }
@@ -131,7 +134,7 @@ impl Routing {
 /// The partitions a topic filter reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cover {
-    /// A filter that begins with `$` reads none.
+    /// A filter for `$` topics that are not logged reads none.
     None,
     /// An exact filter reads one.
     One(Partition),

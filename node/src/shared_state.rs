@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::access::{Policy, Secrets};
+use crate::demand::SharedDemand;
 use crate::limits::SharedLimits;
 use crate::logins::Logins;
 use crate::metrics::NodeTotals;
@@ -76,6 +77,7 @@ pub struct SharedState {
     /// What this node remembers about clients that authenticate.
     pub logins: Logins,
     limits: SharedLimits,
+    demand: SharedDemand,
 }
 
 #[derive(Debug, Default)]
@@ -104,6 +106,7 @@ impl SharedState {
             secrets: RwLock::default(),
             logins: Logins::default(),
             limits: SharedLimits::default(),
+            demand: SharedDemand::default(),
         }
     }
 
@@ -126,6 +129,12 @@ impl SharedState {
     /// Sets the files of `access.secrets_dir`.
     pub fn set_secrets(&self, secrets: Secrets) {
         *self.secrets.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(secrets);
+    }
+
+    /// The demand for names, copies and events.
+    #[inline]
+    pub fn demand(&self) -> &SharedDemand {
+        &self.demand
     }
 
     /// Rate limits.

@@ -78,6 +78,7 @@ impl NodeConfig {
             share_window: [1, 4, 64][seed.below(3) as usize],
             listeners: Vec::new(),
             close_refused_3x: false,
+            events: Default::default(),
             fault,
         };
         let workers = 1 + seed.below(3) as u32;

@@ -205,7 +205,10 @@ impl StoredRole {
         let parsed = serde_json::from_str::<RoleDocument>(document).ok();
         parsed.and_then(|document| Self::new(&document, version).ok()).unwrap_or_else(|| {
             let rule = |filter: &str| Rule { allows: false, actions: Actions::Both, filter: filter.into() };
-            let role = Role::new(vec![rule("#"), rule("$SYS/#")], Patterns::default());
+            let role = Role::new(
+                ["#", "$SYS/#", "$events/#", "$dead_letter/#", "$integration/#"].map(rule).into(),
+                Patterns::default(),
+            );
             Self { version, role, ..Self::default() }
         })
     }

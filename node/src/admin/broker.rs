@@ -296,6 +296,7 @@ impl PublishedMessage {
             expiry: self.expiry,
             token: None,
             fences: Fences::default(),
+            extension: Default::default(),
             topic: &self.topic,
             properties: &self.properties,
             payload: &self.payload,

@@ -40,6 +40,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         share_window: SHARE_WINDOW,
         listeners: config.listeners.mqtt.iter().map(|listener| listener.name.clone()).collect(),
         close_refused_3x: config.access.close_refused_3x,
+        events: config.events,
         fault: config.fault,
     }
 }

@@ -16,12 +16,14 @@ use super::value::Value;
 use super::{
     Config, Fault, Fsync, Http, Listener, Listeners, LogFormat, Mqtt, Pretence, Retention, Sources, Storage,
 };
+use crate::events::{EventKind, EventKinds};
 
 /// Creates the configuration; `None` if a setting has an invalid value.
 pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes) -> Option<Config> {
     let for_clients = listeners::finish(layers, mistakes);
     check_open_addresses(layers, &for_clients, mistakes);
     check_hosts(layers, mistakes);
+    let events = events(layers, mistakes);
     let http = http(layers, mistakes);
     access::check(layers, mistakes);
     cluster::check(layers, mistakes);
@@ -49,6 +51,7 @@ pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         log_format: if layers.text("log.format")? == "json" { LogFormat::Json } else { LogFormat::Human },
         shutdown_grace: layers.time("shutdown.grace")?,
         mqtt: mqtt(layers)?,
+        events,
         retention: retention(layers)?,
         storage: storage(layers, workers)?,
         metrics: layers.switch("metrics.enabled")?,
@@ -65,6 +68,15 @@ fn http(layers: &Layers, mistakes: &mut Mistakes) -> Option<Http> {
         tls: tls.then(|| listeners::own_tls(layers, "tls", "http.tls", mistakes)),
         plain_login: layers.switch("http.plain_login")?,
     })
+}
+
+fn events(layers: &Layers, mistakes: &mut Mistakes) -> EventKinds {
+    let names = layers.list("events.publish").unwrap_or_default();
+    for name in names.iter().filter(|name| EventKind::named(name).is_none()) {
+        let text = format!("`{name}` is none of {}", EventKind::ALL.map(EventKind::name).join(", "));
+        mistakes.add(layers.origin("events.publish"), "events.publish", text);
+    }
+    names.iter().filter_map(|name| EventKind::named(name)).collect()
 }
 
 fn mqtt(layers: &Layers) -> Option<Mqtt> {

@@ -179,6 +179,7 @@ pub const KEYS: &[Key] = &[
     key("mqtt.retained_available", Kind::Switch, "true"),
     key("mqtt.replay", Kind::Switch, "true"),
     key("mqtt.sys_interval", seconds(0, 3_600), "10s"),
+    key("events.publish", Kind::List, ""),
     key("retention.age", seconds(60, 3650 * DAY), "7d"),
     key("retention.node_bytes", size(MIB, PIB), ""),
     key("retention.bytes", size(MIB, PIB), ""),

@@ -20,7 +20,7 @@ use crate::channel::{AccessChanged, Event};
 use crate::limits::{LIMITS_SETTING, Limits};
 use crate::shared_state::SharedState;
 use crate::state::access::{AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
-use crate::state::meta::Meta;
+use crate::state::meta::{INTEGRATIONS_LEVEL, Meta};
 
 /// Time for which changes of credentials are collected. Each collection costs a look at every connection.
 const COLLECT_TIME: Duration = Duration::from_millis(50);
@@ -77,6 +77,7 @@ impl AccessControl {
 
     /// Puts the rows of the meta group in force.
     pub(super) fn load(&mut self, meta: &Meta, workers: &mut WorkerQueues) {
+        self.follow_level(meta);
         let table = meta.access();
         self.stored.set_roles(documents(table, AccessKind::Role));
         self.stored.set_providers(documents(table, AccessKind::Provider), &self.files.secrets);
@@ -135,6 +136,13 @@ impl AccessControl {
         let change = AccessChanged { number: self.sent, policy, credentials };
         // In the order of the other events: a credential that was found before must not follow its change.
         workers.send_to_all(|| Event::AccessChanged(Box::new(change.clone())));
+    }
+
+    /// Tells the workers what the feature level of the cluster allows.
+    pub(super) fn follow_level(&self, meta: &Meta) {
+        if meta.level() >= INTEGRATIONS_LEVEL {
+            self.shared.demand().set_events_known();
+        }
     }
 
     /// Keeps a change until the feature level of the cluster is raised.

@@ -259,6 +259,7 @@ impl Hub {
     /// Handles an operation of the meta group. All nodes get all of them.
     fn meta_applied(&mut self, outcome: MetaOutcome, tag: Option<OnCommit>) {
         let (now, own) = (self.clock.monotonic(), self.node());
+        self.access.follow_level(self.groups.meta());
         match outcome {
             // After the founding this node can request its boot epoch.
             MetaOutcome::Done => self.lease.request_again(),

@@ -61,8 +61,8 @@ pub(super) enum RecordRun {
     },
     /// A message of an operator, with the reply.
     Published(PublishReply),
-    /// A will from the outbox of a session group.
-    Will {
+    /// A will or an event from the outbox of a session group.
+    Outbox {
         /// The session group.
         group: GroupId,
         /// Number of the outbox entry.

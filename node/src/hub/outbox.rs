@@ -1,4 +1,4 @@
-//! Tasks that session groups have for other groups: publish wills, leave shared subscriptions, remove the tokens of
+//! Tasks that session groups have for other groups: publish wills and events, leave shared subscriptions, remove the tokens of
 //! ended sessions. The leader of a session group carries out the entries of its outbox.
 
 use std::collections::BTreeMap;
@@ -12,11 +12,15 @@ use super::on_commit::{OnApplied, OnCommit};
 use super::proposals::ProposalQueue;
 use super::state_machines::StateMachines;
 use crate::access::may_publish_will;
+use crate::admin::Time;
 use crate::config::Fault;
-use crate::message::{Fences, Record, Token, low_epoch};
+use crate::event_message::EventMessage;
+use crate::events::EventKind;
+use crate::message::{Extension, ExtensionFields, Fences, Record, Token, low_epoch};
 use crate::metrics::Dropped;
 use crate::routing::{Partition, Routing};
 use crate::state::partition::{Boot, Ended};
+use crate::state::session::event::{Connected, ConnectionEvent, TAKEN_OVER};
 use crate::state::session::op::{Kind, OutboxDone, ShareLeave};
 use crate::state::session::outbox::{Entry, ForgetTokens, Task};
 use crate::state::session::record::Will;
@@ -66,13 +70,32 @@ impl OutboxProgress {
                     let token =
                         Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open };
                     let record = will_record(&will, groups.meta().publisher(&entry.client_id), token);
+                    let mut block = Vec::new();
+                    let record = Record {
+                        extension: will_names(&entry.client_id, &will, groups, &mut block),
+                        ..record
+                    };
                     let partition = groups.route.partition_of_slot(record.slot);
-                    proposals.push_will(partition, &record, (group, number));
+                    proposals.push_from_outbox(partition, &record, (group, number));
                     if Fault::WillTwice.is_in(groups.fault) {
                         let repeated = Record { token: None, ..record };
-                        proposals.push_will(partition, &repeated, (group, number));
+                        proposals.push_from_outbox(partition, &repeated, (group, number));
                     }
                 }
+                Some(Task::Event(event)) => event_message(&entry.client_id, &event).write(|record| {
+                    // Every leader proposes the open entries in order, so the partition has all lower ones before this one.
+                    let token = Token {
+                        incarnation: u64::from(group.get()) << 48,
+                        token: number,
+                        lowest_open: number,
+                    };
+                    let partition = groups.route.partition_of_slot(record.slot);
+                    proposals.push_from_outbox(
+                        partition,
+                        &Record { token: Some(token), ..record },
+                        (group, number),
+                    );
+                }),
                 Some(Task::LeaveShare(leave)) => {
                     let to = groups.route.session_group(&leave.share);
                     let op = ShareLeave { share: leave.share, client_id: entry.client_id, at: leave.at };
@@ -111,9 +134,50 @@ fn will_record(will: &Will, publisher: u64, token: Token) -> Record<'_> {
         expiry: will.expiry,
         token: Some(token),
         fences: Fences::default(),
+        extension: Default::default(),
         topic: &will.topic,
         properties: &will.properties,
         payload: &will.payload,
+    }
+}
+
+/// The names of the client of a will, if an integration reads its topic.
+fn will_names<'a>(client_id: &str, will: &Will, groups: &Groups, block: &'a mut Vec<u8>) -> Extension<'a> {
+    if !groups.leaders.shared().demand().index().of_topic(&will.topic, &mut Vec::new()).names {
+        return Extension::default();
+    }
+    let (user, common_name) = match &will.client {
+        Some(client) => (client.user.as_deref(), client.common_name.as_deref()),
+        None => (Some(&*will.username).filter(|user| !user.is_empty()), None),
+    };
+    ExtensionFields { client_id: Some(client_id), user, common_name, copy: false }.encode(block)
+}
+
+/// Fields that only `connected` or only `disconnected` has.
+#[derive(serde::Serialize)]
+#[serde(untagged)]
+enum EventDetails<'a> {
+    Connected(Connected),
+    Disconnected { reason: &'a str, taken_over: bool },
+}
+
+fn event_message<'a>(client_id: &'a str, event: &'a ConnectionEvent) -> EventMessage<'a, EventDetails<'a>> {
+    let reason = event.reason.as_str();
+    let (kind, details) = match event.connected {
+        Some(connected) => (EventKind::Connected, EventDetails::Connected(connected)),
+        None => {
+            (EventKind::Disconnected, EventDetails::Disconnected { reason, taken_over: reason == TAKEN_OVER })
+        }
+    };
+    EventMessage {
+        event: kind,
+        client_id: Some(client_id),
+        user: event.user.as_deref(),
+        address: Some(&event.peer),
+        node: event.node,
+        time: Time(event.stamp),
+        epoch: Some(event.epoch),
+        details,
     }
 }
 

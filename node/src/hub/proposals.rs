@@ -94,10 +94,15 @@ impl ProposalQueue {
         tags.push(on_applied);
     }
 
-    /// Adds a will from the outbox of a session group to the next entry of its partition.
-    pub(super) fn push_will(&mut self, partition: Partition, record: &Record<'_>, origin: (GroupId, u64)) {
+    /// Adds a will or an event from the outbox of a session group to the next entry of its partition.
+    pub(super) fn push_from_outbox(
+        &mut self,
+        partition: Partition,
+        record: &Record<'_>,
+        origin: (GroupId, u64),
+    ) {
         let (group, number) = origin;
-        self.push_record(partition, record, RecordRun::Will { group, number });
+        self.push_record(partition, record, RecordRun::Outbox { group, number });
     }
 
     /// Adds a message of an operator to the next entry of its partition.
@@ -218,7 +223,7 @@ impl ProposalQueue {
                     let _ = reply.send(PublishOutcome::Stored);
                     first += 1;
                 }
-                RecordRun::Will { group, number } => {
+                RecordRun::Outbox { group, number } => {
                     self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
                     first += 1;
                 }

@@ -88,7 +88,7 @@ impl PartitionAnswer {
             self.next = offset + 1;
             let partition = question.partition;
             let position = HistoryPosition { time: self.time, partition: partition.get(), offset };
-            if position > question.after && question.filter.selects(&record) {
+            if position > question.after && !record.is_copy() && question.filter.selects(&record) {
                 let mut bytes = Vec::new();
                 record.encode(&mut bytes);
                 self.messages.push(LoggedMessage {

@@ -5,18 +5,20 @@
 //! | bytes | field |
 //! |---|---|
 //! | 4 | length of what follows |
-//! | 1 | flags: QoS in bits 0..=1, then retain, expiry, token, properties, fences |
+//! | 1 | flags: QoS in bits 0..=1, then retain, expiry, token, properties, fences, extension |
 //! | 2 | slot of the topic name |
 //! | 8 | publisher: keyed hash of its client id |
 //! | 4 | owner epoch of the publisher, low half |
 //! | 4 | message expiry interval in seconds, if flagged |
 //! | 24 | token: incarnation, token, lowest open token, if flagged |
 //! | 2 + 16 n | fences: node and boot of each, if flagged |
+//! | 4 + n | [`Extension`], if flagged |
 //! | 2 + n | topic name |
 //! | 4 + n | properties to forward, as on the wire, if flagged |
 //! | rest | payload |
 
 mod entry;
+mod extension;
 mod fence;
 
 #[cfg(test)]
@@ -25,6 +27,7 @@ mod tests;
 use holdfast_codec::Qos;
 
 pub use entry::{EntryFlags, Records, assemble, fenced_ordinals, records};
+pub use extension::{Extension, ExtensionFields};
 pub use fence::{Fence, Fences, epoch_below, low_epoch};
 
 const RETAIN: u8 = 0b0000_0100;
@@ -32,6 +35,7 @@ const EXPIRY: u8 = 0b0000_1000;
 const TOKEN: u8 = 0b0001_0000;
 const PROPERTIES: u8 = 0b0010_0000;
 const FENCES: u8 = 0b0100_0000;
+const EXTENSION: u8 = 0b1000_0000;
 
 /// Identifies a QoS 2 publish or a will, so that its partition stores it only once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,6 +79,8 @@ pub struct Record<'a> {
     pub token: Option<Token>,
     /// From this record on, lower owner epochs of its publisher are refused in its partition.
     pub fences: Fences<'a>,
+    /// Data for integrations. Only the topics that they read have it.
+    pub extension: Extension<'a>,
     /// Topic Name.
     pub topic: &'a str,
     /// Properties to forward unaltered, as on the wire, in order.
@@ -84,6 +90,12 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
+    /// Whether it is the copy of a QoS 0 message. Only integrations read it: all others got the message itself.
+    #[inline]
+    pub fn is_copy(&self) -> bool {
+        self.extension.is_copy()
+    }
+
     /// Flags that an entry with this record needs.
     pub fn entry_flags(&self) -> EntryFlags {
         let stateful = self.retain || self.token.is_some() || !self.fences.is_empty();
@@ -99,7 +111,8 @@ impl<'a> Record<'a> {
             | if self.expiry.is_some() { EXPIRY } else { 0 }
             | if self.token.is_some() { TOKEN } else { 0 }
             | if self.properties.is_empty() { 0 } else { PROPERTIES }
-            | if self.fences.is_empty() { 0 } else { FENCES };
+            | if self.fences.is_empty() { 0 } else { FENCES }
+            | if self.extension.0.is_empty() { 0 } else { EXTENSION };
         let mut head = [0u8; 19];
         head[4] = flags;
         head[5..7].copy_from_slice(&self.slot.to_le_bytes());
@@ -115,6 +128,11 @@ impl<'a> Record<'a> {
             out.extend_from_slice(&token.lowest_open.to_le_bytes());
         }
         self.fences.encode(out);
+        if !self.extension.0.is_empty() {
+            let len = u32::try_from(self.extension.0.len()).expect("a block has three names");
+            out.extend_from_slice(&len.to_le_bytes());
+            out.extend_from_slice(self.extension.0);
+        }
         let topic_len = u16::try_from(self.topic.len()).expect("a topic name is at most 65535 bytes");
         out.extend_from_slice(&topic_len.to_le_bytes());
         out.extend_from_slice(self.topic.as_bytes());
@@ -162,6 +180,14 @@ impl<'a> Record<'a> {
         } else {
             Fences::default()
         };
+        let extension = if flags & EXTENSION != 0 {
+            let (len, rest) = take_u32(body)?;
+            let (block, rest) = rest.split_at_checked(len as usize)?;
+            body = rest;
+            Extension(block)
+        } else {
+            Extension::default()
+        };
         let (topic_len, body) = take_u16(body)?;
         let topic_len = usize::from(topic_len);
         let topic = std::str::from_utf8(body.get(..topic_len)?).ok()?;
@@ -182,6 +208,7 @@ impl<'a> Record<'a> {
             expiry,
             token,
             fences,
+            extension,
             topic,
             properties,
             payload: body,

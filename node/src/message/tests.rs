@@ -14,6 +14,7 @@ impl<'a> Record<'a> {
             expiry: None,
             token: None,
             fences: Fences::default(),
+            extension: Default::default(),
             topic,
             properties: &[],
             payload,
@@ -107,4 +108,25 @@ fn an_epoch_is_below_a_later_one_around_the_wrap() {
         assert!(epoch_below(lower, higher) && !epoch_below(higher, lower), "{lower} {higher}");
     }
     assert!(!epoch_below(5, 5));
+}
+
+#[test]
+fn every_combination_of_names_is_decoded() {
+    for set in 0..16 {
+        let name = |bit: u8, name| (set & bit != 0).then_some(name);
+        let fields = ExtensionFields {
+            client_id: name(1, "pump"),
+            user: name(2, ""),
+            common_name: name(4, "cn"),
+            copy: set & 8 != 0,
+        };
+        let (mut block, mut bytes) = (Vec::new(), Vec::new());
+        let original = Record { extension: fields.encode(&mut block), ..record() };
+        original.encode(&mut bytes);
+        let decoded = Record::decode(&bytes).unwrap().0;
+        assert_eq!(decoded, original);
+        let block = decoded.extension;
+        let (client_id, user, common_name) = (block.client_id(), block.user(), block.common_name());
+        assert_eq!(ExtensionFields { client_id, user, common_name, copy: decoded.is_copy() }, fields);
+    }
 }

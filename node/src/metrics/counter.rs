@@ -51,10 +51,14 @@ pub enum Dropped {
     NotAuthorized,
     /// QoS 0: a rate limit of the client.
     Limited,
+    /// The copy of a QoS 0 message for integrations was not stored.
+    IntegrationCopy,
+    /// A lifecycle event other than `connected` and `disconnected` was not stored.
+    LifecycleEvent,
 }
 
 impl Dropped {
-    const LABELS: [&str; 12] = [
+    const LABELS: [&str; 14] = [
         "outgoing_full",
         "expired",
         "packet_too_large",
@@ -67,7 +71,14 @@ impl Dropped {
         "reserved_topic",
         "not_authorized",
         "limited",
+        "integration_copy",
+        "lifecycle_event",
     ];
+
+    /// Name in metrics and events.
+    pub fn label(self) -> &'static str {
+        Self::LABELS[self as usize]
+    }
 
     /// Counts messages outside of workers, which have [`Counters`].
     pub fn add(self, messages: u32) {
@@ -216,7 +227,7 @@ pub struct Counters {
     pub messages_out: [u64; 3],
     /// Opened connections.
     pub opened: u64,
-    pub(super) dropped: [u64; 12],
+    pub(super) dropped: [u64; Dropped::LABELS.len()],
     connects: [u64; 11],
     limited: [u64; 11],
     pub(super) closed: [u64; 8],
@@ -230,7 +241,7 @@ struct Handles {
     bytes_out: [Counter; 16],
     messages_in: [Counter; 3],
     messages_out: [Counter; 3],
-    dropped: [Counter; 12],
+    dropped: [Counter; Dropped::LABELS.len()],
     connects: [Counter; 11],
     limited: [Counter; 11],
     closed: [Counter; 8],
@@ -248,7 +259,7 @@ impl Counters {
             messages_in: [0; 3],
             messages_out: [0; 3],
             opened: 0,
-            dropped: [0; 12],
+            dropped: [0; Dropped::LABELS.len()],
             connects: [0; 11],
             limited: [0; 11],
             closed: [0; 8],

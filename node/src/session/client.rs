@@ -17,6 +17,8 @@ use crate::metrics::Limited;
 pub struct SessionClient {
     /// Whether it is another broker's bridge. It does not get its own messages back, and it sees the RETAIN flag.
     pub bridge: bool,
+    /// Whether it gets the copies of QoS 0 messages from the log. Only integrations do.
+    pub reads_copies: bool,
     /// Its rules. `None`: no access is configured, so it may do everything.
     access: Option<Box<SecurityContext>>,
     /// The mechanism by which it has authenticated and may do so again.
@@ -53,6 +55,11 @@ impl SessionClient {
     /// Its verified user name.
     pub fn user(&self) -> Option<&str> {
         self.access.as_ref()?.principal().user.as_deref()
+    }
+
+    /// The Common Name of its certificate.
+    pub fn common_name(&self) -> Option<&str> {
+        self.access.as_ref()?.principal().common_name.as_deref()
     }
 
     /// The stored credential by which it has authenticated.

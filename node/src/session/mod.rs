@@ -22,6 +22,7 @@ use std::sync::Arc;
 use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::GroupId;
 
+use crate::message::ExtensionFields;
 use crate::routing::Partition;
 use crate::topic::matches_filter;
 pub use alias::{AliasesIn, AliasesOut, TopicAliases};
@@ -168,6 +169,12 @@ impl Session {
     pub fn may_match_unstarted(&self, topic: &str) -> bool {
         let matches = |new: &Subscription| new.starts.is_none() && matches_filter(new.plain(), topic);
         self.requests.unstarted > 0 && self.plain_subscriptions().any(matches)
+    }
+
+    /// The names of the client, for the records of its messages.
+    pub fn names(&self) -> ExtensionFields<'_> {
+        let (user, common_name) = (self.client.user(), self.client.common_name());
+        ExtensionFields { client_id: Some(&self.client_id), user, common_name, copy: false }
     }
 
     /// The fences that a record for this partition carries, if any.

@@ -27,7 +27,11 @@ pub use op::{
 /// | level | new |
 /// | --- | --- |
 /// | 2 | rows of access control in the meta group and in session groups |
-pub const LEVEL: u32 = 2;
+/// | 3 | integrations, the extension block of records, lifecycle events |
+pub const LEVEL: u32 = 3;
+
+/// Feature level from which integrations, extension blocks and lifecycle events exist.
+pub const INTEGRATIONS_LEVEL: u32 = 3;
 
 /// Feature level from which rows of access control exist.
 pub const ACCESS_LEVEL: u32 = 2;

@@ -54,6 +54,7 @@ impl Value {
             expiry: None,
             token: None,
             fences: Fences::default(),
+            extension: Default::default(),
             topic: &self.topic,
             properties: &[],
             payload: self.text.as_bytes(),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_codec::{Auth, Connect, ReasonCode, Version};
 
+use super::client_events::{authentication_failed, will_refused};
 use super::close::Close;
 use super::conn::{AcceptedConnect, PendingAuthentication, Phase, ScramProof};
 use super::connections::Connections;
@@ -77,11 +78,13 @@ impl Authentication {
         let first = properties.auth_data.unwrap_or_default();
         let scram = mechanism.map(|mechanism| ScramExchange::begin(mechanism, first));
         if let Some(None) = scram {
+            authentication_failed(conns, key, &connect.attach.client_id, packet.username, "credentials");
             return ConnectStep::Refuse(packet.version, ReasonCode::NotAuthorized);
         }
         let scram = scram.flatten();
         let user = scram.as_ref().map(|scram| scram.user()).or(packet.username);
         if is_blocked(conns, key, &policy, &connect.attach.client_id, user) {
+            authentication_failed(conns, key, &connect.attach.client_id, user, "blocked");
             return ConnectStep::Refuse(connect.pending.version, ReasonCode::Banned);
         }
         let login = Login {
@@ -237,6 +240,7 @@ impl Authentication {
         record_authentication(Duration::from_millis(due - pending.since));
         let (peer, client_id) = (conn.peer.address(), &client.client_id);
         tracing::debug!(%peer, client_id, ?reasons, "refused: wrong user name or password, or none");
+        authentication_failed(conns, key, client_id, client.user.as_deref(), "credentials");
         shared.logins.refused(client, reasons, now.wall);
     }
 
@@ -316,6 +320,7 @@ fn accept(
     }
     record_authentication(Duration::from_millis(now.monotonic - pending.since));
     if is_blocked(conns, key, &policy, &principal.client_id, principal.user.as_deref()) {
+        authentication_failed(conns, key, &principal.client_id, principal.user.as_deref(), "blocked");
         return ConnectStep::Refuse(pending.connect.pending.version, ReasonCode::Banned);
     }
     if let Some(certificate) = conns.get(key).and_then(|conn| conn.peer.certificate()) {
@@ -326,11 +331,17 @@ fn accept(
     let mechanism = pending.attempt.scram().map(|scram| scram.mechanism());
     let proof = mechanism.zip(proof).map(|(mechanism, message)| ScramProof { mechanism, message });
     pending.connect.pending.scram = proof;
-    admit(&policy, pending.connect, principal)
+    admit(conns, key, &policy, pending.connect, principal)
 }
 
 /// Finds the rules for a client that has authenticated.
-fn admit(policy: &Arc<Policy>, mut connect: AcceptedConnect, principal: Principal) -> ConnectStep {
+fn admit(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    policy: &Arc<Policy>,
+    mut connect: AcceptedConnect,
+    principal: Principal,
+) -> ConnectStep {
     let AcceptedConnect { pending, attach } = &mut connect;
     let refuse = |reason| ConnectStep::Refuse(pending.version, reason);
     let mut context = match SecurityContext::new(policy, principal) {
@@ -340,6 +351,7 @@ fn admit(policy: &Arc<Policy>, mut connect: AcceptedConnect, principal: Principa
     };
     if let Some(will) = &mut attach.will {
         if !context.may_publish(&will.topic) {
+            will_refused(conns, key, &attach.client_id, context.principal().user.as_deref(), &will.topic);
             return refuse(ReasonCode::NotAuthorized);
         }
         set_client(will, context.principal());

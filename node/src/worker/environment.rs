@@ -8,6 +8,8 @@ use std::sync::atomic::AtomicUsize;
 use holdfast_log::GroupId;
 
 use super::counters::WorkerCounters;
+use super::event_queue::EventQueue;
+use super::local_demand::LocalDemand;
 use super::settings::Settings;
 use super::topic_counts::TopicCounts;
 use crate::channel::{
@@ -84,6 +86,8 @@ pub(super) struct Environment {
     pub(super) counters: WorkerCounters,
     pub(super) out: Outgoing,
     pub(super) topic_counts: TopicCounts,
+    pub(super) demand: LocalDemand,
+    pub(super) events: EventQueue,
     last_request: u64,
 }
 
@@ -97,8 +101,16 @@ impl Environment {
             counters,
             out,
             topic_counts: TopicCounts::default(),
+            demand: LocalDemand::default(),
+            events: EventQueue::default(),
             last_request: 0,
         }
+    }
+
+    /// Follows a changed demand for names, copies and events.
+    #[inline]
+    pub(super) fn update_demand(&mut self) {
+        self.demand.update(self.context.shared.demand(), self.settings.events);
     }
 
     /// The monotonic clock in whole seconds.

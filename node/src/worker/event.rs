@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_codec::ReasonCode;
 use holdfast_log::{Entry, GroupId};
 
+use super::client_events;
 use super::publisher::SettleAction;
 use super::requests::RequestKey;
 use super::shared::MemberFinished;
@@ -147,7 +148,7 @@ impl Worker {
         let phase = conn.map(|conn| std::mem::replace(&mut conn.phase, Phase::Closing));
         let Some(Phase::Connecting(mut pending)) = phase else {
             // The client has gone meanwhile.
-            return self.detach_unused(attached);
+            return self.detach_unused(key, attached);
         };
         let session = connect::session(&self.conns.env, &mut pending, attached);
         self.cursors.session_opened(&session);
@@ -217,9 +218,11 @@ impl Worker {
     }
 
     /// Releases the session of a connection that ended before its CONNECT was committed.
-    fn detach_unused(&mut self, attached: &Attached) {
+    fn detach_unused(&mut self, key: ConnectionKey, attached: &Attached) {
         let core = &attached.record.core;
-        let detach = Detach { client_id: core.client_id.clone(), epoch: core.epoch, ..Detach::default() };
+        let event = client_events::of_detach(&mut self.conns, key, &core.client_id, Close::Lost);
+        let detach =
+            Detach { client_id: core.client_id.clone(), epoch: core.epoch, event, ..Detach::default() };
         let env = &mut self.conns.env;
         env.send_unanswered_op(env.context.route.session_group(&core.client_id), Kind::Detach(detach));
     }
@@ -403,6 +406,8 @@ impl Worker {
         self.delivery.remove_watchers(&self.conns.env, false);
         let env = &mut self.conns.env;
         env.out.topic_counts = env.topic_counts.take_complete(env.now.wall).or(env.out.topic_counts.take());
+        env.update_demand();
+        client_events::write_counts(env);
         env.counters.publish(env.context.shared.totals());
     }
 

@@ -9,7 +9,7 @@ use holdfast_codec::{
 use super::authentication::ConnectStep;
 use super::conn::AcceptedConnect;
 use super::delivery_cutoff::DeliveryCutoff;
-use super::{Close, Phase, Worker, connect, qos2_inbound};
+use super::{Close, Phase, Worker, client_events, connect, qos2_inbound};
 use crate::channel::{ConnectionKey, Request};
 use crate::state::session::op::Kind;
 
@@ -18,6 +18,7 @@ impl Worker {
     /// packet, or must wait because reading is paused.
     pub fn input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {
         self.conns.env.now = self.now;
+        self.conns.env.update_demand();
         let used = self.handle_input(key, bytes);
         self.conns.input_handled(key);
         used
@@ -163,7 +164,7 @@ impl Worker {
 
     /// Accepts or refuses a client, once that is decided.
     pub(super) fn continue_connect(&mut self, key: ConnectionKey, step: ConnectStep) -> Result<(), Close> {
-        let AcceptedConnect { pending, attach } = match step {
+        let AcceptedConnect { pending, mut attach } = match step {
             ConnectStep::Attach(connect) => *connect,
             ConnectStep::Wait => return Ok(()),
             ConnectStep::Refuse(version, reason) => return self.refuse_connect(key, version, reason),
@@ -175,6 +176,8 @@ impl Worker {
         }
         let listener_has_room = self.conns.get(key).is_some_and(|conn| conn.peer.admit());
         let env = &mut self.conns.env;
+        let user = pending.access.as_ref().and_then(|access| access.principal().user.as_deref());
+        attach.events = client_events::of_attach(env, user);
         let connected = env.context.connected_clients.fetch_add(1, Ordering::Relaxed);
         let group = env.context.route.session_group(&attach.client_id);
         if listener_has_room && connected < env.settings.connections_max {

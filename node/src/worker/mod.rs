@@ -11,6 +11,7 @@
 mod input;
 mod event;
 mod closing;
+mod on_demand;
 mod publisher;
 mod qos2_inbound;
 mod qos0;
@@ -26,9 +27,12 @@ mod watchers;
 mod subscriptions;
 mod subscription_index;
 mod filter_counts;
+mod client_events;
 mod connections;
 mod conn;
 mod environment;
+mod event_queue;
+mod local_demand;
 mod topic_counts;
 mod tail;
 mod encoded;
@@ -183,6 +187,7 @@ impl Worker {
         self.conns.end_turn_of_totals();
         self.cursors.commit_urgent(&mut self.conns, &self.delivery.tails);
         let env = &mut self.conns.env;
+        self.publisher.add_events(env);
         self.publisher.send_batches(env);
         self.dispatcher.end_turn(env, &self.delivery.tails);
         self.qos0.flush(env, &self.dispatcher);
@@ -269,7 +274,9 @@ impl Worker {
         let (unsettled, unanswered) = (session.inbound.unsettled(), session.requests.unanswered > 0);
         self.publisher.drop_deferred(session);
         self.cursors.session_closed(session);
-        let detach = Detach { client_id, epoch, discard_will, expiry, window };
+        self.conns.env.update_demand();
+        let event = client_events::of_detach(&mut self.conns, key, &client_id, close);
+        let detach = Detach { client_id, epoch, discard_will, expiry, window, event };
         self.closing.begin(&mut self.conns.env, key, detach, unsettled);
         if unanswered {
             self.requests.remove_connection(key);

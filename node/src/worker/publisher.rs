@@ -7,6 +7,7 @@ use std::rc::Rc;
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack, topic_name_valid};
 use smallvec::SmallVec;
 
+use super::client_events;
 use super::close::Close;
 use super::connect::is_reserved;
 use super::connections::Connections;
@@ -29,6 +30,10 @@ pub(super) struct Publisher {
     pub(super) deferring: Vec<ConnectionKey>,
     /// Bytes of publishes that are not settled.
     pub(super) unsettled_bytes: usize,
+    /// Bytes of copies and events that are not settled.
+    pub(super) unawaited_bytes: usize,
+    /// Buffer for the extension block of a record.
+    pub(super) block: Vec<u8>,
     /// Number of refusals that the hub has reported.
     refusals: u64,
 }
@@ -46,12 +51,23 @@ struct PartitionBatch {
 /// A record that is not settled.
 #[derive(Clone, Copy, Debug)]
 struct UnsettledRecord {
-    connection: ConnectionKey,
-    /// Its number in the session's order of acknowledgements.
-    number: u64,
-    /// Whether it carries the fences of its session.
-    fences: bool,
+    waiter: Waiter,
     bytes: u32,
+}
+
+/// The party that waits until a record is settled.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Waiter {
+    /// The client that has published it.
+    Client {
+        key: ConnectionKey,
+        /// Its number in the session's order of acknowledgements.
+        number: u64,
+        /// Whether it carries the fences of its session.
+        fences: bool,
+    },
+    /// Nobody. A refused record is counted for this reason.
+    Nobody(Dropped),
 }
 
 /// Acknowledgement that a publish needs.
@@ -87,17 +103,27 @@ impl Publisher {
     pub(super) fn new(partitions: u16) -> Self {
         let mut batches = Vec::new();
         batches.resize_with(usize::from(partitions), PartitionBatch::default);
-        Self { batches, filled: Vec::new(), deferring: Vec::new(), unsettled_bytes: 0, refusals: 0 }
+        Self {
+            batches,
+            filled: Vec::new(),
+            deferring: Vec::new(),
+            unsettled_bytes: 0,
+            unawaited_bytes: 0,
+            block: Vec::new(),
+            refusals: 0,
+        }
     }
 
     /// The node serves under another boot epoch: nothing of the old one is settled any more.
     pub(super) fn clear(&mut self) {
         for batch in &mut self.batches {
             let unsettled = std::mem::take(&mut batch.unsettled);
-            self.unsettled_bytes -= unsettled.iter().map(|record| record.bytes as usize).sum::<usize>();
+            let awaited = unsettled.iter().filter(|record| matches!(record.waiter, Waiter::Client { .. }));
+            self.unsettled_bytes -= awaited.map(|record| record.bytes as usize).sum::<usize>();
             *batch = PartitionBatch::default();
         }
         self.filled.clear();
+        self.unawaited_bytes = 0;
         self.refusals = 0;
     }
 
@@ -142,6 +168,7 @@ impl Publisher {
         if !session.client.may_publish(topic) {
             let closes = session.version < Version::V5 && conns.env.settings.close_refused_3x;
             conns.env.counters.dropped(Dropped::NotAuthorized);
+            client_events::authorization_failed(conns, key, "publish", topic);
             if closes {
                 return Err(Close::ByBroker(ReasonCode::NotAuthorized));
             }
@@ -157,29 +184,48 @@ impl Publisher {
             expiry: publish.properties.message_expiry,
             token: None,
             fences: Fences::default(),
+            extension: Default::default(),
             topic,
             properties: &properties,
             payload: publish.payload,
         };
         let follows_logged = session.inbound.logged_qos0 > 0;
         conns.env.topic_counts.count(&record, conns.env.now.wall);
-        match (publish.qos, publish.packet_id) {
-            (Qos::AtMostOnce, _) if publish.retain => {
-                self.publish_logged(conns, key, record, AckForm { ack: Ack::None, packet_id: 0 });
+        if publish.qos > Qos::AtMostOnce || publish.retain {
+            if !conns.env.demand.of_topic(topic).names {
+                return self.store(conns, key, record, publish);
             }
-            (Qos::AtMostOnce, _) if follows_logged => {
-                // An earlier retained message is still on its way through the log.
-                let mut bytes = Vec::new();
-                record.encode(&mut bytes);
-                self.defer(conns, key, deferred_qos0(bytes));
-            }
-            (Qos::AtMostOnce, _) => qos0.route(conns, &record),
-            (Qos::AtLeastOnce, Some(id)) => {
-                self.publish_logged(conns, key, record, AckForm { ack: Ack::PubAck, packet_id: id.get() });
-            }
-            (Qos::ExactlyOnce, Some(_)) => return self.publish_qos2(conns, key, record, publish),
-            _ => unreachable!("the codec gives QoS 1 and 2 an identifier"),
+            let mut block = std::mem::take(&mut self.block);
+            let extension = conns.open_session(key).names().encode(&mut block);
+            self.store(conns, key, Record { extension, ..record }, publish)?;
+            self.block = block;
+        } else if follows_logged {
+            // An earlier retained message is still on its way through the log.
+            let mut bytes = Vec::new();
+            record.encode(&mut bytes);
+            self.defer(conns, key, deferred_qos0(bytes));
+        } else {
+            self.publish_qos0(conns, qos0, key, &record);
         }
+        Ok(())
+    }
+
+    /// Sends the record of a PUBLISH on its way to the log.
+    #[inline]
+    fn store(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        record: Record<'_>,
+        publish: &Publish<'_>,
+    ) -> Result<(), Close> {
+        let ack = match publish.qos {
+            Qos::AtMostOnce => Ack::None,
+            Qos::AtLeastOnce => Ack::PubAck,
+            Qos::ExactlyOnce => return self.publish_qos2(conns, key, record, publish),
+        };
+        let packet_id = publish.packet_id.map_or(0, PacketId::get);
+        self.publish_logged(conns, key, record, AckForm { ack, packet_id });
         Ok(())
     }
 
@@ -213,7 +259,7 @@ impl Publisher {
     ) -> Result<(), Close> {
         conns.env.counters.limited(limit);
         let Some(packet_id) = publish.packet_id else {
-            conns.env.counters.dropped(Dropped::Limited);
+            client_events::message_dropped(conns, key.slot, Dropped::Limited, publish.topic);
             return Ok(());
         };
         let ack = if publish.qos == Qos::ExactlyOnce { Ack::PubRec } else { Ack::PubAck };
@@ -263,8 +309,8 @@ impl Publisher {
             return self.defer(conns, key, deferred);
         }
         let number = session.inbound.push(packet_id, ack);
-        let unsettled = UnsettledRecord { connection: key, number, fences, bytes: 0 };
-        self.add_record(partition, flags, unsettled, |batch| record.encode(batch));
+        let waiter = Waiter::Client { key, number, fences };
+        self.add_record(partition, flags, waiter, |batch| record.encode(batch));
     }
 
     /// Puts a deferred publish into the batch of its partition.
@@ -276,29 +322,33 @@ impl Publisher {
         deferred: &DeferredPublish,
     ) {
         let number = conns.open_session(key).inbound.push(deferred.packet_id, deferred.ack);
-        let unsettled = UnsettledRecord { connection: key, number, fences: deferred.fences, bytes: 0 };
+        let waiter = Waiter::Client { key, number, fences: deferred.fences };
         let record = &deferred.record;
-        self.add_record(partition, deferred.flags, unsettled, |batch| batch.extend_from_slice(record));
+        self.add_record(partition, deferred.flags, waiter, |batch| batch.extend_from_slice(record));
     }
 
-    fn add_record(
+    pub(super) fn add_record(
         &mut self,
         partition: Partition,
         flags: EntryFlags,
-        mut unsettled: UnsettledRecord,
+        waiter: Waiter,
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
         let batch = &mut self.batches[partition.index()];
         let before = batch.bytes.len();
         encode(&mut batch.bytes);
         let bytes = batch.bytes.len() - before;
-        unsettled.bytes = u32::try_from(bytes).expect("a record fits a packet");
+        let unsettled =
+            UnsettledRecord { waiter, bytes: u32::try_from(bytes).expect("a record fits a packet") };
         batch.flags = batch.flags.or(flags);
         if batch.count == 0 {
             self.filled.push(partition);
         }
         batch.count += 1;
-        self.unsettled_bytes += bytes;
+        match waiter {
+            Waiter::Client { .. } => self.unsettled_bytes += bytes,
+            Waiter::Nobody(_) => self.unawaited_bytes += bytes,
+        }
         batch.unsettled.push_back(unsettled);
     }
 
@@ -336,23 +386,29 @@ impl Publisher {
             run.count = left;
             let batch = &mut self.batches[run.partition.index()];
             let record = batch.unsettled.pop_front().expect("as many are unsettled as were sent");
+            let (key, number, fences) = match record.waiter {
+                Waiter::Client { key, number, fences } => (key, number, fences),
+                Waiter::Nobody(dropped) => {
+                    self.unawaited_bytes -= record.bytes as usize;
+                    conns.env.counters.dropped_some(dropped, u32::from(run.refused.is_some()));
+                    continue;
+                }
+            };
             self.unsettled_bytes -= record.bytes as usize;
-            let key = record.connection;
             let Some(session) = conns.session(key) else { return Some(SettleAction::SettledAfterClose(key)) };
             let reason = match run.refused {
                 None => ReasonCode::Success,
                 Some(Refused::Full) => ReasonCode::QuotaExceeded,
                 Some(Refused::Fenced) => {
                     // The session has another owner. The client gets no acknowledgement, and its connection ends.
-                    session.inbound.settle(record.number, ReasonCode::SessionTakenOver);
+                    session.inbound.settle(number, ReasonCode::SessionTakenOver);
                     return Some(SettleAction::Close(key, Close::ByBroker(ReasonCode::SessionTakenOver)));
                 }
             };
-            if let Some(fencing) = session.fencing.as_mut().filter(|_| record.fences && run.refused.is_none())
-            {
+            if let Some(fencing) = session.fencing.as_mut().filter(|_| fences && run.refused.is_none()) {
                 fencing.applied(run.partition);
             }
-            let forgotten = session.inbound.settle(record.number, reason);
+            let forgotten = session.inbound.settle(number, reason);
             if let Some(packet_id) = forgotten.filter(|_| session.durable()) {
                 self.record_refusal(conns, key, packet_id);
             }

@@ -156,7 +156,7 @@ impl Publisher {
                 self.send_deferred_record(conns, key, partition, &deferred);
             } else {
                 let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
-                qos0.route(conns, &record);
+                self.publish_qos0(conns, qos0, key, &record);
             }
         }
     }

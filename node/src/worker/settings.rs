@@ -3,6 +3,7 @@
 use holdfast_codec::Limits;
 
 use crate::config::Fault;
+use crate::events::EventKinds;
 
 /// Settings of a worker.
 #[derive(Clone, Debug)]
@@ -47,6 +48,8 @@ pub struct Settings {
     pub listeners: Vec<String>,
     /// Whether a client before MQTT 5.0 is disconnected when it publishes to a topic that it may not.
     pub close_refused_3x: bool,
+    /// Kinds of lifecycle events that are written also if no integration asks for them.
+    pub events: EventKinds,
     /// Fault for tests.
     pub fault: Option<Fault>,
 }
@@ -75,6 +78,7 @@ impl Default for Settings {
             share_window: 64,
             listeners: Vec::new(),
             close_refused_3x: false,
+            events: EventKinds::default(),
             fault: None,
         }
     }

@@ -216,7 +216,8 @@ pub(super) fn receiver_in_slot(
     position: LogPosition,
 ) -> Option<Receiver> {
     let ignore_filters = Fault::IgnoreFilter.is_in(conns.env.settings.fault);
-    let session = conns.session_at(slot)?;
+    let session =
+        conns.session_at(slot).filter(|session| !record.is_copy() || session.client.reads_copies)?;
     let mut receiver: Option<Receiver> = None;
     for subscription in session.plain_subscriptions() {
         let Some(starts) = &subscription.starts else { continue };

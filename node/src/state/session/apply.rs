@@ -6,15 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::event::{BY_OPERATOR, ConnectionEvent, NODE_LOST};
 use super::key;
 use super::op::{Attach, Detach, Kind, RequestNumber, Subscribe, Unsubscribe};
 use super::outbox::{ForgetTokens, LeaveShare, Outbox, Task};
+use super::outcome::{Attached, Outcome};
 use super::previous_owners::{EndedSession, OwnerHistory};
-use super::record::{Core, Owner, Position, SessionRecord, Subscription, Window, put_replay};
+use super::record::{Core, Position, SessionRecord, Subscription, Window, put_replay};
 use super::share::Shares;
 use super::totals::Totals;
-use crate::message::Fence;
-use crate::state::access::{AccessOutcome, AccessTable, OperationTime};
+use crate::state::access::{AccessTable, OperationTime};
 use crate::state::changes::Changes;
 
 /// Packet Identifiers that a CONNECT of a durable session reserves.
@@ -38,42 +39,6 @@ pub struct Sessions {
     /// Last epoch, incarnation, outbox number or version of a credential.
     pub(super) counter: u64,
     pub(super) access: AccessTable,
-}
-
-/// Result of an operation for its proposer.
-#[derive(Debug, PartialEq)]
-pub enum Outcome {
-    /// The CONNECT owns its session now.
-    Attached(Box<Attached>),
-    /// The session of the CONNECT belongs to another user, so nothing changed.
-    OwnedByAnother,
-    /// The operation is applied.
-    Done,
-    /// The proposer is no longer the owner, so nothing changed.
-    Stale,
-    /// The last pending will of this client id is published.
-    WillsPublished(String),
-    /// A session was removed; this connection owned it.
-    SessionRemoved(Option<Owner>),
-    /// Credentials were changed, or not.
-    Access(AccessOutcome),
-}
-
-/// Result of a CONNECT.
-#[derive(Debug, PartialEq)]
-pub struct Attached {
-    /// The session.
-    pub record: SessionRecord,
-    /// Session Present. MQTT 5.0, 3.2.2.1.1.
-    pub session_present: bool,
-    /// The connection that owned the client id until now.
-    pub previous: Option<Owner>,
-    /// Epoch of the last owner; 0 if there was none.
-    pub previous_epoch: u64,
-    /// Hash of the client id, as records contain it. The hub sets it before it answers the CONNECT.
-    pub publisher: u64,
-    /// Boots that the connection has to fence with its first messages. The hub sets them before it answers the CONNECT.
-    pub fences: Vec<Fence>,
 }
 
 /// Writes a window without its replays, which have rows of their own.
@@ -129,6 +94,9 @@ impl Sessions {
                 self.outbox.done(op.number, changes).map_or(Outcome::Done, Outcome::WillsPublished)
             }
             Kind::Forget(op) => {
+                self.add_event(&op.client_id, changes, |core| {
+                    ConnectionEvent::ended(stamp, core, BY_OPERATOR)
+                });
                 let core = self.sessions.get(&op.client_id).map(|record| &record.core);
                 let (owner, epoch) = core.map_or((None, 0), |core| (core.owner, core.epoch));
                 if let Some(owner) = owner {
@@ -170,6 +138,7 @@ impl Sessions {
             .map(|record| record.core.client_id.clone())
             .collect();
         for client_id in closed {
+            self.add_event(&client_id, changes, |core| ConnectionEvent::ended(stamp, core, NODE_LOST));
             self.freeze_tail(&client_id, changes);
             self.disconnect(stamp, &client_id, changes);
         }
@@ -204,6 +173,7 @@ impl Sessions {
         if let Some((Some(owner), epoch)) = before {
             self.previous_owners.add(id, owner, epoch, changes);
             self.freeze_tail(id, changes);
+            self.add_event(id, changes, |core| ConnectionEvent::taken_over(stamp, core, op));
             self.take_over(stamp, id, op.clean_start, changes);
         }
         let ends = self.sessions.get(id).is_some_and(|record| {
@@ -230,6 +200,7 @@ impl Sessions {
         core.keep_alive = op.keep_alive;
         core.peer.clone_from(&op.peer);
         core.username.clone_from(&op.username);
+        core.events.clone_from(&op.events);
         if core.durable() || session_present {
             // A new block of packet identifiers: those of the last connection may still be in use.
             record.window.reserved += PACKET_IDS_RESERVED;
@@ -237,8 +208,12 @@ impl Sessions {
         }
         changes.put(key::core(id), &record.core);
         changes.put_counter(self.counter);
+        let record = record.clone();
+        if let Some(event) = ConnectionEvent::attached(&record.core, op, session_present) {
+            self.add_task(id, Task::Event(Box::new(event)), changes);
+        }
         Outcome::Attached(Box::new(Attached {
-            record: record.clone(),
+            record,
             session_present,
             previous,
             previous_epoch: before.map_or(0, |(_, epoch)| epoch),
@@ -279,6 +254,9 @@ impl Sessions {
                 && core.expiry > 0
             {
                 core.expiry = expiry;
+            }
+            if let Some(event) = ConnectionEvent::detached(stamp, core, op) {
+                this.add_task(&op.client_id, Task::Event(Box::new(event)), changes);
             }
             this.disconnect(stamp, &op.client_id, changes);
             this.expire(stamp, changes);
@@ -448,6 +426,17 @@ impl Sessions {
         self.counter += 1;
         changes.put_counter(self.counter);
         self.outbox.add(self.counter, id, task, changes);
+    }
+
+    fn add_event(
+        &mut self,
+        id: &str,
+        changes: &mut Changes,
+        event: impl FnOnce(&Core) -> Option<ConnectionEvent>,
+    ) {
+        if let Some(event) = self.sessions.get(id).and_then(|record| event(&record.core)) {
+            self.add_task(id, Task::Event(Box::new(event)), changes);
+        }
     }
 
     fn remove_deadlines(&mut self, id: &str) {

@@ -5,10 +5,12 @@ mod lag;
 mod merge;
 mod load;
 mod apply;
+mod outcome;
 mod share;
 mod totals;
 mod previous_owners;
 pub mod outbox;
+pub mod event;
 pub mod op;
 pub mod record;
 mod key;
@@ -16,10 +18,11 @@ mod key;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{Attached, Outcome, Sessions};
+pub use apply::Sessions;
 pub use floors::FloorSearch;
 pub use lag::{Backlog, BacklogCount};
 pub use merge::by_client_id;
+pub use outcome::{Attached, Outcome};
 pub use record::position;
 pub use share::{Membership, Share};
 pub use totals::Totals;

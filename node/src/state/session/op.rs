@@ -2,7 +2,7 @@
 
 use crate::state::access::AccessOp;
 
-use super::record::{Intent, Owner, PendingRetained, Position, Subscription, Will, Window};
+use super::record::{Intent, Owner, PendingRetained, Position, Subscription, WantedEvents, Will, Window};
 
 /// All operations of one entry.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -116,6 +116,9 @@ pub struct Attach {
     /// A user that no longer exists, whose session the client replaces.
     #[prost(string, tag = "11")]
     pub replaced_user: String,
+    /// Lifecycle events to write; `None`: none.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub events: Option<Box<WantedEvents>>,
 }
 
 impl Attach {
@@ -143,6 +146,20 @@ pub struct Detach {
     /// Last cursor and window.
     #[prost(message, optional, tag = "5")]
     pub window: Option<Window>,
+    /// The event `disconnected`, if it is wanted.
+    #[prost(message, optional, boxed, tag = "6")]
+    pub event: Option<Box<DetachEvent>>,
+}
+
+/// Values of the event `disconnected` that only the node of the connection knows.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DetachEvent {
+    /// Reason why the connection has ended.
+    #[prost(string, tag = "1")]
+    pub reason: String,
+    /// Verified user name of the client.
+    #[prost(string, optional, tag = "2")]
+    pub user: Option<String>,
 }
 
 /// The messages of an owner that lost its session, or never had it, are all settled.

@@ -1,10 +1,11 @@
-//! Tasks of a session group for other groups: publish wills, leave shared subscriptions, remove tokens.
+//! Tasks of a session group for other groups: publish wills and events, leave shared subscriptions, remove tokens.
 //!
 //! An entry stays until the other group has committed it, so it takes effect once, also if the leader changes. The
 //! number of a will is also its token.
 
 use std::collections::BTreeMap;
 
+use super::event::ConnectionEvent;
 use super::op::RequestNumber;
 use super::record::Will;
 use crate::state::changes::Changes;
@@ -25,7 +26,7 @@ pub struct Entry {
     #[prost(string, tag = "1")]
     pub client_id: String,
     /// The task. `None` is a task of a later version: the replica stops.
-    #[prost(oneof = "Task", tags = "2, 3, 4")]
+    #[prost(oneof = "Task", tags = "2, 3, 4, 5")]
     pub task: Option<Task>,
 }
 
@@ -41,6 +42,9 @@ pub enum Task {
     /// Remove the tokens of an ended session from a partition.
     #[prost(message, tag = "4")]
     ForgetTokens(ForgetTokens),
+    /// Publish a lifecycle event. No CONNACK waits for it.
+    #[prost(message, tag = "5")]
+    Event(Box<ConnectionEvent>),
 }
 
 /// Leave a shared subscription.

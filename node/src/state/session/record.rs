@@ -289,6 +289,23 @@ pub struct Core {
     /// The last refused incoming QoS 2 messages, oldest first.
     #[prost(message, repeated, tag = "15")]
     pub refused: Vec<Refusal>,
+    /// Lifecycle events that were wanted at the last CONNECT.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub events: Option<Box<WantedEvents>>,
+}
+
+/// Lifecycle events that are wanted of a connection.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct WantedEvents {
+    /// Its start.
+    #[prost(bool, tag = "1")]
+    pub connected: bool,
+    /// Its end.
+    #[prost(bool, tag = "2")]
+    pub disconnected: bool,
+    /// Verified user name of the client.
+    #[prost(string, optional, tag = "3")]
+    pub user: Option<String>,
 }
 
 /// A session.

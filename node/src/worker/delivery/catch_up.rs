@@ -13,6 +13,7 @@ use crate::message::records;
 use crate::metrics::Dropped;
 use crate::routing::Partition;
 use crate::session::Lag;
+use crate::worker::client_events::{add_drops, message_dropped};
 use crate::worker::close::Close;
 use crate::worker::connections::Connections;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
@@ -133,7 +134,7 @@ fn deliver_entry(
         let position = LogPosition::new(partition, offset);
         let Some(receiver) = receiver_in_slot(conns, slot, &record, position) else { continue };
         let Some(expiry) = conns.env.expiry_left(&record, entry.stamp.get()) else {
-            conns.env.counters.dropped(Dropped::Expired);
+            message_dropped(conns, slot, Dropped::Expired, record.topic);
             continue;
         };
         delivery.encoded.clear();
@@ -184,6 +185,7 @@ pub(in crate::worker) fn log_read(
     let (mut next, requested_to) = (lag.next, lag.requested_to);
     if answer.truncated > next {
         conns.env.counters.lost_to_retention(answer.truncated - next);
+        add_drops(conns, key.slot, Dropped::RetentionGap, answer.truncated - next);
         if !durable {
             // The hard limit of retention applies. The client notices the gap, because its session ends.
             return Err(Close::ByBroker(ReasonCode::QuotaExceeded));

@@ -8,6 +8,7 @@ use crate::channel::ConnectionKey;
 use crate::message::{Records, records};
 use crate::metrics::Dropped;
 use crate::session::{Flight, Source, Step};
+use crate::worker::client_events::message_dropped;
 use crate::worker::close::Close;
 use crate::worker::connections::Connections;
 use crate::worker::encoded::PublishForm;
@@ -200,7 +201,7 @@ impl Delivery {
             // Its delivery has begun, so it is completed [MQTT-4.3.3-7]. Nothing is left of its interval.
             None if dup => Some(0),
             None => {
-                conns.env.counters.dropped(Dropped::Expired);
+                message_dropped(conns, key.slot, Dropped::Expired, record.topic);
                 return self.finish_flight(conns, key, packet_id);
             }
         };

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::Entry;
 
+use super::client_events::message_dropped;
 use super::conn::Phase;
 use super::connections::Connections;
 use super::encoded::{ClientForm, EncodedPublishes, PublishForm};
@@ -80,7 +81,7 @@ impl Delivery {
             let stamp = entry.stamp.get();
             for (offset, record) in (entry.base.get()..).zip(records(&entry.payload)) {
                 let Some(expiry) = conns.env.expiry_left(&record, stamp) else {
-                    conns.env.counters.dropped(Dropped::Expired);
+                    conns.env.counters.dropped_some(Dropped::Expired, u32::from(!record.is_copy()));
                     continue;
                 };
                 let position = LogPosition::new(partition.get(), offset);
@@ -109,6 +110,7 @@ impl Delivery {
         for receiver in receivers.iter() {
             if receiver.shared {
                 match receiver.slot.checked_sub(watchers::FIRST) {
+                    _ if message.record.is_copy() => {}
                     Some(at) => self.watchers.receive(conns.env.second(), at, message),
                     None => dispatcher.dispatch(&mut conns.env, receiver.slot, message),
                 }
@@ -129,7 +131,9 @@ impl Delivery {
                 self.offer(conns, receiver, message);
                 continue;
             };
-            if session.outbound.is_lagging(partition) {
+            if session.outbound.is_lagging(partition)
+                || message.record.is_copy() && !session.client.reads_copies
+            {
                 continue;
             }
             if session.may_match_unstarted(topic) || self.offer(conns, receiver, message) == Offer::Full {
@@ -162,7 +166,8 @@ impl Delivery {
                 conns.wait_for_messages(receiver.slot);
                 return Offer::Full;
             }
-            conns.env.counters.dropped(if limited { Dropped::Limited } else { Dropped::OutgoingFull });
+            let why = if limited { Dropped::Limited } else { Dropped::OutgoingFull };
+            message_dropped(conns, receiver.slot, why, record.topic);
             return Offer::Done;
         }
         if qos > Qos::AtMostOnce && !session.outbound.has_room() {
@@ -210,7 +215,7 @@ impl Delivery {
         };
         let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
         if conn.unwritten() >= env.settings.out_bytes_max {
-            env.counters.dropped(Dropped::OutgoingFull);
+            message_dropped(conns, receiver.slot, Dropped::OutgoingFull, record.topic);
             return true;
         }
         let retain = receiver.retain_as_published && record.retain;
@@ -222,7 +227,7 @@ impl Delivery {
             env.counters.message_out(qos, conn.output.len() - before);
             conns.mark_output(receiver.slot);
         } else {
-            env.counters.dropped(Dropped::PacketTooLarge);
+            message_dropped(conns, receiver.slot, Dropped::PacketTooLarge, record.topic);
         }
         true
     }
@@ -241,7 +246,7 @@ impl Delivery {
         let client = ClientForm { version, alias: session.alias_for(record.topic), packet_max };
         let before = conn.output.len();
         if !self.encoded.write(&mut conn.output, record, form, client) {
-            conns.env.counters.dropped(Dropped::PacketTooLarge);
+            message_dropped(conns, slot, Dropped::PacketTooLarge, record.topic);
             return false;
         }
         session.client.message_sent();

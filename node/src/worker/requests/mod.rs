@@ -26,8 +26,9 @@ use holdfast_codec::{PacketId, ReasonCode, SubAck, UnsubAck, Version};
 
 use super::connections::Connections;
 use super::delivery::Delivery;
-use super::{shared, tags};
+use super::{client_events, shared, tags};
 use crate::channel::{ConnectionKey, Refused};
+use crate::events::EventKind;
 use crate::session::{Session, Subscription};
 use crate::state::session::op::{Kind, Unsubscribe};
 
@@ -60,6 +61,8 @@ struct Request {
     /// Reason Codes of the answer, one for each filter.
     reasons: Vec<ReasonCode>,
     stage: Stage,
+    /// Filters that lifecycle events name, with the indexes of their Reason Codes.
+    named: Vec<(usize, String)>,
 }
 
 /// Step that a request waits for.
@@ -236,10 +239,13 @@ impl Requests {
     fn answer(&mut self, conns: &mut Connections, key: RequestKey) {
         let Some(request) = self.open.remove(&key) else { return };
         let connection = key.connection;
+        let removes = matches!(request.stage, Stage::Removal { .. });
+        let kind = if removes { EventKind::Unsubscribed } else { EventKind::Subscribed };
+        client_events::request_answered(conns, connection, kind, &request.named, &request.reasons);
         let Some(session) = conns.session(connection) else { return };
         session.requests.answered();
         let version = session.version;
-        if let Stage::Removal { .. } = request.stage {
+        if removes {
             let unsuback = UnsubAck::new(request.packet_id, request.reasons);
             conns.write_answer(connection, |out| unsuback.encode(version, out));
         } else {

@@ -12,6 +12,7 @@ use crate::routing::{Cover, Partition, Routing};
 use crate::session::{RetainedReplay, Subscription};
 use crate::state::session::op::{self, Kind};
 use crate::state::session::record::{self, Position};
+use crate::worker::client_events::named_filters;
 use crate::worker::connections::Connections;
 use crate::worker::delivery::{Delivery, hold_newer_messages, positions};
 
@@ -88,7 +89,8 @@ impl Requests {
         let request = RequestKey { connection: key, number: conns.env.next_request() };
         conns.open_session(key).requests.add_subscribe();
         let stage = Stage::Starts { filters };
-        self.open.insert(request, Request { packet_id: packet.packet_id, reasons, stage });
+        let named = named_filters(&conns.env, packet.filters.iter().map(|(filter, _)| filter.ok()));
+        self.open.insert(request, Request { packet_id: packet.packet_id, reasons, stage, named });
         delivery.subscriptions.send_filter_changes(&mut conns.env);
         let from = conns.env.reply_to(key, request.tag());
         conns.env.out.requests.push(channel::Request::Barrier(from, cover));
@@ -214,7 +216,10 @@ impl Requests {
             conns.env.send_session_op(key, request.tag(), group, op);
         }
         let stage = Stage::Removal { left: commits };
-        self.open.insert(request, Request { packet_id: packet.packet_id, reasons, stage });
+        let parsed =
+            packet.filters.iter().map(|filter| TopicFilter::parse(filter, &conns.env.settings.limits));
+        let named = named_filters(&conns.env, parsed);
+        self.open.insert(request, Request { packet_id: packet.packet_id, reasons, stage, named });
         self.advance(conns, delivery, request);
     }
 }

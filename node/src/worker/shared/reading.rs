@@ -122,7 +122,8 @@ impl SharedSubscription {
         walk.skip_records(from.saturating_sub(base));
         for (offset, record) in (from.max(base)..).zip(walk) {
             let position = LogPosition::new(partition, offset);
-            if !matches_filter(self.filter(), record.topic)
+            if record.is_copy()
+                || !matches_filter(self.filter(), record.topic)
                 || self.cursor.is_assigned_already(position)
                 || env.expiry_left(&record, entry.stamp.get()).is_none()
             {

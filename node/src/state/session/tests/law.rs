@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::state::session::record::WantedEvents;
 
 /// A random step: operation, client, and two numbers for its details.
 type Step = (u8, u8, u8, u8);
@@ -55,6 +56,8 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
             clean_start: x % 8 == 7,
             expiry: [0, 1, 3, NEVER][usize::from(y % 4)],
             will: (y > 99).then(|| will(u32::from(x % 3))),
+            events: (x > 127)
+                .then(|| Box::new(WantedEvents { connected: true, disconnected: true, user: None })),
             ..Attach::default()
         }),
         4..=5 => Kind::Detach(Detach {
@@ -63,6 +66,7 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
             discard_will: x % 4 == 3,
             expiry: (y % 4 == 3).then_some(u32::from(x % 3)),
             window: (y > 127).then(|| window(x, y)),
+            event: (x > 127).then(Box::default),
         }),
         6..=8 => Kind::Subscribe(Subscribe {
             client_id,

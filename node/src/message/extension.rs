@@ -1,0 +1,82 @@
+//! The extension block of a record: names of the publisher, and the mark of a QoS 0 copy. Only integrations read it.
+//!
+//! | bytes | field |
+//! |---|---|
+//! | 1 | flags: client id, user name, Common Name, copy |
+//! | 2 + n | each flagged name, in this order |
+//!
+//! Unknown flags and further bytes are kept and ignored.
+
+use super::take_u16;
+
+const COPY: u8 = 0b1000;
+
+/// An encoded extension block. The default is no block.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Extension<'a>(pub(super) &'a [u8]);
+
+/// Content of an extension block.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExtensionFields<'a> {
+    /// Client Identifier of the publisher.
+    pub client_id: Option<&'a str>,
+    /// Verified user name of the publisher.
+    pub user: Option<&'a str>,
+    /// Common Name of the publisher's certificate.
+    pub common_name: Option<&'a str>,
+    /// The record is the copy of a QoS 0 message, for integrations only.
+    pub copy: bool,
+}
+
+impl ExtensionFields<'_> {
+    /// Encodes the block, replacing the content of `buffer`. A name of more than 65,535 bytes is left out.
+    pub fn encode(self, buffer: &mut Vec<u8>) -> Extension<'_> {
+        buffer.clear();
+        buffer.push(if self.copy { COPY } else { 0 });
+        for (bit, name) in [self.client_id, self.user, self.common_name].into_iter().enumerate() {
+            if let Some(name) = name
+                && let Ok(len) = u16::try_from(name.len())
+            {
+                buffer[0] |= 1 << bit;
+                buffer.extend_from_slice(&len.to_le_bytes());
+                buffer.extend_from_slice(name.as_bytes());
+            }
+        }
+        Extension(buffer)
+    }
+}
+
+impl<'a> Extension<'a> {
+    /// Client Identifier of the publisher; of a lifecycle event, that of its client.
+    pub fn client_id(self) -> Option<&'a str> {
+        self.name(0)
+    }
+
+    /// Verified user name of that client.
+    pub fn user(self) -> Option<&'a str> {
+        self.name(1)
+    }
+
+    /// Common Name of that client's certificate.
+    pub fn common_name(self) -> Option<&'a str> {
+        self.name(2)
+    }
+
+    #[inline]
+    pub(super) fn is_copy(self) -> bool {
+        self.0.first().is_some_and(|flags| flags & COPY != 0)
+    }
+
+    fn name(self, bit: u8) -> Option<&'a str> {
+        let (flags, mut rest) = self.0.split_first()?;
+        for present in (0..=bit).filter(|one| flags & 1 << one != 0) {
+            let (len, bytes) = take_u16(rest)?;
+            let (name, more) = bytes.split_at_checked(usize::from(len))?;
+            if present == bit {
+                return std::str::from_utf8(name).ok();
+            }
+            rest = more;
+        }
+        None
+    }
+}
