@@ -77,6 +77,12 @@ groups:
         annotations:
           summary: "an absent subscriber lost messages to retention.hard_bytes"
           description: "Its backlog was larger than what a partition may keep."
+      - alert: HoldfastEntriesLost
+        expr: holdfast_log_lost_entries_total > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has given up {{ $value }} entries of the log"
+          description: "They are damaged on every replica, so their messages are lost. Check the disks."
       - alert: HoldfastDropped
         expr: sum by (instance, reason) (rate(holdfast_messages_dropped_total{reason!~"expired|retention_gap"}[5m])) > 0
         for: 1m

@@ -3,7 +3,7 @@
 //! | bytes | field |
 //! | --- | --- |
 //! | 0 | version, 1 |
-//! | 1 | 1 snapshot wanted, 2 chunk, 3 done, 4 history wanted, 5 history |
+//! | 1 | 1 snapshot wanted, 2 chunk, 3 done, 4 history wanted, 5 history, 6 entry unreadable |
 //! | 2..4 | reserved, 0 |
 //! | 4..8 | group, u32 |
 //! | 8..16, 16..24 | to and from, replicas, u64 each |
@@ -46,6 +46,8 @@ pub(crate) enum BulkBody {
     /// all requested entries are cut. `asked` is the first requested entry; `first` is above it only if the
     /// sender has cut the entries between. `is_committed`: the sender knows that they are committed.
     History { asked: Index, first: Index, before: Term, values: Vec<Bytes>, is_committed: bool },
+    /// Answers that an entry is damaged or missing on this disk too. Earlier versions drop this frame.
+    EntryUnreadable { index: Index },
 }
 
 /// Reason why bytes are not a valid frame.
@@ -97,6 +99,7 @@ impl Bulk {
             BulkBody::SnapshotDone { .. } => "snapshot_done",
             BulkBody::HistoryWanted { .. } => "history_wanted",
             BulkBody::History { .. } => "history",
+            BulkBody::EntryUnreadable { .. } => "entry_unreadable",
         }
     }
 
@@ -184,6 +187,7 @@ impl BulkBody {
             Self::History { asked, first, before, is_committed, .. } => {
                 (5, [asked.get(), first.get(), before.get(), (!is_committed).into(), 0])
             }
+            Self::EntryUnreadable { index } => (6, [index.get(), 0, 0, 0, 0]),
         }
     }
 
@@ -224,6 +228,7 @@ impl BulkBody {
                 values: parts,
                 is_committed: fourth == 0,
             }),
+            (6, 0) => Some(Self::EntryUnreadable { index }),
             _ => None,
         }
     }
@@ -261,6 +266,7 @@ mod tests {
                 values: vec![bytes.clone(), Bytes::new(), bytes],
                 is_committed: false,
             },
+            BulkBody::EntryUnreadable { index },
         ]
     }
 

@@ -35,6 +35,19 @@ pub struct Effects {
     pub members: Vec<(GroupId, Arc<Members>)>,
     /// Replicas that have stopped, with the reason. They neither vote nor acknowledge any more.
     pub stopped: Vec<(GroupId, Fault)>,
+    /// Filled by `collect`: entries that no replica can read. Readers get [`ReadError::Lost`] for their records.
+    ///
+    /// [`ReadError::Lost`]: crate::ReadError::Lost
+    pub lost: Vec<LostEntry>,
+}
+
+/// Entry that no replica can read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LostEntry {
+    /// The group.
+    pub group: GroupId,
+    /// Index of the entry.
+    pub index: Index,
 }
 
 impl Effects {
@@ -49,6 +62,7 @@ impl Effects {
             && self.installed.is_empty()
             && self.members.is_empty()
             && self.stopped.is_empty()
+            && self.lost.is_empty()
     }
 
     /// Empties all lists and keeps their memory.
@@ -62,6 +76,7 @@ impl Effects {
         self.installed.clear();
         self.members.clear();
         self.stopped.clear();
+        self.lost.clear();
     }
 }
 

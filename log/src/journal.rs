@@ -7,17 +7,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use bytes::Bytes;
-
+use crate::effects::LostEntry;
 use crate::entry::Entry;
 use crate::envelope::Header;
 use crate::group_table::GroupTable;
 use crate::id::{GroupId, Index, Offset, Term};
 use crate::journal::open::load_tail;
-use crate::key::{self, mark::Mark};
+use crate::key::{self, entry::RaftEntry, mark::Mark};
 use crate::ledger::Ledger;
 use crate::log_item::LogItem;
-use crate::store::{Batch, Range, Space, Store, StoreError};
+use crate::store::{Batch, Space, Store, StoreError};
+use crate::stored_entries;
 use crate::tail::Tail;
 use crate::throttle::ReadThrottle;
 
@@ -40,6 +40,8 @@ pub(crate) struct Journal {
     pub(crate) mark_bytes: u64,
     /// Damaged entries found since the last [`Journal::take_damaged`].
     damaged: Mutex<BTreeSet<(GroupId, Index)>>,
+    /// Entries given up since the last [`Journal::take_lost`].
+    lost: Mutex<Vec<LostEntry>>,
     pub(crate) read_throttle: ReadThrottle,
 }
 
@@ -73,6 +75,7 @@ impl Journal {
             cached_bytes_max,
             mark_bytes,
             damaged: Mutex::default(),
+            lost: Mutex::default(),
             read_throttle: ReadThrottle::default(),
         }
     }
@@ -178,6 +181,27 @@ impl Journal {
     /// Returns the damaged entries found since the last call.
     pub(crate) fn take_damaged(&self) -> BTreeSet<(GroupId, Index)> {
         std::mem::take(&mut *self.damaged.lock().expect("no holder of this lock panics"))
+    }
+
+    /// Gives up an entry that no replica can read: an item without records takes its place. `lowest` is the lowest
+    /// term that it can have had.
+    pub(crate) fn give_up(&self, (group, index): (GroupId, Index), lowest: Term) -> Result<(), StoreError> {
+        // Each term begins with an empty entry of Raft's, so any other entry has the term of the one before it.
+        let term = match stored_entries::item(&*self.store, group, index.next())? {
+            Some(Ok(next @ LogItem::Entry(_))) => next.term(),
+            _ => lowest,
+        };
+        let mut batch = Batch::default();
+        let value = RaftEntry::unreadable(group, term, index).encode();
+        batch.put(Space::Entry, &key::entry::key(group, index), value);
+        self.store.write_log(&batch, true)?;
+        self.lost.lock().expect("no holder of this lock panics").push(LostEntry { group, index });
+        Ok(())
+    }
+
+    /// Returns the entries given up since the last call.
+    pub(crate) fn take_lost(&self) -> Vec<LostEntry> {
+        std::mem::take(&mut *self.lost.lock().expect("no holder of this lock panics"))
     }
 
     /// Locks a group's tail for reading. Panics for an unknown group.
@@ -337,31 +361,29 @@ impl Journal {
         (low, high): (Index, Index),
         bytes_max: u64,
     ) -> Result<Vec<LogItem>, JournalError> {
-        let (from, to) = (key::entry::key(group, low), key::entry::key(group, high));
         let (mut found, mut left, mut fault) = (Vec::new(), bytes_max, None);
         let mut expected = low;
-        self.store.scan(Range { space: Space::Entry, from: &from, to: &to }, &mut |key, value| {
-            let index = key::entry::index_of(key);
-            if index != Some(expected) {
-                fault = Some(JournalError::Damaged(expected, "the entry is missing".into()));
+        stored_entries::scan(&*self.store, group, (low, high), &mut |index, value| {
+            if index != expected {
+                fault = Some((expected, "the entry is missing".into()));
                 return false;
             }
-            if !found.is_empty() && value.len() as u64 > left {
+            let bytes = value.as_ref().map_or(0, |value| value.len() as u64);
+            if !found.is_empty() && bytes > left {
                 return false;
             }
-            match LogItem::from_disk(group, expected, Bytes::copy_from_slice(value)) {
+            match stored_entries::verify(group, expected, value) {
                 Ok(item) => found.push(item),
-                Err(error) => fault = Some(JournalError::Damaged(expected, error.to_string())),
+                Err(detail) => fault = Some((expected, detail)),
             }
-            left = left.saturating_sub(value.len() as u64);
+            left = left.saturating_sub(bytes);
             expected = expected.next();
             fault.is_none()
         })?;
         match fault {
             // The items before the damaged one are intact and useful.
             Some(_) if !found.is_empty() => Ok(found),
-            Some(JournalError::Damaged(index, detail)) => Err(self.report_damaged(group, index, detail)),
-            Some(other) => Err(other),
+            Some((index, detail)) => Err(self.report_damaged(group, index, detail)),
             None if found.is_empty() && low < high => {
                 Err(self.report_damaged(group, low, "the entry is missing".into()))
             }
@@ -370,11 +392,8 @@ impl Journal {
     }
 
     fn get(&self, group: GroupId, index: Index) -> Result<Option<LogItem>, JournalError> {
-        let Some(value) = self.store.get(Space::Entry, &key::entry::key(group, index))? else {
-            return Ok(None);
-        };
-        let item = LogItem::from_disk(group, index, value);
-        item.map(Some).map_err(|error| self.report_damaged(group, index, error.to_string()))
+        let item = stored_entries::item(&*self.store, group, index)?.transpose();
+        item.map_err(|detail| self.report_damaged(group, index, detail))
     }
 
     /// The next offset as of an applied index: the records of entries up to it are below, all others are not.
@@ -450,10 +469,9 @@ impl Journal {
     ) -> Result<Option<(Index, Offset)>, JournalError> {
         let mut at = index;
         while at < high {
-            let value = self.store.get(Space::Entry, &key::entry::key(group, at))?;
-            let Some(value) = value else {
-                return Err(self.report_damaged(group, at, "the entry is missing".into()));
-            };
+            let value = stored_entries::value(&*self.store, group, at)?;
+            let value = value.unwrap_or_else(|| Err("the entry is missing".into()));
+            let value = value.map_err(|detail| self.report_damaged(group, at, detail))?;
             if !key::entry::is_raft_entry(&value) {
                 let header = Header::peek(&value)
                     .map_err(|error| self.report_damaged(group, at, error.to_string()))?;

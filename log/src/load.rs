@@ -1,10 +1,9 @@
 //! Loads groups from disk and checks that their records fit together: at startup, and again after a peer has
 //! sent missing data.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-
-use bytes::Bytes;
 
 use crate::error::LogError;
 use crate::group::{Contacts, GroupSpec};
@@ -21,6 +20,7 @@ use crate::members::Members;
 use crate::progress::Progress;
 use crate::replica::ReplicaStart;
 use crate::store::{Batch, Range, Space, Store, StoreError};
+use crate::stored_entries;
 
 /// Refuses an unknown format, and writes the present one to an empty store.
 pub(crate) fn check_format(store: &dyn Store) -> Result<(), LogError> {
@@ -223,8 +223,18 @@ pub(crate) fn load_group(journal: &Journal, spec: &GroupSpec) -> Result<LoadedGr
         return Ok(LoadedGroup::NeedsSnapshot(origin.index, contacts()));
     }
     let wrong = |index, detail: &str| LogError::Damaged { group: id, index, detail: detail.into() };
-    let start = (origin.index, origin.term);
-    match journal.open(id, start, hard_state.commit.max(flushed.index), spec.history) {
+    let open = || {
+        let start = (origin.index, origin.term);
+        journal.open(id, start, hard_state.commit.max(flushed.index), spec.history)
+    };
+    match open() {
+        // No replica can read these entries, and the state covers them.
+        Err(JournalError::DamagedEntries(indices, _)) if alone && indices.last() <= Some(&flushed.index) => {
+            for index in indices {
+                give_up_entry(journal, spec, index)?;
+            }
+            open().map_err(|error| LogError::of(id, error))?;
+        }
         Err(JournalError::DamagedEntries(indices, _)) if !alone => {
             return Ok(LoadedGroup::NeedsEntries(indices, contacts()));
         }
@@ -258,6 +268,20 @@ pub(crate) fn load_group(journal: &Journal, spec: &GroupSpec) -> Result<LoadedGr
     }
     let (spec, history) = (GroupSpec { voters: origin.voters, ..spec.clone() }, records.history);
     Ok(LoadedGroup::Ready(Box::new(ReplicaStart { spec, hard_state, progress, stale_commit, history })))
+}
+
+/// Gives up an entry that no replica can read, in a group that has not started. Returns whether it did: the flushed state must
+/// cover the entry, and its term must be known.
+pub(crate) fn give_up_entry(journal: &Journal, spec: &GroupSpec, index: Index) -> Result<bool, LogError> {
+    let flushed = read_records(journal, spec)?.flushed;
+    let term = match index.cmp(&flushed.index) {
+        Ordering::Less => term_on_disk(&**journal.store(), spec.id, index.before())?,
+        Ordering::Equal => Some(flushed.term),
+        Ordering::Greater => None,
+    };
+    let Some(term) = term else { return Ok(false) };
+    journal.give_up((spec.id, index), term)?;
+    Ok(true)
 }
 
 /// The records of one group.
@@ -356,8 +380,8 @@ pub(crate) fn term_on_disk(
             return Ok(Some(origin.term));
         }
     }
-    let value = store.get(Space::Entry, &key::entry::key(group, index))?;
-    Ok(value.and_then(|value| LogItem::from_disk(group, index, value).ok()).map(|item| item.term()))
+    let item = stored_entries::item(store, group, index)?;
+    Ok(item.and_then(Result::ok).map(|item| item.term()))
 }
 
 /// Restarts the log after the state, in one synced batch. The entries after the state stay if the log `fits`
@@ -398,14 +422,10 @@ pub(crate) fn put_first_mark(
     end: Index,
     batch: &mut Batch,
 ) -> Result<Option<Mark>, LogError> {
-    let (from, to) = (key::entry::key(group, end.next()), key::entry::key(group, Index::new(u64::MAX)));
     let mut first = None;
-    store.scan(Range { space: Space::Entry, from: &from, to: &to }, &mut |key, value| {
-        let raft_entry = key::entry::is_raft_entry(value);
-        if let (false, Some(index)) = (raft_entry, key::entry::index_of(key)) {
-            first = LogItem::from_disk(group, index, Bytes::copy_from_slice(value)).ok();
-        }
-        raft_entry
+    stored_entries::scan(store, group, (end.next(), Index::new(u64::MAX)), &mut |index, value| {
+        first = stored_entries::verify(group, index, value).ok();
+        matches!(first, Some(LogItem::Raft(_)))
     })?;
     let Some(LogItem::Entry(entry)) = first else { return Ok(None) };
     // `before` only has to lie between the values of the marks around it.

@@ -93,6 +93,11 @@ impl LogItem {
         }
     }
 
+    /// Whether the item takes the place of an entry that no replica can read.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        matches!(self, Self::Raft(raft_entry) if raft_entry.is_unreadable())
+    }
+
     /// Bytes on disk; approximate for a Raft entry.
     pub(crate) fn bytes(&self) -> u64 {
         match self {

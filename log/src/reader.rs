@@ -41,7 +41,13 @@ pub enum ReadError {
         /// The first offset that is on this node.
         first: Offset,
     },
-    /// An entry is damaged. It is never returned.
+    /// No replica can read the entry with this record, so its records are lost.
+    #[error("the records below {next} are lost: no replica can read their entry")]
+    Lost {
+        /// The first offset after the lost records.
+        next: Offset,
+    },
+    /// An entry is damaged. It is never returned. A later read finds it repaired, or [`ReadError::Lost`].
     #[error("{group} {index} is damaged: {detail}")]
     Damaged {
         /// The group.
@@ -85,11 +91,25 @@ impl Reader {
         if from == next {
             return Ok(Vec::new());
         }
-        if let Some(found) = tail.read(from, bytes_max) {
-            return Ok(found);
+        let mut found = match tail.read(from, bytes_max) {
+            Some(found) => found,
+            None => {
+                drop(tail);
+                let found = self.journal.read_cold(group, from, bytes_max);
+                found.map_err(|error| self.read_error(group, from, error))?
+            }
+        };
+        // Offsets have no gaps, apart from those of entries that no replica can read. The answer ends before one.
+        let dense = found.windows(2).take_while(|pair| pair[0].end() == pair[1].base).count();
+        found.truncate(dense + 1);
+        match found.first().map_or(next, |entry| entry.base) {
+            next if next > from => {
+                // If the log was cut during the read, the record was truncated.
+                let first = self.journal.find(group).map_or(from, |tail| tail.first_offset());
+                Err(if from < first { ReadError::Truncated { first } } else { ReadError::Lost { next } })
+            }
+            _ => Ok(found),
         }
-        drop(tail);
-        self.journal.read_cold(group, from, bytes_max).map_err(|error| self.read_error(group, from, error))
     }
 
     /// The first offset that can be read, and the next one that will be committed. `None` for an unknown

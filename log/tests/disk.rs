@@ -90,6 +90,47 @@ fn a_real_directory_reopens_with_everything() {
 }
 
 #[test]
+fn a_flipped_bit_in_a_blob_file_costs_one_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    // So few entries make one blob file at the next start, and no compaction, which could find the damage first.
+    let open =
+        |dir| Node::open(Arc::new(RocksStore::open(dir, &RocksConfig::default())?), &[spec(GROUP, true)], 1);
+    let before = fill(dir.path(), 20, 2_000);
+    drop(open(dir.path()).unwrap());
+    let damage = |number| {
+        let (blob, wanted) = (files(dir.path(), "blob").remove(0), payload(number, 16));
+        flip(&blob, fs::read(&blob).unwrap().windows(16).position(|bytes| bytes == wanted).unwrap());
+    };
+    damage(5);
+    let mut node = open(dir.path()).unwrap();
+    let reader = node.engine.reader();
+    let mut at = Offset::new(0);
+    let (mut read, mut lost) = (0, 0);
+    while at.get() < 20 {
+        match reader.read(GROUP, at, 1) {
+            Ok(entries) => {
+                assert_eq!(entries[0], before[at.get() as usize]);
+                (at, read) = (entries[0].end(), read + 1);
+            }
+            Err(ReadError::Damaged { .. }) => {
+                node.engine.flush_state().unwrap();
+                node.ticks(2);
+            }
+            Err(ReadError::Lost { next }) => (at, lost) = (next, lost + next.get() - at.get()),
+            Err(error) => panic!("{error}"),
+        }
+    }
+    assert_eq!((read, lost), (19, 1));
+    // The entries that a start reads are damaged as well.
+    drop((node, reader));
+    damage(19);
+    let mut node = open(dir.path()).unwrap();
+    node.ticks(1);
+    assert_eq!(node.effects.lost.len(), 1, "{:?}", node.effects.lost);
+    assert_eq!(node.status().next_offset, Offset::new(20));
+}
+
+#[test]
 fn a_flipped_bit_in_the_write_ahead_log_is_refused_and_the_file_is_named() {
     let dir = tempfile::tempdir().unwrap();
     fill(dir.path(), 50, 500);

@@ -112,6 +112,43 @@ fn a_damaged_entry_is_reported_and_never_served() {
 }
 
 #[test]
+fn the_only_replica_gives_up_a_damaged_entry_and_reads_the_others() {
+    let store = Arc::new(MemoryStore::new());
+    let mut node = filled(&store, 200);
+    let reader = node.engine.reader();
+    let all = read_all(&reader, GROUP);
+    for victim in [&all[20], &all[21]] {
+        let key = [&[1][..], &GROUP.get().to_be_bytes(), &victim.index.get().to_be_bytes()].concat();
+        assert!(store.rot(Space::Entry, &key));
+    }
+    let (lost, next) = (all[20].base, all[22].base);
+    assert!(matches!(reader.read(GROUP, lost, 1), Err(ReadError::Damaged { .. })));
+    node.ticks(3);
+    assert!(
+        matches!(reader.read(GROUP, lost, 1), Err(ReadError::Damaged { .. })),
+        "a restart would need the entry"
+    );
+    assert!(node.engine.wants_flush());
+    node.engine.flush_state().unwrap();
+    assert!(!node.engine.wants_flush());
+    for _ in 0..2 {
+        node.ticks(1);
+        assert!(reader.read(GROUP, all[21].base, 1).is_err());
+    }
+    node.ticks(1);
+    for offset in [lost, all[21].base] {
+        assert_eq!(reader.read(GROUP, offset, 1_000), Err(ReadError::Lost { next }));
+    }
+    let before = reader.read(GROUP, all[18].base, u64::MAX).unwrap();
+    assert_eq!(before.last().map(|entry| entry.end()), Some(lost), "an answer ends before the gap");
+    assert_eq!(reader.read(GROUP, next, 1).unwrap()[0], all[22]);
+    assert_eq!(node.effects.lost.len(), 2);
+    drop(node);
+    let node = Node::open(store, &[spec(GROUP, true)], 2).unwrap();
+    assert_eq!(node.engine.reader().read(GROUP, lost, 1), Err(ReadError::Lost { next }));
+}
+
+#[test]
 fn retention_cuts_by_age_and_by_bytes_and_the_log_shrinks() {
     let store = Arc::new(MemoryStore::new());
     let mut node = filled(&store, 300);

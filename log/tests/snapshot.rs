@@ -464,6 +464,52 @@ fn a_damaged_entry_is_never_served_and_is_repaired_by_a_peer() {
 }
 
 #[test]
+fn an_entry_that_no_replica_can_read_is_lost_on_all_and_stops_nothing() {
+    let mut trio = Trio::new(true);
+    trio.append(60);
+    for at in 0..3 {
+        trio.members[at].engine.as_mut().unwrap().flush_state().unwrap();
+        assert!(trio.members[at].memory.clone().unwrap().rot(store::Space::Entry, &entry_key(20)));
+    }
+    let reader = |trio: &Trio, at: usize| trio.members[at].engine.as_ref().unwrap().reader();
+    let read = |trio: &Trio, at: usize, offset| reader(trio, at).read(GROUP, offset, 1);
+    let damaged = |offset: &Offset| matches!(read(&trio, 0, *offset), Err(ReadError::Damaged { .. }));
+    let offset = (0..120).map(Offset::new).find(damaged).expect("it is found and not served");
+    trio.away = Some(2);
+    trio.rounds(100);
+    assert!(matches!(read(&trio, 0, offset), Err(ReadError::Damaged { .. })), "the third may have it");
+    trio.away = None;
+    trio.rounds(100);
+    let Err(ReadError::Lost { next }) = read(&trio, 0, offset) else {
+        panic!("{:?}", read(&trio, 0, offset))
+    };
+    assert!(next > offset && read(&trio, 0, next).is_ok());
+    // The others find it by their own reads.
+    drop(read(&trio, 1, offset));
+    trio.rounds(100);
+    assert_eq!(read(&trio, 1, offset), Err(ReadError::Lost { next }));
+}
+
+#[test]
+fn a_follower_that_lacks_an_entry_which_no_other_can_read_catches_up() {
+    let mut trio = Trio::new(true);
+    trio.append(5);
+    trio.away = Some(2);
+    trio.append(60);
+    for at in 0..2 {
+        assert!(trio.members[at].memory.clone().unwrap().rot(store::Space::Entry, &entry_key(20)));
+    }
+    trio.away = None;
+    trio.come_back(1_000);
+    let reader = trio.members[2].engine.as_ref().unwrap().reader();
+    let reads =
+        (0..trio.status(2).next_offset.get()).map(|offset| reader.read(GROUP, Offset::new(offset), 1));
+    let mut errors: Vec<_> = reads.filter_map(Result::err).collect();
+    errors.dedup();
+    assert!(matches!(errors[..], [ReadError::Lost { .. }]), "{errors:?}");
+}
+
+#[test]
 fn damage_found_at_startup_is_repaired_before_the_replica_takes_part() {
     let mut trio = Trio::new(true);
     trio.append(60);

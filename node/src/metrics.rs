@@ -18,7 +18,10 @@ mod process;
 mod table;
 
 pub use authentication::{count_provider_answer, record_authentication};
-pub use cluster::{ClusterGauges, Direction, GroupKind, Traffic, forget_peer, set_cluster_gauges, set_peer};
+pub use cluster::{
+    ClusterGauges, Direction, GroupKind, Traffic, count_lost_entries, forget_peer, set_cluster_gauges,
+    set_peer,
+};
 pub use counter::{Closed, Connect, Counters, Dropped, Limited};
 pub use table::{METRICS, Metric, Sort};
 pub use totals::{COUNTS, Count, Counts, NodeTotals};

@@ -5,6 +5,7 @@ mod common;
 use std::path::{Path, PathBuf};
 
 use common::client::Received;
+use common::cluster::Cluster;
 use common::{Home, PATIENCE, files, wire};
 
 const MESSAGES: usize = 200;
@@ -174,22 +175,83 @@ fn a_lost_state_is_derived_again_from_the_log() {
     assert_eq!(backlog(&node), MESSAGES + 20);
 }
 
+/// Numbers of the large messages that a durable session gets, up to the last one.
+fn numbers(node: &common::Node) -> Vec<usize> {
+    let (mut durable, _) = node.durable(5, "durable");
+    let mut numbers = Vec::new();
+    while numbers.last() != Some(&(MESSAGES - 1)) {
+        let message = durable.expect_message();
+        durable.send(&wire::ack(wire::PUBACK, message.id));
+        if message.topic == "kept/a" {
+            let text = String::from_utf8(message.payload[8..13].to_vec()).expect("a number");
+            let number = text.parse().expect("a number");
+            assert_eq!(message.payload, payload(number), "as it was published");
+            numbers.push(number);
+        }
+    }
+    numbers
+}
+
 #[test]
-fn a_damaged_message_is_never_served() {
+fn a_damaged_message_is_never_served_and_costs_no_other() {
+    let home = filled(2);
+    // Large messages are in blob files.
+    let path = files(&home.data().join("log"), ".blob").remove(0);
+    flip(&path, 0.5);
+    let node = home.start();
+    let came = numbers(&node);
+    let missing: Vec<usize> = (0..MESSAGES).filter(|number| !came.contains(number)).collect();
+    assert_eq!(missing.len(), 1, "{missing:?}");
+    assert!(came.is_sorted(), "{came:?}");
+    assert!(common::get(&node, "/metrics").contains("holdfast_log_lost_entries_total 1"));
+    assert!(common::get(&node, "/api/v1/health").contains("messages_lost"));
+    assert!(node.trace.text().contains("no replica can read this entry"), "{}", node.trace.text());
+    node.stop();
+    let text = home.start().trace.text();
+    assert!(!text.contains("no replica can read"), "it is reported once: {text}");
+}
+
+/// Changes one byte of a message in the blob files of a stopped node.
+fn damage_message(home: &Home, number: usize) {
+    let start = &payload(number)[..14];
+    for path in files(&home.data().join("log"), ".blob") {
+        let mut bytes = std::fs::read(&path).expect("read");
+        if let Some(at) = bytes.windows(start.len()).position(|window| window == start) {
+            bytes[at + 100] ^= 0x55;
+            return std::fs::write(path, bytes).expect("written");
+        }
+    }
+    panic!("message {number} is in no blob file");
+}
+
+#[test]
+fn three_nodes_lose_only_the_message_that_is_damaged_on_all() {
+    let mut cluster = Cluster::three();
+    cluster.node(0).durable(5, "durable").0.subscribe("kept/#", 1);
+    let mut publisher = cluster.node(1).clean(5, "publisher");
+    (0..MESSAGES).for_each(|number| publisher.store("kept/a", &payload(number)));
+    // The second start writes the write-ahead log into blob files.
+    (0..3).for_each(|node| cluster.stop(node));
+    cluster.start_all();
+    (0..3).for_each(|node| cluster.stop(node));
+    // A start reads the end of each log, so it finds the damage of the later messages. A session finds the other.
+    for (node, numbers) in
+        [[20, 30, 40, 180, 190], [20, 30, 50, 180, 190], [20, 40, 50, 180, 195]].iter().enumerate()
+    {
+        numbers.iter().for_each(|number| damage_message(cluster.home(node), *number));
+    }
+    cluster.start_all();
+    let came = numbers(cluster.node(0));
+    let missing: Vec<usize> = (0..MESSAGES).filter(|number| !came.contains(number)).collect();
+    assert_eq!(missing, [20, 180]);
+    assert!(came.is_sorted(), "{came:?}");
+    assert!(common::get(cluster.node(0), "/api/v1/health").contains("messages_lost"));
+}
+
+#[test]
+fn a_damaged_table_with_the_end_of_a_log_is_named() {
     let home = filled(2);
     let path = files(&home.data().join("log"), ".sst").remove(0);
     flip(&path, 0.5);
-    let mut node = home.spawn(&[]);
-    // Where the start reads that far it refuses; else whoever asks for the message ends the node.
-    if let Some(line) = node.trace.wait(|line| line.contains(" ready ")) {
-        let address =
-            line.split_whitespace().find_map(|word| word.strip_prefix("mqtt=")).expect("an address");
-        node.mqtt = address.parse().expect("an address");
-        let came = backlog(&node);
-        assert!(came < MESSAGES + 20, "the damage was not even seen");
-    }
-    let status = node.exit();
-    assert_eq!(status.code(), Some(1), "{}", node.trace.text());
-    let text = node.trace.text();
-    assert!(text.contains("damaged") && text.contains(&name(&path)), "{text}");
+    assert_refused(&home, &name(&path));
 }

@@ -7,11 +7,11 @@ use crate::error::LogError;
 use crate::id::{GroupId, Index, Term};
 use crate::key::{self, hard_state::HardState};
 use crate::load;
-use crate::log_item::LogItem;
-use crate::store::{Range, Space, Store};
+use crate::store::{Space, Store};
+use crate::stored_entries;
 
-/// Reads an entry from disk. `None` if it is damaged or missing here too, or if it may not be committed and the peer does not
-/// want it then.
+/// Reads an entry from disk. If it is damaged or missing here too, the answer says so. `None` if it may not be committed,
+/// and the peer does not want it then.
 pub(super) fn read_entry(
     store: &dyn Store,
     (group, index): (GroupId, Index),
@@ -19,6 +19,9 @@ pub(super) fn read_entry(
 ) -> Result<Option<BulkBody>, LogError> {
     let hard_state = store.get(Space::Meta, &key::hard_state::key(group))?;
     let commit = hard_state.and_then(|value| HardState::decode(&value).ok()).map(|state| state.commit);
+    let Some(Ok(item)) = stored_entries::item(store, group, index)? else {
+        return Ok(Some(BulkBody::EntryUnreadable { index }));
+    };
     let before = load::term_on_disk(store, group, index.before())?;
     // Without the term before it, the peer cannot tell whether its own log fits, so it must be as careful as with an entry that may
     // not be committed.
@@ -26,11 +29,8 @@ pub(super) fn read_entry(
     if !is_committed && !wants_uncommitted {
         return Ok(None);
     }
-    let Some(value) = store.get(Space::Entry, &key::entry::key(group, index))? else { return Ok(None) };
-    let (is_intact, before) =
-        (LogItem::from_disk(group, index, value.clone()).is_ok(), before.unwrap_or_default());
-    let answer = BulkBody::History { asked: index, first: index, before, values: vec![value], is_committed };
-    Ok(Some(answer).filter(|_| is_intact))
+    let (before, values) = (before.unwrap_or_default(), vec![item.to_disk()]);
+    Ok(Some(BulkBody::History { asked: index, first: index, before, values, is_committed }))
 }
 
 /// The term that a damaged entry must have had; `None` if it can be one of several. Terms never fall within a log, and two logs
@@ -40,12 +40,9 @@ pub(super) fn only_term(
     (group, index): (GroupId, Index),
 ) -> Result<Option<Term>, LogError> {
     let Some(low) = load::term_on_disk(store, group, index.before())? else { return Ok(None) };
-    let (from, to) = (key::entry::key(group, index.next()), key::entry::key(group, Index::new(u64::MAX)));
     let mut high = None;
-    store.scan(Range { space: Space::Entry, from: &from, to: &to }, &mut |key, value| {
-        let at = key::entry::index_of(key);
-        let item = at.and_then(|at| LogItem::from_disk(group, at, value.to_vec().into()).ok());
-        high = item.map(|item| item.term());
+    stored_entries::scan(store, group, (index.next(), Index::new(u64::MAX)), &mut |index, value| {
+        high = stored_entries::verify(group, index, value).ok().map(|item| item.term());
         high.is_none()
     })?;
     if high.is_none() {
@@ -66,6 +63,7 @@ mod tests {
     use crate::id::ReplicaId;
     use crate::key::entry::RaftEntry;
     use crate::key::origin::Origin;
+    use crate::log_item::LogItem;
     use crate::store::{Batch, MemoryStore};
 
     const GROUP: GroupId = GroupId::new(1);

@@ -86,6 +86,9 @@ impl HistoryCopy {
                     marks.push(mark);
                 }
                 part.offset = Some(entry.end());
+            } else if item.is_unreadable() {
+                // Its records are missing, so the next base is higher.
+                part.offset = None;
             }
             batch.put(Space::Entry, &key::entry::key(group, index), value.clone());
             part.bytes += item.bytes();

@@ -40,6 +40,7 @@ impl Engine {
     pub fn wants_flush(&self) -> bool {
         self.counters.unflushed_bytes() >= self.config.state_flush_bytes
             || self.groups.all_recovering().any(|(_, recovering)| recovering.wants_flush())
+            || self.transfers.wants_flush(&self.groups)
     }
 
     /// First step of a flush, fast: syncs the log, so that no flushed state is ahead of it. [`Flush::run`] is
@@ -129,12 +130,12 @@ impl Engine {
     }
 
     /// Term of the entry behind which the log is to be cut. If the entry is damaged, and its neighbours have
-    /// the same term, it is theirs. Otherwise `None`: the cut waits until a peer has repaired the entry, or
-    /// the log is cut further on.
+    /// the same term, it is theirs. Otherwise `None`: the cut waits until the entry is repaired or given
+    /// up, or the log is cut further on.
     fn term_to_cut(&self, group: GroupId, cut: Index) -> Result<Option<Term>, LogError> {
         match self.journal.term(group, cut) {
             Ok(term) => Ok(Some(term)),
-            Err(JournalError::Damaged(..)) if !self.groups.contacts(group).is_empty() => {
+            Err(JournalError::Damaged(..)) => {
                 let low = self.journal.term(group, cut.before()).ok();
                 let high = self.journal.term(group, cut.next()).ok();
                 Ok(low.filter(|_| low == high))

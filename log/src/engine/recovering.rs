@@ -46,6 +46,8 @@ pub(crate) struct RecoveringReplica {
     rotation: PeerRotation,
     /// Replicas that can be asked.
     contacts: Contacts,
+    /// Damaged entries with the peers that cannot read them either.
+    unreadable_at: BTreeSet<(Index, ReplicaId)>,
 }
 
 /// Progress of a recovery.
@@ -88,7 +90,15 @@ impl RecoveringReplica {
             }
         };
         contacts.remove(&spec.replica);
-        Self { spec, stage, source: None, replaces_log: false, rotation: PeerRotation::default(), contacts }
+        Self {
+            spec,
+            stage,
+            source: None,
+            replaces_log: false,
+            rotation: PeerRotation::default(),
+            contacts,
+            unreadable_at: BTreeSet::new(),
+        }
     }
 
     pub(super) fn contacts(&self) -> &Contacts {
@@ -154,7 +164,7 @@ impl RecoveringReplica {
         replaces_log: bool,
     ) -> Self {
         let (stage, rotation) = (RecoveryStage::Installing(0, header), PeerRotation::default());
-        Self { spec, stage, source, replaces_log, rotation, contacts }
+        Self { spec, stage, source, replaces_log, rotation, contacts, unreadable_at: BTreeSet::new() }
     }
 
     /// Whether the next snapshot replaces the log: the peers have cut the entries that are damaged here.
@@ -279,6 +289,31 @@ impl RecoveringReplica {
         indices.first().filter(|index| **index < first)?;
         (self.stage, self.replaces_log) = (RecoveryStage::NeedsSnapshot(first.before()), true);
         Some(first.before())
+    }
+
+    /// Whether this is the damaged entry that the peers are asked for.
+    fn is_requested(&self, index: Index) -> bool {
+        matches!(&self.stage, RecoveryStage::NeedsEntries(indices) if indices.first() == Some(&index))
+    }
+
+    /// Notes that a peer cannot read a damaged entry either. Returns whether no peer can.
+    pub(super) fn on_unreadable(&mut self, index: Index, peer: ReplicaId) -> bool {
+        if !self.is_requested(index) {
+            return false;
+        }
+        if self.unreadable_at.insert((index, peer)) {
+            self.rotation.next_peer();
+        }
+        self.contacts.keys().all(|peer| self.unreadable_at.contains(&(index, *peer)))
+    }
+
+    /// Gives up an entry that no replica can read, if the state covers it. Returns whether it did.
+    pub(super) fn give_up(&mut self, journal: &Journal, index: Index) -> Result<bool, LogError> {
+        let given_up = self.is_requested(index) && load::give_up_entry(journal, &self.spec, index)?;
+        if given_up {
+            self.stage = RecoveryStage::NeedsLoad;
+        }
+        Ok(given_up)
     }
 
     /// Replaces a damaged entry by the one of a peer, which comes with the term of the entry before it.

@@ -15,7 +15,7 @@ use crate::config::Config;
 use crate::error::LogError;
 use crate::id::{GroupId, Index, ReplicaId};
 use crate::journal::Journal;
-use crate::replica::Replica;
+use crate::log_item::LogItem;
 use crate::store::StoreError;
 use crate::throttle::Budget;
 
@@ -132,6 +132,14 @@ impl Transfers {
                     out.extend(answer.map(|body| PeerFrame { group, to: from, body }));
                 }
             }
+            BulkBody::EntryUnreadable { index } => {
+                self.repairs.on_unreadable(group, index, from);
+                if let Some(recovering) = groups.recovering_mut(group)
+                    && recovering.on_unreadable(index, from)
+                {
+                    recovering.give_up(&self.journal, index)?;
+                }
+            }
             BulkBody::History { asked, first, before, values, is_committed } => {
                 let entries = ReceivedEntries { asked, first: (first, before), values, is_committed };
                 if !self.repair(groups, group, &entries)?
@@ -164,14 +172,28 @@ impl Transfers {
             }
         }
         let [value] = &entries.values[..] else { return Ok(false) };
+        if LogItem::from_disk(group, first, value.clone()).is_ok_and(|item| item.is_unreadable())
+            && let Some(recovering) = groups.recovering_mut(group)
+        {
+            // No replica can read the entry. If the state here does not cover it, that of the peer does.
+            if !recovering.give_up(&self.journal, first)?
+                && let Some(at_least) = recovering.on_log_start(first.next())
+            {
+                self.request_snapshot(groups, group, None, at_least);
+            }
+            return Ok(true);
+        }
         if let Some(recovering) = groups.recovering_mut(group)
             && recovering.on_entry(&**self.journal.store(), entries, value)?
         {
             return Ok(true);
         }
         let requested = self.repairs.is_requested(group, first);
-        if requested && entries.is_committed && groups.running(group).is_some() {
-            self.repairs.on_entry(group, first, value)?;
+        if requested
+            && entries.is_committed
+            && let Some(replica) = groups.running(group)
+        {
+            self.repairs.on_entry((group, replica.progress.flushed), first, value)?;
         }
         Ok(requested)
     }
@@ -186,14 +208,27 @@ impl Transfers {
         let (mut out, contacts_of) = (Vec::new(), |group| groups.contacts(group));
         self.receiver.tick(contacts_of, &mut self.silent_nodes, &mut out);
         self.repairs.collect(|group, index| {
-            let can_repair =
-                |replica: &Replica| index <= replica.progress.applied && !replica.contacts().is_empty();
-            groups.running(group).is_some_and(can_repair)
+            groups.running(group).is_some_and(|replica| index <= replica.progress.applied)
         });
         self.copies.tick(contacts_of, &mut self.silent_nodes, &mut out);
         self.repairs.tick(contacts_of, &mut out);
         out.extend(groups.all_recovering_mut().filter_map(|recovering| recovering.tick()));
         self.send(groups, out);
+    }
+
+    /// Whether a damaged entry is above the flushed state. A restart would need it, so it cannot be given up yet.
+    pub(super) fn wants_flush(&self, groups: &Groups) -> bool {
+        self.repairs.entries().any(|(group, index)| {
+            groups.running(group).is_some_and(|replica| {
+                replica.progress.flushed < index && index <= replica.progress.kept_index()
+            })
+        })
+    }
+
+    /// Gives up the entries that no replica can read.
+    pub(super) fn give_up_entries(&mut self, groups: &Groups) -> Result<(), StoreError> {
+        let flushed = |group| groups.running(group).map(|replica| replica.progress.flushed);
+        self.repairs.give_up(|group| Some((flushed(group)?, groups.contacts(group))))
     }
 
     /// Deletes snapshots that are not needed any more, and reads the next chunk of each unfinished one.

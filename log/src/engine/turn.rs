@@ -33,6 +33,8 @@ impl Engine {
             self.begin_install(group, header, effects)?;
         }
         self.advance_recovering(effects)?;
+        self.transfers.give_up_entries(&self.groups)?;
+        effects.lost.append(&mut self.journal.take_lost());
         self.transfers.drain(&mut effects.bulk);
         for replica in self.groups.all_running_mut() {
             self.sync |= replica.collect(&mut self.batch, effects)?;

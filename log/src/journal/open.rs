@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use super::{JournalError, Marks};
 use crate::id::{GroupId, Index, Term};
 use crate::key;
-use crate::log_item::LogItem;
 use crate::store::{Range, Space, Store};
+use crate::stored_entries;
 use crate::tail::Tail;
 
 /// Reads the marks, then all entries from the last mark on that is not above `commit`, and verifies them.
@@ -22,17 +20,15 @@ pub(super) fn load_tail(
     let from = marks.iter().rfind(|mark| mark.index <= commit).map_or(origin.0.next(), |mark| mark.index);
     let mut tail = Tail::new(origin);
     tail.load_marks(marks, from);
-    let (low, high) = (key::entry::key(group, from), key::entry::key(group, Index::new(u64::MAX)));
     let (mut expected, mut fault, mut damaged) = (from, None, BTreeSet::new());
     let mut detail = String::new();
-    store.scan(Range { space: Space::Entry, from: &low, to: &high }, &mut |key, value| {
-        let Some(index) = key::entry::index_of(key) else { return true };
+    stored_entries::scan(store, group, (from, Index::new(u64::MAX)), &mut |index, value| {
         while expected < index {
             detail = "the entry is missing".into();
             damaged.insert(expected);
             expected = expected.next();
         }
-        match LogItem::from_disk(group, expected, Bytes::copy_from_slice(value)) {
+        match stored_entries::verify(group, expected, value) {
             Ok(item) if damaged.is_empty() => {
                 // The first entry of a log has a mark, and at this distance no other mark is due.
                 if tail.push(item, u64::MAX).is_some() {
@@ -42,7 +38,7 @@ pub(super) fn load_tail(
             Ok(_) => {}
             Err(error) => {
                 if damaged.is_empty() {
-                    detail = error.to_string();
+                    detail = error;
                 }
                 damaged.insert(expected);
             }

@@ -9,7 +9,7 @@
 //! | bytes | field |
 //! | --- | --- |
 //! | 0 | 128 |
-//! | 1 | Raft's entry type |
+//! | 1 | Raft's entry type, or 255 for an entry that no replica could read |
 //! | 2..4 | reserved, 0 |
 //! | 4..8 | group, u32 |
 //! | 8..16 | term, u64 |
@@ -43,6 +43,17 @@ pub(crate) fn index_of(key: &[u8]) -> Option<Index> {
 }
 
 impl RaftEntry {
+    /// Takes the place of an entry that no replica can read. The state of every replica covers it, so it is neither
+    /// applied nor sent in a Raft message.
+    pub(crate) fn unreadable(group: GroupId, term: Term, index: Index) -> Self {
+        Self { kind: UNREADABLE, group, term, index, bytes: Bytes::new() }
+    }
+
+    /// Whether this takes the place of an entry that no replica can read.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.kind == UNREADABLE
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(HEAD + self.bytes.len() + 4);
         out.put_u8(RAFT_ENTRY);
@@ -84,6 +95,7 @@ pub(crate) fn is_raft_entry(value: &[u8]) -> bool {
 }
 
 const RAFT_ENTRY: u8 = 128;
+const UNREADABLE: u8 = 255;
 const HEAD: usize = 24;
 
 #[cfg(test)]

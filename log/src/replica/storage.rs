@@ -1,12 +1,13 @@
 //! Raft's interface to the log of one group.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use raft::eraftpb::{self, ConfState, Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::group::GroupSpec;
-use crate::id::{GroupId, Index};
+use crate::id::{GroupId, Index, Term};
 use crate::journal::{Journal, JournalError};
 use crate::key::hard_state::HardState;
 use crate::log_item::LogItem;
@@ -19,6 +20,8 @@ pub(crate) struct GroupStorage {
     /// and a returning node cannot serve clients without them.
     throttled: bool,
     first: RaftState,
+    /// Last entry that a follower needed and no replica can read. The follower needs a snapshot of it or a later one.
+    last_unreadable: Cell<(Index, Term)>,
 }
 
 impl GroupStorage {
@@ -36,7 +39,8 @@ impl GroupStorage {
             ..eraftpb::HardState::default()
         };
         let (group, throttled) = (spec.id, spec.history);
-        Self { journal, group, throttled, first: RaftState::new(raft, members) }
+        let last_unreadable = Cell::default();
+        Self { journal, group, throttled, first: RaftState::new(raft, members), last_unreadable }
     }
 }
 
@@ -60,13 +64,21 @@ impl Storage for GroupStorage {
             self.journal.read_throttle.defer(self.group, context);
             return Err(StorageError::LogTemporarilyUnavailable.into());
         }
-        let items = match self.journal.entries(self.group, range, bytes_max) {
+        let mut items = match self.journal.entries(self.group, range, bytes_max) {
             // Raft reads again at the next heartbeat. A peer may have repaired the entry by then.
             Err(JournalError::Damaged(..)) if context.can_async() => {
                 return Err(StorageError::LogTemporarilyUnavailable.into());
             }
             other => other.map_err(to_raft)?,
         };
+        if let Some(at) = items.iter().position(LogItem::is_unreadable) {
+            let unreadable = (items[at].index(), items[at].term());
+            items.truncate(at);
+            if items.is_empty() {
+                self.last_unreadable.set(self.last_unreadable.get().max(unreadable));
+                return Err(StorageError::Compacted.into());
+            }
+        }
         if cold {
             self.journal.read_throttle.spend(items.iter().map(LogItem::bytes).sum());
         }
@@ -93,7 +105,7 @@ impl Storage for GroupStorage {
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         // This is only the lowest index that a snapshot has. The snapshot itself is sent beside Raft, and is
         // usually newer.
-        let origin = self.journal.tail(self.group).origin;
+        let origin = self.journal.tail(self.group).origin.max(self.last_unreadable.get());
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
         (metadata.index, metadata.term) = (origin.0.get(), origin.1.get());

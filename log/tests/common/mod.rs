@@ -94,6 +94,16 @@ impl Node {
         Ok(())
     }
 
+    /// Advances the time by so many ticks, each with its turns.
+    pub(crate) fn ticks(&mut self, count: u32) {
+        for _ in 0..count {
+            self.now += config().tick;
+            self.engine.tick(self.now);
+            self.turn().unwrap();
+            self.run_until_idle().unwrap();
+        }
+    }
+
     pub(crate) fn proposal(&mut self, group: GroupId, body: Body) -> Proposal {
         let seq = self.next.entry(group).or_default();
         *seq += 1;

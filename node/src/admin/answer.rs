@@ -85,6 +85,9 @@ pub struct Partition {
     pub next_offset: u64,
     /// Committed index of the log.
     pub committed: u64,
+    /// Entries that no replica can read, as far as this node has found out since its start. Their messages are lost.
+    #[serde(default)]
+    pub lost_entries: u64,
 }
 
 /// One replica of a partition.

@@ -114,6 +114,12 @@ fn assess(cluster: &Cluster, reasons: &[Reason], behind: &[Client]) -> Health {
         };
         add(code, level, node.id.to_string(), detail);
     }
+    for partition in cluster.partitions.iter().filter(|partition| partition.lost_entries > 0) {
+        let (id, count) = (partition.id, partition.lost_entries);
+        let detail =
+            format!("Messages of partition {id} are lost: no node can read {count} entries of its log.");
+        add("messages_lost", Level::Warn, id.to_string(), detail);
+    }
     for client in behind.iter().filter(|client| is_slow(client)).take(CLIENTS_MAX) {
         let detail =
             format!("Client {} is connected, and {} messages behind.", client.client_id, client.backlog);
@@ -206,6 +212,7 @@ mod tests {
                 first_offset: 0,
                 next_offset: 0,
                 committed: 0,
+                lost_entries: 0,
             }],
         }
     }

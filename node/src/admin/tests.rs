@@ -62,6 +62,7 @@ fn cluster() -> Cluster {
         first_offset: 10,
         next_offset: 35,
         committed: 42,
+        lost_entries: 0,
     };
     Cluster {
         cluster_id: "c1".into(),

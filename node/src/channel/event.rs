@@ -311,6 +311,8 @@ pub struct ReadAnswer {
     pub entries: Vec<Arc<Entry>>,
     /// All entries below this offset were searched.
     pub through: u64,
-    /// Entries below this offset no longer exist.
+    /// Of a read by filters: the messages from its first offset up to this one no longer exist.
     pub truncated: u64,
+    /// Of a read by offsets: those that no longer exist, because they are truncated or no replica can read them.
+    pub missing: Vec<u64>,
 }

@@ -160,6 +160,7 @@ impl ClusterView<'_> {
             first_offset: status.first_offset.get(),
             next_offset: status.next_offset.get(),
             committed: status.committed.get(),
+            lost_entries: self.groups.lost_entries(group),
         })
     }
 

@@ -1,15 +1,17 @@
 //! The replicated groups of this node: the log engine, the state machines, and the leaders.
 
+use std::collections::BTreeMap;
+
 use holdfast_log::{
-    Change, Effects, Engine, GroupId, GroupStatus, NodeId, Proposal, Reader, Refusal, ReplicaId, Role,
-    Standing,
+    Change, Effects, Engine, GroupId, GroupStatus, LostEntry, NodeId, Proposal, Reader, Refusal, ReplicaId,
+    Role, Standing,
 };
 
 use super::error::HubError;
 use super::leaders::Leaders;
 use super::state_machines::StateMachines;
 use crate::config::Fault;
-use crate::metrics::{GroupKind, Latencies};
+use crate::metrics::{GroupKind, Latencies, count_lost_entries};
 use crate::routing::{META, Partition, Routing};
 use crate::state::meta::Meta;
 use crate::state::partition::PartitionState;
@@ -32,6 +34,8 @@ pub(super) struct Groups {
     pub(super) fault: Option<Fault>,
     /// Token of the last read.
     last_read: u64,
+    /// Number of entries that no replica can read, by group.
+    lost_entries: BTreeMap<GroupId, u64>,
 }
 
 /// Change of the leader of a group.
@@ -47,6 +51,7 @@ pub(super) struct LeaderChange {
 
 impl Groups {
     pub(super) fn new(engine: Engine, machines: StateMachines, leaders: Leaders, route: Routing) -> Self {
+        count_lost_entries(0);
         Self {
             node: leaders.node(),
             route,
@@ -58,6 +63,7 @@ impl Groups {
             effects: Effects::default(),
             fault: None,
             last_read: 0,
+            lost_entries: BTreeMap::new(),
         }
     }
 
@@ -87,6 +93,19 @@ impl Groups {
     /// The [`Refusal`] of the engine. The caller returns it to the proposer.
     pub(super) fn admit(&mut self, proposal: Proposal) -> Result<(), Refusal> {
         self.machines.admit(proposal, &mut self.engine)
+    }
+
+    /// Reports an entry that no replica can read.
+    pub(super) fn entry_lost(&mut self, lost: LostEntry) {
+        let LostEntry { group, index } = lost;
+        tracing::error!(%group, %index, "no replica can read this entry of the log: its messages are lost");
+        count_lost_entries(1);
+        *self.lost_entries.entry(group).or_default() += 1;
+    }
+
+    /// Number of entries of a group that no replica can read, as far as this node has found out.
+    pub(super) fn lost_entries(&self, group: GroupId) -> u64 {
+        self.lost_entries.get(&group).copied().unwrap_or_default()
     }
 
     /// Asks the leaders of `groups` for their commit index. Returns the token that the answers carry. It is unique in

@@ -280,6 +280,7 @@ impl Hub {
         if let Some((group, fault)) = effects.stopped.first() {
             return Err(HubError::Stopped { group: *group, fault: fault.to_string() });
         }
+        effects.lost.drain(..).for_each(|lost| self.groups.entry_lost(lost));
         self.install_snapshots(&mut effects)?;
         let any = !effects.committed.is_empty();
         for committed in effects.committed.drain(..) {

@@ -25,6 +25,8 @@ const DENSE: usize = 4;
 const SCAN: usize = 4_096;
 /// Bytes that are read at once to build an index.
 const BUILD_BYTES: u64 = 1024 * 1024;
+/// Topic under which lost messages are indexed. Every lookup finds them, so that a session counts the gap.
+const LOST: &str = "";
 
 /// The index of all partitions.
 pub(super) struct Index {
@@ -54,7 +56,7 @@ impl Index {
         }
         let start = segment * SEGMENT;
         let mut offsets = Vec::new();
-        for filter in filters {
+        for filter in filters.iter().map(String::as_str).chain([LOST]) {
             if is_wildcard(filter) {
                 self.wildcard(partition, segment, filter, &mut offsets)?;
             } else if let Some(row) = self.reader.side_get(&key(partition, segment, filter))? {
@@ -148,6 +150,11 @@ impl Index {
                 // The log was cut meanwhile. Removed messages need no index.
                 Err(ReadError::Truncated { first }) => {
                     next = first.get();
+                    continue;
+                }
+                Err(ReadError::Lost { next: after }) => {
+                    (next..after.get().min(end)).for_each(|offset| add(&mut topics, LOST, offset - start));
+                    next = after.get();
                     continue;
                 }
                 Err(error) => return Err(error),

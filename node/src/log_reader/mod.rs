@@ -30,6 +30,8 @@ pub struct LogReader {
     reader: Reader,
     index: Index,
     inbox: Arc<Mailbox<ReadRequest>>,
+    /// Requests that have met a damaged entry. They are read again until it is repaired or given up.
+    waiting: Vec<ReadRequest>,
     workers: Vec<Arc<Mailbox<Event>>>,
     partitions: u16,
     /// Next partition whose segments are indexed.
@@ -38,10 +40,12 @@ pub struct LogReader {
 }
 
 /// Result of a read.
+#[derive(Default)]
 struct Found {
     entries: Vec<Arc<Entry>>,
     through: u64,
     truncated: u64,
+    missing: Vec<u64>,
 }
 
 impl LogReader {
@@ -57,6 +61,7 @@ impl LogReader {
             index: Index::new(reader.clone(), partitions),
             reader,
             inbox,
+            waiting: Vec::new(),
             workers,
             partitions,
             next: 0,
@@ -67,7 +72,7 @@ impl LogReader {
     /// Runs until it is stopped.
     ///
     /// # Errors
-    /// [`ReadError`] if the log is damaged. The caller ends the process: no message is skipped.
+    /// [`ReadError`] if the log cannot be read. The caller ends the process: no message is skipped.
     pub fn run(mut self) -> Result<(), ReadError> {
         let mut requests = Vec::new();
         while !self.stop.load(std::sync::atomic::Ordering::Acquire) {
@@ -83,19 +88,31 @@ impl LogReader {
     /// As [`LogReader::run`].
     pub fn turn(&mut self, requests: &mut Vec<ReadRequest>) -> Result<(), ReadError> {
         let busy = !requests.is_empty();
+        requests.append(&mut self.waiting);
         for request in requests.drain(..) {
             self.answer(request)?;
         }
         let partition = Partition::new(self.next);
         self.next = (self.next + 1) % self.partitions;
         if !busy || self.next == 0 {
-            self.index.build_next(partition)?;
+            match self.index.build_next(partition) {
+                // The segment is indexed after the entry is repaired or given up.
+                Err(ReadError::Damaged { .. }) => {}
+                other => other?,
+            }
         }
         Ok(())
     }
 
     fn answer(&mut self, request: ReadRequest) -> Result<(), ReadError> {
-        let found = if request.filters.is_empty() { self.exact(&request) } else { self.matching(&request) }?;
+        let found = if request.filters.is_empty() { self.exact(&request) } else { self.matching(&request) };
+        let found = match found {
+            Err(ReadError::Damaged { .. }) => {
+                self.waiting.push(request);
+                return Ok(());
+            }
+            other => other?,
+        };
         let answer = ReadAnswer {
             connection: request.connection,
             tag: request.tag,
@@ -103,6 +120,7 @@ impl LogReader {
             entries: found.entries,
             through: found.through,
             truncated: found.truncated,
+            missing: found.missing,
         };
         self.workers[request.worker as usize].send_one(Event::Read(Box::new(answer)));
         Ok(())
@@ -110,31 +128,41 @@ impl LogReader {
 
     /// Reads the entries that contain the requested offsets.
     fn exact(&self, request: &ReadRequest) -> Result<Found, ReadError> {
-        let mut found = Found { entries: Vec::new(), through: 0, truncated: 0 };
+        let mut found = Found::default();
         for offset in &request.offsets {
-            self.take(request.partition, *offset, &mut found)?;
+            if self.take(request.partition, *offset, &mut found.entries)?.is_some() {
+                found.missing.push(*offset);
+            }
         }
         Ok(found)
     }
 
-    /// Reads the entry that contains `offset`, unless it is the last one of `found`.
-    fn take(&self, partition: Partition, offset: u64, found: &mut Found) -> Result<(), ReadError> {
-        if found.entries.last().is_some_and(|entry| offset < entry.end().get()) {
-            return Ok(());
+    /// Reads the entry that contains `offset`, unless it is the last one of `entries`. If it is truncated or lost, returns the
+    /// first offset after it.
+    fn take(
+        &self,
+        partition: Partition,
+        offset: u64,
+        entries: &mut Vec<Arc<Entry>>,
+    ) -> Result<Option<u64>, ReadError> {
+        if entries.last().is_some_and(|entry| offset < entry.end().get()) {
+            return Ok(None);
         }
         match self.reader.read(partition.group(), Offset::new(offset), 1) {
-            Ok(entries) => found.entries.extend(entries.into_iter().next()),
-            Err(ReadError::Truncated { first }) => found.truncated = first.get(),
+            Ok(read) => entries.extend(read.into_iter().next()),
+            Err(ReadError::Truncated { first: next } | ReadError::Lost { next }) => {
+                return Ok(Some(next.get()));
+            }
             Err(ReadError::Beyond { .. }) => {}
             Err(error) => return Err(error),
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Reads entries that may contain a match, from `request.from` on, up to [`ANSWER_BYTES`].
     fn matching(&mut self, request: &ReadRequest) -> Result<Found, ReadError> {
         let group = request.partition.group();
-        let mut found = Found { entries: Vec::new(), through: request.from, truncated: 0 };
+        let mut found = Found { through: request.from, ..Found::default() };
         let (first, end) = self.reader.bounds(group).unwrap_or((Offset::new(0), Offset::new(0)));
         if first.get() > found.through {
             found.truncated = first.get();
@@ -146,7 +174,15 @@ impl LogReader {
             match self.index.lookup(request.partition, found.through, &request.filters)? {
                 Some((offsets, segment_end)) => {
                     for offset in offsets {
-                        self.take(request.partition, offset, &mut found)?;
+                        if let Some(next) = self.take(request.partition, offset, &mut found.entries)? {
+                            if offset == request.from {
+                                (found.truncated, found.through) = (next, next);
+                            } else {
+                                // The session has to get what comes before the gap first.
+                                found.through = offset;
+                            }
+                            return Ok(found);
+                        }
                         let taken: u64 = found.entries[before..].iter().map(|entry| entry.bytes()).sum();
                         if bytes + taken >= ANSWER_BYTES {
                             break;
@@ -163,9 +199,11 @@ impl LogReader {
                 None => {
                     let entries = match self.reader.read(group, Offset::new(found.through), SCAN_BYTES) {
                         Ok(entries) => entries,
-                        Err(ReadError::Truncated { first }) => {
-                            found.truncated = first.get();
-                            found.through = first.get();
+                        // The session has to get what comes before the gap first.
+                        Err(ReadError::Lost { .. }) if found.through > request.from => break,
+                        Err(ReadError::Truncated { first: next } | ReadError::Lost { next }) => {
+                            found.truncated = next.get();
+                            found.through = next.get();
                             continue;
                         }
                         Err(error) => return Err(error),

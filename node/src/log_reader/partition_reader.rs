@@ -193,9 +193,9 @@ impl PartitionReader {
                 }
                 Ok(!entries.is_empty())
             }
-            // Older messages are deleted.
-            Err(ReadError::Truncated { first }) => {
-                answer.next = first.get();
+            // These messages are deleted or lost.
+            Err(ReadError::Truncated { first: next } | ReadError::Lost { next }) => {
+                answer.next = next.get();
                 Ok(true)
             }
             Err(ReadError::Beyond { .. }) => Ok(false),

@@ -154,6 +154,11 @@ pub fn forget_peer(node: NodeId) {
     gauge!("holdfast_peer_up", "peer" => node.get().to_string()).set(f64::NAN);
 }
 
+/// Counts entries of the log that no replica can read.
+pub fn count_lost_entries(entries: u64) {
+    counter!("holdfast_log_lost_entries_total").increment(entries);
+}
+
 /// Sets the metrics of the connection to another node.
 pub fn set_peer(figures: &PeerFigures) {
     let peer = figures.node.get().to_string();

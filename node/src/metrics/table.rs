@@ -148,6 +148,10 @@ pub const METRICS: &[Metric] = &[
         "holdfast_peer_frames_dropped_total",
         "Frames that found no room or were lost with the connection, by peer and lane.",
     ),
+    total(
+        "holdfast_log_lost_entries_total",
+        "Entries of the log that no replica can read. Their messages are lost.",
+    ),
     bytes("holdfast_storage_bytes", Sort::Gauge, "Bytes of the data directory."),
     bytes("holdfast_storage_free_bytes", Sort::Gauge, "Free bytes of the data directory's file system."),
     bytes(

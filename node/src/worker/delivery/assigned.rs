@@ -164,7 +164,7 @@ pub(in crate::worker) fn assigned_read(
         *reading = false;
         let holds = |entry: &&Arc<Entry>| entry.base.get() <= *offset && *offset < entry.end().get();
         *entry = answer.entries.iter().find(holds).map(Arc::clone);
-        let gone = entry.is_none() && *offset < answer.truncated;
+        let gone = answer.missing.contains(offset);
         if gone {
             let position = LogPosition::new(partition.get(), *offset);
             lost.push(Finished { share: Arc::clone(&assign.share), position, exactly_once: false });

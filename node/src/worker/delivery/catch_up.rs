@@ -190,7 +190,7 @@ pub(in crate::worker) fn log_read(
             // The hard limit of retention applies. The client notices the gap, because its session ends.
             return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
         }
-        tracing::warn!(missed = answer.truncated - next, %answer.partition, "a session lost messages to retention");
+        tracing::warn!(missed = answer.truncated - next, %answer.partition, "a session lost messages that the log no longer has");
         next = answer.truncated;
     }
     // Entries that this worker has not received yet come through its tail.

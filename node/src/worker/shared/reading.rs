@@ -272,11 +272,10 @@ impl SharedSubscription {
         let partition = answer.partition.get();
         let range = |from, to| LogPosition::new(partition, from)..LogPosition::new(partition, to);
         self.requested.retain(|requested| *requested != partition);
-        let lost: Vec<LogPosition> =
-            self.free.range(range(0, answer.truncated)).map(|(position, _)| *position).collect();
-        for position in lost {
-            self.free.remove(&position);
-            env.counters.lost_to_retention(1);
+        for offset in &answer.missing {
+            if self.free.remove(&LogPosition::new(partition, *offset)).is_some() {
+                env.counters.lost_to_retention(1);
+            }
         }
         for entry in &answer.entries {
             let free = self.free.range(range(entry.base.get(), entry.end().get()));
