@@ -252,7 +252,10 @@ apt_install() {
     fi
 }
 
-apt_quietly() { $sudo env DEBIAN_FRONTEND=noninteractive apt-get -q "$@" >"$tools/apt.log" 2>&1; }
+# Waits for another installation: a new machine often updates itself in its first minutes.
+apt_quietly() {
+    $sudo env DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=600 "$@" >"$tools/apt.log" 2>&1
+}
 
 refuse() {
     say "missing, and this user cannot install packages. On Debian: apt-get install $*"
