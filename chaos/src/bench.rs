@@ -20,6 +20,7 @@ use table::{Better, Setup, TABLE, Workload};
 
 mod table;
 mod machine;
+mod disk;
 mod access;
 mod syncs;
 mod cluster;
@@ -33,6 +34,9 @@ pub struct BenchArgs {
     /// Path of the holdfast binary, a release build [default: the one beside this program, else on the PATH]
     #[arg(long)]
     pub holdfast: Option<PathBuf>,
+    /// Path of another holdfast binary to compare with, such as the build before a change
+    #[arg(long)]
+    pub baseline: Option<PathBuf>,
     /// Path of the mosquitto binary
     #[arg(long)]
     pub mosquitto: Option<PathBuf>,
@@ -82,7 +86,7 @@ impl BenchArgs {
     /// prints it and exits with 1. A run that fails is counted in the report instead.
     pub fn run(&self) -> io::Result<String> {
         let brokers = self.brokers()?;
-        let mut report = machine::describe(self, brokers.iter().map(|c| &c.deployment))?;
+        let mut report = machine::describe(self, &brokers)?;
         header(&mut report, &brokers);
         let mut raw = Map::new();
         for workload in TABLE.iter().filter(|w| self.only.as_ref().is_none_or(|o| w.name.contains(o))) {
@@ -98,11 +102,18 @@ impl BenchArgs {
 
     fn brokers(&self) -> io::Result<Vec<TestedBroker>> {
         let holdfast = find_holdfast(self.holdfast.as_deref())?;
-        let one = Deployment::Single(broker::Launcher::Holdfast(holdfast.clone()));
-        let mut brokers = vec![TestedBroker { name: "holdfast".to_owned(), deployment: one }];
+        let mut builds = vec![("holdfast", holdfast)];
+        builds.extend(self.baseline.clone().map(|path| ("baseline", path)));
+        let mut brokers = Vec::new();
+        for (name, path) in &builds {
+            let deployment = Deployment::Single(broker::Launcher::Holdfast(path.clone()));
+            brokers.push(TestedBroker { name: (*name).to_owned(), deployment });
+        }
         if let Some(nodes) = self.nodes {
-            let name = format!("holdfast, {nodes} nodes");
-            brokers.push(TestedBroker { name, deployment: Deployment::Cluster(holdfast, nodes) });
+            for (name, path) in builds {
+                let name = format!("{name}, {nodes} nodes");
+                brokers.push(TestedBroker { name, deployment: Deployment::Cluster(path, nodes) });
+            }
         }
         if let Some(path) = &self.mosquitto {
             brokers.push(TestedBroker {

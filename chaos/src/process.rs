@@ -18,6 +18,8 @@ pub struct Usage {
     pub rss_bytes: u64,
     /// Bytes sent to the block device, as counted by the kernel.
     pub written_bytes: u64,
+    /// Times that a thread which is still running got a processor.
+    pub context_switches: u64,
 }
 
 /// Returns the total usage of these processes.
@@ -30,7 +32,9 @@ pub fn usage(pids: &[u32]) -> io::Result<Usage> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let ticks = cpu_ticks(&stat).ok_or(io::ErrorKind::InvalidData)? as f64 / TICKS_PER_SECOND;
         // The sum over threads is exact, but lacks threads that have ended; ticks are coarse, but complete.
-        total.cpu_seconds += ticks.max(thread_seconds(*pid));
+        let threads = threads(*pid);
+        total.cpu_seconds += ticks.max(threads.iter().map(|thread| thread.seconds).sum());
+        total.context_switches += threads.iter().map(|thread| thread.context_switches).sum::<u64>();
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
         total.rss_bytes += field(&status, "VmRSS:").unwrap_or(0) * 1024;
         // This file is not readable for processes of another user. The other figures are still useful.
@@ -52,25 +56,28 @@ pub fn raise_open_files() -> u64 {
 /// CPU time of the running threads of some processes by the first word of their names, such as `worker` or `rocksdb`. Unit: seconds.
 pub fn seconds_by_thread(pids: &[u32]) -> BTreeMap<String, f64> {
     let mut total = BTreeMap::new();
-    for (name, seconds) in pids.iter().flat_map(|pid| threads(*pid)) {
+    for ThreadUsage { name, seconds, .. } in pids.iter().flat_map(|pid| threads(*pid)) {
         let word = name.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
         *total.entry(word.to_owned()).or_default() += seconds;
     }
     total
 }
 
-fn thread_seconds(pid: u32) -> f64 {
-    threads(pid).iter().map(|(_, seconds)| seconds).sum()
+/// Usage of one thread since its start.
+struct ThreadUsage {
+    name: String,
+    seconds: f64,
+    context_switches: u64,
 }
 
-/// Names and CPU times of the running threads of a process.
-fn threads(pid: u32) -> Vec<(String, f64)> {
+/// Usage of the running threads of a process.
+fn threads(pid: u32) -> Vec<ThreadUsage> {
     let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else { return Vec::new() };
     let read = threads.flatten().filter_map(|thread| {
         let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-        let nanos = text.split_ascii_whitespace().next()?.parse::<u64>().ok()?;
+        let number = |at| text.split_ascii_whitespace().nth(at)?.parse::<u64>().ok();
         let name = fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
-        Some((name, nanos as f64 / 1e9))
+        Some(ThreadUsage { name, seconds: number(0)? as f64 / 1e9, context_switches: number(2)? })
     });
     read.collect()
 }

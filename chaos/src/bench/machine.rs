@@ -5,14 +5,11 @@ use std::io;
 use std::path::Path;
 use std::process::Command;
 
-use super::{BenchArgs, Deployment};
+use super::{BenchArgs, Deployment, TestedBroker, disk};
 use crate::broker;
 
 /// Returns the head of the report.
-pub(super) fn describe<'a>(
-    args: &BenchArgs,
-    deployments: impl Iterator<Item = &'a Deployment>,
-) -> io::Result<String> {
+pub(super) fn describe(args: &BenchArgs, brokers: &[TestedBroker]) -> io::Result<String> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let cpu = field(&read("/proc/cpuinfo"), "model name");
     let cores = std::thread::available_parallelism()?;
@@ -26,19 +23,20 @@ pub(super) fn describe<'a>(
         file_system(&directory, &read("/proc/mounts")),
         load.split(' ').next().unwrap_or("?")
     );
+    text += &disk::describe(&directory)?;
     text += &format!(
         "Payload 100 bytes; driver and broker share the machine; median of {} rounds, brokers alternately; \
          the ratio is how many times better the first broker is.\n",
         args.rounds()
     );
-    for deployment in deployments {
+    for TestedBroker { name, deployment } in brokers {
         text += &match deployment {
             Deployment::Single(broker::Launcher::Holdfast(path)) => format!(
-                "holdfast: {}, one node, defaults: each acknowledgement waits for the disk.\n",
+                "{name}: {}, one node, defaults: each acknowledgement waits for the disk.\n",
                 first_line(path, "version")
             ),
-            Deployment::Cluster(_, nodes) => format!(
-                "holdfast, {nodes} nodes: all on this machine, each message synced on a majority; \
+            Deployment::Cluster(..) => format!(
+                "{name}: all on this machine, each message synced on a majority; \
                  connections are spread over the nodes, CPU and memory are totals.\n"
             ),
             Deployment::Single(broker::Launcher::Mosquitto(path)) => format!(

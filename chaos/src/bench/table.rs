@@ -66,6 +66,7 @@ const STEADY_ON_DISK: &[Figure] = &[
     higher("messages_per_second", "messages/s"),
     higher("messages_per_broker_cpu_second", "messages per broker CPU second"),
     lower("latency_p99_us", "latency p99, us"),
+    higher("payload_mb_per_second", "payload published, MB/s"),
     lower("write_amplification", "bytes to disk per payload byte"),
     higher("messages_per_sync", "messages published per sync"),
     lower("cpu_percent_worker", "processor time of the workers, %"),
@@ -78,6 +79,15 @@ const PACED: &[Figure] = &[
     lower("latency_p99_us", "latency p99, us"),
     lower("latency_p999_us", "latency p99.9, us"),
     lower("broker_cpu_seconds", "broker CPU seconds"),
+];
+const SINGLE_MESSAGES: &[Figure] = &[
+    lower("broker_cpu_us_per_publish", "broker CPU per message, us"),
+    lower("context_switches_per_publish", "context switches per message"),
+    lower("ack_latency_p50_us", "PUBACK p50, us"),
+    lower("latency_p99_us", "latency p99, us"),
+    lower("cpu_percent_worker", "processor time of the workers, %"),
+    lower("cpu_percent_hub", "processor time of the hub, %"),
+    lower("cpu_percent_link", "processor time of the link to other nodes, %"),
 ];
 const CONNECT: &[Figure] = &[
     higher("connects_per_second", "connects/s"),
@@ -221,6 +231,13 @@ pub(super) const TABLE: &[Workload] = &[
         setup: Setup::Default,
         adjust: |load, _| (load.qos, load.rate) = (1, 2000),
         figures: PACED,
+    },
+    Workload {
+        name: "qos1 single messages at 1,000/s",
+        kind: LoadKind::P2p,
+        setup: Setup::Default,
+        adjust: |load, _| (load.qos, load.rate) = (1, 1000),
+        figures: SINGLE_MESSAGES,
     },
     Workload {
         name: "connect clean",

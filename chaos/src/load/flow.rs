@@ -62,6 +62,8 @@ pub(super) struct Source {
     first_every: u64,
     inflight_max: u64,
     unacked: u64,
+    /// Time at which the oldest unacknowledged message was sent, if none was unacknowledged then. Unit: nanoseconds.
+    oldest_sent_at: Option<u64>,
     packet_id: u16,
     next: u64,
     /// Messages left to send.
@@ -95,6 +97,7 @@ impl Source {
             first_every: sending.first_every,
             inflight_max: sending.inflight_max,
             unacked: 0,
+            oldest_sent_at: None,
             packet_id: 0,
             next: 0,
             left: sending.count,
@@ -148,9 +151,13 @@ pub(super) struct Flow {
     pub(super) delivered: u64,
     /// Time from the timestamp in the payload to the delivery, in microseconds.
     pub(super) latency: Histogram<u64>,
+    /// Time from a publish to its acknowledgement, of publishers that waited for no other, in microseconds.
+    pub(super) ack_latency: Histogram<u64>,
     pub(super) fault: Option<String>,
     /// Messages that the rate permits now; `None` without a rate.
     pub(super) tokens: Option<u64>,
+    /// Connection that gets the next message of a rate.
+    next_publisher: usize,
     qos: u8,
     start: Instant,
     now: u64,
@@ -158,15 +165,18 @@ pub(super) struct Flow {
 
 impl Flow {
     pub(super) fn new(qos: u8, groups: Vec<FlowGroup>) -> Flow {
+        let latency = Histogram::new_with_max(LATENCY_MAX, 3).expect("the bounds of the histogram are valid");
         Flow {
             groups,
             roles: Vec::new(),
             sent: 0,
             acked: 0,
             delivered: 0,
-            latency: Histogram::new_with_max(LATENCY_MAX, 3).expect("the bounds of the histogram are valid"),
+            ack_latency: latency.clone(),
+            latency,
             fault: None,
             tokens: None,
+            next_publisher: 0,
             qos,
             start: Instant::now(),
             now: 0,
@@ -176,7 +186,9 @@ impl Flow {
     /// Lets every publisher send as many messages as it may. Returns whether some could send more at once.
     pub(super) fn publish_allowed(&mut self, connections: &mut Connections) -> io::Result<bool> {
         let mut more = false;
-        for connection in 0..self.roles.len() {
+        // A rate permits only a few messages at a time, so the publishers take turns.
+        let first = if self.tokens.is_some() { self.next_publisher } else { 0 };
+        for connection in (first..self.roles.len()).chain(0..first) {
             let Role::Source(source) = &mut self.roles[connection] else { continue };
             let group = &mut self.groups[source.group];
             let mut allowed = group.allowance().min(source.left);
@@ -197,6 +209,10 @@ impl Flow {
                 source.append(self.qos, now, out);
                 count += 1;
             }
+            if source.unacked == 0 {
+                source.oldest_sent_at = Some(now);
+            }
+            self.next_publisher = connection + 1;
             source.left -= count;
             source.unacked += if self.qos > 0 { count } else { 0 };
             group.sent += count;
@@ -231,6 +247,9 @@ impl Flow {
     fn on_ack(&mut self, connection: usize, code: u8) {
         let Role::Source(source) = &mut self.roles[connection] else { return };
         source.unacked = source.unacked.saturating_sub(1);
+        if let Some(sent_at) = source.oldest_sent_at.take() {
+            self.ack_latency.saturating_record(self.now.saturating_sub(sent_at) / 1000);
+        }
         if code < 0x80 {
             self.acked += 1;
         } else {

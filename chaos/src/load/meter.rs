@@ -23,6 +23,7 @@ pub(super) struct Reading {
     pub(super) rss_bytes: u64,
     pub(super) rss_growth_bytes: f64,
     pub(super) written_bytes: u64,
+    context_switches: u64,
     driver_cpu_seconds: f64,
     /// CPU time of the broker by the name of its threads, in seconds.
     threads: BTreeMap<String, f64>,
@@ -50,6 +51,7 @@ impl<'a> Meter<'a> {
             rss_bytes: broker.rss_bytes,
             rss_growth_bytes: broker.rss_bytes as f64 - self.broker.rss_bytes as f64,
             written_bytes: broker.written_bytes - self.broker.written_bytes,
+            context_switches: broker.context_switches.saturating_sub(self.broker.context_switches),
             driver_cpu_seconds: driver.cpu_seconds - self.driver.cpu_seconds,
             known: !self.pids.is_empty(),
         })
@@ -76,6 +78,15 @@ impl Reading {
     pub(super) fn per_cpu_second(&self, figures: &mut Figures, name: &str, count: u64) {
         if self.known && self.cpu_seconds > 0.0 {
             figures.set_round(name, count as f64 / self.cpu_seconds);
+        }
+    }
+
+    /// Adds the CPU time and the context switches of the broker per published message.
+    pub(super) fn per_publish(&self, figures: &mut Figures, published: u64) {
+        if self.known && published > 0 {
+            figures.set_round("broker_cpu_us_per_publish", self.cpu_seconds * 1e6 / published as f64);
+            figures
+                .set_round("context_switches_per_publish", self.context_switches as f64 / published as f64);
         }
     }
 

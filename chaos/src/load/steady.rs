@@ -55,6 +55,7 @@ pub(super) fn run(args: &LoadArgs) -> io::Result<Figures> {
         SteadyLoad { args, connections, flow, last_progress: Progress::new(), started: Instant::now() };
     load.run_for(Duration::from_secs_f64(args.warmup))?;
     load.flow.latency.reset();
+    load.flow.ack_latency.reset();
     let (published, delivered) = (load.flow.published(), load.flow.delivered);
     let meter = Meter::start(&args.pid)?;
     load.run_for(args.duration())?;
@@ -209,7 +210,12 @@ fn describe(args: &LoadArgs, flow: &Flow, reading: &Reading, (published, deliver
     for (name, quantile) in [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p999", 0.999), ("max", 1.0)] {
         figures.set(&format!("latency_{name}_us"), flow.latency.value_at_quantile(quantile));
     }
+    if !flow.ack_latency.is_empty() {
+        figures.set("ack_latency_p50_us", flow.ack_latency.value_at_quantile(0.5));
+    }
+    figures.set_round("payload_mb_per_second", (published * u64::from(args.payload)) as f64 / seconds / 1e6);
     reading.describe(&mut figures);
+    reading.per_publish(&mut figures, published);
     reading.per_cpu_second(&mut figures, "messages_per_broker_cpu_second", published + delivered);
     reading.amplification(&mut figures, published * u64::from(args.payload));
     figures
