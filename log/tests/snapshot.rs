@@ -163,6 +163,7 @@ impl Trio {
             }
             let mut sent = 0;
             for message in effects.send_now.into_iter().chain(effects.send_after) {
+                *self.kinds.entry(message.kind()).or_default() += 1;
                 message.encode(&mut out);
                 sent += if message.to().get() == 3 { out.len() } else { 0 };
                 wire.push((
@@ -442,6 +443,20 @@ fn a_snapshot_and_a_history_are_copied_between_rocksdb_stores() {
     trio.start(2).unwrap();
     assert!(trio.status(2).history_whole);
     assert_eq!(trio.entries(2, Offset::new(120)), all);
+}
+
+#[test]
+fn a_follower_acknowledges_an_entry_once() {
+    let mut trio = Trio::new(true);
+    trio.append(5);
+    trio.rounds(10);
+    trio.kinds.clear();
+    for _ in 0..10 {
+        trio.append(1);
+        trio.rounds(10);
+    }
+    // Each follower also gets each new commit index, and does not answer that.
+    assert_eq!(trio.kinds["append"] - trio.kinds["append_response"], 20, "{:?}", trio.kinds);
 }
 
 fn entry_key(index: u64) -> Vec<u8> {

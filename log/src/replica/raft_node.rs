@@ -25,6 +25,8 @@ pub(super) struct RaftNode {
     election_timeouts: ElectionTimeouts,
     /// Followers that receive a snapshot, each with the ticks since its last request.
     receiving_snapshot: BTreeMap<ReplicaId, u32>,
+    /// Term and index of the last response that accepted an append.
+    acknowledged: Option<(Term, Index)>,
     sabotage: Option<Sabotage>,
 }
 
@@ -42,7 +44,13 @@ impl RaftNode {
         let place = (spec.id, spec.replica);
         let election_timeouts = ElectionTimeouts { seed, place, ticks: config.election_ticks.clone() };
         let receiving_snapshot = BTreeMap::new();
-        let mut raft = Self { node, election_timeouts, receiving_snapshot, sabotage: config.sabotage };
+        let mut raft = Self {
+            node,
+            election_timeouts,
+            receiving_snapshot,
+            acknowledged: None,
+            sabotage: config.sabotage,
+        };
         raft.set_election_timeout();
         Ok(raft)
     }
@@ -97,9 +105,31 @@ impl RaftNode {
     /// Processes a message from a peer. A message that Raft refuses is dropped, as a lossy network would do.
     pub(super) fn step(&mut self, mut message: eraftpb::Message) {
         sabotage::change_message(self.sabotage, &mut self.node.raft, &mut message);
+        let is_empty_append = message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
+        let (committed, queued) = (self.node.raft.raft_log.committed, self.node.raft.msgs.len());
         let _refused = self.node.step(message);
+        if self.node.raft.msgs.len() > queued {
+            self.drop_repeated_response(is_empty_append && self.node.raft.raft_log.committed > committed);
+        }
         sabotage::change_answers(self.sabotage, &mut self.node.raft);
         self.set_election_timeout();
+    }
+
+    /// Drops the newest message if it acknowledges the same entries as the last one did, and answers an append that has
+    /// `only_committed`. That saves one of four messages per entry and follower.
+    ///
+    /// If the earlier response was lost, the leader sends an empty append after each heartbeat. It is answered as soon as it has no
+    /// new commit index.
+    fn drop_repeated_response(&mut self, only_committed: bool) {
+        let messages = &mut self.node.raft.msgs;
+        let Some(response) = messages.last() else { return };
+        if response.get_msg_type() != MessageType::MsgAppendResponse || response.reject {
+            return;
+        }
+        let position = (Term::new(response.term), Index::new(response.index));
+        if self.acknowledged.replace(position) == Some(position) && only_committed {
+            messages.pop();
+        }
     }
 
     /// Appends an entry at the leader. Returns false if Raft refuses it: during a transfer of the leadership,
