@@ -13,4 +13,7 @@ cargo build --profile test --workspace --bins --tests
 cargo test --workspace
 scripts/clients.sh
 scripts/clients.sh interop
+cargo build --release --bin holdfast
+HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 \
+    scripts/clients.sh history_at_size.py -s -n0
 scripts/fuzz.sh 300

@@ -106,6 +106,10 @@ have_libclang() {
 }
 
 need_mosquitto() {
+    # The examples of the documentation use curl beside mosquitto's clients, and openssl makes a certificate that ends soon.
+    for program in curl openssl; do
+        have $program || if can_apt; then apt_install $program; else refuse $program; fi
+    done
     have mosquitto_pub && have mosquitto_sub && return
     if can_apt; then apt_install mosquitto-clients; else refuse mosquitto-clients; fi
 }

@@ -25,9 +25,15 @@ mod messages;
 mod live;
 mod publish;
 mod topics;
+mod sampler;
+mod client_rates;
+mod client_events;
 mod rates;
 mod health;
 mod trace;
+mod attention;
+mod cluster_events;
+mod sessions;
 mod shared_subscriptions;
 mod administrators;
 mod tokens;
@@ -44,6 +50,8 @@ mod nodes;
 mod broker;
 mod backup_query;
 mod nodes_query;
+mod monitor;
+mod status_query;
 mod passwords;
 mod rights;
 mod secret;
@@ -63,6 +71,8 @@ mod access_import;
 mod access_commands;
 mod call;
 
+mod findings;
+mod words;
 mod answer;
 
 pub use access_commands::{
@@ -72,9 +82,9 @@ pub use access_commands::{
 pub use access_import::{import_mosquitto, import_tbmq};
 pub use account_commands::{AdminCommand, TokenCommand};
 pub use answer::{
-    Client, ClientFilter, Cluster, DeliveryState, Lag, MessageTrace, NO_LEASE, Node, NodeState, Partition,
-    Payload, Reason, Replica, ReplicaState, Retained, SessionState, ShareMemberView, SharedSubscription,
-    Subscription, Time, TracedMessage,
+    Client, ClientFilter, Cluster, DeliveryState, Group, Lag, NO_LEASE, Node, NodeLoad, NodeState, Partition,
+    Payload, Reason, Replica, ReplicaState, Retained, SessionCounts, SessionState, ShareMemberView,
+    SharedSubscription, Subscription, Time,
 };
 pub use backup_query::{BackupPart, BackupQuery, BackupReader};
 pub use broker::{
@@ -83,9 +93,10 @@ pub use broker::{
     PublishedMessage, Query, ResetOutcome, Setup,
 };
 pub use call::{ApiArgs, ApiClient, CallError};
-pub use health::{Finding, Health, Level};
+pub use findings::{Finding, Health, Level};
 pub use hosts::Hosts;
 pub use message_commands::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
+pub use monitor::Monitor;
 pub use node_commands::{NodeActionError, drain, hand_over, remove, undrain};
 pub use nodes_query::{AskedBy, NodeAnswers, NodesQuery};
 pub use page::{Page, PageQuery};
@@ -96,6 +107,10 @@ pub use rights::AdminRole;
 pub use secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};
 pub(crate) use status::columns;
 pub use status::{ready, status};
+pub use status_query::{
+    Connection, ConnectionStatus, CursorQuestion, CursorSubscription, LeaderChange, NodeSample,
+    SessionCursor, SessionStatus, StatusQuery,
+};
 
 #[cfg(test)]
 mod tests;
@@ -150,6 +165,7 @@ async fn serve(listener: TcpListener, mut setup: Setup, stopped: oneshot::Receiv
     let router = api::router(Arc::clone(&setup)).layer(from_fn_with_state(hosts, hosts::check));
     let server = Server::new(router, connections_max, tls);
     tokio::spawn(node_answers::serve(Arc::clone(&setup)));
+    tokio::spawn(sampler::run(Arc::clone(&setup)));
     let mut upkeep = tokio::time::interval(UPKEEP);
     let keep = async {
         loop {

@@ -219,6 +219,7 @@ impl Node {
                 passwords: PasswordHasher::default(),
             },
             backup: Arc::clone(&backup),
+            monitor: admin::Monitor::new(config),
             publishers: Publishers::default(),
             live: LiveReaders::default(),
         };

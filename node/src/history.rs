@@ -4,14 +4,18 @@
 //! the same on every node.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_log::ReadError;
 use regex::bytes::Regex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::parse_rfc_3339;
@@ -33,7 +37,10 @@ pub fn without_position(properties: &[u8]) -> Cow<'_, [u8]> {
     let (mut kept, mut rest) = (Vec::new(), properties);
     while let Some(length) = property_length(rest) {
         let (property, behind) = rest.split_at(length);
-        if property[0] != USER_PROPERTY || property.get(3..3 + name.len()) != Some(name) {
+        if property[0] != USER_PROPERTY
+            || property.get(3..3 + name.len()) != Some(name)
+            || usize::from(u16::from_be_bytes([property[1], property[2]])) != name.len()
+        {
             kept.extend_from_slice(property);
         }
         rest = behind;
@@ -58,7 +65,7 @@ fn property_length(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Place of a message in the history of all partitions. Its text is `TIME.PARTITION.OFFSET`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct HistoryPosition {
     /// Group time of the message, ms since 1970.
     pub time: u64,
@@ -74,6 +81,15 @@ impl HistoryPosition {
         match time.checked_sub(1) {
             Some(time) => Self { time, partition: u16::MAX, offset: u64::MAX },
             None => Self::default(),
+        }
+    }
+
+    /// The place right before this one.
+    pub fn previous(self) -> Self {
+        match (self.offset.checked_sub(1), self.partition.checked_sub(1)) {
+            (Some(offset), _) => Self { offset, ..self },
+            (None, Some(partition)) => Self { partition, offset: u64::MAX, ..self },
+            (None, None) => Self::before(self.time),
         }
     }
 
@@ -177,8 +193,12 @@ impl HistoryFilter {
 
     /// Whether the filter selects a message.
     pub fn selects(&self, record: &Record<'_>) -> bool {
+        matches_filter(&self.topics, record.topic) && self.selects_content(record)
+    }
+
+    /// Whether it selects a message whose topic matches.
+    pub fn selects_content(&self, record: &Record<'_>) -> bool {
         self.publisher.is_none_or(|publisher| publisher == record.publisher)
-            && matches_filter(&self.topics, record.topic)
             && self.contains.as_ref().is_none_or(|text| text.is_match(record.payload))
     }
 }
@@ -200,6 +220,28 @@ pub struct HistoryQuery {
     pub bytes_max: usize,
     /// Bytes of the log after which a page ends, however few messages it has.
     pub read_max: u64,
+    /// Time after which a page ends that has read a megabyte or more.
+    pub time_max: Duration,
+}
+
+/// A Topic Filter, and the offsets at which its messages are counted.
+#[derive(Clone, Debug)]
+pub struct MatchRange {
+    /// Topic Filter.
+    pub filter: String,
+    /// Numbers of partitions with their offsets.
+    pub offsets: Vec<(u16, Range<u64>)>,
+}
+
+/// Number of the messages that match some [`MatchRange`].
+#[derive(Clone, Debug, Default)]
+pub struct MatchCount {
+    /// Messages that match any of them.
+    pub total: u64,
+    /// Messages of each Topic Filter.
+    pub by_filter: BTreeMap<String, u64>,
+    /// Whether the count has ended at its bound, so that there may be more.
+    pub is_partial: bool,
 }
 
 /// A message of the log.
@@ -243,8 +285,8 @@ pub struct HistoryPage {
 /// A reader that sees messages as they come.
 #[derive(Debug)]
 pub struct Watch {
-    /// Topic Filter.
-    pub filter: String,
+    /// Selects the messages.
+    pub filter: HistoryFilter,
     /// Receives the messages. It is closed when the reader has gone.
     pub feed: mpsc::Sender<WatchedMessage>,
     /// Number of messages that were left out. The reader sets it to 0.
@@ -266,13 +308,15 @@ pub struct WatchedMessage {
     pub record: Bytes,
 }
 
-/// Number of messages that were stored in each hour.
+/// Number of messages that were stored in each step of time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistoryDensity {
-    /// Start of the first hour, ms since 1970.
+    /// Start of the first step, ms since 1970.
     pub first: u64,
-    /// The messages of each hour, about. The last one has not ended.
-    pub hours: Vec<u64>,
+    /// Length of a step, ms.
+    pub step: u64,
+    /// The messages of each step, about. The last one has not ended.
+    pub counts: Vec<u64>,
     /// As in [`HistoryPage`].
     pub complete_since: Option<u64>,
 }
@@ -301,8 +345,12 @@ pub enum HistoryRequest {
     Counted(TopicBatch),
     /// Levels of the tree of topics, as this node has counted them.
     Topics(TopicsQuestion, HistoryReply<TopicsAnswer>),
-    /// Messages in each hour.
-    Density(HistoryReply<HistoryDensity>),
+    /// Messages of an interval that match each Topic Filter, as this node has counted them.
+    Arriving(Vec<String>, HistoryReply<Vec<Option<u64>>>),
+    /// Number of matching messages, by a bounded read.
+    Count(Vec<MatchRange>, HistoryReply<MatchCount>),
+    /// Messages in each step of this length in ms. `None`: the length follows from the age of the log.
+    Density(Option<u64>, HistoryReply<HistoryDensity>),
 }
 
 #[cfg(test)]

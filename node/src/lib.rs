@@ -26,6 +26,7 @@ pub mod topic_rates;
 pub mod shared_state;
 pub mod demand;
 pub mod logins;
+pub mod client_log;
 pub mod routing;
 pub mod sockets;
 mod task;

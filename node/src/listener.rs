@@ -86,7 +86,7 @@ pub(crate) fn open(
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     if !rules.proxy_from.is_empty() && !rules.proxy_from.contains(peer.ip()) {
                         tracing::debug!(%peer, "a connection is refused: its address is not in proxy_from");
-                        Connect::Transport.add();
+                        rules.rate.shared.totals().add_refused(Connect::Transport);
                         continue;
                     }
                     rules.rate.wait(&stopped);
@@ -96,7 +96,7 @@ pub(crate) fn open(
                     }
                     let Some(permit) = sockets.admit() else {
                         tracing::debug!(%peer, "a connection is refused: all file descriptors for clients are in use");
-                        Connect::Quota.add();
+                        rules.rate.shared.totals().add_refused(Connect::Quota);
                         continue;
                     };
                     let worker: &Arc<Mailbox<Event>> = &workers[turn % workers.len()];

@@ -12,11 +12,13 @@ use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandl
 mod authentication;
 mod cluster;
 mod totals;
+mod activity;
 mod counter;
 mod process;
 
 mod table;
 
+pub use activity::Activity;
 pub use authentication::{count_provider_answer, record_authentication};
 pub use cluster::{
     ClusterGauges, Direction, GroupKind, Traffic, count_lost_entries, forget_peer, set_cluster_gauges,

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::access::{Policy, Secrets};
+use crate::client_log::ClientLog;
 use crate::demand::SharedDemand;
 use crate::limits::SharedLimits;
 use crate::logins::Logins;
@@ -76,6 +77,8 @@ pub struct SharedState {
     secrets: RwLock<Arc<Secrets>>,
     /// What this node remembers about clients that authenticate.
     pub logins: Logins,
+    /// Recent events of the clients of this node.
+    pub client_log: Arc<ClientLog>,
     limits: SharedLimits,
     demand: SharedDemand,
 }
@@ -105,6 +108,7 @@ impl SharedState {
             policy: RwLock::default(),
             secrets: RwLock::default(),
             logins: Logins::default(),
+            client_log: Arc::default(),
             limits: SharedLimits::default(),
             demand: SharedDemand::default(),
         }

@@ -9,7 +9,6 @@
 //! between nodes or written to the log. Pure: the time is an argument, from the monotonic clock.
 
 mod value;
-mod rates;
 mod report;
 mod counters;
 mod load;
@@ -21,7 +20,6 @@ use std::time::Duration;
 use crate::metrics::{Count, Counts};
 use counters::ClusterCounters;
 use load::LoadAverages;
-pub use rates::{RateHistory, RateStep, STEP};
 pub use report::{NodeCounters, Report};
 use value::Section;
 pub use value::{Value, page, reads_sys_topics};
@@ -119,11 +117,6 @@ impl SysTopics {
         let clients = self.current(now).map(|(_, report)| report.clients).fold(0, u64::saturating_add);
         self.clients_maximum = self.clients_maximum.max(clients);
         Report { clients_maximum: self.clients_maximum, counters: self.counters.all(), ..report }
-    }
-
-    /// Counts of all nodes, and the number of connected clients.
-    pub fn totals(&self, now: Duration) -> (Counts, u64) {
-        (self.counters.total(), self.current(now).map(|(_, report)| report.clients).sum())
     }
 
     /// Notes the report of another node.

@@ -7,6 +7,8 @@ use std::ops::Bound;
 use foldhash::fast::RandomState;
 use serde::{Deserialize, Serialize};
 
+use crate::topic::matches_filter;
+
 /// Length of an interval of group time. Unit: ms.
 pub const INTERVAL: u64 = 10_000;
 /// Topics that are counted. What comes to others is counted as a whole.
@@ -306,6 +308,23 @@ impl TopicRates {
             levels: levels.iter().take(limit).map(LevelSum::level).collect(),
             others: LevelSum::of("", &self.others, false).level(),
         }
+    }
+
+    /// Messages of an interval that match each Topic Filter. `None`: there were too many topics to look at.
+    pub fn arriving(&self, filters: &[String]) -> Vec<Option<u64>> {
+        let mut budget = TOPICS_MAX + filters.len();
+        let count = |filter: &String| {
+            let Some(wildcard) = filter.find(['+', '#']) else {
+                return Some(self.topics.get(filter.as_str()).map_or(0, |rate| rate.shown().messages));
+            };
+            // `a/#` matches `a` too.
+            self.with_prefix(&filter[..wildcard.saturating_sub(1)]).try_fold(0, |sum, (topic, rate)| {
+                budget = budget.checked_sub(1)?;
+                let messages = rate.shown().messages;
+                Some(if messages > 0 && matches_filter(filter, topic) { sum + messages } else { sum })
+            })
+        };
+        filters.iter().map(count).collect()
     }
 
     fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a TopicRate)> {

@@ -177,6 +177,7 @@ impl Bench {
             access: HttpAccess::default(),
             tls: None,
             backup: Arc::default(),
+            monitor: admin::Monitor::default(),
             publishers: Publishers::default(),
             live: LiveReaders::default(),
         };

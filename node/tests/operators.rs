@@ -65,7 +65,10 @@ fn a_trace_names_the_step_at_which_a_message_has_stopped() {
     assert_eq!(last_step(node, "diver", "kelp/a"), step("delivered", Some(false)));
     let found = &ask(node, "/api/v1/messages?filter=kelp/a")["items"][1];
     let whole = ask(node, &format!("/api/v1/messages/{}/{}", found["partition"], found["offset"]));
-    assert_eq!(whole["receivers"][0], serde_json::json!({ "client_id": "diver", "state": "waiting" }));
+    assert_eq!(
+        whole["receivers"][0],
+        serde_json::json!({ "client_id": "diver", "state": "waiting", "before": 0 })
+    );
 }
 
 /// Events of a stream that begin with this name, as JSON.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
 /// Answer of `/api/v1/cluster`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     /// UUID of the cluster.
     pub cluster_id: String,
@@ -22,6 +22,51 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// All partitions.
     pub partitions: Vec<Partition>,
+    /// All session groups.
+    #[serde(default)]
+    pub session_groups: Vec<Group>,
+    /// The meta group.
+    pub meta_group: Option<Group>,
+    /// Number of the sessions.
+    #[serde(default)]
+    pub sessions: SessionCounts,
+}
+
+/// Number of the sessions of the cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionCounts {
+    /// Sessions with a connection.
+    pub connected: u64,
+    /// Sessions without one.
+    pub disconnected: u64,
+}
+
+/// A session group, or the meta group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Group {
+    /// Number among the groups of its kind, from 0.
+    pub id: u32,
+    /// Number of the leader's node, if there is a leader.
+    pub leader: Option<u64>,
+    /// Term of the leader.
+    pub term: u64,
+    /// Replicas of the group.
+    pub replicas: Vec<Replica>,
+}
+
+/// Figures that a node reports. They are `None` while it is silent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLoad {
+    /// Connected clients.
+    pub clients: Option<u64>,
+    /// Size of its file system.
+    pub disk_bytes: Option<u64>,
+    /// Free bytes of its file system.
+    pub disk_free_bytes: Option<u64>,
+    /// Bytes of its log and state.
+    pub stored_bytes: Option<u64>,
+    /// Start of its process. For a dead node: the time at which it was heard last.
+    pub since: Option<Time>,
 }
 
 /// One node.
@@ -50,6 +95,9 @@ pub struct Node {
     /// Whether its disk is full, so that the cluster refuses new messages.
     #[serde(default)]
     pub disk_full: bool,
+    /// Its clients and its disk.
+    #[serde(flatten)]
+    pub load: NodeLoad,
 }
 
 /// State of a node.
@@ -75,6 +123,8 @@ pub struct Partition {
     pub id: u32,
     /// Number of the leader's node, if there is a leader.
     pub leader: Option<u64>,
+    /// The node that leads it while all nodes are well.
+    pub preferred_leader: Option<u64>,
     /// Term of the leader.
     pub term: u64,
     /// Replicas of the partition.
@@ -99,6 +149,9 @@ pub struct Replica {
     pub state: ReplicaState,
     /// Last index that is known to be on its disk. Only the leader knows that of other nodes.
     pub r#match: Option<u64>,
+    /// Committed entries that it lacks, as the leader reports once a second.
+    #[serde(default)]
+    pub behind: u64,
 }
 
 /// Role of a replica.
@@ -182,7 +235,7 @@ pub enum SessionState {
 }
 
 /// One subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
     /// Client Identifier of the session.
     pub client_id: String,
@@ -236,7 +289,7 @@ pub struct ShareMemberView {
 }
 
 /// Lag of a session in one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lag {
     /// Number of the partition.
     pub partition: u32,
@@ -259,17 +312,6 @@ pub struct Retained {
     pub payload: Payload,
 }
 
-/// A message to be traced.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TracedMessage {
-    /// Topic Name.
-    pub topic: String,
-    /// Number of its partition.
-    pub partition: u16,
-    /// Its offset.
-    pub offset: u64,
-}
-
 /// What has become of a message for a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -280,27 +322,17 @@ pub enum DeliveryState {
     Sent,
     /// It waits in the log.
     Waiting,
-    /// The session ends with its connection, so there is no record.
-    Unknown,
 }
 
-/// A message from the view of a session.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MessageTrace {
-    /// Whether the session outlives its connection. The broker keeps subscriptions only of such sessions.
-    pub is_durable: bool,
-    /// Whether the client is connected.
-    pub is_connected: bool,
-    /// A subscription that matches the topic.
-    pub filter: Option<String>,
-    /// Whether the message is older than this subscription.
-    pub is_older: bool,
-    /// Whether the client may read the topic now. `None`: only its authentication provider knows.
-    pub allowed: Option<bool>,
-    /// What has become of it.
-    pub state: DeliveryState,
-    /// Messages of the partition that come before it, if it waits.
-    pub before: u64,
+impl DeliveryState {
+    /// State of the message at `offset` for a reader whose next offset is `next`.
+    pub fn of(is_in_flight: bool, offset: u64, next: u64) -> Self {
+        match (is_in_flight, offset < next) {
+            (true, _) => Self::Sent,
+            (false, true) => Self::Acknowledged,
+            (false, false) => Self::Waiting,
+        }
+    }
 }
 
 /// A payload, encoded as base64 in JSON.
@@ -334,6 +366,13 @@ pub struct Time(pub u64);
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let time = crate::clock::parse_rfc_3339(&String::deserialize(deserializer)?);
+        time.map(Self).ok_or_else(|| serde::de::Error::custom("this is no time as in RFC 3339"))
     }
 }
 

@@ -12,12 +12,15 @@ use serde_json::json;
 
 use super::answer::{Client, ClientFilter, Cluster, Reason, Retained, SessionState, Subscription};
 use super::broker::{NodeAction, NodeRefusal, Query, Setup};
+use super::client_events::client_events;
+use super::client_rates::client_rates;
 use super::health::health;
 use super::input::{Id, OnlyPageQuery, Shared, Url, checked, checked_id, checked_page};
 use super::page::{Page, PageAnswer, PageQuery};
 use super::problem::Problem;
 use super::rights::{Least, METRICS, OPERATOR, VIEWER};
 use super::routes::Routes;
+use super::status_query::SessionStatus;
 use super::{
     access, administrators, audit, backup, live, login, messages, publish, rates, shared_subscriptions,
     tokens, topics,
@@ -46,6 +49,8 @@ pub(super) fn routes(setup: Arc<Setup>) -> Routes {
         .add(get.clone(), "/api/v1/clients/{client_id}", VIEWER, client)
         .add(delete, "/api/v1/clients/{client_id}", OPERATOR, disconnect)
         .add(get.clone(), "/api/v1/clients/{client_id}/subscriptions", VIEWER, client_subscriptions)
+        .add(get.clone(), "/api/v1/clients/{client_id}/events", VIEWER, client_events)
+        .add(get.clone(), "/api/v1/clients/{client_id}/rates", VIEWER, client_rates)
         .add(get.clone(), "/api/v1/subscriptions", VIEWER, subscriptions)
         .add(get.clone(), "/api/v1/retained", Least::Payloads, retained)
         .add(get, "/api/v1/openapi.json", VIEWER, openapi);
@@ -89,7 +94,7 @@ async fn metrics(State(setup): Shared) -> Result<Response, Problem> {
 }
 
 async fn cluster(State(setup): Shared) -> Answer<Cluster> {
-    Ok(Json(setup.ask(|reply| Query::Cluster { reply }).await?))
+    Ok(Json(setup.cluster().await?))
 }
 
 async fn hand_over(State(setup): Shared) -> Result<StatusCode, Problem> {
@@ -165,14 +170,13 @@ async fn clients(State(setup): Shared, url: Url<ClientsQuery>) -> Answer<PageAns
         return paged(setup.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?);
     }
     let query = |page, reply| Query::Clients { filter: filter.clone(), page, reply };
-    paged(setup.page(page, query).await?)
+    let mut found = setup.page(page, query).await?.unwrap_or_default();
+    setup.complete_clients(&mut found.items).await?;
+    Ok(Json(found.into()))
 }
 
-async fn client(State(setup): Shared, id: Id) -> Answer<Client> {
-    let client_id = checked_id(id)?;
-    let asked = client_id.clone();
-    let client = setup.ask(|reply| Query::Client { client_id: asked, reply }).await?;
-    client.map(Json).ok_or_else(|| Problem::no_client(&client_id))
+async fn client(State(setup): Shared, id: Id) -> Answer<SessionStatus> {
+    Ok(Json(setup.session(&checked_id(id)?, None).await?))
 }
 
 #[derive(Deserialize)]
@@ -200,8 +204,7 @@ async fn client_subscriptions(
 ) -> Answer<PageAnswer<Subscription>> {
     let client_id = checked_id(id)?;
     let page = checked_page(url)?;
-    let query = |page, reply| Query::ClientSubscriptions { client_id: client_id.clone(), page, reply };
-    let found = setup.page(page, query).await?;
+    let found = setup.client_subscriptions(&client_id, page).await?;
     found.map(|page| Json(page.into())).ok_or_else(|| Problem::no_client(&client_id))
 }
 
@@ -220,9 +223,7 @@ async fn subscriptions(
 ) -> Answer<PageAnswer<Subscription>> {
     let SubscriptionsQuery { limit, cursor, filter, topic } = checked(url)?;
     let page = PageQuery::new(limit, cursor.as_deref())?;
-    let query =
-        |page, reply| Query::Subscriptions { filter: filter.clone(), topic: topic.clone(), page, reply };
-    paged(setup.page(page, query).await?)
+    Ok(Json(setup.subscriptions(filter, topic, page).await?.into()))
 }
 
 #[derive(Deserialize)]

@@ -8,10 +8,10 @@ use tokio::sync::oneshot;
 
 use super::Hosts;
 use super::answer::{
-    Client, ClientFilter, Cluster, MessageTrace, Reason, Retained, SharedSubscription, Subscription, Time,
-    TracedMessage,
+    Client, ClientFilter, Cluster, Reason, Retained, SharedSubscription, Subscription, Time,
 };
 use super::backup_query::{BackupQuery, BackupReader};
+use super::monitor::Monitor;
 use super::nodes_query::NodesQuery;
 use super::page::{Page, PageQuery};
 use super::passwords::PasswordHasher;
@@ -19,6 +19,7 @@ use super::problem::Problem;
 use super::publishers::Publishers;
 use super::readers::LiveReaders;
 use super::secret::SecretDigest;
+use super::status_query::StatusQuery;
 use crate::history::{HistoryReply, HistoryRequest, Watch};
 use crate::limits::Limits;
 use crate::logins::Refusal;
@@ -29,7 +30,6 @@ use crate::state::access::{
     AccessKind, AccessOp, AccessOutcome, AuditRecord, AuditedAction, AuditedChange, Author,
 };
 use crate::state::session::record::Position;
-use crate::sys_topics::RateStep;
 
 /// An operator's action on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,18 +144,15 @@ pub enum Query {
         filter: Option<String>,
         /// Only filters that match this topic.
         topic: Option<String>,
+        /// Only those that no session group has: of sessions on this node that end with their connections.
+        unrecorded: bool,
         /// Part of the list. The broker chooses the key.
         page: PageQuery,
         /// Channel for the reply.
         reply: oneshot::Sender<Page<Subscription>>,
     },
-    /// Rates of the cluster.
-    Rates {
-        /// Only steps that have ended after this time, ms since 1970.
-        since: u64,
-        /// Channel for the reply.
-        reply: oneshot::Sender<Vec<RateStep>>,
-    },
+    /// The present state of this node or of single sessions.
+    Status(StatusQuery),
     /// A question between the admin threads of the nodes.
     Nodes(NodesQuery),
     /// Number of the subscribers on this node.
@@ -228,15 +225,6 @@ pub enum Query {
     },
     /// Show messages to a reader as they come.
     Watch(Watch),
-    /// What has become of a message for a client.
-    Trace {
-        /// Client Identifier.
-        client_id: String,
-        /// The message.
-        message: TracedMessage,
-        /// Channel for the reply; `None` if there is no such session.
-        reply: oneshot::Sender<Option<MessageTrace>>,
-    },
     /// Hash of a client id, as records have it.
     PublisherHash {
         /// Client Identifier.
@@ -423,6 +411,8 @@ pub struct Setup {
     pub backup: Arc<OnceLock<BackupReader>>,
     /// Client ids of publishers that were asked for.
     pub publishers: Publishers,
+    /// Rates and events of the last hour.
+    pub monitor: Monitor,
     /// Readers of live messages.
     pub live: LiveReaders,
 }

@@ -4,58 +4,13 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
-use serde::{Deserialize, Serialize};
 
-use super::answer::{Client, Cluster, Node, NodeState, Partition, Reason, ReplicaState, SessionState};
+use super::answer::{Cluster, Node, NodeState, Partition, Reason, ReplicaState, Time};
+use super::attention::needs_attention;
 use super::broker::{Query, Setup};
+use super::findings::{Finding, Health, Level};
 use super::input::Shared;
-use super::page::PageQuery;
 use super::problem::Problem;
-
-/// Messages behind which a connected client needs attention.
-const BEHIND_MAX: u64 = 10_000;
-/// Clients of the answer that are behind.
-const CLIENTS_MAX: usize = 5;
-
-/// Answer of `/api/v1/health`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Health {
-    /// How bad it is.
-    pub level: Level,
-    /// The most important fact.
-    pub sentence: String,
-    /// What may still fail.
-    pub detail: String,
-    /// What needs attention, the worst first.
-    pub findings: Vec<Finding>,
-}
-
-/// How bad something is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Level {
-    /// Clients notice it.
-    Bad,
-    /// It needs somebody.
-    Warn,
-    /// It is intended.
-    Plain,
-    /// All is well.
-    Good,
-}
-
-/// Something that needs attention.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
-    /// Name of the kind, for programs.
-    pub code: String,
-    /// How bad it is.
-    pub level: Level,
-    /// What it concerns: a node, a partition or a client id.
-    pub subject: String,
-    /// A sentence.
-    pub detail: String,
-}
 
 pub(super) async fn health(State(setup): Shared) -> Result<Json<Health>, Problem> {
     Ok(Json(setup.health().await?))
@@ -69,21 +24,25 @@ impl Setup {
     pub(super) async fn health(&self) -> Result<Health, Problem> {
         let cluster = self.ask(|reply| Query::Cluster { reply }).await?;
         let reasons = self.ask(|reply| Query::Ready { reply }).await?;
-        Ok(assess(&cluster, &reasons, &self.furthest_behind().await?))
-    }
-
-    /// Sessions that are furthest behind.
-    async fn furthest_behind(&self) -> Result<Vec<Client>, Problem> {
-        let page = PageQuery { limit: 10 * CLIENTS_MAX, after: None };
-        Ok(self.ask(|reply| Query::FurthestBehind { page, reply }).await?.items)
+        let state = self.monitor.state();
+        let mut health = assess(&cluster, &reasons, needs_attention(&cluster, &state));
+        health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
+        Ok(health)
     }
 }
 
-/// Health of a cluster. `reasons`: why the node that answers is not ready. `behind`: the sessions that are furthest behind.
-fn assess(cluster: &Cluster, reasons: &[Reason], behind: &[Client]) -> Health {
+/// Health of a cluster. `reasons`: why the node that answers is not ready. `attention`: findings that do not concern the
+/// service as a whole, so that they change neither level nor sentence.
+fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Health {
     let mut findings = Vec::new();
     let mut add = |code: &str, level, subject: String, detail: String| {
-        findings.push(Finding { code: code.to_owned(), level, subject, detail });
+        findings.push(Finding {
+            code: code.to_owned(),
+            level,
+            subject,
+            detail,
+            advice: advice(code).to_owned(),
+        });
     };
     let own = cluster.node_id;
     for reason in reasons.iter().filter(|reason| reason.code != "no_leader") {
@@ -120,33 +79,32 @@ fn assess(cluster: &Cluster, reasons: &[Reason], behind: &[Client]) -> Health {
             format!("Messages of partition {id} are lost: no node can read {count} entries of its log.");
         add("messages_lost", Level::Warn, id.to_string(), detail);
     }
-    for client in behind.iter().filter(|client| is_slow(client)).take(CLIENTS_MAX) {
-        let detail =
-            format!("Client {} is connected, and {} messages behind.", client.client_id, client.backlog);
-        add("client_behind", Level::Warn, client.client_id.clone(), detail);
-    }
-    let versions: BTreeSet<&str> = alive(cluster).map(|node| node.version.as_str()).collect();
-    if versions.len() > 1 {
-        let versions: Vec<&str> = versions.into_iter().collect();
-        add(
-            "versions_differ",
-            Level::Plain,
-            String::new(),
-            format!("Nodes run the versions {}.", versions.join(" and ")),
-        );
-    }
     if cluster.fsync != "always" {
         let detail = "Messages are acknowledged before they are on disk (storage.fsync).";
         add("unsafe_fsync", Level::Warn, String::new(), detail.to_owned());
     }
     findings.sort_by_key(|finding| finding.level);
     let level = findings.first().map_or(Level::Good, |worst| worst.level);
-    let sentence = findings.first().map_or("All is well.", |worst| worst.detail.as_str()).to_owned();
-    Health { level, sentence, detail: reserve(cluster), findings }
+    let sentence = match findings.first() {
+        Some(worst) => worst.detail.clone(),
+        None if attention.is_empty() => "All is well.".to_owned(),
+        None => "Every partition has a leader, and every node serves.".to_owned(),
+    };
+    findings.extend(attention);
+    findings.sort_by_key(|finding| finding.level);
+    Health { level, sentence, detail: reserve(cluster), findings, last_finding: None }
 }
 
-fn is_slow(client: &Client) -> bool {
-    client.state == SessionState::Connected && client.backlog > BEHIND_MAX
+/// The remedy for a finding about the cluster.
+fn advice(code: &str) -> &'static str {
+    match code {
+        "not_serving" => "Clients can connect to another node.",
+        "no_leader" => "A majority of the nodes must run and reach each other.",
+        "disk_full" => "Free space on its disk, or remove absent sessions that hold messages back.",
+        "node_down" => "Start it again, or replace it.",
+        "unsafe_fsync" => "A loss of power may lose acknowledged messages.",
+        _ => "",
+    }
 }
 
 fn alive(cluster: &Cluster) -> impl Iterator<Item = &Node> {
@@ -176,7 +134,8 @@ fn reserve(cluster: &Cluster) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::{Replica, Time};
+    use crate::admin::monitor::MonitorState;
+    use crate::admin::{NodeLoad, NodeSample, Replica};
 
     fn node(id: u64, state: NodeState) -> Node {
         Node {
@@ -189,6 +148,7 @@ mod tests {
             votes: 1,
             leads: 1,
             disk_full: false,
+            load: NodeLoad::default(),
         }
     }
 
@@ -196,7 +156,7 @@ mod tests {
     fn cluster(others: &[(u64, NodeState)]) -> Cluster {
         let state =
             |id| others.iter().find(|(other, _)| *other == id).map_or(NodeState::Alive, |(_, state)| *state);
-        let replica = |node| Replica { node, state: ReplicaState::Follower, r#match: None };
+        let replica = |node| Replica { node, state: ReplicaState::Follower, r#match: None, behind: 0 };
         Cluster {
             cluster_id: "c".into(),
             node_id: 1,
@@ -207,6 +167,7 @@ mod tests {
             partitions: vec![Partition {
                 id: 0,
                 leader: Some(1),
+                preferred_leader: None,
                 term: 1,
                 replicas: (1..=3).map(replica).collect(),
                 first_offset: 0,
@@ -214,12 +175,13 @@ mod tests {
                 committed: 0,
                 lost_entries: 0,
             }],
+            ..Cluster::default()
         }
     }
 
     #[test]
     fn the_worst_comes_first_and_the_detail_says_what_may_still_fail() {
-        let health = |cluster: &Cluster| assess(cluster, &[], &[]);
+        let health = |cluster: &Cluster| assess(cluster, &[], Vec::new());
         let well = health(&cluster(&[]));
         assert_eq!(
             (well.level, &*well.sentence, &*well.detail),
@@ -239,30 +201,35 @@ mod tests {
     }
 
     #[test]
-    fn only_connected_clients_that_are_far_behind_need_attention() {
-        let client = |client_id: &str, state, backlog| Client {
-            client_id: client_id.into(),
-            state,
-            node: None,
-            protocol: "5.0".into(),
-            address: None,
-            since: Time(0),
-            user: None,
-            keep_alive_seconds: 0,
-            session_expiry_seconds: None,
-            subscriptions: 1,
-            inflight: 0,
-            backlog,
+    fn a_finding_about_a_client_does_not_make_the_headline() {
+        let slow = Finding {
+            code: "client_behind".into(),
+            level: Level::Warn,
+            subject: "slow".into(),
+            detail: String::new(),
+            advice: String::new(),
         };
-        let behind = [
-            client("slow", SessionState::Connected, BEHIND_MAX + 1),
-            client("away", SessionState::Disconnected, BEHIND_MAX + 1),
-            client("well", SessionState::Connected, BEHIND_MAX),
-        ];
-        let health = assess(&cluster(&[]), &[], &behind);
-        assert_eq!((health.findings.len(), &*health.findings[0].subject), (1, "slow"));
+        let health = assess(&cluster(&[]), &[], vec![slow.clone()]);
+        assert_eq!((health.level, health.findings.len()), (Level::Good, 1));
+        assert_ne!(health.sentence, "All is well.");
         let reason = Reason { code: "no_lease".into(), detail: "this node is drained".into() };
-        let health = assess(&cluster(&[]), &[reason], &behind);
+        let health = assess(&cluster(&[]), &[reason], vec![slow]);
         assert_eq!(health.sentence, "Node 1 does not serve clients: this node is drained.");
+    }
+
+    #[test]
+    fn versions_need_attention_when_they_differ_for_a_day() {
+        let mut cluster = cluster(&[]);
+        cluster.nodes.iter_mut().for_each(|node| node.load.since = Some(Time(node.id)));
+        cluster.nodes[2].version = "2".into();
+        let codes = |time| {
+            let state = MonitorState {
+                sample: NodeSample { time, ..NodeSample::default() }.into(),
+                ..MonitorState::default()
+            };
+            needs_attention(&cluster, &state).into_iter().map(|finding| finding.code).collect::<Vec<_>>()
+        };
+        assert!(codes(86_400_002).is_empty());
+        assert_eq!(codes(86_400_004), ["versions_differ"]);
     }
 }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::broker::{Query, Setup};
 use super::events::{Events, Gone};
 use super::input::{Shared, Url, checked};
-use super::messages::{Message, checked_filter};
+use super::messages::Message;
 use super::peer::Peer;
 use super::problem::Problem;
 use super::readers::READERS_MAX;
@@ -45,6 +45,8 @@ pub(super) fn add(routes: Routes) -> Routes {
 #[serde(deny_unknown_fields)]
 struct LiveQuery {
     filter: Option<String>,
+    contains: Option<String>,
+    client_id: Option<String>,
 }
 
 /// Messages that were left out since the last such event.
@@ -69,7 +71,8 @@ async fn live(
     headers: HeaderMap,
     url: Url<LiveQuery>,
 ) -> Result<Response, Problem> {
-    let filter = checked_filter(checked(url)?.filter)?;
+    let LiveQuery { filter, contains, client_id } = checked(url)?;
+    let filter = setup.history_filter(filter, contains, client_id).await?;
     let Some(permit) = setup.live.admit() else {
         let detail = format!("{READERS_MAX} others read live messages on this node; ask another one");
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));

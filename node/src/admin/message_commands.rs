@@ -108,17 +108,32 @@ impl MessagesArgs {
         for (name, value) in others {
             path += &value.as_ref().map_or_else(String::new, |value| format!("&{name}={}", encode(value)));
         }
-        let page: Value = api.get(&path)?;
-        let items = items(&page);
+        let mut page: Value = api.get(&path)?;
+        let (mut items, limit) = (items(&page).to_vec(), usize::from(self.limit));
+        // A page ends early if few messages match.
+        while let Some(cursor) = page["next_cursor"].as_str().filter(|_| items.len() < limit) {
+            page = api.get(&format!("{path}&cursor={cursor}"))?;
+            items.extend_from_slice(self::items(&page));
+        }
+        let continues = items.len() > limit || !page["next_cursor"].is_null();
+        items.truncate(limit);
         let rows = items.iter().map(|item| {
             let cell = |name: &str| item[name].as_str().unwrap_or("-").to_owned();
             vec![cell("time"), cell("topic"), cell("client_id"), payload(item, "payload")]
         });
         let mut text = columns(&["time", "topic", "publisher", "payload"], rows.collect());
-        if !page["next_cursor"].is_null() {
-            // Nothing may have been found in the part of the log that was read.
-            let next = items.last().map_or(&page["looked_until"], |last| &last["position"]);
-            text += &format!("there may be more: --from {}\n", next.as_str().unwrap_or_default());
+        match items.last().and_then(|last| last["position"].as_str()) {
+            Some(last) if continues => text += &format!("there may be more: --from {last}\n"),
+            Some(_) => {}
+            None => {
+                text += &format!(
+                    "No message was found. {}\n",
+                    page["retention"]["holds"].as_str().unwrap_or_default()
+                )
+            }
+        }
+        if let Some(since) = page["complete_since"].as_str() {
+            text += &format!("the log is complete since {since}\n");
         }
         Ok(text)
     }

@@ -1,6 +1,7 @@
 //! The messages that the log keeps: a list in the order of their times, single messages, and how many there are in each hour.
 
 use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::PathRejection;
@@ -37,6 +38,8 @@ const SHOWN_BYTES: usize = 1 << 20;
 const PAGE_BYTES: usize = 1 << 20;
 /// Bytes of the log that are read for a page.
 const READ_BYTES: u64 = 16 << 20;
+/// Time after which a page with few matches ends.
+const READ_TIME: Duration = Duration::from_millis(15);
 /// Start of a list without `from`.
 const FROM: &str = "-1h";
 
@@ -60,6 +63,8 @@ struct MessagesQuery {
     filter: Option<String>,
     from: Option<String>,
     until: Option<String>,
+    partition: Option<u16>,
+    offset: Option<u64>,
     contains: Option<String>,
     client_id: Option<String>,
 }
@@ -73,6 +78,14 @@ struct MessagePage {
     looked_until: Option<Time>,
     /// The log has all messages since this time; `null`: it has all that were ever stored.
     complete_since: Option<Time>,
+    retention: Kept,
+}
+
+/// The messages that the log keeps.
+#[derive(Debug, Serialize)]
+struct Kept {
+    age_seconds: u64,
+    holds: &'static str,
 }
 
 /// A message as lists show it.
@@ -124,15 +137,32 @@ struct UserProperty {
     value: String,
 }
 
-/// Messages of each hour.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DensityQuery {
+    #[serde(default)]
+    step: StepLength,
+}
+
+#[derive(Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StepLength {
+    #[default]
+    Hour,
+    Auto,
+}
+
+/// Messages of each step of time.
 #[derive(Debug, Serialize)]
 struct Density {
-    items: Vec<Hour>,
+    step_seconds: u64,
+    items: Vec<DensityStep>,
+    retention: Kept,
     complete_since: Option<Time>,
 }
 
 #[derive(Debug, Serialize)]
-struct Hour {
+struct DensityStep {
     time: Time,
     messages: u64,
 }
@@ -141,9 +171,18 @@ async fn messages(State(setup): Shared, url: Url<MessagesQuery>) -> Result<Json<
     let url = checked(url)?;
     let page = PageQuery::new(url.limit, url.cursor.as_deref())?;
     let now = now_ms();
-    let from = match page.after {
-        Some(cursor) => cursor.parse::<HistoryCursor>().ok(),
-        None => {
+    let from = match (page.after, url.partition, url.offset) {
+        (Some(cursor), ..) => cursor.parse::<HistoryCursor>().ok(),
+        (None, Some(partition), Some(offset)) if url.from.is_none() => {
+            let first = setup.message(Ok(Path((partition, offset)))).await?;
+            Some(first.position().previous().into())
+        }
+        (None, Some(_), _) | (None, _, Some(_)) => {
+            return Err(Problem::bad_request(
+                "`partition` and `offset` go together, and instead of `from`".to_owned(),
+            ));
+        }
+        (None, None, None) => {
             let from = url.from.as_deref().unwrap_or(FROM);
             HistoryPosition::parse_start(from, now).map(HistoryCursor::from)
         }
@@ -154,21 +193,15 @@ async fn messages(State(setup): Shared, url: Url<MessagesQuery>) -> Result<Json<
                       message";
         return Err(Problem::bad_request(detail.to_owned()));
     };
-    let publisher = match url.client_id {
-        Some(client_id) => Some(setup.ask(|reply| Query::PublisherHash { client_id, reply }).await?),
-        None => None,
-    };
-    let contains = url.contains.map(|text| Regex::new(&regex::escape(&text)));
-    let contains =
-        contains.transpose().map_err(|_| Problem::bad_request("`contains` is too long".to_owned()))?;
     let query = HistoryQuery {
-        filter: HistoryFilter { topics: checked_filter(url.filter)?, contains, publisher },
+        filter: setup.history_filter(url.filter, url.contains, url.client_id).await?,
         from,
         until,
         below: Vec::new(),
         messages_max: page.limit,
         bytes_max: PAGE_BYTES,
         read_max: READ_BYTES,
+        time_max: READ_TIME,
     };
     let found = setup.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
     let publishers = found.messages.iter().map(|message| message.record().publisher);
@@ -178,11 +211,12 @@ async fn messages(State(setup): Shared, url: Url<MessagesQuery>) -> Result<Json<
         next_cursor: found.next.map(|next| cursor(&next.to_string())),
         looked_until: found.looked_until.map(Time),
         complete_since: found.complete_since.map(Time),
+        retention: setup.kept(),
     }))
 }
 
 /// The Topic Filter of a question; without one, all topics.
-pub(super) fn checked_filter(filter: Option<String>) -> Result<String, Problem> {
+fn checked_filter(filter: Option<String>) -> Result<String, Problem> {
     let filter = filter.unwrap_or_else(|| "#".to_owned());
     if is_filter(&filter) {
         return Ok(filter);
@@ -190,19 +224,25 @@ pub(super) fn checked_filter(filter: Option<String>) -> Result<String, Problem> 
     Err(Problem::bad_request(format!("`{filter}` is no topic filter")))
 }
 
-async fn density(State(setup): Shared) -> Result<Json<Density>, Problem> {
-    let found = setup.read(HistoryRequest::Density).await?;
-    let hours = (0u64..).zip(&found.hours);
-    let hour =
-        |(at, messages): (u64, &u64)| Hour { time: Time(found.first + at * 3_600_000), messages: *messages };
-    Ok(Json(Density { items: hours.map(hour).collect(), complete_since: found.complete_since.map(Time) }))
+async fn density(State(setup): Shared, url: Url<DensityQuery>) -> Result<Json<Density>, Problem> {
+    let step = (checked(url)?.step == StepLength::Hour).then_some(3_600_000);
+    let found = setup.read(|reply| HistoryRequest::Density(step, reply)).await?;
+    let steps = (0u64..).zip(found.counts);
+    let steps =
+        steps.map(|(at, messages)| DensityStep { time: Time(found.first + at * found.step), messages });
+    Ok(Json(Density {
+        step_seconds: found.step / 1_000,
+        items: steps.collect(),
+        retention: setup.kept(),
+        complete_since: found.complete_since.map(Time),
+    }))
 }
 
 async fn message(State(setup): Shared, place: Place) -> Result<Json<WholeMessage>, Problem> {
     let found = setup.message(place).await?;
     let names = setup.publisher_names([found.record().publisher].into()).await?;
     let properties = Properties::of(&found.record());
-    let (receivers, more_receivers) = setup.receivers(&found).await?;
+    let (receivers, more_receivers) = setup.receivers(&found, names.values().next()).await?;
     let message = Message::of(&found, &names, SHOWN_BYTES);
     Ok(Json(WholeMessage { message, properties, receivers, more_receivers }))
 }
@@ -219,6 +259,28 @@ async fn payload(State(setup): Shared, place: Place) -> Result<Response, Problem
 }
 
 impl Setup {
+    /// The filter of a request.
+    pub(super) async fn history_filter(
+        &self,
+        topics: Option<String>,
+        contains: Option<String>,
+        client_id: Option<String>,
+    ) -> Result<HistoryFilter, Problem> {
+        let publisher = match client_id {
+            Some(client_id) => Some(self.ask(|reply| Query::PublisherHash { client_id, reply }).await?),
+            None => None,
+        };
+        let contains = contains.map(|text| Regex::new(&regex::escape(&text)));
+        let contains =
+            contains.transpose().map_err(|_| Problem::bad_request("`contains` is too long".to_owned()))?;
+        Ok(HistoryFilter { topics: checked_filter(topics)?, contains, publisher })
+    }
+
+    fn kept(&self) -> Kept {
+        let holds = "The log holds messages of QoS 1 and 2, and retained ones. Other messages of QoS 0 are not in it.";
+        Kept { age_seconds: self.monitor.retention_age.as_secs(), holds }
+    }
+
     /// The message with this partition and offset.
     async fn message(&self, place: Place) -> Result<LoggedMessage, Problem> {
         let Path((partition, offset)) =

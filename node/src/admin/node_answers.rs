@@ -10,6 +10,7 @@ use super::broker::{Query, Setup};
 use super::nodes::NodeQuestion;
 use super::nodes_query::NodesQuery;
 use super::problem::Problem;
+use super::status_query::StatusQuery;
 use crate::history::HistoryRequest;
 
 /// Time between two attempts to reach a hub that does not run yet.
@@ -36,6 +37,27 @@ pub(super) async fn serve(setup: Arc<Setup>) {
 
 async fn answer(setup: &Setup, question: NodeQuestion) -> Result<Bytes, Problem> {
     Ok(match question {
+        NodeQuestion::Arriving(filters) => {
+            json(&setup.read(|reply| HistoryRequest::Arriving(filters, reply)).await?)
+        }
+        NodeQuestion::Monitor(reported) => json(&setup.monitor.state().report(&reported)),
+        NodeQuestion::Connections { client_ids, cursor } => {
+            json(&setup.local_connections(client_ids, cursor).await?)
+        }
+        NodeQuestion::ClientEvents(client_id) => {
+            json(&setup.ask(|reply| Query::Status(StatusQuery::ClientLog { reply })).await?.of(&client_id))
+        }
+        NodeQuestion::ClientSteps { client_id, waiting } => {
+            let state = &mut *setup.monitor.state();
+            state.clients.request(&client_id, waiting, state.sample.time);
+            json(&state.clients.steps(&client_id))
+        }
+        NodeQuestion::ClientSubscriptions { client_id, page } => {
+            json(&setup.local_client_subscriptions(&client_id, page).await?)
+        }
+        NodeQuestion::Subscriptions { filter, topic, page } => {
+            json(&setup.local_subscriptions(filter, topic, page, true).await?)
+        }
         NodeQuestion::Topics(question) => {
             json(&setup.read(|reply| HistoryRequest::Topics(question, reply)).await?)
         }

@@ -1,11 +1,15 @@
 //! Questions about state that only one node has in its memory. The node that serves a request asks the others.
 
+use std::collections::BTreeMap;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::broker::{Query, Setup};
 use super::nodes_query::{NodeAnswers, NodesQuery};
+use super::page::PageQuery;
 use super::problem::Problem;
+use super::status_query::CursorQuestion;
 use crate::topic_rates::TopicsQuestion;
 
 /// A question to a node. Its JSON form goes over the link. A node that does not know a question counts as missing.
@@ -16,6 +20,20 @@ pub(super) enum NodeQuestion {
     Topics(TopicsQuestion),
     /// Number of its subscribers of each topic.
     Subscribers(Vec<String>),
+    /// Messages of an interval that match each Topic Filter.
+    Arriving(Vec<String>),
+    /// Rates and events that are newer than the last report of each node.
+    Monitor(BTreeMap<u64, u64>),
+    /// The status of those clients that are connected to it.
+    Connections { client_ids: Vec<String>, cursor: Option<CursorQuestion> },
+    /// The events of a client.
+    ClientEvents(String),
+    /// The steps of a client, which it samples from now on. `waiting` is the count of the node that asks.
+    ClientSteps { client_id: String, waiting: Option<u64> },
+    /// The subscriptions of a client.
+    ClientSubscriptions { client_id: String, page: PageQuery },
+    /// The subscriptions that only its workers know.
+    Subscriptions { filter: Option<String>, topic: Option<String>, page: PageQuery },
 }
 
 impl Setup {

@@ -1,7 +1,8 @@
 //! Pages of a sorted list, and cursors that identify the next page.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use super::answer::Subscription;
 use super::problem::Problem;
 
 /// Default number of items of a page.
@@ -11,7 +12,7 @@ const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
 /// Request for a part of a sorted list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageQuery {
     /// Maximum number of items, 1..=1000.
     pub limit: usize,
@@ -20,7 +21,7 @@ pub struct PageQuery {
 }
 
 /// A part of a sorted list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<T> {
     /// The items. There may be fewer than the limit although the list continues.
     pub items: Vec<T>,
@@ -78,6 +79,31 @@ fn key(cursor: &str) -> Option<String> {
     }
     let byte = |at: usize| u8::from_str_radix(&cursor[at..at + 2], 16).ok();
     String::from_utf8((0..cursor.len()).step_by(2).map(byte).collect::<Option<_>>()?).ok()
+}
+
+impl Subscription {
+    /// Position of a subscription in the list: by client id, then by filter as the client wrote it. Neither contains
+    /// U+0000.
+    fn key(&self) -> String {
+        let Self { client_id, filter, share, .. } = self;
+        match share {
+            Some(share) => format!("{client_id}\0$share/{share}/{filter}"),
+            None => format!("{client_id}\0{filter}"),
+        }
+    }
+
+    /// One page of the subscriptions after the key `after`, up to `through`.
+    pub fn page(found: Vec<Self>, after: &str, through: Option<String>, limit: usize) -> Page<Self> {
+        let keyed = found.into_iter().map(|subscription| (subscription.key(), subscription));
+        let within = |key: &str| key > after && through.as_deref().is_none_or(|through| key <= through);
+        let mut keyed: Vec<(String, Self)> = keyed.filter(|(key, _)| within(key)).collect();
+        keyed.sort_by(|(a, _), (b, _)| a.cmp(b));
+        keyed.dedup_by(|(a, _), (b, _)| a == b);
+        let more = keyed.len() > limit;
+        keyed.truncate(limit);
+        let next = if more { keyed.last().map(|(key, _)| key.clone()) } else { through };
+        Page { items: keyed.into_iter().map(|(_, subscription)| subscription).collect(), next }
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Rates of the whole cluster in the last hour, and a stream of what changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,23 +11,24 @@ use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::answer::{Cluster, Time};
-use super::broker::{Query, Setup};
+use super::answer::{Cluster, NodeLoad, SessionCounts, Time};
+use super::broker::Setup;
+use super::cluster_events::{checked_since, cluster_events};
 use super::events::{Events, Gone};
-use super::health::Health;
+use super::findings::Health;
 use super::input::{Shared, Url, checked};
+use super::monitor::{ClusterStep, STEP};
 use super::peer::Peer;
 use super::problem::Problem;
 use super::readers::STREAMS_MAX;
-use super::requester::{Shown, now_ms};
+use super::requester::Shown;
 use super::rights::VIEWER;
 use super::routes::Routes;
-use crate::history::parse_time;
 use crate::metrics::Count;
-use crate::sys_topics::{RateStep, STEP};
+use crate::topic_rates::per_second;
 
 /// Interval between two looks for changes.
-const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the check whether the reader still has the right to read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Header with the last event that a reader has got.
@@ -34,7 +36,10 @@ const LAST_EVENT: &str = "last-event-id";
 
 /// Adds the routes.
 pub(super) fn add(routes: Routes) -> Routes {
-    routes.add(Method::GET, "/api/v1/rates", VIEWER, rates).add(Method::GET, "/api/v1/stream", VIEWER, stream)
+    routes
+        .add(Method::GET, "/api/v1/rates", VIEWER, rates)
+        .add(Method::GET, "/api/v1/stream", VIEWER, stream)
+        .add(Method::GET, "/api/v1/cluster/events", VIEWER, cluster_events)
 }
 
 #[derive(Deserialize)]
@@ -48,6 +53,8 @@ struct RatesQuery {
 struct Rates {
     step_seconds: u64,
     steps: Vec<Step>,
+    /// Members that the last step lacks.
+    missing_nodes: Vec<u64>,
 }
 
 /// Rates of one step. Unit: a second.
@@ -63,36 +70,49 @@ struct Step {
     bytes_out: f64,
     /// Connected clients at its end.
     clients: u64,
+    /// Sessions at its end, with and without a connection.
+    sessions: u64,
+    acknowledge_p99_ms: Option<u64>,
+    refused: f64,
+    dropped_by_reason: BTreeMap<String, f64>,
+    refused_by_reason: BTreeMap<String, f64>,
+    missing_nodes: Vec<u64>,
 }
 
-impl From<RateStep> for Step {
-    fn from(step: RateStep) -> Self {
+impl From<ClusterStep> for Step {
+    fn from(step: ClusterStep) -> Self {
+        let rate = |count| per_second(step.activity.count(count));
+        let rates = |counts: &BTreeMap<String, u64>| {
+            counts.iter().map(|(reason, count)| (reason.clone(), per_second(*count))).collect()
+        };
         Self {
             time: Time(step.time),
-            published: step.per_second(Count::PublishReceived),
-            delivered: step.per_second(Count::PublishSent),
-            dropped: step.per_second(Count::PublishDropped),
-            connects: step.per_second(Count::ConnectReceived),
-            bytes_in: step.per_second(Count::BytesReceived),
-            bytes_out: step.per_second(Count::BytesSent),
+            published: rate(Count::PublishReceived),
+            delivered: rate(Count::PublishSent),
+            dropped: rate(Count::PublishDropped),
+            connects: rate(Count::ConnectReceived),
+            bytes_in: rate(Count::BytesReceived),
+            bytes_out: rate(Count::BytesSent),
             clients: step.clients,
+            sessions: step.sessions,
+            acknowledge_p99_ms: step.activity.settled_p99(),
+            refused: per_second(step.activity.refused.values().sum()),
+            dropped_by_reason: rates(&step.activity.dropped),
+            refused_by_reason: rates(&step.activity.refused),
+            missing_nodes: step.missing.into_iter().collect(),
         }
     }
 }
 
 async fn rates(State(setup): Shared, url: Url<RatesQuery>) -> Result<Json<Rates>, Problem> {
-    let since = checked(url)?.since;
-    let since = since.as_deref().map_or(Some(0), |since| parse_time(since, now_ms()));
-    let Some(since) = since else {
-        return Err(Problem::bad_request("`since` is a time as -10m or 2026-12-31T12:00:00Z".to_owned()));
-    };
-    Ok(Json(setup.rates(since).await?))
+    Ok(Json(setup.rates(checked_since(checked(url)?.since.as_deref())?)))
 }
 
 impl Setup {
-    async fn rates(&self, since: u64) -> Result<Rates, Problem> {
-        let steps = self.ask(|reply| Query::Rates { since, reply }).await?;
-        Ok(Rates { step_seconds: STEP / 1_000, steps: steps.into_iter().map(Step::from).collect() })
+    fn rates(&self, since: u64) -> Rates {
+        let steps: Vec<Step> = self.monitor.state().rates.since(since).into_iter().map(Step::from).collect();
+        let missing_nodes = steps.last().map(|last| last.missing_nodes.clone()).unwrap_or_default();
+        Rates { step_seconds: STEP / 1_000, steps, missing_nodes }
     }
 }
 
@@ -150,26 +170,45 @@ impl Reader {
     }
 
     async fn send_changes(&mut self) -> Result<(), Gone> {
-        let rates = self.setup.rates(self.since).await.map_err(|_| Gone)?;
+        let rates = self.setup.rates(self.since);
         if let Some(last) = rates.steps.last() {
             self.since = last.time.0;
             self.events.send_numbered("rates", self.since, &rates).await?;
         }
-        let health = self.setup.health().await.map_err(|_| Gone)?;
-        if self.health.as_ref() != Some(&health) {
-            self.events.send("health", &health).await?;
-            self.health = Some(health);
+        // All readers share one sample, so their number does not concern the hub.
+        let latest = self.setup.monitor.state().latest.clone();
+        let latest = match latest {
+            Some(latest) => latest,
+            None => Arc::new(tokio::try_join!(self.setup.health(), self.setup.cluster()).map_err(|_| Gone)?),
+        };
+        let (health, cluster) = &*latest;
+        if self.health.as_ref() != Some(health) {
+            self.events.send("health", health).await?;
+            self.health = Some(health.clone());
         }
-        let mut cluster = self.setup.ask(|reply| Query::Cluster { reply }).await.map_err(|_| Gone)?;
-        // Positions change with each message, and say nothing about the cluster.
-        for partition in &mut cluster.partitions {
-            (partition.committed, partition.first_offset, partition.next_offset) = (0, 0, 0);
-            partition.replicas.iter_mut().for_each(|replica| replica.r#match = None);
-        }
-        if self.cluster.as_ref() != Some(&cluster) {
-            self.events.send("cluster", &cluster).await?;
-            self.cluster = Some(cluster);
+        let states = Some(without_figures(cluster.clone()));
+        if self.cluster != states || !rates.steps.is_empty() {
+            self.events.send("cluster", cluster).await?;
+            self.cluster = states;
         }
         self.events.keep_open().await
     }
+}
+
+/// The cluster without the figures that change with each message or client.
+fn without_figures(mut cluster: Cluster) -> Cluster {
+    cluster.sessions = SessionCounts::default();
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.load = NodeLoad { since: node.load.since, ..NodeLoad::default() });
+    for partition in &mut cluster.partitions {
+        (partition.committed, partition.first_offset, partition.next_offset) = (0, 0, 0);
+    }
+    let groups =
+        cluster.session_groups.iter_mut().chain(&mut cluster.meta_group).map(|group| &mut group.replicas);
+    for replica in groups.chain(cluster.partitions.iter_mut().map(|one| &mut one.replicas)).flatten() {
+        (replica.r#match, replica.behind) = (None, 0);
+    }
+    cluster
 }

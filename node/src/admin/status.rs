@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::answer::{Cluster, NodeState, Partition, Reason, ReplicaState};
+use super::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
 use super::call::{ApiClient, CallError};
-use super::health::Health;
+use super::findings::Health;
 
 /// Time limit of a health check.
 const READY_MAX: Duration = Duration::from_secs(5);
@@ -23,7 +23,8 @@ pub fn status(node: &ApiClient) -> Result<String, CallError> {
 
 /// The most important fact, what may still fail, and what else needs attention.
 fn words(health: &Health) -> String {
-    let others = health.findings.iter().skip(1).map(|finding| format!("{}\n", finding.detail));
+    let others = health.findings.iter().filter(|finding| finding.detail != health.sentence);
+    let others = others.map(|finding| format!("{}\n", finding.detail));
     format!("{}\n{}\n{}", health.sentence, health.detail, others.collect::<String>())
 }
 
@@ -84,13 +85,14 @@ fn table(cluster: &Cluster) -> String {
 }
 
 fn partition_row(partition: &Partition) -> Vec<String> {
-    let lag = |matched: Option<u64>| match matched {
+    let lag = |replica: &Replica| match replica.r#match {
         Some(matched) => partition.committed.saturating_sub(matched).to_string(),
+        None if partition.leader.is_some() => replica.behind.to_string(),
         None => "?".to_owned(),
     };
     let replicas = partition.replicas.iter().map(|replica| {
         let learner = if replica.state == ReplicaState::Learner { " learner" } else { "" };
-        format!("{}{learner} ({})", replica.node, lag(replica.r#match))
+        format!("{}{learner} ({})", replica.node, lag(replica))
     });
     vec![
         partition.id.to_string(),

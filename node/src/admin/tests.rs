@@ -14,7 +14,6 @@ use super::*;
 use crate::history::{HistoryDensity, HistoryPage, HistoryPosition, HistoryRequest, LoggedMessage};
 use crate::limits::Limits;
 use crate::message::{Fences, Record};
-use crate::sys_topics::RateStep;
 use crate::topic_rates::{TopicLevel, TopicsAnswer};
 
 mod accounts;
@@ -53,10 +52,11 @@ fn subscription(id: &str, lag: bool) -> Subscription {
 }
 
 fn cluster() -> Cluster {
-    let replica = Replica { node: 1, state: ReplicaState::Leader, r#match: Some(40) };
+    let replica = Replica { node: 1, state: ReplicaState::Leader, r#match: Some(40), behind: 2 };
     let led = Partition {
         id: 0,
         leader: Some(1),
+        preferred_leader: Some(1),
         term: 2,
         replicas: vec![replica],
         first_offset: 10,
@@ -80,8 +80,10 @@ fn cluster() -> Cluster {
             votes: 24,
             leads: 23,
             disk_full: false,
+            load: NodeLoad::default(),
         }],
         partitions: vec![led.clone(), Partition { id: 1, leader: None, ..led }],
+        ..Cluster::default()
     }
 }
 
@@ -133,7 +135,7 @@ fn answer(query: Query, ready: bool) {
                 ),
             );
         }
-        Query::Subscriptions { filter, topic, page, reply } => {
+        Query::Subscriptions { filter, topic, page, reply, .. } => {
             let keep = |_: &str| filter.as_deref() != Some("none") && topic.as_deref() != Some("none");
             drop(reply.send(page_of_ids(&page, keep, |id| subscription(id, false))));
         }
@@ -147,26 +149,40 @@ fn answer(query: Query, ready: bool) {
         Query::Publishers { reply, .. } => drop(reply.send(Page::default())),
         Query::PublisherHash { reply, .. } => drop(reply.send(7)),
         Query::FurthestBehind { reply, .. } => drop(reply.send(Page::default())),
-        Query::Rates { reply, .. } => drop(reply.send(vec![RateStep::default()])),
+        Query::Status(query) => answer_status(query),
         Query::Subscribers { reply, .. } => drop(reply.send(vec![1])),
         Query::Nodes(query) => relay(query),
         Query::Publish { reply, .. } => drop(reply.send(PublishOutcome::Stored)),
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
-        Query::Trace { reply, .. } => drop(reply.send(Some(MessageTrace {
-            is_durable: true,
-            is_connected: true,
-            filter: Some("x".into()),
-            is_older: false,
-            allowed: Some(true),
-            state: DeliveryState::Waiting,
-            before: 7,
-        }))),
         Query::Watch(watch) => drop(watch.started.map(|reply| reply.send(()))),
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),
         Query::ChangeAccess { reply, .. } => drop(reply.send(Err(AccessError::FeatureLevel))),
         Query::Backup(_) => unreachable!("the simulated broker has no store"),
+    }
+}
+
+fn answer_status(query: StatusQuery) {
+    let subscriptions = vec![CursorSubscription { filter: "x".into(), ..CursorSubscription::default() }];
+    let cursor = SessionCursor { subscriptions, ..SessionCursor::default() };
+    match query {
+        StatusQuery::Sample { .. } | StatusQuery::Share { .. } => {}
+        StatusQuery::ClientLog { reply } => drop(reply.send(Arc::default())),
+        StatusQuery::Sessions { client_ids, reply, .. } => {
+            let session = |id: &String| SessionStatus {
+                client: client(id),
+                will_topic: None,
+                connection: None,
+                cursor: cursor.clone(),
+            };
+            drop(
+                reply.send(client_ids.iter().filter(|id| IDS.contains(&id.as_str())).map(session).collect()),
+            );
+        }
+        StatusQuery::Connections { found, .. } => {
+            drop(found.send(ConnectionStatus { cursor: Some(cursor), ..ConnectionStatus::default() }))
+        }
     }
 }
 
@@ -234,8 +250,10 @@ fn read(request: HistoryRequest) {
         HistoryRequest::Counted(_) => {}
         HistoryRequest::Topics(_, reply) => reply(Ok(topics())),
         HistoryRequest::Offsets(_, reply) => reply(Ok(vec![1])),
-        HistoryRequest::Density(reply) => {
-            reply(Ok(HistoryDensity { first: 0, hours: vec![1], complete_since: None }));
+        HistoryRequest::Arriving(_, reply) => reply(Ok(vec![Some(1)])),
+        HistoryRequest::Count(_, reply) => reply(Ok(Default::default())),
+        HistoryRequest::Density(_, reply) => {
+            reply(Ok(HistoryDensity { first: 0, step: 1_000, counts: vec![1], complete_since: None }));
         }
     }
 }
@@ -276,6 +294,7 @@ fn setup(send: Box<dyn Fn(Query) + Send + Sync>) -> Setup {
         access: HttpAccess::default(),
         tls: None,
         broker: BrokerHandle { send, read: Box::new(read) },
+        monitor: Monitor::default(),
         publishers: Publishers::default(),
         live: LiveReaders::default(),
         metrics: None,
@@ -530,7 +549,8 @@ fn the_openapi_description_matches_the_answers() {
         ("/api/v1/rates", "Rates"),
         ("/readyz", "Ready"),
         ("/api/v1/clients", "ClientPage"),
-        ("/api/v1/clients/a", "Client"),
+        ("/api/v1/clients/a", "WholeClient"),
+        ("/api/v1/clients/a/rates", "ClientRates"),
         ("/api/v1/clients/a/subscriptions", "SubscriptionPage"),
         ("/api/v1/subscriptions", "SubscriptionPage"),
         ("/api/v1/retained", "RetainedPage"),

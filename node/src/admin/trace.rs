@@ -4,19 +4,24 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
+use holdfast_codec::{Qos, SubscribeOptions};
 use serde::{Deserialize, Serialize};
 
-use super::answer::{DeliveryState, MessageTrace, Time, TracedMessage};
+use super::answer::{DeliveryState, Time};
 use super::broker::{Query, Setup};
 use super::input::{Id, Shared, Url, checked, checked_id};
 use super::page::{Page, PageQuery};
 use super::problem::Problem;
 use super::requester::now_ms;
-use crate::history::{HistoryRequest, LoggedMessage, parse_time};
-use crate::topic::{is_wildcard, matches_filter};
+use super::status_query::{CursorSubscription, SessionCursor, SessionStatus, StatusQuery};
+use super::words::counted;
+use crate::history::{HistoryPosition, HistoryRequest, LoggedMessage, MatchRange, parse_time};
+use crate::topic::is_wildcard;
 
 /// Sessions that the answer to one message names.
 const RECEIVERS_MAX: usize = 20;
+/// Bytes of a PUBLISH of MQTT 5.0 beside topic, properties and payload, at least.
+const HEADER_BYTES_MIN: usize = 5;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -26,13 +31,16 @@ pub(super) struct TraceQuery {
 }
 
 /// The steps of a message on its way to a client.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Trace {
     /// The answer in words.
     sentence: String,
     /// The message; `null` if none was found.
     position: Option<String>,
     time: Option<Time>,
+    /// Its publisher, if that has a session.
+    client_id: Option<String>,
+    qos: Option<u8>,
     /// Up to the first one that fails.
     steps: Vec<Step>,
 }
@@ -50,6 +58,8 @@ struct Step {
 pub(super) struct Receiver {
     client_id: String,
     state: DeliveryState,
+    /// Messages of the partition that come before it, whether they match or not.
+    before: u64,
 }
 
 impl Trace {
@@ -59,63 +69,128 @@ impl Trace {
         self.steps.push(Step { step, passed, detail });
     }
 
-    /// Adds the steps that the session of the client decides.
-    fn add_session(&mut self, client_id: &str, trace: &MessageTrace) {
-        let Some(filter) = &trace.filter else {
-            return self.add(
-                "matches",
-                Some(false),
-                format!("No subscription of {client_id} matches the topic."),
-            );
-        };
-        if trace.is_older {
-            let detail = format!("{client_id} has subscribed to {filter} after the message was sent.");
-            return self.add("matches", Some(false), detail);
-        }
-        self.add("matches", Some(true), format!("{client_id} has subscribed to {filter}."));
-        match trace.allowed {
-            Some(true) => self.add("allowed", Some(true), format!("{client_id} may read the topic.")),
-            Some(false) => {
-                return self.add("allowed", Some(false), format!("{client_id} may not read the topic."));
-            }
-            None => self.add(
-                "allowed",
+    /// Adds the steps `matches` and `allowed`. Returns the subscription that gets the message, unless a step fails.
+    fn add_subscription<'a>(
+        &mut self,
+        session: &'a SessionStatus,
+        message: &LoggedMessage,
+    ) -> Option<&'a CursorSubscription> {
+        let client_id = &session.client.client_id;
+        let is_own = self.client_id.as_ref() == Some(client_id);
+        let (passed, detail, found) = match best_match(&session.cursor, message.position(), is_own) {
+            _ if session.client.is_unrecorded() && session.connection.is_none() => (
                 None,
-                format!("The rights of {client_id} come from its authentication provider."),
-            ),
-        }
-        let connected = if trace.is_connected { "" } else { ", which is not connected" };
-        let (passed, detail) = match trace.state {
-            DeliveryState::Acknowledged => (
-                Some(true),
-                format!("{client_id} has got the message, unless it had expired or was its own."),
-            ),
-            DeliveryState::Sent => (
-                Some(false),
-                format!("The message was sent, and not acknowledged by {client_id}{connected}."),
-            ),
-            DeliveryState::Waiting if trace.before == 0 => {
-                (Some(false), format!("The message is the next one for {client_id}{connected}."))
-            }
-            DeliveryState::Waiting if trace.before == 1 => (
-                Some(false),
-                format!("The message waits for {client_id}{connected}, behind one other at most."),
-            ),
-            DeliveryState::Waiting => {
-                let before = trace.before;
-                (
-                    Some(false),
-                    format!("The message waits for {client_id}{connected}, behind at most {before} others."),
-                )
-            }
-            DeliveryState::Unknown => (
+                format!("Only the node of {client_id} knows its subscriptions, and it does not answer."),
                 None,
-                format!(
-                    "The session of {client_id} ends with its connection, so there is no record of what it got."
-                ),
             ),
+            None => (Some(false), format!("No subscription of {client_id} matches the topic."), None),
+            Some((how, one)) => {
+                let (passed, rest) = match how {
+                    Match::Plain | Match::Shared => (Some(true), ""),
+                    Match::Replayed => (Some(true), ", with a replay that includes the message"),
+                    Match::MaybeReplayed => {
+                        (None, " later, with a replay that may have begun behind the message")
+                    }
+                    Match::NoLocal => (Some(false), " with No Local, and the message is its own"),
+                    Match::Later if message.record().retain => {
+                        (None, " later, and may have got it as a retained message")
+                    }
+                    Match::Later => (Some(false), " after the message was sent"),
+                };
+                (passed, format!("{client_id} has subscribed to {}{rest}.", one.filter), Some(one))
+            }
         };
-        self.add("delivered", passed, detail);
+        self.add("matches", passed, detail);
+        let found = found.filter(|_| passed == Some(true))?;
+        let detail = match session.cursor.allowed {
+            Some(true) => format!("{client_id} may read the topic."),
+            Some(false) => format!("{client_id} may not read the topic."),
+            None => format!("The rights of {client_id} come from its authentication provider."),
+        };
+        self.add("allowed", session.cursor.allowed, detail);
+        Some(found).filter(|_| session.cursor.allowed != Some(false))
+    }
+}
+
+/// Relation of a message to a subscription that matches its topic. Those that deliver it come first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    Plain,
+    Replayed,
+    Shared,
+    /// The replay began at a time relative to the SUBSCRIBE, which is not kept.
+    MaybeReplayed,
+    NoLocal,
+    /// The subscription is younger than the message.
+    Later,
+}
+
+/// The subscription that is most likely to deliver a message. `is_own`: the client has published it.
+fn best_match(
+    cursor: &SessionCursor,
+    message: HistoryPosition,
+    is_own: bool,
+) -> Option<(Match, &CursorSubscription)> {
+    let relation = |one: &CursorSubscription| {
+        let from = one.replayed_from.as_deref();
+        let replayed = from.and_then(|from| HistoryPosition::parse_start(from, now_ms()));
+        if one.is_shared() {
+            Match::Shared
+        } else if is_own && SubscribeOptions::from_u8(one.options).is_ok_and(|options| options.no_local) {
+            Match::NoLocal
+        } else if message.offset >= offset_in(&one.starts, message) {
+            Match::Plain
+        } else if replayed.into_iter().chain(one.replayed_to).any(|start| start < message) {
+            Match::Replayed
+        } else if from.is_some_and(|from| from.starts_with('-')) {
+            Match::MaybeReplayed
+        } else {
+            Match::Later
+        }
+    };
+    cursor.subscriptions.iter().map(|one| (relation(one), one)).min_by_key(|(how, one)| (*how, &one.filter))
+}
+
+/// The one of the offsets of all partitions that concerns a message.
+fn offset_in(offsets: &[u64], message: HistoryPosition) -> u64 {
+    offsets.get(usize::from(message.partition)).copied().unwrap_or(0)
+}
+
+/// State of a message for a subscription that is not shared, and the next offset that it gets in the partition.
+fn state(
+    cursor: &SessionCursor,
+    subscription: &CursorSubscription,
+    message: HistoryPosition,
+) -> (DeliveryState, u64) {
+    let next = offset_in(&cursor.next, message).max(offset_in(&subscription.starts, message));
+    let is_in_flight = cursor.flights.contains(&(message.partition, message.offset));
+    if !is_in_flight && subscription.replayed_to.is_some_and(|sent| sent < message) {
+        return (DeliveryState::Waiting, next);
+    }
+    (DeliveryState::of(is_in_flight, message.offset, next), next)
+}
+
+/// The last step of a message that the cursor of a session has passed.
+fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool) -> (Option<bool>, String) {
+    let (client_id, record) = (&session.client.client_id, message.record());
+    let size = record.topic.len() + record.properties.len() + record.payload.len();
+    let packet_max = session.connection.as_ref().and_then(|connection| connection.packet_bytes_max);
+    let options =
+        session.cursor.subscriptions.iter().filter_map(|one| SubscribeOptions::from_u8(one.options).ok());
+    let qos = options.map(|options| options.qos).max().unwrap_or_default().min(record.qos);
+    if let Some(bytes) = packet_max.filter(|bytes| size + HEADER_BYTES_MIN > *bytes as usize) {
+        (Some(false), format!("The message is larger than the {bytes} bytes that {client_id} accepts."))
+    } else if has_expired {
+        (None, format!("{client_id} has got the message, unless it had expired before."))
+    } else if qos == Qos::AtMostOnce {
+        (
+            None,
+            format!(
+                "{client_id} gets the topic with QoS 0: the message was sent or dropped, and has no acknowledgement."
+            ),
+        )
+    } else {
+        (Some(true), format!("{client_id} has got the message, and acknowledged it."))
     }
 }
 
@@ -136,9 +211,9 @@ pub(super) async fn trace(
     let until = if at.is_some() { until } else { u64::MAX };
     let (found, complete) =
         setup.read(|reply| HistoryRequest::Last { topic: topic.clone(), until, reply }).await?;
-    let mut trace = Trace { sentence: String::new(), position: None, time: None, steps: Vec::new() };
+    let session = setup.session(&client_id, Some(&topic)).await?;
+    let mut trace = Trace::default();
     let Some(found) = found else {
-        setup.trace(&client_id, &TracedMessage { topic, partition: 0, offset: 0 }).await?;
         if complete {
             let detail = "There is no message to this topic in the log. It keeps those of QoS 1 and 2, and retained ones.";
             trace.add("published", Some(false), detail);
@@ -150,57 +225,125 @@ pub(super) async fn trace(
     };
     let time = Time(found.stamp);
     (trace.position, trace.time) = (Some(found.position().to_string()), Some(time));
-    trace.add("published", Some(true), format!("The message was published at {time}."));
+    let (publisher, qos) = (found.record().publisher, found.record().qos.get());
+    (trace.client_id, trace.qos) =
+        (setup.publisher_names([publisher].into()).await?.remove(&publisher), Some(qos));
+    let by = trace.client_id.as_ref().map_or_else(String::new, |publisher| format!(" by {publisher}"));
+    trace.add("published", Some(true), format!("The message was published{by} with QoS {qos} at {time}."));
     let (partition, offset) = (found.partition.get(), found.offset);
     trace.add("committed", Some(true), format!("It is stored in partition {partition} at offset {offset}."));
-    let traced = TracedMessage { topic, partition, offset };
-    let mut seen = setup.trace(&client_id, &traced).await?;
-    if !seen.is_durable {
-        seen.filter = setup.matching_subscription(&client_id, &traced.topic).await?;
+    if let Some(subscription) = trace.add_subscription(&session, &found) {
+        let (passed, detail) = setup.delivery(&session, subscription, &found).await?;
+        trace.add("delivered", passed, detail);
     }
-    trace.add_session(&client_id, &seen);
     Ok(Json(trace))
 }
 
 impl Setup {
-    async fn trace(&self, client_id: &str, message: &TracedMessage) -> Result<MessageTrace, Problem> {
-        let (id, message) = (client_id.to_owned(), message.clone());
-        let found = self.ask(|reply| Query::Trace { client_id: id, message, reply }).await?;
-        found.ok_or_else(|| Problem::no_client(client_id))
-    }
-
-    /// A subscription of a client that matches a topic. Only a worker knows those of a session that ends with its connection.
-    async fn matching_subscription(&self, client_id: &str, topic: &str) -> Result<Option<String>, Problem> {
-        let page = PageQuery { limit: 1_000, after: None };
-        let query = |page, reply| Query::ClientSubscriptions { client_id: client_id.to_owned(), page, reply };
-        let found = self.page(page, query).await?.unwrap_or_default();
-        let mut matching = found.items.into_iter().filter(|one| matches_filter(&one.filter, topic));
-        Ok(matching.next().map(|one| one.filter))
-    }
-
-    /// Durable sessions that get a message, and whether there may be more.
-    pub(super) async fn receivers(&self, message: &LoggedMessage) -> Result<(Vec<Receiver>, bool), Problem> {
-        let topic = message.record().topic.to_owned();
-        let page = PageQuery { limit: 4 * RECEIVERS_MAX, after: None };
-        let query =
-            |page, reply| Query::Subscriptions { filter: None, topic: Some(topic.clone()), page, reply };
-        let Page { items, next } = self.page(page, query).await?.unwrap_or_default();
-        let clients = items.into_iter().filter(|one| one.share.is_none()).map(|one| one.client_id);
-        let clients: BTreeSet<String> = clients.collect();
-        let traced = TracedMessage {
-            topic: topic.clone(),
-            partition: message.partition.get(),
-            offset: message.offset,
-        };
-        let mut receivers = Vec::new();
-        let is_cut = next.is_some() || clients.len() > RECEIVERS_MAX;
-        for client_id in clients.into_iter().take(RECEIVERS_MAX) {
-            // The session may have ended meanwhile.
-            let Ok(trace) = self.trace(&client_id, &traced).await else { continue };
-            if trace.is_durable && trace.filter.is_some() && !trace.is_older {
-                receivers.push(Receiver { client_id, state: trace.state });
+    /// Result and sentence of the step `delivered`.
+    async fn delivery(
+        &self,
+        session: &SessionStatus,
+        subscription: &CursorSubscription,
+        found: &LoggedMessage,
+    ) -> Result<(Option<bool>, String), Problem> {
+        let (client_id, message) = (&session.client.client_id, found.position());
+        let away = if session.client.node.is_some() { "" } else { ", which is not connected" };
+        let has_expired =
+            found.record().expiry.is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= now_ms());
+        let detail = match state(&session.cursor, subscription, message) {
+            (DeliveryState::Sent, _) => {
+                format!("The message was sent, and not acknowledged by {client_id}{away}.")
             }
-        }
-        Ok((receivers, is_cut))
+            _ if subscription.is_shared() => return self.shared_delivery(subscription, message).await,
+            (DeliveryState::Acknowledged, _) => return Ok(passed_by(session, found, has_expired)),
+            _ if has_expired => format!("The message has expired while it waited for {client_id}{away}."),
+            _ if subscription.replayed_to.is_some() => {
+                format!("The message waits for {client_id}{away}, until its replay has come that far.")
+            }
+            (_, next) => {
+                let all = self.session(client_id, None).await?.cursor.subscriptions;
+                let own = all.iter().filter(|one| !one.is_shared());
+                let starts = own.map(|one| {
+                    (
+                        one.plain(),
+                        offset_in(&one.starts, message).max(offset_in(&session.cursor.next, message)),
+                    )
+                });
+                let starts = starts.chain([(subscription.plain(), next)]).collect();
+                format!(
+                    "The message waits for {client_id}{away}, {}.",
+                    self.place_in_line(starts, message).await?
+                )
+            }
+        };
+        Ok((Some(false), detail))
+    }
+
+    /// The same for a member of a shared subscription that does not hold the message.
+    async fn shared_delivery(
+        &self,
+        subscription: &CursorSubscription,
+        message: HistoryPosition,
+    ) -> Result<(Option<bool>, String), Problem> {
+        let share = &subscription.filter;
+        let query = |reply| Query::Status(StatusQuery::Share { share: share.clone(), message, reply });
+        Ok(match self.ask(query).await? {
+            Some((DeliveryState::Waiting, next)) => {
+                let place = self.place_in_line([(subscription.plain(), next)].into(), message).await?;
+                (Some(false), format!("The message waits for a member of {share}, {place}."))
+            }
+            Some((DeliveryState::Sent, _)) => {
+                (Some(false), format!("No member of {share} has acknowledged the message yet."))
+            }
+            _ => (
+                None,
+                format!(
+                    "{share} has passed the message. Only one member gets a message, and there is no record of which."
+                ),
+            ),
+        })
+    }
+
+    /// Says how many messages of its partition come before a message. `starts`: Topic Filters with their next offsets.
+    async fn place_in_line(
+        &self,
+        starts: BTreeSet<(&str, u64)>,
+        message: HistoryPosition,
+    ) -> Result<String, Problem> {
+        let range = |(filter, next): (&str, u64)| MatchRange {
+            filter: filter.to_owned(),
+            offsets: vec![(message.partition, next..message.offset)],
+        };
+        let ranges = starts.into_iter().map(range).collect();
+        let count = self.read(|reply| HistoryRequest::Count(ranges, reply)).await?;
+        Ok(match (count.total, count.is_partial) {
+            (0, false) => "as the next one of its partition".to_owned(),
+            (total, false) => format!("behind {} of its partition", counted(total, "older message")),
+            (total, true) => format!("behind at least {} of its partition", counted(total, "older message")),
+        })
+    }
+
+    /// Durable sessions that get a message, and whether there may be more. `publisher` is its client id.
+    pub(super) async fn receivers(
+        &self,
+        found: &LoggedMessage,
+        publisher: Option<&String>,
+    ) -> Result<(Vec<Receiver>, bool), Problem> {
+        let (topic, message) = (found.record().topic, found.position());
+        let page = PageQuery { limit: 4 * RECEIVERS_MAX, after: None };
+        let Page { items, next } =
+            self.local_subscriptions(None, Some(topic.to_owned()), page, false).await?;
+        let clients: BTreeSet<String> = items.into_iter().map(|one| one.client_id).collect();
+        let sessions = self.recorded_sessions(clients.into_iter().collect(), Some(topic)).await?;
+        let mut receivers = sessions.into_iter().filter_map(|SessionStatus { client, cursor, .. }| {
+            let (how, subscription) = best_match(&cursor, message, publisher == Some(&client.client_id))?;
+            let (state, next) = state(&cursor, subscription, message);
+            let receiver =
+                Receiver { client_id: client.client_id, state, before: message.offset.saturating_sub(next) };
+            (how <= Match::Replayed && cursor.allowed != Some(false)).then_some(receiver)
+        });
+        let first = receivers.by_ref().take(RECEIVERS_MAX).collect();
+        Ok((first, next.is_some() || receivers.next().is_some()))
     }
 }

@@ -7,8 +7,8 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::{Entry, GroupId};
 
 use super::{
-    AccessChanged, Assign, ConnectionKey, CountSubscribers, DrainId, ReadSubscriptions, Refused, ReplyTo,
-    RetainedPosition, SecretResult, ShareMember, ShareMemberGone, ShareReset,
+    AccessChanged, Assign, ConnectionKey, CountSubscribers, DrainId, ReadConnections, ReadSubscriptions,
+    Refused, ReplyTo, RetainedPosition, SecretResult, ShareMember, ShareMemberGone, ShareReset,
 };
 use crate::access::{FoundCredential, ProviderAnswer};
 use crate::history::{HistoryPage, HistoryQuery, Watch};
@@ -203,6 +203,8 @@ pub enum Event {
     },
     /// Count the sessions that get the messages of some topics.
     CountSubscribers(CountSubscribers),
+    /// The admin API asks for the status of connections.
+    Connections(Box<ReadConnections>),
     /// A reader of the admin API that sees messages as they come.
     Watch(Box<Watch>),
     /// A new connection for this worker.

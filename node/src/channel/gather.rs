@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::ConnectionKey;
-use crate::admin::Subscription;
+use crate::admin::{ConnectionStatus, CursorQuestion, Subscription};
 
 /// Receives the subscriptions in no order. If the list continues, the client id is the last one that it includes.
 type Finish = Box<dyn FnOnce(Vec<Subscription>, Option<String>) + Send>;
@@ -36,6 +36,17 @@ pub struct ReadSubscriptions {
     pub filter: Arc<SubscriptionFilter>,
     /// Receives the answer.
     pub gather: Arc<Gather>,
+}
+
+/// Requests the status of some connections of a worker.
+#[derive(Debug)]
+pub struct ReadConnections {
+    /// The connections.
+    pub connections: Vec<ConnectionKey>,
+    /// Also asks for their cursors.
+    pub cursor: Option<CursorQuestion>,
+    /// Receives each status. The answer is complete when all workers have dropped it.
+    pub found: tokio::sync::mpsc::UnboundedSender<ConnectionStatus>,
 }
 
 /// An answer that is being collected.

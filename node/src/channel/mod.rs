@@ -14,7 +14,7 @@ pub use access::AccessChanged;
 pub use event::{
     Accepted, Event, Qos0Batch, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
 };
-pub use gather::{Gather, ReadSubscriptions, SubscriptionFilter};
+pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
 pub use mailbox::{Mailbox, Wake};
 pub use request::{
     DrainId, FilterChange, FlushResult, PublishBatch, Refused, Released, ReplyTo, Request, RetainedPosition,

@@ -1,26 +1,26 @@
 //! The cluster as this node sees it, for the admin API and the gauges.
 
+mod status;
 mod trace;
 
-use holdfast_log::{GroupId, Index, NodeId, Standing};
+use holdfast_log::{GroupId, GroupStatus, Index, NodeId, ReplicaStatus, Standing};
 
-use super::group_time::Now;
+use super::group_time::{Now, millis};
 use super::groups::Groups;
 use super::lease::BootLease;
 use super::maintenance::Maintenance;
 use super::members::{ClusterNodes, NodeUsage};
-use super::peer_message::NodeFigures;
+use super::peer_message::{NodeFigures, ReplicaLag};
 use super::peers::Peers;
 use super::serving::Serving;
 use crate::admin::{
-    Client, Cluster, NO_LEASE, Node, NodeState, Page, PageQuery, Partition as PartitionView, Query, Reason,
-    Replica, ReplicaState,
+    Client, Cluster, Group, NO_LEASE, Node, NodeLoad, NodeState, Page, PageQuery, Partition as PartitionView,
+    Query, Reason, Replica, ReplicaState, SessionCounts, Time,
 };
-use crate::routing::Partition;
+use crate::routing::{META, Partition};
 use crate::state::meta::Node as Row;
 use crate::state::session::record::Owner;
-use holdfast_cluster::placement::MemberState;
-use trace::trace;
+use holdfast_cluster::placement::{MemberState, choose_voters, voter_count};
 
 /// Sessions that are furthest behind, in one answer.
 const BEHIND_MAX: usize = 100;
@@ -51,9 +51,6 @@ impl ClusterView<'_> {
             Query::FurthestBehind { page, reply } => drop(reply.send(self.furthest_behind(&page))),
             Query::PublisherHash { client_id, reply } => {
                 let _ = reply.send(self.groups.meta().publisher(&client_id));
-            }
-            Query::Trace { client_id, message, reply } => {
-                drop(reply.send(trace(self.groups, &client_id, &message)));
             }
             other => unreachable!("the hub answers {other:?} elsewhere"),
         }
@@ -119,13 +116,35 @@ impl ClusterView<'_> {
 
     /// Figures of this node for the others.
     pub(super) fn figures(&self) -> NodeFigures {
-        NodeFigures { retention_bytes: self.maintenance.space.retention_bytes() }
+        let usage = self.maintenance.space.usage();
+        let mut lags = Vec::new();
+        for status in self.groups.statuses().filter(|status| status.role.leads) {
+            for replica in &status.replicas {
+                let (group, node, entries) = (status.group.get(), replica.node.get(), lag(&status, replica));
+                lags.extend((entries > 0).then_some(ReplicaLag { group, node, entries }));
+            }
+        }
+        NodeFigures {
+            retention_bytes: self.maintenance.space.retention_bytes(),
+            clients: self.groups.leaders.shared().totals().clients(),
+            disk_bytes: usage.total,
+            disk_free_bytes: usage.free,
+            stored_bytes: usage.used,
+            started: self.started(),
+            lags,
+        }
+    }
+
+    /// Group time at which this process started, ms since 1970.
+    fn started(&self) -> u64 {
+        self.now.group.saturating_sub(millis(self.now.monotonic))
     }
 
     /// Nodes and partitions of the cluster.
     pub(super) fn cluster(&self) -> Cluster {
         let meta = self.groups.meta();
-        let partitions = self.groups.route.all_partitions();
+        let (route, stored) = (self.groups.route, self.groups.stored());
+        let group = |(id, group)| Some(self.group(id, &self.groups.engine.status(group)?));
         Cluster {
             cluster_id: self.nodes.local.identity.cluster_id.clone(),
             node_id: self.groups.node.get(),
@@ -133,16 +152,26 @@ impl ClusterView<'_> {
             fsync: self.nodes.local.fsync.clone(),
             replicas: self.nodes.replicas(meta),
             nodes: meta.nodes().filter_map(|(id, row)| self.node(id, row)).collect(),
-            partitions: partitions.filter_map(|partition| self.partition(partition)).collect(),
+            partitions: route
+                .all_groups()
+                .enumerate()
+                .filter_map(|(at, group)| self.partition(at, group))
+                .collect(),
+            session_groups: (0..).zip(route.all_session_groups()).filter_map(group).collect(),
+            meta_group: group((0, META)),
+            sessions: SessionCounts { connected: stored.connected, disconnected: stored.disconnected },
         }
     }
 
-    fn partition(&self, partition: Partition) -> Option<PartitionView> {
-        let group: GroupId = partition.group();
-        let status = self.groups.engine.status(group)?;
+    /// Leader and replicas of a group. `id` is its number among the groups of its kind.
+    fn group(&self, id: u32, status: &GroupStatus) -> Group {
         // The leader of the status and not of `Leaders`, so that it belongs to the term.
         let leads = |leader| status.replicas.iter().find(|replica| replica.replica == leader);
         let leader = status.role.leader.and_then(leads).map(|replica| replica.node);
+        let reported = |node: NodeId| {
+            let mut lags = self.peers.node_figures(leader?)?.lags.iter();
+            lags.find(|lag| (lag.group, lag.node) == (status.group.get(), node.get())).map(|lag| lag.entries)
+        };
         let replicas = status.replicas.iter().map(|replica| Replica {
             node: replica.node.get(),
             state: match replica.standing {
@@ -150,13 +179,29 @@ impl ClusterView<'_> {
                 Standing::Learner | Standing::Leaving => ReplicaState::Learner,
                 _ => ReplicaState::Follower,
             },
+            behind: reported(replica.node).unwrap_or_else(|| lag(status, replica)),
             r#match: replica.matched.map(Index::get),
         });
+        Group { id, leader: leader.map(NodeId::get), term: status.term().get(), replicas: replicas.collect() }
+    }
+
+    /// `ordinal` is the position of the group among all groups.
+    fn partition(&self, ordinal: usize, group: GroupId) -> Option<PartitionView> {
+        let (partition, meta) = (Partition::of_group(group)?, self.groups.meta());
+        let status = self.groups.engine.status(group)?;
+        let Group { id, leader, term, replicas } = self.group(partition.get().into(), &status);
+        let voters = status.replicas.iter().filter(|replica| replica.standing == Standing::Voter);
+        let (voting, members): (Vec<NodeId>, _) =
+            (voters.map(|replica| replica.node).collect(), meta.member_states());
+        let wanted = voter_count(self.nodes.replicas(meta) as usize, false, &members);
         Some(PartitionView {
-            id: u32::from(partition.get()),
-            leader: leader.map(NodeId::get),
-            term: status.term().get(),
-            replicas: replicas.collect(),
+            id,
+            leader,
+            preferred_leader: choose_voters(&members, &voting, ordinal, wanted)
+                .first()
+                .map(|node| node.get()),
+            term,
+            replicas,
             first_offset: status.first_offset.get(),
             next_offset: status.next_offset.get(),
             committed: status.committed.get(),
@@ -181,6 +226,21 @@ impl ClusterView<'_> {
         let disk_full =
             if node == self.groups.node { self.maintenance.space.is_low() } else { self.peers.is_full(node) };
         let feature_level = row.level;
-        Some(Node { id, address, state, version, feature_level, replicas, votes, leads, disk_full })
+        let own = (node == self.groups.node).then(|| self.figures());
+        let load = own.as_ref().or(self.peers.node_figures(node)).map_or_else(NodeLoad::default, |figures| {
+            NodeLoad {
+                clients: Some(figures.clients),
+                disk_bytes: Some(figures.disk_bytes),
+                disk_free_bytes: Some(figures.disk_free_bytes),
+                stored_bytes: Some(figures.stored_bytes),
+                since: Some(Time(figures.started)),
+            }
+        });
+        Some(Node { id, address, state, version, feature_level, replicas, votes, leads, disk_full, load })
     }
+}
+
+/// Committed entries that a replica lacks, as far as this node knows.
+fn lag(status: &GroupStatus, replica: &ReplicaStatus) -> u64 {
+    replica.matched.map_or(0, |matched| status.committed.get().saturating_sub(matched.get()))
 }

@@ -3,14 +3,16 @@
 //! Every group has a preferred leader, so that load is spread. A node that stops, drains or lacks disk space leads
 //! nothing if others can.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::placement::{MemberState, choose_voters, voter_count};
 use holdfast_log::{GroupId, GroupStatus, NodeId, ReplicaId, ReplicaStatus, Role, Standing, Term};
 
+use super::group_time::millis;
 use super::state_machines::StateMachines;
+use crate::admin::LeaderChange;
 use crate::routing::{META, Partition, Routing};
 use crate::shared_state::{LeaderView, SharedState};
 
@@ -20,6 +22,8 @@ const BALANCE_INTERVAL: Duration = Duration::from_secs(1);
 const STAY_MIN: Duration = Duration::from_secs(3);
 /// Entries that a replica may lack to take over without a pause that clients notice.
 const BEHIND_MAX: u64 = 1_000;
+/// Changes of leaders that are kept.
+const CHANGES_MAX: usize = 1_000;
 
 /// The leaders of all groups, as far as this node knows.
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub(super) struct Leaders {
     balanced_at: Duration,
     /// Groups whose leader is a replica of an unknown node: it has joined meanwhile.
     unresolved: BTreeSet<GroupId>,
+    /// The last changes of the leaders of partitions, with monotonic times.
+    changes: VecDeque<LeaderChange>,
 }
 
 #[derive(Debug)]
@@ -37,6 +43,8 @@ struct GroupLeader {
     role: Role,
     leader: Option<NodeId>,
     since: Duration,
+    /// The last known leader before `since`, and the time until which it was known.
+    previous: Option<(NodeId, Duration)>,
 }
 
 /// Criteria for the choice of a group's leader.
@@ -54,7 +62,7 @@ impl Leaders {
     /// Starts without known leaders. Changes are published in `shared`.
     pub(super) fn new(node: NodeId, shared: Arc<SharedState>) -> Self {
         let (groups, unresolved) = (BTreeMap::new(), BTreeSet::new());
-        Self { groups, shared, node, balanced_at: Duration::ZERO, unresolved }
+        Self { groups, shared, node, balanced_at: Duration::ZERO, unresolved, changes: VecDeque::new() }
     }
 
     /// Shared values of the threads of this node.
@@ -113,7 +121,23 @@ impl Leaders {
         } else {
             self.unresolved.remove(&group);
         }
-        self.groups.insert(group, GroupLeader { role, leader, since: now });
+        let previous =
+            self.groups.get(&group).and_then(|old| old.leader.map(|node| (node, now)).or(old.previous));
+        if let (Some(partition), Some(leader), Some((previous, lost))) =
+            (Partition::of_group(group), leader, previous)
+            && leader != previous
+        {
+            self.changes.truncate(CHANGES_MAX - 1);
+            self.changes.push_front(LeaderChange {
+                partition: partition.get(),
+                term: role.term.get(),
+                previous: previous.get(),
+                leader: leader.get(),
+                from: millis(lost),
+                to: millis(now),
+            });
+        }
+        self.groups.insert(group, GroupLeader { role, leader, since: now, previous });
         if let Some(partition) = Partition::of_group(group) {
             self.shared.set_lead(partition, self.lead(group));
         } else if group != META {
@@ -124,6 +148,11 @@ impl Leaders {
     /// Groups whose leader is a replica of an unknown node.
     pub(super) fn unresolved(&self) -> impl Iterator<Item = (GroupId, Role)> {
         self.unresolved.iter().filter_map(|group| Some((*group, self.groups.get(group)?.role)))
+    }
+
+    /// The last changes of the leaders of partitions, the newest first. Their times are monotonic.
+    pub(super) fn changes(&self) -> impl Iterator<Item = &LeaderChange> {
+        self.changes.iter()
     }
 
     /// Whether it is time to check all leaders. The next check is due an interval later.

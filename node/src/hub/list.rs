@@ -45,6 +45,8 @@ const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 struct Wanted {
     client_id: Option<String>,
     filter: SubscriptionFilter,
+    /// Only subscriptions that no session group has.
+    unrecorded: bool,
 }
 
 /// Subscriptions that were found in the sessions.
@@ -68,8 +70,14 @@ impl ClusterView<'_> {
             Query::ClientSubscriptions { client_id, page, reply } => {
                 self.client_subscriptions(client_id, page, reply, workers);
             }
-            Query::Subscriptions { filter, topic, page, reply } => {
-                let wanted = Wanted { client_id: None, filter: SubscriptionFilter { filter, topic } };
+            Query::Subscriptions { unrecorded: true, reply, .. }
+                if self.groups.leaders.shared().totals().unrecorded_subscriptions() == 0 =>
+            {
+                let _ = reply.send(Page::default());
+            }
+            Query::Subscriptions { filter, topic, page, unrecorded, reply } => {
+                let wanted =
+                    Wanted { client_id: None, filter: SubscriptionFilter { filter, topic }, unrecorded };
                 self.subscriptions(wanted, page, workers, |page| {
                     let _ = reply.send(page);
                 });
@@ -181,7 +189,8 @@ impl ClusterView<'_> {
             return;
         };
         let lag = self.lag(record);
-        let wanted = Wanted { client_id: Some(client_id), filter: SubscriptionFilter::default() };
+        let wanted =
+            Wanted { client_id: Some(client_id), filter: SubscriptionFilter::default(), unrecorded: false };
         self.subscriptions(wanted, page, workers, move |mut page| {
             for item in &mut page.items {
                 item.lag = Some(lag.clone());
@@ -201,11 +210,11 @@ impl ClusterView<'_> {
         let after = page.after.unwrap_or_default();
         let Found { items, ask, through } = self.committed_subscriptions(&wanted, &after, limit);
         if ask.is_empty() {
-            return finish(cut(items, &after, through, limit));
+            return finish(Subscription::page(items, &after, through, limit));
         }
         let gather = Arc::new(Gather::new(ask.len(), items, move |items, asked| {
             let through = asked.map(|client_id| end_of(&client_id)).into_iter().chain(through).min();
-            finish(cut(items, &after, through, limit));
+            finish(Subscription::page(items, &after, through, limit));
         }));
         let filter = Arc::new(wanted.filter);
         for (worker, connections) in ask {
@@ -233,6 +242,8 @@ impl ClusterView<'_> {
                 let connection = ConnectionKey::from_number(owner.connection);
                 found.ask.entry(owner.worker).or_default().push(connection);
                 looked += ASKED_COST;
+            } else if wanted.unrecorded {
+                looked += 1;
             } else {
                 let seen = |one: &record::Subscription| own == client_id && *one.filter <= *filter;
                 let first = record.subscriptions.partition_point(seen);
@@ -337,29 +348,7 @@ fn retained_view(hit: &Match<'_>) -> Retained {
     }
 }
 
-/// Position of a subscription in the list: by client id, then by filter as the client wrote it. Neither contains
-/// U+0000.
-fn key(subscription: &Subscription) -> String {
-    let Subscription { client_id, filter, share, .. } = subscription;
-    match share {
-        Some(share) => format!("{client_id}\0$share/{share}/{filter}"),
-        None => format!("{client_id}\0{filter}"),
-    }
-}
-
 /// A key after all subscriptions of a client and before those of the next one.
 fn end_of(client_id: &str) -> String {
     format!("{client_id}\u{1}")
-}
-
-/// One page of the subscriptions after the key `after`, up to `through`.
-fn cut(found: Vec<Subscription>, after: &str, through: Option<String>, limit: usize) -> Page<Subscription> {
-    let keyed = found.into_iter().map(|subscription| (key(&subscription), subscription));
-    let within = |key: &str| key > after && through.as_deref().is_none_or(|through| key <= through);
-    let mut keyed: Vec<(String, Subscription)> = keyed.filter(|(key, _)| within(key)).collect();
-    keyed.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-    let more = keyed.len() > limit;
-    keyed.truncate(limit);
-    let next = if more { keyed.last().map(|(key, _)| key.clone()) } else { through };
-    Page { items: keyed.into_iter().map(|(_, subscription)| subscription).collect(), next }
 }

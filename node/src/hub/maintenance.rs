@@ -85,6 +85,11 @@ impl Maintenance {
         self.backlog.furthest()
     }
 
+    /// Client ids of connected clients that were far behind at the last count.
+    pub(super) fn slow_consumers(&self) -> impl Iterator<Item = &String> {
+        self.backlog.slow()
+    }
+
     /// Does what is due by the clock and appends actions for the rest.
     ///
     /// # Errors

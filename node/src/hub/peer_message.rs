@@ -121,6 +121,38 @@ pub(super) struct NodeFigures {
     /// Bytes that all partitions may have on its disk. `None`: it has not looked at the disk yet.
     #[prost(uint64, optional, tag = "1")]
     pub(super) retention_bytes: Option<u64>,
+    /// Connected clients.
+    #[prost(uint64, tag = "2")]
+    pub(super) clients: u64,
+    /// Size of its file system.
+    #[prost(uint64, tag = "3")]
+    pub(super) disk_bytes: u64,
+    /// Free bytes of its file system.
+    #[prost(uint64, tag = "4")]
+    pub(super) disk_free_bytes: u64,
+    /// Bytes of log and state.
+    #[prost(uint64, tag = "5")]
+    pub(super) stored_bytes: u64,
+    /// Group time at which its process started, ms since 1970.
+    #[prost(uint64, tag = "6")]
+    pub(super) started: u64,
+    /// Replicas that lack committed entries, in the groups that it leads.
+    #[prost(message, repeated, tag = "7")]
+    pub(super) lags: Vec<ReplicaLag>,
+}
+
+/// A replica that lacks committed entries.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct ReplicaLag {
+    /// Number of the group.
+    #[prost(uint32, tag = "1")]
+    pub(super) group: u32,
+    /// Node of the replica.
+    #[prost(uint64, tag = "2")]
+    pub(super) node: u64,
+    /// Number of the entries.
+    #[prost(uint64, tag = "3")]
+    pub(super) entries: u64,
 }
 
 /// Committed indexes of the session groups that a node leads.

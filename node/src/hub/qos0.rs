@@ -18,7 +18,7 @@ use super::peer_message::{self, PeerMessageKind};
 use super::peers::Peers;
 use super::worker_queues::WorkerQueues;
 use crate::channel::{Event, Qos0Batch};
-use crate::metrics::{Count, Direction, Dropped};
+use crate::metrics::{Direction, Dropped};
 use crate::routing::Partition;
 use crate::shared_state::{LeaderView, SharedState};
 
@@ -216,5 +216,5 @@ pub(super) struct UnknownPartition(u32);
 
 fn count_dropped(shared: &SharedState, reason: Dropped, messages: u32) {
     reason.add(messages);
-    shared.totals().add(Count::PublishDropped, messages.into());
+    shared.totals().add_dropped(reason, messages.into());
 }

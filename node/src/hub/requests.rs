@@ -162,7 +162,7 @@ impl Hub {
                 }
             }
             Query::ResetShare { share, next, reply } => drop(reply.send(self.reset_share(share, next))),
-            Query::Rates { since, reply } => drop(reply.send(self.sys_topics.rates(since))),
+            Query::Status(query) => self.view().answer_status(query, &self.workers),
             Query::Nodes(query) => self.node_questions.handle(query, self.groups.meta(), &mut self.peers),
             Query::Subscribers { topics, reply } => self.workers.count_subscribers(topics, reply),
             Query::Watch(watch) if self.lease.serving() => {

@@ -1,4 +1,4 @@
-//! The `$SYS` topics and the rates of the cluster at the hub: reports of this node for the others, and values for the subscribers here.
+//! The `$SYS` topics at the hub: reports of this node for the others, and values for the subscribers here.
 
 use std::sync::Arc;
 
@@ -13,18 +13,17 @@ use crate::channel::{Event, RetainedHit, RetainedPage, RetainedPosition, Retaine
 use crate::metrics::Count;
 use crate::routing::Partition;
 use crate::shared_state::SharedState;
-use crate::sys_topics::{RateHistory, RateStep, Report, Sample, SysTopics, page};
+use crate::sys_topics::{Report, Sample, SysTopics, page};
 
 /// Values of the `$SYS` topics, and the counters of this node that they are computed from.
 pub(super) struct SysTopicsPublisher {
     topics: SysTopics,
-    rates: RateHistory,
     shared: Arc<SharedState>,
 }
 
 impl SysTopicsPublisher {
     pub(super) fn new(topics: SysTopics, shared: Arc<SharedState>) -> Self {
-        Self { topics, rates: RateHistory::default(), shared }
+        Self { topics, shared }
     }
 
     /// The report of this node for the other nodes, which get it once a second. `boot`: the boot epoch, if there is
@@ -44,15 +43,7 @@ impl SysTopicsPublisher {
             clients: totals.clients(),
             unrecorded_subscriptions: totals.unrecorded_subscriptions(),
         };
-        let report = self.topics.sample(&sample, now.monotonic);
-        let (totals, clients) = self.topics.totals(now.monotonic);
-        self.rates.sample(now.group, totals, clients);
-        report
-    }
-
-    /// What the whole cluster did in the last hour, in the steps that have ended after this time.
-    pub(super) fn rates(&self, since: u64) -> Vec<RateStep> {
-        self.rates.since(since)
+        self.topics.sample(&sample, now.monotonic)
     }
 
     /// Notes the report of another node.

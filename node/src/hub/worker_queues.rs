@@ -103,7 +103,7 @@ impl WorkerQueues {
 
     /// Shows messages to a reader as they come. `next` are the next offsets of the partitions.
     pub(super) fn watch(&mut self, watch: Watch, next: &[u64]) {
-        let worker = dispatcher(&watch.filter, self.len());
+        let worker = dispatcher(&watch.filter.topics, self.len());
         self.start_entries(worker, next);
         self.send(worker, Event::Watch(Box::new(watch)));
     }

@@ -139,7 +139,12 @@ impl ClientLimiter {
         }
         let due = self.next_look(now)?;
         self.waits = true;
-        Some((KINDS.into_iter().filter(|limit| self.buckets_of(*limit).is_exhausted()).collect(), due))
+        Some((self.awaited().collect(), due))
+    }
+
+    /// The exhausted limits for which the client waits.
+    pub fn awaited(&self) -> impl Iterator<Item = Limited> {
+        KINDS.into_iter().filter(|limit| self.waits && self.buckets_of(*limit).is_exhausted())
     }
 
     /// The time has come. Returns the next one if a limit is still exhausted.

@@ -13,8 +13,9 @@ use crate::channel::Mailbox;
 use crate::clock::Clock;
 use crate::history::{
     HistoryDensity, HistoryFilter, HistoryPage, HistoryPosition, HistoryReply, HistoryRequest, LoggedMessage,
+    MatchCount, MatchRange,
 };
-use crate::routing::Routing;
+use crate::routing::{Partition, Routing};
 use crate::topic_rates::TopicRates;
 
 /// Interval between two checks whether the node stops.
@@ -24,8 +25,13 @@ const MISSED: Duration = Duration::from_millis(5);
 /// Priority of the thread, as `nice` counts it: deliveries come first.
 const NICE: i32 = 10;
 const HOUR: u64 = 3_600_000;
-/// Hours of a density, at most.
-const HOURS_MAX: u64 = 24 * 366;
+/// Lengths of the steps of a density, ms. The shortest one is taken that gives at most [`FITTING_MAX`] steps.
+const STEPS: [u64; 8] = [1_000, 10_000, 30_000, 60_000, HOUR / 12, HOUR / 4, HOUR, 6 * HOUR];
+const FITTING_MAX: u64 = 200;
+/// Bytes of the log after which a count ends.
+const COUNT_BYTES: u64 = 8 << 20;
+/// Steps of a density, at most.
+const STEPS_MAX: u64 = 24 * 366;
 /// Bytes after which the search for the last message to a topic ends.
 const LAST_BYTES: u64 = 4 << 20;
 /// Offsets that are looked at first in the search for the last message to a topic. Each further look is at four times as many.
@@ -80,7 +86,7 @@ impl HistoryReader {
         for request in requests.drain(..) {
             match request {
                 HistoryRequest::Page(query, reply) => {
-                    match Merge::new(*query, self.route, &self.partitions) {
+                    match Merge::new(*query, self.route, &self.partitions, self.clock.monotonic()) {
                         Ok(merge) => self.pages.push_back((merge, reply)),
                         Err(error) => reply(Err(error)),
                     }
@@ -97,11 +103,13 @@ impl HistoryReader {
                 }
                 HistoryRequest::Counted(batch) => self.topics.add(batch),
                 HistoryRequest::Topics(question, reply) => reply(Ok(self.topics.levels(&question))),
-                HistoryRequest::Density(reply) => reply(Ok(self.density())),
+                HistoryRequest::Arriving(filters, reply) => reply(Ok(self.topics.arriving(&filters))),
+                HistoryRequest::Count(ranges, reply) => reply(self.count(ranges)),
+                HistoryRequest::Density(step, reply) => reply(Ok(self.density(step))),
             }
         }
         let Some((mut merge, reply)) = self.pages.pop_front() else { return };
-        match merge.step(&mut self.partitions) {
+        match merge.step(&mut self.partitions, self.clock.monotonic()) {
             Ok(None) => self.pages.push_back((merge, reply)),
             Ok(Some(page)) => reply(Ok(page)),
             Err(error) => reply(Err(error)),
@@ -145,18 +153,55 @@ impl HistoryReader {
         Ok((None, below <= first))
     }
 
-    fn density(&self) -> HistoryDensity {
+    fn density(&self, step: Option<u64>) -> HistoryDensity {
         let all = || self.route.all_partitions();
         let complete_since = all().filter_map(|partition| self.partitions.cut_at(partition)).max();
         let now = self.clock.wall();
         let oldest = all().filter_map(|partition| self.partitions.first_time(partition)).min().unwrap_or(now);
-        let last = now / HOUR;
-        let first = (oldest / HOUR).clamp(last.saturating_sub(HOURS_MAX), last);
-        let stored = |hour: u64| -> u64 {
-            all().map(|partition| self.partitions.offset_about(partition, hour * HOUR)).sum()
-        };
-        let bounds: Vec<u64> = (first..=last + 1).map(stored).collect();
-        let hours = bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
-        HistoryDensity { first: first * HOUR, hours, complete_since }
+        let fitting = || STEPS.into_iter().find(|step| now.saturating_sub(oldest) / step < FITTING_MAX);
+        let step = step.or_else(fitting).unwrap_or(24 * HOUR);
+        let last = now / step;
+        let first = (oldest / step).clamp(last.saturating_sub(STEPS_MAX), last);
+        let stored =
+            |time: u64| -> u64 { all().map(|partition| self.partitions.offset_about(partition, time)).sum() };
+        // The last step has all the rest: group time may be ahead of the clock of this node.
+        let bounds: Vec<u64> =
+            (first..=last).map(|at| (at * step).saturating_sub(1)).chain([u64::MAX]).map(stored).collect();
+        let counts = bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
+        HistoryDensity { first: first * step, step, counts, complete_since }
+    }
+
+    /// Counts matching messages, until [`COUNT_BYTES`] are read.
+    fn count(&mut self, ranges: Vec<MatchRange>) -> Result<MatchCount, ReadError> {
+        let (mut count, mut found, mut read) = (MatchCount::default(), Vec::new(), 0);
+        for MatchRange { filter: topics, offsets } in ranges {
+            let (filter, covers, before) =
+                (HistoryFilter::topics(&topics), self.route.covers(&topics), found.len());
+            for (partition, range) in
+                offsets.into_iter().map(|(number, range)| (Partition::new(number), range))
+            {
+                let (first, end) = self.partitions.bounds(partition);
+                let mut question = PartitionQuestion {
+                    partition,
+                    from: range.start.max(first),
+                    below: if covers.contains(partition) { range.end.min(end) } else { 0 },
+                    after: HistoryPosition::default(),
+                    filter: &filter,
+                    messages_max: usize::MAX,
+                    bytes_max: COUNT_BYTES / 32,
+                };
+                while question.from < question.below && read < COUNT_BYTES {
+                    let answer = self.partitions.read(&question)?;
+                    found.extend(answer.messages.iter().map(|message| (partition, message.offset)));
+                    read += answer.bytes.max(1_024);
+                    question.from = answer.next;
+                }
+                count.is_partial |= question.from < question.below;
+            }
+            count.by_filter.insert(topics, (found.len() - before) as u64);
+        }
+        found.sort();
+        found.dedup();
+        Ok(MatchCount { total: found.len() as u64, ..count })
     }
 }

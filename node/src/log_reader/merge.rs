@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
+use std::time::Duration;
 
 use holdfast_log::ReadError;
 
@@ -13,6 +14,8 @@ use crate::routing::{Partition, Routing};
 /// maximum.
 const FIRST_BYTES: u64 = 16 * 1024;
 const NEXT_BYTES_MAX: u64 = 256 * 1024;
+/// Bytes that a page reads however long that takes: in a short log the answer does not depend on the load.
+const READ_MIN: u64 = 1 << 20;
 /// Reads without a result after which a partition has ended here, as after the loss of its end: about five seconds.
 const MISSED_MAX: u32 = 1_000;
 
@@ -25,6 +28,10 @@ pub(super) struct Merge {
     page: HistoryPage,
     message_bytes: usize,
     read_bytes: u64,
+    /// Monotonic time of the request.
+    began: Duration,
+    /// Whether the next page would begin behind this one. Until then no bound ends it, or its reader would never get on.
+    has_advanced: bool,
 }
 
 /// The next messages of a partition.
@@ -66,6 +73,7 @@ impl Merge {
         query: HistoryQuery,
         route: Routing,
         reader: &PartitionReader,
+        now: Duration,
     ) -> Result<Self, ReadError> {
         let covers = route.covers(&query.filter.topics);
         let head = |partition: Partition| -> Result<PartitionHead, ReadError> {
@@ -95,6 +103,8 @@ impl Merge {
             page: HistoryPage { complete_since, ..HistoryPage::default() },
             message_bytes: 0,
             read_bytes: 0,
+            began: now,
+            has_advanced: false,
             query,
         })
     }
@@ -103,16 +113,23 @@ impl Merge {
     ///
     /// # Errors
     /// As [`PartitionReader::read`].
-    pub(super) fn step(&mut self, reader: &mut PartitionReader) -> Result<Option<HistoryPage>, ReadError> {
+    pub(super) fn step(
+        &mut self,
+        reader: &mut PartitionReader,
+        now: Duration,
+    ) -> Result<Option<HistoryPage>, ReadError> {
         while let Some(Reverse((position, at))) = self.order.pop() {
             self.page.looked_until = Some(position.time);
             if position.time > self.query.until {
                 continue;
             }
             let is_full = self.page.messages.len() >= self.query.messages_max
-                || self.message_bytes >= self.query.bytes_max
-                || self.read_bytes >= self.query.read_max;
-            if is_full {
+                || self.message_bytes >= self.query.bytes_max;
+            let is_late = self.read_bytes >= READ_MIN && now - self.began >= self.query.time_max;
+            let must_read = self.partitions[at].messages.is_empty();
+            if is_full
+                || must_read && self.has_advanced && (is_late || self.read_bytes >= self.query.read_max)
+            {
                 return Ok(Some(self.finish(true)));
             }
             let head = &mut self.partitions[at];
@@ -123,6 +140,7 @@ impl Merge {
             self.order.extend(head.position().map(|next| Reverse((next, at))));
             self.message_bytes += message.record.len();
             self.page.messages.push(message);
+            self.has_advanced = true;
         }
         self.page.looked_until = None;
         Ok(Some(self.finish(false)))
@@ -148,6 +166,7 @@ impl Merge {
         if head.missed > MISSED_MAX {
             (head.below, head.missed) = (head.next, 0);
         }
+        self.has_advanced |= answer.messages.is_empty() && answer.next > head.next;
         head.bytes = (head.bytes * 4).min(NEXT_BYTES_MAX);
         (head.next, head.time) = (answer.next, answer.time);
         head.messages = answer.messages.into();

@@ -146,7 +146,7 @@ impl PartitionReader {
         let mut answer = PartitionAnswer { next: question.from, ..PartitionAnswer::default() };
         // It counts for the page, and not for this read, which has to get on.
         let mut scanned = 0;
-        while !answer.is_full(question) {
+        while !answer.is_full(question) && scanned < SCAN_BYTES {
             match self.lookup(question.partition, answer.next, topics, &mut scanned)? {
                 Some((offsets, segment_end)) => {
                     let first = offsets.partition_point(|offset| *offset < answer.next);

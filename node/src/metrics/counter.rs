@@ -58,7 +58,7 @@ pub enum Dropped {
 }
 
 impl Dropped {
-    const LABELS: [&str; 14] = [
+    pub(super) const LABELS: [&str; 14] = [
         "outgoing_full",
         "expired",
         "packet_too_large",
@@ -115,7 +115,7 @@ pub enum Connect {
 }
 
 impl Connect {
-    const LABELS: [&str; 11] = [
+    pub(super) const LABELS: [&str; 11] = [
         "accepted",
         "malformed",
         "version",
@@ -203,6 +203,11 @@ impl Limited {
         "cluster_messages_out",
     ];
 
+    /// Name of the limit.
+    pub fn label(self) -> &'static str {
+        Self::LABELS[self as usize]
+    }
+
     /// Counts a use of the limit outside of workers, which have [`Counters`].
     pub fn add(self) {
         counter!("holdfast_limited_total", "limit" => Self::LABELS[self as usize]).increment(1);
@@ -228,7 +233,7 @@ pub struct Counters {
     /// Opened connections.
     pub opened: u64,
     pub(super) dropped: [u64; Dropped::LABELS.len()],
-    connects: [u64; 11],
+    pub(super) connects: [u64; 11],
     limited: [u64; 11],
     pub(super) closed: [u64; 8],
     handles: Box<Handles>,

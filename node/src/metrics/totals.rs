@@ -5,7 +5,8 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use super::counter::Counters;
+use super::activity::{Activity, TimeHistogram, read};
+use super::counter::{Connect, Counters, Dropped};
 
 /// Kinds of counts. Reports to other nodes use this order, so new ones are added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,12 +45,40 @@ pub struct NodeTotals {
     counts: [AtomicU64; COUNTS],
     clients: AtomicI64,
     unrecorded: AtomicI64,
+    dropped: [AtomicU64; Dropped::LABELS.len()],
+    connects: [AtomicU64; Connect::LABELS.len()],
+    settled: TimeHistogram,
 }
 
 impl NodeTotals {
     /// Adds to a count.
     pub fn add(&self, count: Count, number: u64) {
         self.counts[count as usize].fetch_add(number, Ordering::Relaxed);
+    }
+
+    /// Counts messages that were dropped outside of workers.
+    pub fn add_dropped(&self, reason: Dropped, messages: u64) {
+        self.add(Count::PublishDropped, messages);
+        self.dropped[reason as usize].fetch_add(messages, Ordering::Relaxed);
+    }
+
+    /// Counts a connection that was refused outside of workers, also in the metrics.
+    pub fn add_refused(&self, result: Connect) {
+        result.add();
+        self.connects[result as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts publishes that were settled after `ms`.
+    pub fn add_settled(&self, ms: u64, publishes: u64) {
+        self.settled.add(ms, publishes);
+    }
+
+    /// All counts, with reasons and times.
+    pub fn activity(&self) -> Activity {
+        let mut refused = read(Connect::LABELS.map(str::to_owned), &self.connects);
+        refused.remove(Connect::LABELS[Connect::Accepted as usize]);
+        let dropped = read(Dropped::LABELS.map(str::to_owned), &self.dropped);
+        Activity { counts: read(0.., &self.counts), dropped, refused, settled: self.settled.read() }
     }
 
     /// All counts.
@@ -97,6 +126,11 @@ impl Counters {
             if number > 0 {
                 totals.add(count, number);
             }
+        }
+        let by_reason =
+            totals.dropped.iter().zip(self.dropped).chain(totals.connects.iter().zip(self.connects));
+        for (total, number) in by_reason.filter(|(_, number)| *number > 0) {
+            total.fetch_add(number, Ordering::Relaxed);
         }
         let change = self.opened.cast_signed() - sum(&self.closed).cast_signed();
         if change != 0 {

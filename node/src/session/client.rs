@@ -9,7 +9,7 @@ use crate::access::{
     AccessRefusal, AuthorizedDelivery, CredentialId, FoundCredential, Grant, Mechanism, Policy, Principal,
     SecurityContext, authorize,
 };
-use crate::limits::{ClientLimiter, Limits};
+use crate::limits::{ClientLimiter, ClientLimits, Limits};
 use crate::metrics::Limited;
 
 /// The client of a session.
@@ -29,6 +29,8 @@ pub struct SessionClient {
     pub awaits_turn: bool,
     /// Whether messages to it wait for the total of the cluster.
     pub awaits_total: bool,
+    /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
+    pub receive_maximum: u16,
 }
 
 impl SessionClient {
@@ -40,6 +42,11 @@ impl SessionClient {
     /// The same client, which has authenticated by this mechanism.
     pub fn with_mechanism(self, mechanism: Option<Mechanism>) -> Self {
         Self { mechanism, ..self }
+    }
+
+    /// The same client with this Receive Maximum.
+    pub fn with_receive_maximum(self, receive_maximum: u16) -> Self {
+        Self { receive_maximum, ..self }
     }
 
     /// The mechanism by which it may authenticate again.
@@ -92,10 +99,22 @@ impl SessionClient {
         authorize(self.access.as_deref(), topic)
     }
 
+    /// Its rate limits, from its roles, its `listener` and the node.
+    pub fn limits(&self, limits: &Limits, listener: Option<&str>) -> ClientLimits {
+        let roles = self.access.as_ref().map(|access| access.limits()).unwrap_or_default();
+        limits.of_client(&roles, listener)
+    }
+
+    /// The limits for which it waits now.
+    pub fn limited_by(&self) -> impl Iterator<Item = Limited> {
+        let own = self.limiter.iter().flat_map(|limiter| limiter.awaited());
+        own.chain(self.awaits_turn.then_some(Limited::ClusterIn))
+            .chain(self.awaits_total.then_some(Limited::ClusterOut))
+    }
+
     /// Follows the rate limits of its roles, of its `listener` and of the node. Returns whether it had or has any.
     pub fn follow_limits(&mut self, limits: &Limits, listener: Option<&str>, now: u64) -> bool {
-        let roles = self.access.as_ref().map(|access| access.limits()).unwrap_or_default();
-        let own = limits.of_client(&roles, listener);
+        let own = self.limits(limits, listener);
         let old = self.limiter.take();
         let had = old.is_some();
         self.limiter = ClientLimiter::follow(old, &own, limits.action.unwrap_or_default(), now);

@@ -52,6 +52,11 @@ impl DeliveryWindow {
         self.size
     }
 
+    /// Size to which the window may grow.
+    pub fn max(&self) -> u16 {
+        self.max
+    }
+
     /// Whether one more message may be sent while so many messages with so many bytes are in flight.
     #[inline]
     pub fn has_room(&mut self, messages: usize, bytes: usize) -> bool {

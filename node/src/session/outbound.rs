@@ -95,6 +95,8 @@ pub struct Flight {
     pub share: Option<Arc<str>>,
     /// Subscription Options with which it is sent, as one byte.
     pub options: u8,
+    /// Whether it belongs to a replay of the log.
+    pub replayed: bool,
 }
 
 /// Source of a message that waits for its commit.
@@ -188,6 +190,7 @@ impl Outbound {
                 retained: flight.retained.as_deref().map(Into::into),
                 share: flight.share.as_deref().map(Into::into),
                 options: 0,
+                replayed: flight.replayed,
             });
             if flight.stage() == Stage::Published {
                 outbound.resend.push_back(number);
@@ -424,6 +427,7 @@ impl Flight {
             stage: stage.into(),
             retained: self.retained.as_deref().map(str::to_owned),
             share: self.share.as_deref().map(str::to_owned),
+            replayed: self.replayed,
         }
     }
 }

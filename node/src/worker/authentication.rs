@@ -241,6 +241,7 @@ impl Authentication {
         let (peer, client_id) = (conn.peer.address(), &client.client_id);
         tracing::debug!(%peer, client_id, ?reasons, "refused: wrong user name or password, or none");
         authentication_failed(conns, key, client_id, client.user.as_deref(), "credentials");
+        super::client_log::refused(conns, key, ReasonCode::NotAuthorized, &reasons);
         shared.logins.refused(client, reasons, now.wall);
     }
 

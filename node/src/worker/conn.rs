@@ -31,11 +31,13 @@ pub struct Peer {
     permit: Option<Permit>,
     /// Number of its listener.
     listener: u16,
+    /// Client id of a CONNECT that is not answered yet.
+    pub(super) claimed_id: Option<Arc<str>>,
 }
 
 impl Peer {
     fn new(address: SocketAddr) -> Self {
-        Self { address, certificate: None, clients: None, permit: None, listener: 0 }
+        Self { address, certificate: None, clients: None, permit: None, listener: 0, claimed_id: None }
     }
 
     /// Address of the client. Behind a proxy it is the one that the proxy names.
@@ -248,6 +250,8 @@ pub struct Conn {
     pub output_max: usize,
     /// Number of bytes of `output` that are written.
     pub written: usize,
+    /// Messages that were put into `output`. The number wraps.
+    pub delivered: u32,
     /// `None`: there is no session, or it has topic aliases or a rate limit.
     pub direct: Option<DirectReceiver>,
     /// Bytes that are not handled: a part of a packet, or packets that wait.
@@ -275,6 +279,7 @@ impl Conn {
             output: Vec::new(),
             output_max,
             written: 0,
+            delivered: 0,
             direct: None,
             input: Vec::new(),
             input_waits: false,

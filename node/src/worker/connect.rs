@@ -16,6 +16,7 @@ use super::environment::Environment;
 use crate::access::{Mechanism, Policy};
 use crate::channel::ConnectionKey;
 use crate::config::Fault;
+use crate::history::without_position;
 use crate::metrics::Dropped;
 use crate::session::{FencesToCarry, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases};
 use crate::state::session::Attached;
@@ -116,7 +117,7 @@ fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
     Some(Will {
         topic: will.topic.to_owned(),
         payload: Bytes::copy_from_slice(will.payload),
-        properties: Bytes::copy_from_slice(&will.forward),
+        properties: Bytes::copy_from_slice(&without_position(&will.forward)),
         qos: u32::from(will.qos.get()),
         retain: will.retain,
         delay: will.delay,
@@ -168,6 +169,7 @@ pub(super) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         incarnation: core.incarnation,
         version: pending.version,
         client: SessionClient::new(pending.bridge, pending.access.take())
+            .with_receive_maximum(pending.receive_maximum)
             .with_mechanism(pending.scram.as_ref().map(|proof| proof.mechanism)),
         packet_max: pending.packet_max,
         lifetime: Lifetime { expiry: core.expiry, resumed: attached.session_present },

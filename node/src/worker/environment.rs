@@ -11,6 +11,7 @@ use super::counters::WorkerCounters;
 use super::event_queue::EventQueue;
 use super::local_demand::LocalDemand;
 use super::settings::Settings;
+use super::settle_times::SettleTimes;
 use super::topic_counts::TopicCounts;
 use crate::channel::{
     ConnectionKey, Event, ReadRequest, ReplayRequest, ReplyTo, Request, SecretCheck, ServiceCall,
@@ -88,6 +89,7 @@ pub(super) struct Environment {
     pub(super) topic_counts: TopicCounts,
     pub(super) demand: LocalDemand,
     pub(super) events: EventQueue,
+    pub(super) settle_times: SettleTimes,
     last_request: u64,
 }
 
@@ -103,6 +105,7 @@ impl Environment {
             topic_counts: TopicCounts::default(),
             demand: LocalDemand::default(),
             events: EventQueue::default(),
+            settle_times: SettleTimes::default(),
             last_request: 0,
         }
     }

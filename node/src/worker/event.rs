@@ -9,24 +9,15 @@ use super::client_events;
 use super::publisher::SettleAction;
 use super::requests::RequestKey;
 use super::shared::MemberFinished;
-use super::{Close, Conn, Phase, Worker, connect, cursors, delivery, qos2_inbound, rights, tags, watchers};
-use crate::access::Policy;
-use crate::admin::Subscription;
-use crate::channel::{
-    AccessChanged, ConnectionKey, CountSubscribers, Event, ReadAnswer, ReadSubscriptions, Refused,
-    ReplayPage, Request,
+use super::{
+    Close, Conn, Phase, Worker, client_log, connect, cursors, delivery, qos2_inbound, rights, status, tags,
 };
+use crate::access::Policy;
+use crate::channel::{AccessChanged, ConnectionKey, Event, ReadAnswer, Refused, ReplayPage, Request};
 use crate::metrics::Connect;
 use crate::routing::Partition;
 use crate::state::session::op::{Detach, Kind};
 use crate::state::session::{Attached, Outcome};
-use crate::topic_rates::UNCOUNTED;
-
-/// Subscriptions that are read for one answer to the admin API. Those of the last session are completed.
-const SUBSCRIPTIONS_READ_MAX: usize = 4_096;
-
-/// Subscriptions that are looked at for one question about the subscribers of topics: some milliseconds.
-const COUNTED_MAX: usize = 200_000;
 
 impl Worker {
     /// Handles one event.
@@ -95,8 +86,9 @@ impl Worker {
             Event::ShareDoneRecorded { connection, done } => {
                 delivery.share_done_recorded(conns, connection, done.into());
             }
-            Event::Subscriptions(question) => self.read_subscriptions(&question),
-            Event::CountSubscribers(question) => self.count_subscribers(&question),
+            Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
+            Event::Connections(question) => status::read_connections(conns, tails, &question),
+            Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
             Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
             Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
             Event::Stop => self.stop(),
@@ -130,6 +122,12 @@ impl Worker {
 
     /// The oldest `count` publishes for a partition are settled.
     fn publishes_settled(&mut self, partition: Partition, count: u32, refused: Option<Refused>) {
+        self.conns.env.settle_times.settled(
+            partition,
+            count,
+            self.now.monotonic,
+            self.conns.env.context.shared.totals(),
+        );
         let mut run = self.publisher.begin_settle(partition, count, refused);
         while let Some(action) = self.publisher.settle(&mut self.conns, &mut run) {
             match action {
@@ -163,6 +161,7 @@ impl Worker {
         }
         self.set_timer(key);
         self.conns.env.counters.connect(Connect::Accepted);
+        client_log::connected(&mut self.conns, key, attached.session_present);
         if !connect::send_connack(&mut self.conns, key, &pending, attached) {
             // There is no DISCONNECT without a CONNACK before it [MQTT-3.14.0-1].
             return self.close(key, Close::Lost);
@@ -315,36 +314,6 @@ impl Worker {
         self.closing.release(&mut self.conns.env, key, client_id, window);
     }
 
-    fn count_subscribers(&mut self, question: &CountSubscribers) {
-        let mut budget = COUNTED_MAX;
-        let subscriptions = &mut self.delivery.subscriptions;
-        let mut count = |topic: &String| subscriptions.count(topic, watchers::FIRST, &mut budget);
-        question
-            .tally
-            .add(&question.topics.iter().map(|topic| count(topic).unwrap_or(UNCOUNTED)).collect::<Vec<_>>());
-    }
-
-    fn read_subscriptions(&mut self, question: &ReadSubscriptions) {
-        let (mut found, mut read) = (Vec::new(), 0);
-        for (at, key) in (1..).zip(&question.connections) {
-            // The connection may be gone, and its subscriptions with it.
-            let Some(session) = self.conns.session(*key) else { continue };
-            read += session.subscriptions.len();
-            let subscriptions = session.subscriptions.iter().flatten();
-            let wanted = subscriptions.filter(|subscription| question.filter.shows(&subscription.filter));
-            found.extend(wanted.filter_map(|subscription| {
-                let options = subscription.options.to_u8();
-                let (client_id, filter) = (&session.client_id, &subscription.filter);
-                Subscription::of(client_id, filter, options, subscription.id)
-            }));
-            if read >= SUBSCRIPTIONS_READ_MAX && at < question.connections.len() {
-                let through = session.client_id.to_string();
-                return question.gather.add(found, Some(through));
-            }
-        }
-        question.gather.add(found, None);
-    }
-
     fn stop(&mut self) {
         self.stopping = true;
         self.close_all(|_| true, ReasonCode::ServerShuttingDown);
@@ -379,6 +348,7 @@ impl Worker {
         self.close_all(|_| true, ReasonCode::UseAnotherServer);
         self.conns.env.context.boot = boot;
         self.publisher.clear();
+        self.conns.env.settle_times.clear();
         self.requests.clear();
         self.closing.clear();
         self.delivery.remove_watchers(&self.conns.env, true);

@@ -9,7 +9,7 @@ use holdfast_codec::{
 use super::authentication::ConnectStep;
 use super::conn::AcceptedConnect;
 use super::delivery_cutoff::DeliveryCutoff;
-use super::{Close, Phase, Worker, client_events, connect, qos2_inbound};
+use super::{Close, Phase, Worker, client_events, client_log, connect, qos2_inbound};
 use crate::channel::{ConnectionKey, Request};
 use crate::state::session::op::Kind;
 
@@ -146,6 +146,7 @@ impl Worker {
 
     /// Handles a CONNECT. The session group commits it before it is answered.
     fn connect(&mut self, key: ConnectionKey, connect: &Connect<'_>) -> Result<(), Close> {
+        client_log::connect_received(&mut self.conns, key, connect.client_id);
         let env = &self.conns.env;
         let unavailable = self.stopping || env.context.boot == 0;
         let checked =
@@ -201,6 +202,7 @@ impl Worker {
         reason: ReasonCode,
     ) -> Result<(), Close> {
         self.conns.env.counters.refused(reason);
+        client_log::refused(&mut self.conns, key, reason, &[]);
         self.conns.write(key, |out| ConnAck::new(false, reason).encode(version, out));
         Err(Close::Lost)
     }

@@ -28,12 +28,15 @@ mod subscriptions;
 mod subscription_index;
 mod filter_counts;
 mod client_events;
+mod client_log;
+mod status;
 mod connections;
 mod conn;
 mod environment;
 mod event_queue;
 mod local_demand;
 mod topic_counts;
+mod settle_times;
 mod tail;
 mod encoded;
 mod origin;
@@ -249,6 +252,7 @@ impl Worker {
         }
         if version.is_some() {
             self.conns.env.counters.closed(close);
+            client_log::closed(&mut self.conns, key, close);
             self.close_session(key, close);
         }
         let Some(conn) = self.conns.get(key) else { return };

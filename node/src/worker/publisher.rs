@@ -356,6 +356,7 @@ impl Publisher {
     pub(super) fn send_batches(&mut self, env: &mut Environment) {
         for partition in std::mem::take(&mut self.filled) {
             let batch = &mut self.batches[partition.index()];
+            env.settle_times.sent(partition, batch.count, env.now.monotonic);
             env.out.requests.push(Request::Publish(PublishBatch {
                 worker: env.context.worker,
                 boot: env.context.boot,

@@ -48,7 +48,7 @@ impl Watchers {
             self.places.push(None);
             self.places.len() - 1
         });
-        subscriptions.add_dispatched(env, &watch.filter, FIRST as usize + at);
+        subscriptions.add_dispatched(env, &watch.filter.topics, FIRST as usize + at);
         if let Some(started) = watch.started.take() {
             // The reader may have gone.
             let _ = started.send(());
@@ -60,7 +60,7 @@ impl Watchers {
     pub(super) fn remove(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, all: bool) {
         for (at, place) in self.places.iter_mut().enumerate() {
             if let Some(gone) = place.take_if(|watcher| all || watcher.watch.feed.is_closed()) {
-                subscriptions.remove_dispatched(env, &gone.watch.filter, FIRST as usize + at);
+                subscriptions.remove_dispatched(env, &gone.watch.filter.topics, FIRST as usize + at);
             }
         }
     }
@@ -68,6 +68,9 @@ impl Watchers {
     /// Shows a message to the reader with this number.
     pub(super) fn receive(&mut self, second: u32, at: u32, message: Message<'_>) {
         let Some(Some(watcher)) = self.places.get_mut(at as usize) else { return };
+        if !watcher.watch.filter.selects_content(message.record) {
+            return;
+        }
         if watcher.second != second {
             (watcher.second, watcher.messages, watcher.bytes) = (second, 0, 0);
         }
@@ -119,7 +122,12 @@ mod tests {
         let (mut subscriptions, mut watchers) = (LocalSubscriptions::default(), Watchers::default());
         let (feed, mut messages) = mpsc::channel(1_000);
         let skipped = Arc::new(AtomicU64::new(0));
-        let watch = Watch { filter: "#".to_owned(), feed, skipped: Arc::clone(&skipped), started: None };
+        let watch = Watch {
+            filter: crate::history::HistoryFilter::topics("#"),
+            feed,
+            skipped: Arc::clone(&skipped),
+            started: None,
+        };
         watchers.add(&env, &mut subscriptions, watch);
         let payload = [7; 2 * PAYLOAD_MAX];
         let value = Value { topic: "t".to_owned(), text: String::new(), fixed: false };

@@ -177,9 +177,9 @@ impl Cluster {
 
 /// Leader of each partition, as a node sees it; 0: none.
 pub(crate) fn leaders(node: &Node) -> Vec<u64> {
-    let text = get(node, "/api/v1/cluster");
-    let number = |part: &str| part.split(|at: char| !at.is_ascii_digit()).next()?.parse().ok();
-    text.split("\"leader\":").skip(1).map(|part| number(part).unwrap_or(0)).collect()
+    let (_, cluster) = super::request(node, "GET", "/api/v1/cluster", "");
+    let partitions = cluster["partitions"].as_array().expect("partitions");
+    partitions.iter().map(|partition| partition["leader"].as_u64().unwrap_or(0)).collect()
 }
 
 /// State of each node as one node sees it: number, state, and the number of groups that it leads, votes in and stores.

@@ -1,54 +1,53 @@
-//! What has become of one message for one session, as far as the session groups know it.
+//! The cursors of sessions and shared subscriptions, as the session groups know them.
 
 use crate::access::{Action, CredentialId, Principal, Proof, Rights, SecurityContext};
-use crate::admin::{DeliveryState, MessageTrace, TracedMessage};
+use crate::admin::{Client, CursorSubscription, DeliveryState, SessionCursor, SessionStatus};
+use crate::history::HistoryPosition;
 use crate::hub::credentials;
 use crate::hub::groups::Groups;
 use crate::state::session::position;
 use crate::state::session::record::SessionRecord;
-use crate::topic::matches_filter;
 
-/// Traces a message to the session of a client id; `None` if there is no such session.
-pub(super) fn trace(groups: &Groups, client_id: &str, message: &TracedMessage) -> Option<MessageTrace> {
-    let record = groups.sessions(client_id).get(client_id)?;
-    let matching = record.subscriptions.iter().filter(|subscription| {
-        !subscription.filter.starts_with("$share/") && matches_filter(&subscription.filter, &message.topic)
+/// A session with its committed cursor. With a topic it has only the subscriptions that match.
+pub(super) fn session(
+    groups: &Groups,
+    record: &SessionRecord,
+    client: Client,
+    topic: Option<&str>,
+) -> SessionStatus {
+    let (window, partitions) = (&record.window, 0..u32::from(groups.route.partitions()));
+    let offsets = |positions| partitions.clone().map(|at| position(positions, at).unwrap_or(0)).collect();
+    let wanted = record.subscriptions.iter().filter(|one| SessionCursor::includes(&one.filter, topic));
+    let subscriptions = wanted.take(SessionCursor::SUBSCRIPTIONS_MAX).map(|one| {
+        let mut replays = window.retained_replays.iter().filter(|replay| replay.filter == one.filter);
+        CursorSubscription {
+            filter: one.filter.clone(),
+            options: u8::try_from(one.options).unwrap_or_default(),
+            starts: offsets(&one.starts),
+            replayed_from: Some(one.replayed_from.clone()).filter(|from| !from.is_empty()),
+            replayed_to: replays.find_map(|replay| replay.log.parse().ok()),
+        }
     });
-    let start = |starts| position(starts, u32::from(message.partition)).unwrap_or(0);
-    let first = matching.min_by_key(|subscription| start(&subscription.starts));
-    let (state, before) = state(groups, record, message);
-    Some(MessageTrace {
-        is_durable: record.core.durable(),
-        is_connected: record.core.owner.is_some(),
-        filter: first.map(|subscription| subscription.filter.clone()),
-        is_older: first.is_some_and(|subscription| message.offset < start(&subscription.starts)),
-        allowed: is_allowed(groups, record, &message.topic),
-        state,
-        before,
-    })
+    let owner = record.core.owner.filter(|_| window.follows_tail);
+    let tail = owner.and_then(|owner| groups.sessions(&record.core.client_id).tail(owner));
+    let flights = topic.iter().flat_map(|_| &window.flights);
+    let cursor = SessionCursor {
+        subscriptions: subscriptions.collect(),
+        next: tail.map_or_else(|| offsets(&window.next), <[u64]>::to_vec),
+        flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
+        allowed: topic.and_then(|topic| is_allowed(groups, record, topic)),
+    };
+    let will_topic = record.core.will.as_ref().map(|will| will.topic.clone());
+    SessionStatus { client, will_topic, connection: None, cursor }
 }
 
-/// Whether a durable session has got the message, and how many messages of the partition come before it if it has not.
-fn state(groups: &Groups, record: &SessionRecord, message: &TracedMessage) -> (DeliveryState, u64) {
-    let TracedMessage { partition, offset, .. } = *message;
-    if !record.core.durable() {
-        return (DeliveryState::Unknown, 0);
-    }
-    let is = |at: (u32, u64)| at == (u32::from(partition), offset);
-    if record.window.flights.iter().any(|flight| is((flight.partition, flight.offset))) {
-        return (DeliveryState::Sent, 0);
-    }
-    let next = if record.window.follows_tail {
-        let sessions = groups.sessions(&record.core.client_id);
-        let tail = record.core.owner.and_then(|owner| sessions.tail(owner));
-        tail.and_then(|tail| tail.get(usize::from(partition)).copied())
-    } else {
-        position(&record.window.next, u32::from(partition))
-    };
-    match next {
-        Some(next) if next <= offset => (DeliveryState::Waiting, offset - next),
-        _ => (DeliveryState::Acknowledged, 0),
-    }
+/// State of a message in a shared subscription, and the next offset that it dispatches in that partition.
+pub(super) fn share(groups: &Groups, name: &str, message: HistoryPosition) -> Option<(DeliveryState, u64)> {
+    let (window, partition) = (&groups.sessions(name).share(name)?.window, u32::from(message.partition));
+    let next = position(&window.next, partition)?;
+    let is_assigned =
+        window.assignments.iter().any(|one| (one.partition, one.offset) == (partition, message.offset));
+    Some((DeliveryState::of(is_assigned, message.offset, next), next))
 }
 
 /// Whether the client of a session may read a topic by the rules of now; `None` if only its authentication provider knows.

@@ -20,6 +20,7 @@ fn flight(packet_id: u16, offset: u64) -> Flight {
         retained: None,
         share: None,
         options: 0,
+        replayed: false,
     }
 }
 
@@ -32,6 +33,7 @@ fn send(outbound: &mut Outbound, offset: u64) -> u16 {
 
 fn recorded(packet_id: u32, offset: u64, stage: Stage) -> record::Flight {
     record::Flight {
+        replayed: false,
         packet_id,
         partition: 1,
         offset,

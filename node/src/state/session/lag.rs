@@ -73,6 +73,9 @@ pub struct BacklogCount {
     /// Sessions of each group that were furthest behind at its last complete count.
     furthest: Vec<Furthest>,
     furthest_so_far: Furthest,
+    /// Client ids of slow consumers in each group. Absent sessions do not push them out, as they do in `furthest`.
+    slow: Vec<Vec<String>>,
+    slow_so_far: Vec<String>,
 }
 
 /// Sessions that are behind: messages, and client id.
@@ -82,8 +85,17 @@ type Furthest = Vec<(u64, String)>;
 const FURTHEST_MAX: usize = 1_000;
 /// The same for one group, at least: their numbers differ a little.
 const FURTHEST_MIN: usize = 16;
+/// Messages behind which a connected client is a slow consumer.
+pub const SLOW_BEHIND: u64 = 10_000;
+/// Slow consumers of one group that are kept.
+const SLOW_MAX: usize = 8;
 
 impl BacklogCount {
+    /// Client ids of some slow consumers.
+    pub fn slow(&self) -> impl Iterator<Item = &String> {
+        self.slow.iter().flatten()
+    }
+
     /// Backlog of all groups.
     pub fn total(&self) -> Backlog {
         self.counted.iter().copied().fold(Backlog::default(), Backlog::plus)
@@ -112,6 +124,7 @@ impl BacklogCount {
     pub fn step(&mut self, groups: &[Sessions], (route, ends): (Routing, &[u64]), max: usize) -> bool {
         self.counted.resize(groups.len(), Backlog::default());
         self.furthest.resize(groups.len(), Furthest::new());
+        self.slow.resize(groups.len(), Vec::new());
         let furthest_max = (2 * FURTHEST_MAX / groups.len()).max(FURTHEST_MIN);
         let group = &groups[self.group];
         let mut last = None;
@@ -119,6 +132,9 @@ impl BacklogCount {
             let behind = record.lag(route, ends).iter().map(|(_, messages)| messages).sum::<u64>();
             self.so_far.sessions += behind;
             self.add_furthest(behind, &record.core.client_id, furthest_max);
+            if behind > SLOW_BEHIND && record.core.owner.is_some() && self.slow_so_far.len() < SLOW_MAX {
+                self.slow_so_far.push(record.core.client_id.clone());
+            }
             last = Some(record.core.client_id.clone());
         }
         if last.is_some() {
@@ -128,6 +144,7 @@ impl BacklogCount {
         self.so_far.shares = group.shares().map(|(_, share)| share.lag(ends)).sum();
         self.counted[self.group] = std::mem::take(&mut self.so_far);
         self.furthest[self.group] = std::mem::take(&mut self.furthest_so_far);
+        self.slow[self.group] = std::mem::take(&mut self.slow_so_far);
         self.group = (self.group + 1) % groups.len();
         self.after = None;
         true

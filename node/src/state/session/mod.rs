@@ -20,7 +20,7 @@ mod tests;
 
 pub use apply::Sessions;
 pub use floors::FloorSearch;
-pub use lag::{Backlog, BacklogCount};
+pub use lag::{Backlog, BacklogCount, SLOW_BEHIND};
 pub use merge::by_client_id;
 pub use outcome::{Attached, Outcome};
 pub use record::position;

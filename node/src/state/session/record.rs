@@ -145,6 +145,9 @@ pub struct Flight {
     /// `$share/name/filter` of a message of a shared subscription.
     #[prost(string, optional, tag = "7")]
     pub share: Option<String>,
+    /// Whether it belongs to a replay of the log, so that it carries its position.
+    #[prost(bool, tag = "8")]
+    pub replayed: bool,
 }
 
 /// Retained messages that are still to be sent for a new subscription.

@@ -63,6 +63,7 @@ pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
         messages_max: PAGE_MESSAGES,
         bytes_max: PAGE_BYTES,
         read_max: PAGE_READ_BYTES,
+        time_max: std::time::Duration::MAX,
     };
     conns.env.out.replays.push(ReplayRequest { from, query });
 }
@@ -89,7 +90,7 @@ pub(in crate::worker) fn log_page(conns: &mut Connections, answer: ReplayPage) -
 }
 
 /// A message with its position as another User Property.
-fn with_position(message: &LoggedMessage) -> RetainedHit {
+pub(super) fn with_position(message: &LoggedMessage) -> RetainedHit {
     let record = message.record();
     let position = message.position().to_string();
     let mut properties = record.properties.to_vec();

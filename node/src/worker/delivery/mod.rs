@@ -186,6 +186,7 @@ impl Delivery {
                 step: Step::Published,
                 source: None,
                 retained: None,
+                replayed: false,
                 share: receiver.share.clone(),
                 options: options.to_u8(),
             };
@@ -225,6 +226,7 @@ impl Delivery {
         let before = conn.output.len();
         if self.encoded.write(&mut conn.output, record, form, client) {
             env.counters.message_out(qos, conn.output.len() - before);
+            conn.delivered = conn.delivered.wrapping_add(1);
             conns.mark_output(receiver.slot);
         } else {
             message_dropped(conns, receiver.slot, Dropped::PacketTooLarge, record.topic);
@@ -250,6 +252,7 @@ impl Delivery {
             return false;
         }
         session.client.message_sent();
+        conn.delivered = conn.delivered.wrapping_add(1);
         let bytes = conn.output.len() - before;
         conns.env.counters.message_out(form.qos, bytes);
         conns.message_sent(slot);

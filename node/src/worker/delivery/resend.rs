@@ -5,12 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_codec::{PacketId, ReasonCode};
+use holdfast_log::Entry;
 
 use super::Delivery;
 use super::flight::send_pubrel;
+use super::log_replay::with_position;
 use crate::channel::{
     ConnectionKey, ReadAnswer, ReadRequest, Request, RetainedPage, RetainedPosition, RetainedScan,
 };
+use crate::history::LoggedMessage;
+use crate::message::records;
 use crate::routing::Partition;
 use crate::session::{Source, Step};
 use crate::worker::conn::List;
@@ -63,6 +67,9 @@ pub(in crate::worker) fn resends_read(
         }
         let mut entries = answer.entries.iter();
         match entries.find(|entry| (entry.base.get()..entry.end().get()).contains(&flight.offset)) {
+            Some(entry) if flight.replayed => {
+                flight.source = Some(replayed(entry, answer.partition, flight.offset))
+            }
             Some(entry) => flight.source = Some(Source::Entry(Arc::clone(entry))),
             None => match &flight.retained {
                 // Its entry was truncated, but it may still be the retained message of the topic.
@@ -87,6 +94,21 @@ pub(in crate::worker) fn resends_read(
     if conns.get(key).is_some_and(|conn| !conn.listed.has(List::CatchingUp)) {
         send_resends(conns, delivery, key.slot);
     }
+}
+
+/// A message of an entry as a replay sends it.
+fn replayed(entry: &Arc<Entry>, partition: Partition, offset: u64) -> Source {
+    let mut walk = records(&entry.payload);
+    walk.skip_records(offset - entry.base.get());
+    let Some(found) = walk.next() else { return Source::Entry(Arc::clone(entry)) };
+    let mut record = Vec::new();
+    found.encode(&mut record);
+    Source::Retained(with_position(&LoggedMessage {
+        partition,
+        offset,
+        stamp: entry.stamp.get(),
+        record: record.into(),
+    }))
 }
 
 /// The hub has looked for a retained message that is sent again.

@@ -124,6 +124,7 @@ fn send_retained(
             source: None,
             retained: (!replays_log).then(|| record.topic.into()),
             share: None,
+            replayed: replays_log,
             options: SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) }.to_u8(),
         };
         if !start_flight(conns, slot, flight, || Source::Retained(hit.clone())) {

@@ -8,11 +8,13 @@ use prost::Message;
 use super::replay::{REPLAYS_MAX, replay_start, requested_start};
 use super::{Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::channel::{self, ConnectionKey};
+use crate::client_log::ClientLogKind;
 use crate::routing::{Cover, Partition, Routing};
 use crate::session::{RetainedReplay, Subscription};
 use crate::state::session::op::{self, Kind};
 use crate::state::session::record::{self, Position};
 use crate::worker::client_events::named_filters;
+use crate::worker::client_log;
 use crate::worker::connections::Connections;
 use crate::worker::delivery::{Delivery, hold_newer_messages, positions};
 
@@ -85,6 +87,7 @@ impl Requests {
             }
         }
         add_unstarted(conns, delivery, key, &mut filters, &mut reasons);
+        client_log::filters_checked(conns, key, packet, &reasons);
         let cover = cover(conns.env.context.route, &filters);
         let request = RequestKey { connection: key, number: conns.env.next_request() };
         conns.open_session(key).requests.add_subscribe();
@@ -201,6 +204,7 @@ impl Requests {
                 gone.push((*filter).to_owned());
             }
         }
+        client_log::filters_changed(conns, key, ClientLogKind::Unsubscribed, gone.iter().map(String::as_str));
         let number = conns.env.next_request();
         let request = RequestKey { connection: key, number };
         let session = conns.open_session(key);
@@ -268,6 +272,8 @@ fn put_in_place(
     let route = conns.env.context.route;
     let (mut added, mut joining) = (Vec::new(), Vec::new());
     let (mut records, mut replays) = (Vec::new(), Vec::new());
+    let names = filters.iter().map(|requested| &*requested.subscription.filter);
+    client_log::filters_changed(conns, key.connection, ClientLogKind::Subscribed, names);
     for requested in filters {
         let mut subscription = Subscription { starts: Some(Arc::clone(starts)), ..requested.subscription };
         let now = conns.env.now.wall;

@@ -1,0 +1,123 @@
+//! The recent past of the cluster, in the memory of each node: rates, events, and the rates of some clients.
+//!
+//! Each node samples itself, and fetches the rates and events that the others know. Merging is commutative, so all nodes
+//! come to the same state, and the past of a node outlives it.
+
+mod clients;
+mod events;
+mod rates;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::answer::Cluster;
+use super::findings::Health;
+use super::status_query::NodeSample;
+use crate::config::Config;
+pub(super) use clients::{ClientRates, ClientStep};
+pub(super) use events::{ClusterEvent, ClusterEvents, EVENTS_MAX, Subject};
+pub(super) use rates::{ClusterRates, ClusterStep, NodeStep, STEP};
+
+/// Time in ms by which an exchange reaches back behind the last one, because news may come late.
+const OVERLAP: u64 = 60_000;
+
+/// The state, and the settings that answers about it name.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    state: Mutex<MonitorState>,
+    /// Files with the certificates of this node.
+    pub(super) certificates: Vec<PathBuf>,
+    /// Kind of each listener, by its name.
+    pub(super) transports: BTreeMap<String, &'static str>,
+    /// Whether the HTTP port uses TLS.
+    pub(super) is_https: bool,
+    /// `retention.age`.
+    pub(super) retention_age: Duration,
+}
+
+impl Monitor {
+    /// The monitor of a node with these settings.
+    pub fn new(config: &Config) -> Self {
+        let listeners = &config.listeners.mqtt;
+        let tls = listeners.iter().filter_map(|listener| listener.tls.as_ref()).chain(&config.http.tls);
+        let link = config.cluster.tls.iter().map(|tls| &tls.cert);
+        Self {
+            state: Mutex::default(),
+            certificates: tls.flat_map(|tls| &tls.pairs).map(|(cert, _)| cert).chain(link).cloned().collect(),
+            transports: listeners.iter().map(|one| (one.name.clone(), one.kind.name())).collect(),
+            is_https: config.http.tls.is_some(),
+            retention_age: config.retention.age,
+        }
+    }
+
+    /// The state. Only the admin thread uses it.
+    pub(super) fn state(&self) -> MutexGuard<'_, MonitorState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The certificate of a node that ends first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct CertificateEnd {
+    /// End of its validity, ms since 1970.
+    pub(super) time: u64,
+    /// Name of its file.
+    pub(super) file: String,
+}
+
+/// The state of the monitor.
+#[derive(Debug, Default)]
+pub(super) struct MonitorState {
+    /// The last sample.
+    pub(super) sample: Arc<NodeSample>,
+    /// Health and cluster at the last sample, for all readers of the stream. `None`: the hub does not answer.
+    pub(super) latest: Option<Arc<(Health, Cluster)>>,
+    pub(super) rates: ClusterRates,
+    pub(super) events: ClusterEvents,
+    pub(super) clients: ClientRates,
+    /// By node.
+    pub(super) certificates: BTreeMap<u64, Option<CertificateEnd>>,
+    /// Time at which something needed attention last, ms since 1970.
+    pub(super) last_finding: Option<u64>,
+    /// Time of the last report of each node.
+    pub(super) reported: BTreeMap<u64, u64>,
+}
+
+/// The part of a node's state that another one may lack.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct MonitorReport {
+    time: u64,
+    steps: Vec<NodeStep>,
+    events: Vec<ClusterEvent>,
+    certificate: Option<CertificateEnd>,
+    last_finding: Option<u64>,
+}
+
+impl MonitorState {
+    /// The report for a node that has the reports of these times.
+    pub(super) fn report(&self, reported: &BTreeMap<u64, u64>) -> MonitorReport {
+        let own = self.sample.cluster.node_id;
+        let since = reported.get(&own).map_or(0, |time| time.saturating_sub(OVERLAP));
+        MonitorReport {
+            time: self.sample.time,
+            steps: self.rates.of_nodes(since).cloned().collect(),
+            events: self.events.since(since).cloned().collect(),
+            certificate: self.certificates.get(&own).cloned().flatten(),
+            last_finding: self.last_finding,
+        }
+    }
+
+    /// Merges the report of a node.
+    pub(super) fn merge(&mut self, node: u64, report: MonitorReport) {
+        self.reported.insert(node, report.time);
+        report.steps.into_iter().for_each(|step| self.rates.add(step));
+        report.events.into_iter().for_each(|event| self.events.add(event));
+        self.certificates.insert(node, report.certificate);
+        self.last_finding = self.last_finding.max(report.last_finding);
+    }
+}

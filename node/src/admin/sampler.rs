@@ -1,0 +1,97 @@
+//! Feeds the monitor: it samples this node once a second, and asks the other nodes once in a step.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use x509_parser::pem::Pem;
+
+use super::broker::{Query, Setup};
+use super::findings::Level;
+use super::monitor::{CertificateEnd, STEP};
+use super::page::PageQuery;
+use super::problem::Problem;
+use super::status_query::{NodeSample, StatusQuery};
+
+/// Interval between two samples. Unit: ms.
+const INTERVAL: u64 = 1_000;
+
+/// Samples this node. It never returns.
+pub(super) async fn run(setup: Arc<Setup>) {
+    loop {
+        let began = tokio::time::Instant::now();
+        let time = sample(&setup).await.unwrap_or_else(|_| {
+            setup.monitor.state().latest = None;
+            0
+        });
+        // Samples follow whole seconds of group time, so that a step ends on all nodes at once.
+        tokio::time::sleep_until(began + Duration::from_millis(INTERVAL - time % INTERVAL + 5)).await;
+    }
+}
+
+/// Takes one sample, and returns its time.
+async fn sample(setup: &Arc<Setup>) -> Result<u64, Problem> {
+    let sample = Arc::new(setup.ask(|reply| Query::Status(StatusQuery::Sample { reply })).await?);
+    let is_due = {
+        let mut state = setup.monitor.state();
+        let before = std::mem::replace(&mut state.sample, Arc::clone(&sample));
+        state.events.sample(&sample);
+        let has_ended = state.rates.sample(&sample);
+        if has_ended {
+            tokio::spawn(sample_clients(Arc::clone(setup), Arc::clone(&sample)));
+        }
+        has_ended || sample.is_serving && !before.is_serving
+    };
+    if is_due {
+        tokio::spawn(complete_step(Arc::clone(setup), Arc::clone(&sample)));
+    }
+    let (health, cluster) = (setup.health().await?, setup.with_down_times(sample.cluster.clone()));
+    let mut state = setup.monitor.state();
+    if sample.is_serving && health.findings.iter().any(|finding| finding.level <= Level::Warn) {
+        state.last_finding = Some(sample.time);
+    }
+    state.latest = Some(Arc::new((health, cluster)));
+    Ok(sample.time)
+}
+
+/// Fetches the last step from the other nodes, when they have had time to end it.
+async fn complete_step(setup: Arc<Setup>, sample: Arc<NodeSample>) -> Result<(), Problem> {
+    let first_end = setup.monitor.certificates.iter().filter_map(|path| certificate_end(path)).min();
+    setup.monitor.state().certificates.insert(sample.cluster.node_id, first_end);
+    tokio::time::sleep(Duration::from_millis(INTERVAL.saturating_sub(sample.time % STEP))).await;
+    setup.fetch_reports().await?;
+    let rates = &mut setup.monitor.state().rates;
+    rates.complete = rates.complete.max(sample.time / STEP * STEP);
+    Ok(())
+}
+
+/// End of the first certificate of a file; `None` if it cannot be read now.
+fn certificate_end(path: &Path) -> Option<CertificateEnd> {
+    let text = std::fs::read(path).ok()?;
+    let pem = Pem::iter_from_buffer(&text).map_while(Result::ok).find(|pem| pem.label == "CERTIFICATE")?;
+    let seconds = u64::try_from(pem.parse_x509().ok()?.validity().not_after.timestamp()).unwrap_or(0);
+    Some(CertificateEnd { time: seconds * 1_000, file: path.file_name()?.to_string_lossy().into_owned() })
+}
+
+async fn sample_clients(setup: Arc<Setup>, sample: Arc<NodeSample>) -> Result<(), Problem> {
+    let page = PageQuery { limit: 1_000, after: None };
+    let behind = setup.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?;
+    let mut found = [behind.unwrap_or_default().items, sample.slow.clone()].concat();
+    let requested = setup.monitor.state().clients.requested(sample.time);
+    for client_ids in requested.chunks(20) {
+        found.extend(
+            setup.recorded_sessions(client_ids.to_vec(), None).await?.into_iter().map(|one| one.client),
+        );
+    }
+    let clients: BTreeMap<_, _> = found.iter().map(|client| (&client.client_id, client)).collect();
+    let here = clients.values().filter(|client| client.node == Some(sample.cluster.node_id));
+    let local = setup.local_connections(here.map(|client| client.client_id.clone()).collect(), None).await?;
+    let local: BTreeMap<_, _> = local.iter().map(|status| (&status.client_id, status)).collect();
+    let rates = &mut setup.monitor.state().clients;
+    for (client_id, client) in clients {
+        rates.sample(sample.time, client, local.get(client_id).copied());
+    }
+    rates.prune(sample.time);
+    Ok(())
+}

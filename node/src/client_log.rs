@@ -1,0 +1,163 @@
+//! The recent events of the clients of this node, for operators: connects, closes, refusals and subscriptions.
+//!
+//! They are in ring buffers in memory. An event costs about 60 bytes, and a client costs nothing beside its events.
+
+use std::collections::VecDeque;
+use std::hash::BuildHasher;
+use std::sync::{Mutex, PoisonError};
+
+use foldhash::fast::RandomState;
+use prost::Message;
+use serde::{Deserialize, Serialize};
+
+/// Events of one client in an answer.
+pub const EVENTS_MAX: usize = 50;
+/// Bytes of all events but refusals.
+const ACCEPTED_BYTES: usize = 28 << 20;
+/// Bytes of refusals. They have a buffer of their own, so that strangers cannot push out the other events.
+const REFUSED_BYTES: usize = 4 << 20;
+/// Bytes of a text that are kept.
+const TEXT_BYTES_MAX: usize = 256;
+
+/// Kinds of events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[repr(i32)]
+pub enum ClientLogKind {
+    /// The broker has accepted a CONNECT.
+    Connected = 0,
+    /// The connection has ended.
+    Closed = 1,
+    /// Another connection has taken the session over.
+    TakenOver = 2,
+    /// The broker has refused a CONNECT or a subscription.
+    Refused = 3,
+    /// The client has subscribed.
+    Subscribed = 4,
+    /// The client has unsubscribed.
+    Unsubscribed = 5,
+}
+
+/// One event of a client.
+#[derive(Clone, PartialEq, Eq, prost::Message, Serialize, Deserialize)]
+pub struct ClientLogEvent {
+    /// Group time, ms since 1970.
+    #[prost(uint64, tag = "1")]
+    pub time: u64,
+    /// Kind of the event.
+    #[prost(enumeration = "ClientLogKind", tag = "2")]
+    pub kind: i32,
+    /// Address of the client, for a CONNECT.
+    #[prost(string, optional, tag = "3")]
+    pub address: Option<String>,
+    /// Reason Code. For a close, 0 is a DISCONNECT of the client, and `None` a lost socket.
+    #[prost(uint32, optional, tag = "4")]
+    pub code: Option<u32>,
+    /// Topic Filter.
+    #[prost(string, optional, tag = "5")]
+    pub filter: Option<String>,
+    /// The answers of the authentication providers.
+    #[prost(string, optional, tag = "6")]
+    pub providers: Option<String>,
+    /// Session Present.
+    #[prost(bool, tag = "7")]
+    pub session_present: bool,
+}
+
+/// The events of one node. All threads share it.
+#[derive(Debug, Default)]
+pub struct ClientLog {
+    accepted: Mutex<Ring>,
+    refused: Mutex<Ring>,
+    /// Its random seed keeps clients from choosing ids with the same hash.
+    hasher: RandomState,
+}
+
+/// Encoded events, the oldest first.
+#[derive(Debug, Default)]
+struct Ring {
+    /// Hash of the client id and length of each event.
+    index: VecDeque<(u64, usize)>,
+    bytes: VecDeque<u8>,
+}
+
+impl ClientLog {
+    /// Adds an event. The oldest ones give way.
+    pub fn add(&self, client_id: &str, mut event: ClientLogEvent) {
+        for text in [&mut event.filter, &mut event.providers].into_iter().flatten() {
+            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        }
+        let is_refusal = event.kind() == ClientLogKind::Refused;
+        let (ring, bytes_max) =
+            if is_refusal { (&self.refused, REFUSED_BYTES) } else { (&self.accepted, ACCEPTED_BYTES) };
+        let (hash, bytes) = (self.hasher.hash_one(client_id), event.encode_to_vec());
+        ring.lock().unwrap_or_else(PoisonError::into_inner).push(hash, &bytes, bytes_max);
+    }
+
+    /// The last events of a client, the newest first.
+    pub fn of(&self, client_id: &str) -> Vec<ClientLogEvent> {
+        let hash = self.hasher.hash_one(client_id);
+        let find = |ring: &Mutex<Ring>| ring.lock().unwrap_or_else(PoisonError::into_inner).find(hash);
+        let mut events = [find(&self.refused), find(&self.accepted)].concat();
+        events.sort_by_key(|event| std::cmp::Reverse(event.time));
+        events.truncate(EVENTS_MAX);
+        events
+    }
+}
+
+impl Ring {
+    fn push(&mut self, hash: u64, event: &[u8], total_max: usize) {
+        // A third of the memory is for the index.
+        let (events_max, bytes_max) = (total_max / 3 / size_of::<(u64, usize)>(), total_max / 3 * 2);
+        while self.index.len() >= events_max || self.bytes.len() + event.len() > bytes_max {
+            let Some((_, length)) = self.index.pop_front() else { return };
+            self.bytes.drain(..length);
+        }
+        if self.index.len() == events_max / 64 {
+            // One allocation of the final size: no worker copies megabytes later, and unused pages cost nothing.
+            self.index.reserve_exact(events_max - self.index.len());
+            self.bytes.reserve_exact(bytes_max - self.bytes.len());
+        }
+        self.index.push_back((hash, event.len()));
+        self.bytes.extend(event);
+    }
+
+    fn find(&self, hash: u64) -> Vec<ClientLogEvent> {
+        let (mut found, mut start) = (Vec::new(), self.bytes.len());
+        for (of, length) in self.index.iter().rev() {
+            start -= length;
+            if *of == hash {
+                let bytes: Vec<u8> = self.bytes.range(start..start + length).copied().collect();
+                found.extend(ClientLogEvent::decode(&*bytes));
+                if found.len() == EVENTS_MAX {
+                    break;
+                }
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_push_out_only_older_refusals() {
+        let log = ClientLog::default();
+        let refusal = |time| ClientLogEvent {
+            time,
+            kind: ClientLogKind::Refused.into(),
+            providers: Some("x".repeat(1_000)),
+            ..ClientLogEvent::default()
+        };
+        let times = |client_id| log.of(client_id).iter().map(|event| event.time).collect::<Vec<_>>();
+        log.add("pump", refusal(1));
+        log.add("pump", ClientLogEvent { time: 2, ..ClientLogEvent::default() });
+        assert_eq!(times("pump"), [2, 1]);
+        (3..20_000).for_each(|time| log.add("stranger", refusal(time)));
+        assert_eq!(times("pump"), [2]);
+        assert_eq!(times("stranger"), (19_950..20_000).rev().collect::<Vec<_>>());
+        assert!(log.refused.lock().unwrap().bytes.capacity() < REFUSED_BYTES);
+    }
+}
