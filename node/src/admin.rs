@@ -21,6 +21,10 @@ mod hosts;
 mod api;
 mod node_answers;
 mod access;
+mod refusals;
+mod mqtt;
+mod settings;
+mod client_actions;
 mod messages;
 mod live;
 mod publish;
@@ -52,6 +56,8 @@ mod backup_query;
 mod nodes_query;
 mod monitor;
 mod status_query;
+mod local_node;
+mod subscription_query;
 mod passwords;
 mod rights;
 mod secret;
@@ -95,6 +101,7 @@ pub use broker::{
 pub use call::{ApiArgs, ApiClient, CallError};
 pub use findings::{Finding, Health, Level};
 pub use hosts::Hosts;
+pub use local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
 pub use message_commands::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
 pub use monitor::Monitor;
 pub use node_commands::{NodeActionError, drain, hand_over, remove, undrain};
@@ -111,6 +118,7 @@ pub use status_query::{
     Connection, ConnectionStatus, CursorQuestion, CursorSubscription, LeaderChange, NodeSample,
     SessionCursor, SessionStatus, StatusQuery,
 };
+pub use subscription_query::{SubscriptionReply, SubscriptionRequest};
 
 #[cfg(test)]
 mod tests;

@@ -190,7 +190,7 @@ impl Node {
         let shares = descriptors::share(config.workers)?;
         // The addresses come first, so that a port in use changes nothing on the disk.
         let hosts = Hosts::new(&config.http.hosts, config.cluster.hosts());
-        let reserved = Reserved::new(config, &hosts)?;
+        let mut reserved = Reserved::new(config, &hosts)?;
         let failed_at = |listener, address| move |source| NodeError::Listen { listener, address, source };
         let (http, cluster) = (config.listeners.http, config.listeners.cluster);
         let http = TcpListener::bind(http).map_err(failed_at("http", http))?;
@@ -208,6 +208,7 @@ impl Node {
             broker,
             metrics,
             answer_max: ANSWER_MAX,
+            node: reserved.node.clone(),
             hosts,
             connections_max: shares.http,
             tls: reserved.http.clone().map(|tls| -> CurrentTls { Box::new(move || tls.server()) }),
@@ -236,6 +237,7 @@ impl Node {
         let files = AccessFiles::read(config)?;
         let access = files.parse(config)?;
         let resources = Resources { seed, store_files: shares.store_files, access, backup };
+        reserved.describe(config, &membership.advertised, admin.address());
         let opened = channels.open(config, membership, resources)?;
         // The directory is locked now, so this is not the key of another process.
         let key = write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?;

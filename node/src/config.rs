@@ -14,6 +14,7 @@ use crate::events::EventKinds;
 use crate::limits::Limits;
 
 mod check;
+mod description;
 mod fault;
 mod layers;
 mod memory;
@@ -24,6 +25,7 @@ mod mistake;
 mod networks;
 mod value;
 
+pub use description::{ListenerDescription, NodeDescription, Setting, Source};
 pub use fault::{Fault, Pretence};
 pub use key::{KEYS, Key};
 pub use memory::StorageMemory;
@@ -105,6 +107,8 @@ pub struct Config {
     pub fault: Option<Fault>,
     /// Simulated differences to other nodes; only in builds with debug assertions.
     pub pretence: Pretence,
+    /// Value and source of each setting, for the admin API.
+    pub settings: Vec<Setting>,
     /// Warnings for the log at start.
     pub warnings: Vec<String>,
 }
@@ -118,7 +122,12 @@ pub struct Http {
     pub tls: Option<ListenerTls>,
     /// `plain_login`: passwords are accepted over plain HTTP also from other machines.
     pub plain_login: bool,
+    /// `tls.ca`: the authorities of the listeners' certificates, which it offers for download.
+    pub ca: Option<PathBuf>,
 }
+
+/// Name of the listener for MQTT on the HTTP port, in limits and metrics.
+pub const HTTP_LISTENER: &str = "http";
 
 /// Addresses on which this node listens.
 #[derive(Debug, Clone, PartialEq, Eq)]

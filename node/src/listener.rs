@@ -1,6 +1,7 @@
 //! MQTT listeners: accept connections, and distribute them over the workers. A connection stays with its worker.
 
 mod certificates;
+mod http;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::sockets::Sockets;
 use certificates::CHECK_INTERVAL;
 pub use certificates::CertificateError;
 pub(crate) use certificates::Certificates;
+pub(crate) use http::connect_to_worker;
 
 /// Pause after a connection could not be accepted.
 const RETRY: Duration = Duration::from_millis(50);
@@ -46,12 +48,17 @@ pub(crate) struct AcceptRate {
 }
 
 impl AcceptRate {
+    /// Time until the limit allows another connection. Zero: it is allowed now, and counted.
+    fn delay(&self) -> Duration {
+        let now = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
+        Duration::from_millis(self.shared.limits().accept_wait(now))
+    }
+
     /// Waits until the limit allows another connection. Later ones stay in the queue of the kernel.
     fn wait(&self, stopped: &AtomicBool) {
         let mut waited = false;
         while !stopped.load(Ordering::Acquire) {
-            let now = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
-            let wait = Duration::from_millis(self.shared.limits().accept_wait(now));
+            let wait = self.delay();
             if wait.is_zero() {
                 return;
             }

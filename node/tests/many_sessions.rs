@@ -169,6 +169,7 @@ impl Bench {
             read: Box::new(drop),
         };
         let setup = Setup {
+            node: Default::default(),
             broker: gate,
             metrics: None,
             answer_max: Duration::from_secs(60),

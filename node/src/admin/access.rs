@@ -15,6 +15,7 @@ use super::changes::etag;
 use super::input::{Url, checked};
 use super::page::PageQuery;
 use super::problem::Problem;
+use super::refusals;
 use super::rights::{ADMIN, OPERATOR, VIEWER};
 use super::routes::Routes;
 use crate::state::access::AccessKind;
@@ -69,8 +70,8 @@ pub(super) fn add(routes: Routes) -> Routes {
         .add(get.clone(), "/api/v1/access/limits", VIEWER, limits::get)
         .add(Method::PUT, "/api/v1/access/limits", ADMIN, limits::put)
         .add(Method::PATCH, "/api/v1/access/limits", ADMIN, limits::patch)
-        .add(get, "/api/v1/access/refusals", OPERATOR, providers::refusals)
-        .add(delete, "/api/v1/access/refusals", OPERATOR, providers::forget_refusals)
+        .add(get, "/api/v1/access/refusals", OPERATOR, refusals::list)
+        .add(delete, "/api/v1/access/refusals", OPERATOR, refusals::forget)
         .add(Method::POST, "/api/v1/access/test", OPERATOR, test::test)
         .add(Method::POST, "/api/v1/access/import", ADMIN, import::import)
 }

@@ -22,8 +22,8 @@ use super::rights::{Least, METRICS, OPERATOR, VIEWER};
 use super::routes::Routes;
 use super::status_query::SessionStatus;
 use super::{
-    access, administrators, audit, backup, live, login, messages, publish, rates, shared_subscriptions,
-    tokens, topics,
+    access, administrators, audit, backup, client_actions, live, login, messages, mqtt, publish, rates,
+    settings, shared_subscriptions, tokens, topics,
 };
 
 /// Description of the API, which is served as well.
@@ -44,22 +44,24 @@ pub(super) fn routes(setup: Arc<Setup>) -> Routes {
         .add(delete.clone(), "/api/v1/cluster/nodes/{node}", OPERATOR, remove)
         .add(post.clone(), "/api/v1/cluster/hand-over", OPERATOR, hand_over)
         .add(post, "/api/v1/cluster/nodes/{node}/drain", OPERATOR, drain)
-        .add(delete.clone(), "/api/v1/cluster/nodes/{node}/drain", OPERATOR, undrain)
+        .add(delete, "/api/v1/cluster/nodes/{node}/drain", OPERATOR, undrain)
         .add(get.clone(), "/api/v1/clients", VIEWER, clients)
         .add(get.clone(), "/api/v1/clients/{client_id}", VIEWER, client)
-        .add(delete, "/api/v1/clients/{client_id}", OPERATOR, disconnect)
         .add(get.clone(), "/api/v1/clients/{client_id}/subscriptions", VIEWER, client_subscriptions)
         .add(get.clone(), "/api/v1/clients/{client_id}/events", VIEWER, client_events)
         .add(get.clone(), "/api/v1/clients/{client_id}/rates", VIEWER, client_rates)
         .add(get.clone(), "/api/v1/subscriptions", VIEWER, subscriptions)
         .add(get.clone(), "/api/v1/retained", Least::Payloads, retained)
         .add(get, "/api/v1/openapi.json", VIEWER, openapi);
-    let parts: [fn(Routes) -> Routes; 12] = [
+    let parts: [fn(Routes) -> Routes; _] = [
         administrators::add,
         tokens::add,
         login::add,
         audit::add,
         access::add,
+        client_actions::add,
+        settings::add,
+        mqtt::add,
         backup::add,
         messages::add,
         live::add,
@@ -177,24 +179,6 @@ async fn clients(State(setup): Shared, url: Url<ClientsQuery>) -> Answer<PageAns
 
 async fn client(State(setup): Shared, id: Id) -> Answer<SessionStatus> {
     Ok(Json(setup.session(&checked_id(id)?, None).await?))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DisconnectQuery {
-    #[serde(default)]
-    forget: bool,
-}
-
-async fn disconnect(State(setup): Shared, id: Id, url: Url<DisconnectQuery>) -> Result<StatusCode, Problem> {
-    let client_id = checked_id(id)?;
-    let forget = checked(url)?.forget;
-    let asked = client_id.clone();
-    if setup.ask(|reply| Query::Disconnect { client_id: asked, forget, reply }).await? {
-        Ok(StatusCode::NO_CONTENT)
-    } else {
-        Err(Problem::no_client(&client_id))
-    }
 }
 
 async fn client_subscriptions(

@@ -11,6 +11,7 @@ use super::answer::{
     Client, ClientFilter, Cluster, Reason, Retained, SharedSubscription, Subscription, Time,
 };
 use super::backup_query::{BackupQuery, BackupReader};
+use super::local_node::LocalNodeCell;
 use super::monitor::Monitor;
 use super::nodes_query::NodesQuery;
 use super::page::{Page, PageQuery};
@@ -20,6 +21,7 @@ use super::publishers::Publishers;
 use super::readers::LiveReaders;
 use super::secret::SecretDigest;
 use super::status_query::StatusQuery;
+use super::subscription_query::SubscriptionRequest;
 use crate::history::{HistoryReply, HistoryRequest, Watch};
 use crate::limits::Limits;
 use crate::logins::Refusal;
@@ -138,6 +140,8 @@ pub enum Query {
         /// Channel for the reply; `None` if there is no such session.
         reply: oneshot::Sender<Option<Page<Subscription>>>,
     },
+    /// Add a subscription to a session, or remove one.
+    ChangeSubscription(Box<SubscriptionRequest>),
     /// Subscriptions of all sessions.
     Subscriptions {
         /// Only this Topic Filter, without Share Name.
@@ -399,6 +403,8 @@ pub struct Setup {
     pub metrics: Option<Metrics>,
     /// Time that the broker has to answer.
     pub answer_max: Duration,
+    /// Settings and listeners of this node.
+    pub node: LocalNodeCell,
     /// Host names of this node.
     pub hosts: Hosts,
     /// Maximum number of connections. The oldest is closed for a new one.

@@ -60,11 +60,7 @@ async fn login(
     Extension(peer): Extension<Peer>,
     body: Body<LoginBody>,
 ) -> Result<Response, Problem> {
-    if !peer.is_secure && !peer.is_local() && !setup.access.plain_login {
-        let detail = "a password would cross the network in clear text: use https (http.tls), or allow it with \
-                      http.plain_login";
-        return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("plain_login"));
-    }
+    peer.check_password_transport(setup.access.plain_login)?;
     let LoginBody { name, password } = checked_body(body)?;
     let found: Option<AdministratorDocument> = setup.document(AccessKind::Administrator, &name).await?;
     let hash = found.as_ref().map(|found| found.password.clone());

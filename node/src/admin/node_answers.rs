@@ -11,6 +11,7 @@ use super::nodes::NodeQuestion;
 use super::nodes_query::NodesQuery;
 use super::problem::Problem;
 use super::status_query::StatusQuery;
+use super::{client_actions, refusals};
 use crate::history::HistoryRequest;
 
 /// Time between two attempts to reach a hub that does not run yet.
@@ -58,6 +59,9 @@ async fn answer(setup: &Setup, question: NodeQuestion) -> Result<Bytes, Problem>
         NodeQuestion::Subscriptions { filter, topic, page } => {
             json(&setup.local_subscriptions(filter, topic, page, true).await?)
         }
+        NodeQuestion::Description => json(&setup.node.get()?.description),
+        NodeQuestion::Refusals { forget } => json(&refusals::of_this_node(setup, forget).await?),
+        NodeQuestion::ChangeSubscription(change) => json(&client_actions::change_here(setup, change).await?),
         NodeQuestion::Topics(question) => {
             json(&setup.read(|reply| HistoryRequest::Topics(question, reply)).await?)
         }

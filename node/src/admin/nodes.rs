@@ -10,12 +10,19 @@ use super::nodes_query::{NodeAnswers, NodesQuery};
 use super::page::PageQuery;
 use super::problem::Problem;
 use super::status_query::CursorQuestion;
+use crate::state::session::op::SubscriptionChange;
 use crate::topic_rates::TopicsQuestion;
 
 /// A question to a node. Its JSON form goes over the link. A node that does not know a question counts as missing.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum NodeQuestion {
+    /// Its settings and listeners.
+    Description,
+    /// The clients that it has refused. It empties the list with `forget`.
+    Refusals { forget: bool },
+    /// Change a subscription of a client that is connected to it.
+    ChangeSubscription(SubscriptionChange),
     /// Levels of the tree of topics, as the node has counted them.
     Topics(TopicsQuestion),
     /// Number of its subscribers of each topic.

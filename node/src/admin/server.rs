@@ -2,6 +2,7 @@
 //! is closed for a new one, so that silent clients do not block others.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +15,10 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::TlsAcceptor;
 
@@ -50,7 +51,8 @@ pub(super) struct Server {
     times: Times,
     service: TowerToHyperService<Router>,
     sockets: Arc<Sockets>,
-    graceful: GracefulShutdown,
+    /// Tells the connections to end after their current requests. Each of them holds a receiver.
+    stop: watch::Sender<()>,
     /// Returns the TLS configuration for a new connection. `None`: plain HTTP.
     tls: Option<CurrentTls>,
 }
@@ -60,7 +62,7 @@ struct Connection {
     times: Times,
     service: TowerToHyperService<Router>,
     peer: Peer,
-    watcher: Watcher,
+    stop: watch::Receiver<()>,
 }
 
 impl Server {
@@ -76,7 +78,7 @@ impl Server {
             service: TowerToHyperService::new(router.layer(from_fn(in_time))),
             // Each connection may be closed for a newer one, because clients can repeat their requests.
             sockets: Sockets::new(connections_max, connections_max),
-            graceful: GracefulShutdown::new(),
+            stop: watch::Sender::new(()),
             tls: None,
         }
     }
@@ -108,6 +110,8 @@ impl Server {
     }
 
     fn serve(&self, stream: TcpStream, address: SocketAddr, mut permit: Permit) {
+        // Small packets of MQTT clients must not wait. A socket that refuses the option works without it.
+        let _ = stream.set_nodelay(true);
         let mut stream = TimeoutStream::new(stream);
         stream.set_write_timeout(Some(self.times.write));
         let stream = Box::pin(stream);
@@ -116,7 +120,7 @@ impl Server {
             times: self.times,
             service: self.service.clone(),
             peer: Peer { address, is_secure: tls.is_some() },
-            watcher: self.graceful.watcher(),
+            stop: self.stop.subscribe(),
         };
         tokio::spawn(async move {
             let serve = async {
@@ -136,14 +140,15 @@ impl Server {
 
     /// Waits for the current requests, and closes all connections.
     pub(super) async fn finish(self) {
-        self.graceful.shutdown().await;
+        self.stop.send_replace(());
+        self.stop.closed().await;
     }
 }
 
 impl Connection {
     /// Answers the requests of a connection until it ends.
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
-        let Self { times, service, peer, watcher } = self;
+        let Self { times, service, peer, mut stop } = self;
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(peer);
             service.call(request)
@@ -153,7 +158,15 @@ impl Connection {
             .header_read_timeout(times.head)
             .max_buf_size(BUFFER_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), service);
-        if let Err(error) = watcher.watch(connection).await {
+        let mut connection = pin!(connection.with_upgrades());
+        let served = tokio::select! {
+            served = connection.as_mut() => served,
+            _ = stop.changed() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(error) = served {
             tracing::debug!(%error, "an HTTP connection has failed");
         }
     }

@@ -11,9 +11,11 @@ use holdfast_codec::Qos;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::config::{Config, NodeDescription, Sources};
 use crate::history::{HistoryDensity, HistoryPage, HistoryPosition, HistoryRequest, LoggedMessage};
 use crate::limits::Limits;
 use crate::message::{Fences, Record};
+use crate::state::session::op::SubscriptionOutcome;
 use crate::topic_rates::{TopicLevel, TopicsAnswer};
 
 mod accounts;
@@ -154,6 +156,7 @@ fn answer(query: Query, ready: bool) {
         Query::Nodes(query) => relay(query),
         Query::Publish { reply, .. } => drop(reply.send(PublishOutcome::Stored)),
         Query::SharedSubscriptions { reply, .. } => drop(reply.send(shared_subscriptions())),
+        Query::ChangeSubscription(request) => request.answer(SubscriptionOutcome::NoSession),
         Query::ResetShare { reply, .. } => drop(reply.send(ResetOutcome::Unknown)),
         Query::Watch(watch) => drop(watch.started.map(|reply| reply.send(()))),
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
@@ -289,6 +292,14 @@ fn limits() -> Limits {
     serde_json::from_value(all).expect("limits")
 }
 
+fn local_node() -> LocalNodeCell {
+    let config = Config::load(&Sources::default()).expect("the defaults");
+    let description = NodeDescription { settings: config.settings.clone(), ..NodeDescription::default() };
+    let cell = LocalNodeCell::default();
+    cell.set(LocalNode { config, description, connect: Box::new(|_| Err("there is no worker")) });
+    cell
+}
+
 fn setup(send: Box<dyn Fn(Query) + Send + Sync>) -> Setup {
     Setup {
         access: HttpAccess::default(),
@@ -300,6 +311,7 @@ fn setup(send: Box<dyn Fn(Query) + Send + Sync>) -> Setup {
         metrics: None,
         answer_max: Duration::from_millis(200),
         hosts: Hosts::default(),
+        node: local_node(),
         connections_max: 16,
         backup: Arc::default(),
     }
@@ -560,6 +572,8 @@ fn the_openapi_description_matches_the_answers() {
         ("/api/v1/clients/a/trace?topic=x", "Trace"),
         ("/api/v1/shared_subscriptions", "SharedSubscriptionPage"),
         ("/api/v1/access/limits", "Limits"),
+        ("/api/v1/settings", "Settings"),
+        ("/api/v1/listeners", "Listeners"),
         ("/api/v1/nothing", "Problem"),
     ];
     for (path, schema) in samples {
@@ -580,6 +594,17 @@ fn the_openapi_description_matches_the_answers() {
                 .iter()
                 .any(|part| path.contains(part));
             let known = path == "/metrics" || method == "delete" || status == 200 || status == 202;
+            // These need a body, a handshake or a file.
+            let refusals = [
+                ("post", "/subscriptions", 400),
+                ("post", "/disconnect", 400),
+                ("get", "/mqtt", 426),
+                ("get", "/ca.pem", 404),
+            ];
+            let known = known
+                || refusals
+                    .iter()
+                    .any(|(own, end, code)| own == method && path.ends_with(end) && *code == status);
             assert!((known || is_account) && status != 405, "{method} {path} gives {status}");
         }
     }

@@ -8,10 +8,13 @@ use std::time::Duration;
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 
 use super::NodeError;
-use crate::admin::Hosts;
+use crate::admin::{Hosts, LocalNode, LocalNodeCell};
 use crate::channel::{Event, Mailbox};
-use crate::config::{Config, Listener, ListenerKind, ListenerTls};
-use crate::driver::transport::{TlsConfig, TransportConfig, WebSocketRules};
+use crate::config::{
+    ClientCertificates, Config, HTTP_LISTENER, Listener, ListenerDescription, ListenerKind, ListenerTls,
+    NodeDescription,
+};
+use crate::driver::transport::{PATH, TlsConfig, TransportConfig, WebSocketRules};
 use crate::listener::{self, AcceptRate, Certificates, MqttListener, Rules, Watcher};
 use crate::sockets::Sockets;
 
@@ -25,10 +28,14 @@ const KEEP_ALIVE_PROBES: u32 = 4;
 pub(super) struct Reserved {
     sockets: Vec<Socket>,
     certificates: Vec<(String, Certificates)>,
-    /// Layers of each listener, by its number.
+    /// Layers of each listener, by its number. Those for the HTTP port follow the configured ones.
     pub(super) transports: Arc<[TransportConfig]>,
     /// TLS of the HTTP server, if it uses TLS.
     pub(super) http: Option<Arc<TlsConfig>>,
+    /// Gets the listeners for the HTTP server when they are open.
+    pub(super) node: LocalNodeCell,
+    /// Its settings and listeners, from [`Reserved::describe`] on.
+    description: NodeDescription,
 }
 
 /// Listeners that accept clients.
@@ -66,8 +73,30 @@ impl Reserved {
                 clients: listener.connections_max.map(|max| Sockets::new(max, max)),
             });
         }
+        let (name, websocket) = (HTTP_LISTENER.to_owned(), Some(Arc::default()));
+        transports.push(TransportConfig { name, websocket, ..TransportConfig::default() });
         let http = load("http", config.http.tls.as_ref(), &mut certificates)?;
-        Ok(Self { sockets, certificates, transports: transports.into(), http })
+        let (node, description) = Default::default();
+        Ok(Self { sockets, certificates, transports: transports.into(), http, node, description })
+    }
+
+    /// Describes the node for the admin API. Other nodes reach it at `advertised` (`HOST:PORT`).
+    pub(super) fn describe(&mut self, config: &Config, advertised: &str, http: SocketAddr) {
+        let host = advertised.rsplit_once(':').filter(|_| !config.cluster.seeds.is_empty());
+        let scheme = if config.http.tls.is_some() { "https" } else { "http" };
+        let http_url = if http.ip().is_unspecified() {
+            host.map(|(host, _)| format!("{scheme}://{host}:{}/", http.port()))
+        } else {
+            Some(format!("{scheme}://{http}/"))
+        };
+        let listeners = config.listeners.mqtt.iter().zip(&self.sockets);
+        self.description = NodeDescription {
+            http_url,
+            settings: config.settings.clone(),
+            listeners: listeners.map(|(listener, socket)| describe(listener, socket)).collect(),
+            host: host.map(|(host, _)| host.to_owned()),
+            ca: config.http.ca.is_some(),
+        };
     }
 
     /// Starts to accept clients. All listeners share `sockets` and `rate`.
@@ -88,6 +117,12 @@ impl Reserved {
             let opened = listener::open(socket, rules, workers.to_vec(), Arc::clone(sockets));
             listeners.push((listener.kind, opened.map_err(NodeError::Thread)?));
         }
+        let number = u16::try_from(listeners.len()).expect("the listeners have such numbers");
+        self.node.set(LocalNode {
+            config: config.clone(),
+            description: self.description,
+            connect: listener::connect_to_worker(number, workers.to_vec(), Arc::clone(sockets), rate.clone()),
+        });
         let watcher = if self.certificates.is_empty() {
             None
         } else {
@@ -115,6 +150,24 @@ impl Open {
         if let Some(watcher) = self.watcher {
             watcher.close();
         }
+    }
+}
+
+fn describe(listener: &Listener, socket: &Socket) -> ListenerDescription {
+    let address = socket.local_addr().ok().and_then(|bound| bound.as_socket()).unwrap_or(listener.address);
+    let client_certificate = match listener.tls.as_ref().map(|tls| &tls.clients) {
+        None | Some(ClientCertificates::None) => "none",
+        Some(ClientCertificates::Optional { .. }) => "optional",
+        Some(ClientCertificates::Required { .. }) => "required",
+    };
+    ListenerDescription {
+        name: listener.name.clone(),
+        kind: listener.kind.name().to_owned(),
+        address,
+        port: address.port(),
+        path: listener.kind.is_websocket().then(|| PATH.to_owned()),
+        client_certificate: client_certificate.to_owned(),
+        proxy: !listener.proxy_from.is_empty(),
     }
 }
 

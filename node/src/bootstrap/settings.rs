@@ -2,7 +2,7 @@
 
 use holdfast_log::RocksConfig;
 
-use crate::config::{Config, Fsync};
+use crate::config::{Config, Fsync, HTTP_LISTENER};
 use crate::hub::StorageLimits;
 use crate::worker::Settings;
 
@@ -19,6 +19,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         topic_levels_max: u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX),
         ..holdfast_codec::Limits::default()
     };
+    let listeners = config.listeners.mqtt.iter().map(|listener| listener.name.clone());
     Settings {
         limits,
         connect_bytes_max: mqtt.connect_bytes_max,
@@ -38,7 +39,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         outstanding_bytes_max: OUTSTANDING_BYTES_MAX,
         tail_bytes_max: config.storage.memory.worker_tail as u64,
         share_window: SHARE_WINDOW,
-        listeners: config.listeners.mqtt.iter().map(|listener| listener.name.clone()).collect(),
+        listeners: listeners.chain([HTTP_LISTENER.to_owned()]).collect(),
         close_refused_3x: config.access.close_refused_3x,
         events: config.events,
         fault: config.fault,

@@ -11,6 +11,7 @@ use super::{
     Refused, ReplyTo, RetainedPosition, SecretResult, ShareMember, ShareMemberGone, ShareReset,
 };
 use crate::access::{FoundCredential, ProviderAnswer};
+use crate::admin::SubscriptionRequest;
 use crate::history::{HistoryPage, HistoryQuery, Watch};
 use crate::routing::Partition;
 use crate::shared_state::LeaderView;
@@ -212,6 +213,8 @@ pub enum Event {
     /// Request of the admin API for subscriptions that only the worker knows, because their sessions are not in the
     /// log.
     Subscriptions(Box<ReadSubscriptions>),
+    /// An operator changes a subscription of a connection.
+    ChangeSubscription(ConnectionKey, Box<SubscriptionRequest>),
     /// Closes all connections with 0x8B (server shutting down), then ends the worker.
     Stop,
 }

@@ -15,6 +15,7 @@ use super::mistake::{Mistakes, Origin};
 use super::value::Value;
 use super::{
     Config, Fault, Fsync, Http, Listener, Listeners, LogFormat, Mqtt, Pretence, Retention, Sources, Storage,
+    description,
 };
 use crate::events::{EventKind, EventKinds};
 
@@ -57,6 +58,7 @@ pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         metrics: layers.switch("metrics.enabled")?,
         fault,
         pretence,
+        settings: description::settings(layers),
         warnings: layers.warnings.iter().cloned().chain(access::warning(layers)).collect(),
     })
 }
@@ -67,6 +69,7 @@ fn http(layers: &Layers, mistakes: &mut Mistakes) -> Option<Http> {
         hosts: layers.list("http.hosts")?,
         tls: tls.then(|| listeners::own_tls(layers, "tls", "http.tls", mistakes)),
         plain_login: layers.switch("http.plain_login")?,
+        ca: layers.text("tls.ca").map(PathBuf::from),
     })
 }
 

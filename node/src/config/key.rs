@@ -27,8 +27,15 @@ impl Key {
         format!("HOLDFAST_{}", self.name.to_uppercase().replace('.', "_"))
     }
 
+    /// Whether the nodes of a cluster usually have different values: numbers, addresses and files of their own.
+    pub fn is_per_node(&self) -> bool {
+        matches!(self.kind, Kind::Address | Kind::Addresses)
+            || matches!(self.name, "node_id" | "data_dir" | "cluster.advertise" | "http.hosts")
+            || matches!(self.name.rsplit('.').next(), Some("cert" | "key"))
+    }
+
     /// The key of a dotted name.
-    pub(super) fn named(name: &str) -> Option<&'static Self> {
+    pub fn named(name: &str) -> Option<&'static Self> {
         let general = match name.strip_prefix(LISTENER).and_then(|rest| rest.rsplit_once('.')) {
             Some((listener, field)) if is_listener_name(listener) => format!("{LISTENER}*.{field}"),
             Some(_) => return None,
@@ -102,6 +109,7 @@ pub const KEYS: &[Key] = &[
     flag("listeners.cluster", "--cluster", Kind::Address, "127.0.0.1:7883"),
     flag("tls.cert", "--tls-cert", Kind::List, ""),
     flag("tls.key", "--tls-key", Kind::List, ""),
+    key("tls.ca", Kind::Text, ""),
     key("listener.*.kind", Kind::Choice(&["mqtt", "mqtts", "ws", "wss"]), ""),
     key("listener.*.address", Kind::Address, ""),
     key("listener.*.cert", Kind::List, ""),

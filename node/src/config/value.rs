@@ -61,6 +61,24 @@ pub(super) enum Value {
     Time(Duration),
 }
 
+impl Value {
+    /// A text that [`read`] parses to this value; `None`: unset.
+    pub(super) fn text(&self, kind: Kind) -> Option<String> {
+        Some(match self {
+            Self::Unset => return None,
+            Self::Address(address) => address.to_string(),
+            Self::Addresses(all) if all.is_empty() => "off".to_owned(),
+            Self::Addresses(all) => all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+            Self::Text(text) => text.clone(),
+            Self::List(texts) => texts.join(", "),
+            Self::Switch(switch) => switch.to_string(),
+            Self::Number(bytes) if matches!(kind, Kind::Size { .. }) => SizeText(*bytes).to_string(),
+            Self::Number(number) => number.to_string(),
+            Self::Time(time) => TimeText(*time).to_string(),
+        })
+    }
+}
+
 /// Parses `text` as a value of `kind`.
 ///
 /// # Errors

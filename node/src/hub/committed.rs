@@ -16,14 +16,15 @@ use super::peer_message::{ChangeConfirmed, ConfirmChange, PeerMessageKind};
 use super::reads::ReadOutcome;
 use super::serving::Serving;
 use super::state_machines::Applied;
+use super::subscription_changes;
 use crate::admin::{AccessAnswer, AccessError};
 use crate::channel::{Event, MembersRequest, ReplyTo, ShareMessageKind};
 use crate::message::fenced_ordinals;
 use crate::routing::{META, Partition};
 use crate::state::access::{AccessOp, AccessOutcome};
-use crate::state::meta::{ACCESS_LEVEL, MetaKind, MetaOutcome, Renew};
+use crate::state::meta::{ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, MetaKind, MetaOutcome, Renew};
 use crate::state::session::Outcome;
-use crate::state::session::op::{Kind, OutboxDone};
+use crate::state::session::op::{Kind, OutboxDone, SubscriptionOutcome};
 use holdfast_cluster::placement::MemberState;
 
 impl Hub {
@@ -109,21 +110,19 @@ impl Hub {
     /// Proposes a change of access control. The reply follows when it is in force.
     pub(super) fn change_access(&mut self, op: AccessOp, answer: ChangeAnswer) {
         let group = access_queries::session_group(&op, &self.groups);
+        let is_change = op.actions.is_empty();
+        let level = if is_change { ACCESS_LEVEL } else { CLIENT_ACTIONS_LEVEL };
         let refusal = match &mut self.serving {
             None => AccessError::NotServing,
-            Some(_) if self.groups.meta().level() < ACCESS_LEVEL => {
-                if self.groups.meta().common_level() >= ACCESS_LEVEL {
+            Some(_) if self.groups.meta().level() < level => {
+                if self.groups.meta().common_level() >= level {
                     // The leader of the meta group raises the level now.
                     return self.access.wait_for_level(op, answer);
                 }
                 AccessError::FeatureLevel
             }
             Some(_) if access_queries::is_in_file(&op, &self.groups) => AccessError::InFile,
-            Some(_)
-                if group.is_none()
-                    && op.actions.is_empty()
-                    && !self.access.admit_change(self.clock.monotonic()) =>
-            {
+            Some(_) if is_change && group.is_none() && !self.access.admit_change(self.clock.monotonic()) => {
                 AccessError::TooMany
             }
             Some(serving) => {
@@ -248,6 +247,14 @@ impl Hub {
             (OnApplied::Outbox { group, number }, _) => {
                 self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
             }
+            (tag @ OnApplied::Subscription(_), Outcome::Subscription(_, Some(join))) => {
+                // If this node fails now, the client joins when it connects.
+                self.push_op(self.groups.route.session_group(&join.share), Kind::ShareJoin(*join), tag);
+            }
+            (OnApplied::Subscription(reply), Outcome::Subscription(outcome, None)) => {
+                let _ = reply.send(outcome);
+            }
+            (OnApplied::Subscription(reply), _) => drop(reply.send(SubscriptionOutcome::Done)),
             (OnApplied::Forget(reply), Outcome::SessionRemoved(_)) => {
                 // The receiver may have given up.
                 let _ = reply.send(true);
@@ -385,6 +392,10 @@ impl Hub {
                     for ReplyTo { worker, connection, tag } in from {
                         self.workers.send(worker, Event::BarrierFailed { connection, tag });
                     }
+                }
+                ReadOutcome::OperatorSubscribe(request, ends) => {
+                    subscription_changes::propose(*request, &ends, serving, self.groups.route);
+                    self.workers.wake_hub();
                 }
                 ReadOutcome::SessionsRead => {
                     for leave in self.shares.orphans(serving.dispatchers.groups(), &self.groups) {

@@ -18,6 +18,7 @@ mod gauges;
 mod list;
 mod node_questions;
 mod cluster_view;
+mod subscription_changes;
 mod serving;
 mod lease;
 mod cluster_leases;

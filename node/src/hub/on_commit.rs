@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_log::GroupId;
 
 use super::confirmations::ChangeAnswer;
-use crate::admin::{NodeReply, PublishReply};
+use crate::admin::{NodeReply, PublishReply, SubscriptionReply};
 use crate::channel::{Refused, ReplyTo};
 
 /// Tag of one proposed entry.
@@ -104,6 +104,8 @@ pub(super) enum OnApplied {
     },
     /// The removal of a session, with the reply for the operator.
     Forget(tokio::sync::oneshot::Sender<bool>),
+    /// A change of a subscription, with the reply for the operator.
+    Subscription(SubscriptionReply),
     /// A change of credentials, with the reply for the operator.
     Access(ChangeAnswer),
 }

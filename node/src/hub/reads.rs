@@ -14,9 +14,11 @@ use tokio::sync::oneshot;
 
 use super::groups::Groups;
 use super::qos0::Qos0Exchange;
+use crate::admin::SubscriptionRequest;
 use crate::channel::ReplyTo;
 use crate::config::Fault;
 use crate::routing::{Cover, Partition};
+use crate::state::session::op::SubscriptionOutcome;
 
 /// Time without an answer after which a leader is asked again: question or answer may be lost.
 const READ_RETRY: Duration = Duration::from_millis(250);
@@ -57,6 +59,8 @@ struct ReadRound {
 enum Purpose {
     /// These workers get the offsets at which their subscriptions start.
     Subscribe(Vec<ReplyTo>),
+    /// An operator adds a subscription for a client that is not connected here.
+    OperatorSubscribe(Box<SubscriptionRequest>),
     /// Retention needs the current sessions.
     Retention,
     /// A backup needs everything that was acknowledged before. The reply is `false` if a group cannot be read.
@@ -70,6 +74,8 @@ pub(super) enum ReadOutcome {
     Started(Vec<ReplyTo>, Arc<[u64]>),
     /// The groups cannot be read, so the subscriptions fail.
     Failed(Vec<ReplyTo>),
+    /// The subscription of an operator starts at these offsets, one for each partition.
+    OperatorSubscribe(Box<SubscriptionRequest>, Vec<u64>),
     /// All session groups are up to date, so retention can begin.
     SessionsRead,
     /// The reply to a backup: whether its groups are up to date.
@@ -92,6 +98,19 @@ impl Reads {
         let read = groups.route.all_partitions().filter(covered).map(Partition::group).collect();
         let from = requests.into_iter().map(|(from, _)| from).collect();
         self.rounds.push(ReadRound::start(Purpose::Subscribe(from), read, interest, now, groups));
+    }
+
+    /// Starts a round over the partitions of a subscription that an operator adds.
+    pub(super) fn start_subscription(
+        &mut self,
+        request: Box<SubscriptionRequest>,
+        now: Duration,
+        groups: &mut Groups,
+    ) {
+        let cover = groups.route.covers(request.change.plain_filter());
+        let covered = groups.route.all_partitions().filter(|partition| cover.contains(*partition));
+        let read = covered.map(Partition::group).collect();
+        self.rounds.push(ReadRound::start(Purpose::OperatorSubscribe(request), read, 0, now, groups));
     }
 
     /// Starts a round over all session groups for retention, unless there is one.
@@ -143,12 +162,16 @@ impl Reads {
                         }
                         ReadOutcome::Started(from, Arc::clone(&self.last_starts))
                     }
+                    Purpose::OperatorSubscribe(request) => {
+                        ReadOutcome::OperatorSubscribe(request, round.starts)
+                    }
                     Purpose::Retention => ReadOutcome::SessionsRead,
                     Purpose::Backup(reply) => ReadOutcome::BackupRead(reply, true),
                 });
             } else if now > round.started_at + READ_TIMEOUT {
                 match round.purpose {
                     Purpose::Subscribe(from) => outcomes.push(ReadOutcome::Failed(from)),
+                    Purpose::OperatorSubscribe(request) => request.answer(SubscriptionOutcome::Unavailable),
                     Purpose::Retention => {}
                     Purpose::Backup(reply) => outcomes.push(ReadOutcome::BackupRead(reply, false)),
                 }

@@ -19,7 +19,7 @@ use super::quotas::QuotaView;
 use super::retained::retained_page;
 use super::share::member_event;
 use super::stop_phase::StopPhase;
-use super::{access_queries, credentials};
+use super::{access_queries, credentials, subscription_changes};
 use crate::access::CredentialId;
 use crate::admin::{NodeAction, NodeRefusal, NodeReply, PublishOutcome, Query, ResetOutcome};
 use crate::channel::{
@@ -153,6 +153,10 @@ impl Hub {
             | Query::SharedSubscriptions { .. }
             | Query::Retained { .. } => self.lists.push_back(query),
             Query::Disconnect { client_id, forget, reply } => self.disconnect(client_id, forget, reply),
+            Query::ChangeSubscription(request) => {
+                let (serving, now) = (self.serving.as_mut(), self.clock.monotonic());
+                subscription_changes::begin(request, serving, now, &mut self.groups, &mut self.workers);
+            }
             Query::Publish { message, reply } => {
                 let full = self.maintenance.space.refuses_writes();
                 match &mut self.serving {

@@ -27,7 +27,7 @@ pub use op::{
 /// | level | new |
 /// | --- | --- |
 /// | 2 | rows of access control in the meta group and in session groups |
-/// | 3 | integrations, the extension block of records, lifecycle events |
+/// | 3 | integrations, the extension block of records, lifecycle events, actions of operators on clients |
 pub const LEVEL: u32 = 3;
 
 /// Feature level from which integrations, extension blocks and lifecycle events exist.
@@ -35,6 +35,9 @@ pub const INTEGRATIONS_LEVEL: u32 = 3;
 
 /// Feature level from which rows of access control exist.
 pub const ACCESS_LEVEL: u32 = 2;
+
+/// Feature level from which operators change subscriptions, and their actions on clients have audit records.
+pub const CLIENT_ACTIONS_LEVEL: u32 = 3;
 
 /// Result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]

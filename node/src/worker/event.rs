@@ -7,7 +7,7 @@ use holdfast_log::{Entry, GroupId};
 
 use super::client_events;
 use super::publisher::SettleAction;
-use super::requests::RequestKey;
+use super::requests::{RequestKey, change_subscription};
 use super::shared::MemberFinished;
 use super::{
     Close, Conn, Phase, Worker, client_log, connect, cursors, delivery, qos2_inbound, rights, status, tags,
@@ -89,6 +89,9 @@ impl Worker {
             Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
             Event::Connections(question) => status::read_connections(conns, tails, &question),
             Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
+            Event::ChangeSubscription(key, change) => {
+                change_subscription(conns, delivery, &mut self.requests, key, *change)
+            }
             Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
             Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
             Event::Stop => self.stop(),

@@ -127,9 +127,11 @@ impl Worker {
             Packet::PubRec(ack) => return delivery.pubrec(conns, key, ack),
             Packet::PubRel(ack) => qos2_inbound::pubrel(conns, key, ack),
             Packet::PubComp(ack) => delivery.pubcomp(conns, key, ack),
-            Packet::Subscribe(subscribe) => self.requests.subscribe(conns, delivery, key, subscribe),
+            Packet::Subscribe(subscribe) => {
+                self.requests.subscribe(conns, delivery, key, subscribe.as_ref().into())
+            }
             Packet::Unsubscribe(unsubscribe) => {
-                self.requests.unsubscribe(conns, delivery, key, unsubscribe);
+                self.requests.unsubscribe(conns, delivery, key, unsubscribe.as_ref().into());
             }
             Packet::PingReq => conns.write(key, |out| Packet::PingResp.encode(version, out)),
             Packet::Disconnect(disconnect) => return Err(self.disconnect(key, disconnect)),

@@ -1,19 +1,17 @@
-//! Authentication providers, certificate rules, and refused clients.
+//! Authentication providers and certificate rules.
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::super::answer::Time;
-use super::super::broker::{AccessAnswer, Query, Setup};
+use super::super::broker::{AccessAnswer, Setup};
 use super::super::changes::expected_version;
 use super::super::input::{Id, Shared, Url, checked_id};
 use super::super::problem::Problem;
 use super::{ListQuery, found, named};
 use crate::access::{CertificateRuleDocument, ProviderDocument};
-use crate::logins::Refusal;
 use crate::state::access::{AccessChange, AccessKind, Author};
 
 /// Characters of a name, at most.
@@ -116,32 +114,4 @@ async fn store(
 
 fn missing(name: &str) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, format!("there is no \"{name}\""))
-}
-
-/// Clients that this node has refused. Each node knows only its own.
-pub(super) async fn refusals(State(setup): Shared) -> Result<Json<Value>, Problem> {
-    let found = setup.ask(|reply| Query::Refusals { forget: false, reply }).await?;
-    let items: Vec<Value> = found.iter().map(refusal).collect();
-    Ok(Json(json!({ "items": items })))
-}
-
-pub(super) async fn forget_refusals(State(setup): Shared) -> Result<StatusCode, Problem> {
-    setup.ask(|reply| Query::Refusals { forget: true, reply }).await?;
-    Ok(StatusCode::NO_CONTENT)
-}
-
-fn refusal(refusal: &Refusal) -> Value {
-    let Refusal { client, reasons, count, first, last } = refusal;
-    let reasons = reasons
-        .iter()
-        .map(|one| json!({ "provider": one.provider, "result": one.result, "reason": one.reason }));
-    json!({
-        "client_id": client.client_id,
-        "user": client.user,
-        "address": client.address,
-        "count": count,
-        "first": Time(*first),
-        "last": Time(*last),
-        "reasons": reasons.collect::<Vec<_>>(),
-    })
 }

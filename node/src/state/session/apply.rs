@@ -8,12 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::event::{BY_OPERATOR, ConnectionEvent, NODE_LOST};
 use super::key;
-use super::op::{Attach, Detach, Kind, RequestNumber, Subscribe, Unsubscribe};
+use super::op::{
+    Attach, ChangeSubscription, Detach, Kind, RequestNumber, Subscribe, SubscriptionOutcome, Unsubscribe,
+};
 use super::outbox::{ForgetTokens, LeaveShare, Outbox, Task};
 use super::outcome::{Attached, Outcome};
 use super::previous_owners::{EndedSession, OwnerHistory};
 use super::record::{Core, Position, SessionRecord, Subscription, Window, put_replay};
 use super::share::Shares;
+use super::subscription_change::{ClientOps, client_ops};
 use super::totals::Totals;
 use crate::state::access::{AccessTable, OperationTime};
 use crate::state::changes::Changes;
@@ -59,7 +62,10 @@ impl Sessions {
         match op {
             Kind::Attach(op) => self.attach(stamp, op, changes),
             Kind::Detach(op) => self.detach(stamp, op, changes),
-            Kind::Subscribe(op) => self.subscribe(op, changes),
+            Kind::Subscribe(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
+                this.subscribe(op, changes);
+            }),
+            Kind::ChangeSubscription(op) => self.change_subscription(op, changes),
             Kind::Unsubscribe(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
                 this.unsubscribe(op, changes);
             }),
@@ -275,37 +281,51 @@ impl Sessions {
         }
     }
 
-    fn subscribe(&mut self, op: &Subscribe, changes: &mut Changes) -> Outcome {
-        self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
-            let record = this.sessions.get_mut(&op.client_id).expect("it has an owner");
-            // All are inserted at once: each single insertion would move all later subscriptions.
-            let mut added: BTreeMap<&str, Subscription> = BTreeMap::new();
-            for subscription in &op.subscriptions {
-                let mut new = subscription.clone();
-                let filter = subscription.filter.as_str();
-                let old = match record.subscriptions.binary_search_by(|old| old.filter.as_str().cmp(filter)) {
-                    Ok(at) => Some(&mut record.subscriptions[at]),
-                    Err(_) => added.get_mut(filter),
-                };
-                if let Some(old) = &old {
-                    // A replaced subscription keeps its start, so no message is lost.
-                    new.starts.clone_from(&old.starts);
-                }
-                changes.put(key::subscription(&op.client_id, filter), &new);
-                match old {
-                    Some(old) => *old = new,
-                    None => drop(added.insert(filter, new)),
-                }
+    fn change_subscription(&mut self, op: &ChangeSubscription, changes: &mut Changes) -> Outcome {
+        self.counter += 1;
+        changes.put_counter(self.counter);
+        match client_ops(self.sessions.get(&op.change.client_id), op, self.counter) {
+            Ok(ClientOps::Subscribe(op, join)) => {
+                self.subscribe(&op, changes);
+                Outcome::Subscription(SubscriptionOutcome::Done, join)
             }
-            this.totals.subscriptions += added.len() as u64;
-            record.add(added.into_values());
-            if !op.owed.is_empty() {
-                for owed in &op.owed {
-                    changes.put(key::replay(&op.client_id, owed.number), owed);
-                    put_replay(&mut record.window.retained_replays, owed.clone());
-                }
+            Ok(ClientOps::Unsubscribe(op)) => {
+                self.unsubscribe(&op, changes);
+                Outcome::Subscription(SubscriptionOutcome::Done, None)
             }
-        })
+            Err(outcome) => Outcome::Subscription(outcome, None),
+        }
+    }
+
+    fn subscribe(&mut self, op: &Subscribe, changes: &mut Changes) {
+        let record = self.sessions.get_mut(&op.client_id).expect("the caller looked it up");
+        // All are inserted at once: each single insertion would move all later subscriptions.
+        let mut added: BTreeMap<&str, Subscription> = BTreeMap::new();
+        for subscription in &op.subscriptions {
+            let mut new = subscription.clone();
+            let filter = subscription.filter.as_str();
+            let old = match record.subscriptions.binary_search_by(|old| old.filter.as_str().cmp(filter)) {
+                Ok(at) => Some(&mut record.subscriptions[at]),
+                Err(_) => added.get_mut(filter),
+            };
+            if let Some(old) = &old {
+                // A replaced subscription keeps its start, so no message is lost.
+                new.starts.clone_from(&old.starts);
+            }
+            changes.put(key::subscription(&op.client_id, filter), &new);
+            match old {
+                Some(old) => *old = new,
+                None => drop(added.insert(filter, new)),
+            }
+        }
+        self.totals.subscriptions += added.len() as u64;
+        record.add(added.into_values());
+        if !op.owed.is_empty() {
+            for owed in &op.owed {
+                changes.put(key::replay(&op.client_id, owed.number), owed);
+                put_replay(&mut record.window.retained_replays, owed.clone());
+            }
+        }
     }
 
     fn unsubscribe(&mut self, op: &Unsubscribe, changes: &mut Changes) {

@@ -6,6 +6,7 @@ mod merge;
 mod load;
 mod apply;
 mod outcome;
+mod subscription_change;
 mod share;
 mod totals;
 mod previous_owners;

@@ -1,5 +1,6 @@
 //! Results of the operations of a session group.
 
+use super::op::{ShareJoin, SubscriptionOutcome};
 use super::record::{Owner, SessionRecord};
 use crate::message::Fence;
 use crate::state::access::AccessOutcome;
@@ -19,6 +20,8 @@ pub enum Outcome {
     WillsPublished(String),
     /// A session was removed; this connection owned it.
     SessionRemoved(Option<Owner>),
+    /// An operator's change of a subscription, and the operation by which the session joins a shared one.
+    Subscription(SubscriptionOutcome, Option<Box<ShareJoin>>),
     /// Credentials were changed, or not.
     Access(AccessOutcome),
 }

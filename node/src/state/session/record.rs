@@ -3,6 +3,8 @@
 //! The types are protobuf messages because they are both disk format and parts of log entries: fields are added and
 //! never changed. A connected clean session has a record too, so that each client id has one owner.
 
+use holdfast_codec::{RetainHandling, SubscribeOptions};
+
 /// Session Expiry Interval that means "never". MQTT 5.0, 3.1.2.11.2.
 pub const NEVER: u32 = u32::MAX;
 
@@ -109,6 +111,15 @@ pub struct Subscription {
     /// Value of `holdfast-from` for which the log was replayed last; empty: none.
     #[prost(string, tag = "5")]
     pub replayed_from: String,
+}
+
+/// Whether a subscription gets retained messages, by its Retain Handling. MQTT 5.0, 3.8.3.1.
+pub fn retained_wanted(options: SubscribeOptions, existed: bool) -> bool {
+    match options.retain_handling {
+        RetainHandling::Send => true,
+        RetainHandling::SendIfNew => !existed,
+        RetainHandling::DoNotSend => false,
+    }
 }
 
 /// State of an outgoing message that is not acknowledged.

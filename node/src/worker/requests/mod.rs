@@ -14,6 +14,7 @@
 //! SUBSCRIBE is in place, see [`crate::session::Session::defers`]. SUBSCRIBEs are handled side by side, and take effect
 //! in order.
 
+mod operator;
 mod replay;
 mod subscribe;
 #[cfg(test)]
@@ -27,10 +28,12 @@ use holdfast_codec::{PacketId, ReasonCode, SubAck, UnsubAck, Version};
 use super::connections::Connections;
 use super::delivery::Delivery;
 use super::{client_events, shared, tags};
+use crate::admin::SubscriptionReply;
 use crate::channel::{ConnectionKey, Refused};
 use crate::events::EventKind;
 use crate::session::{Session, Subscription};
 use crate::state::session::op::{Kind, Unsubscribe};
+pub(super) use operator::change_subscription;
 
 /// SUBSCRIBEs and UNSUBSCRIBEs that are not answered.
 #[derive(Debug, Default)]
@@ -58,11 +61,25 @@ impl RequestKey {
 #[derive(Debug)]
 struct Request {
     packet_id: PacketId,
+    /// The operator who has asked, and gets the answer instead of the client.
+    operator: Option<SubscriptionReply>,
     /// Reason Codes of the answer, one for each filter.
     reasons: Vec<ReasonCode>,
     stage: Stage,
     /// Filters that lifecycle events name, with the indexes of their Reason Codes.
     named: Vec<(usize, String)>,
+}
+
+/// A SUBSCRIBE or UNSUBSCRIBE of a client, or of an operator for it.
+pub(super) struct Received<'a, P> {
+    packet: &'a P,
+    operator: Option<SubscriptionReply>,
+}
+
+impl<'a, P> From<&'a P> for Received<'a, P> {
+    fn from(packet: &'a P) -> Self {
+        Self { packet, operator: None }
+    }
 }
 
 /// Step that a request waits for.
@@ -245,13 +262,22 @@ impl Requests {
         let Some(session) = conns.session(connection) else { return };
         session.requests.answered();
         let version = session.version;
-        if removes {
-            let unsuback = UnsubAck::new(request.packet_id, request.reasons);
-            conns.write_answer(connection, |out| unsuback.encode(version, out));
-        } else {
+        if !removes {
             session.outbound.suback_sent(key.number);
-            let suback = SubAck::new(request.packet_id, reasons_for(version, request.reasons));
-            conns.write_answer(connection, |out| suback.encode(version, out));
+        }
+        match request.operator {
+            None if removes => {
+                let unsuback = UnsubAck::new(request.packet_id, request.reasons);
+                conns.write_answer(connection, |out| unsuback.encode(version, out));
+            }
+            None => {
+                let suback = SubAck::new(request.packet_id, reasons_for(version, request.reasons));
+                conns.write_answer(connection, |out| suback.encode(version, out));
+            }
+            // The receiver may have given up.
+            Some(reply) => drop(reply.send(operator::outcome(&request.reasons))),
+        }
+        if !removes {
             // The session may read other partitions now, and its session group does not know the positions in them.
             conns.window_changed(connection.slot);
             conns.schedule_catch_up(connection.slot);

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use holdfast_codec::{ReasonCode, RetainHandling, Subscribe, SubscribeOptions, TopicFilter, Unsubscribe};
+use holdfast_codec::{ReasonCode, Subscribe, SubscribeOptions, TopicFilter, Unsubscribe};
 use prost::Message;
 
 use super::replay::{REPLAYS_MAX, replay_start, requested_start};
-use super::{Request, RequestKey, RequestedFilter, Requests, Stage};
+use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::channel::{self, ConnectionKey};
 use crate::client_log::ClientLogKind;
 use crate::routing::{Cover, Partition, Routing};
@@ -36,10 +36,11 @@ impl Requests {
         conns: &mut Connections,
         delivery: &mut Delivery,
         key: ConnectionKey,
-        packet: &Subscribe<'_>,
+        request: Received<'_, Subscribe<'_>>,
     ) {
+        let Received { packet, operator } = request;
         let mut filters_max = conns.env.settings.subscribe_filters_max;
-        if let Some(limit) = conns.open_session(key).client.refused_by() {
+        if let (None, Some(limit)) = (&operator, conns.open_session(key).client.refused_by()) {
             conns.env.counters.limited(limit);
             filters_max = 0;
         }
@@ -93,7 +94,7 @@ impl Requests {
         conns.open_session(key).requests.add_subscribe();
         let stage = Stage::Starts { filters };
         let named = named_filters(&conns.env, packet.filters.iter().map(|(filter, _)| filter.ok()));
-        self.open.insert(request, Request { packet_id: packet.packet_id, reasons, stage, named });
+        self.open.insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named });
         delivery.subscriptions.send_filter_changes(&mut conns.env);
         let from = conns.env.reply_to(key, request.tag());
         conns.env.out.requests.push(channel::Request::Barrier(from, cover));
@@ -186,8 +187,9 @@ impl Requests {
         conns: &mut Connections,
         delivery: &mut Delivery,
         key: ConnectionKey,
-        packet: &Unsubscribe<'_>,
+        request: Received<'_, Unsubscribe<'_>>,
     ) {
+        let Received { packet, operator } = request;
         let mut reasons = Vec::with_capacity(packet.filters.len());
         let mut gone = Vec::new();
         let mut shared = false;
@@ -223,7 +225,7 @@ impl Requests {
         let parsed =
             packet.filters.iter().map(|filter| TopicFilter::parse(filter, &conns.env.settings.limits));
         let named = named_filters(&conns.env, parsed);
-        self.open.insert(request, Request { packet_id: packet.packet_id, reasons, stage, named });
+        self.open.insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named });
         self.advance(conns, delivery, request);
     }
 }
@@ -289,7 +291,7 @@ fn put_in_place(
             joining.push(subscription);
             continue;
         }
-        if retained_wanted(&subscription, existed) {
+        if record::retained_wanted(subscription.options, existed) {
             let number = conns.open_session(key.connection).outbound.next_replay();
             replays.push(RetainedReplay::new(Arc::clone(&subscription.filter), starts.to_vec(), number));
         }
@@ -372,14 +374,5 @@ fn granted(options: &SubscribeOptions) -> ReasonCode {
         0 => ReasonCode::GRANTED_QOS_0,
         1 => ReasonCode::GrantedQos1,
         _ => ReasonCode::GrantedQos2,
-    }
-}
-
-/// Whether a subscription gets retained messages, by its Retain Handling. MQTT 5.0, 3.8.3.1.
-fn retained_wanted(subscription: &Subscription, existed: bool) -> bool {
-    match subscription.options.retain_handling {
-        RetainHandling::Send => true,
-        RetainHandling::SendIfNew => !existed,
-        RetainHandling::DoNotSend => false,
     }
 }
