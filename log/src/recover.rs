@@ -141,7 +141,19 @@ impl Recovery {
         let (last, committed) = (tail.last(), start.hard_state.commit);
         let term = tail.term(last).expect("the end of a log is in memory");
         let (mut stamp, mut next_offset, mut safe_offset) = (tail.stamp, tail.next, tail.next);
+        // The stored members are those of the last flush. Later changes are only in the log.
+        let mut members = Members::clone(&start.progress.members);
         for index in (tail.first_cached().get()..=last.get()).map(Index::new) {
+            if let Some(LogItem::Raft(entry)) = tail.get(index)
+                && entry.kind == CONF_CHANGE_V2
+                && index > start.progress.applied
+                && let Some(after) =
+                    ChangeStep::decode(entry.bytes.clone()).and_then(|step| members.after(&step))
+                // A removal of this replica counts only if it is committed.
+                && (index <= committed || after.standing(replica).is_some())
+            {
+                members = after;
+            }
             if let Some(LogItem::Entry(entry)) = tail.get(index) {
                 (stamp, next_offset) = (stamp.max(entry.stamp), entry.end());
                 if index <= committed {
@@ -149,7 +161,6 @@ impl Recovery {
                 }
             }
         }
-        let members: &Members = &start.progress.members;
         let saved = KeptGroup {
             standing: members.standing(replica),
             alone: members.is_only_member(replica),

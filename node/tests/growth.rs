@@ -4,7 +4,7 @@ mod common;
 
 use common::cluster::{Cluster, nodes};
 use common::wire::{self, Connect, Message};
-use common::{Node, eventually, request};
+use common::{Node, eventually, holdfast, request};
 
 /// Number of groups in these clusters: one meta group, two session groups, four partitions.
 const GROUPS: u64 = 7;
@@ -33,8 +33,8 @@ fn assert_knows(node: &Node, password: &str) {
     assert_eq!(node.open(5).connect(Connect { login, ..Connect::clean("ann") }).1, 0);
 }
 
-#[test]
-fn a_single_node_becomes_the_first_of_three_and_nothing_is_lost() {
+/// Three nodes, of which the first was a filled single node, and the password of the user.
+fn grown() -> (Cluster, String) {
     let mut cluster = Cluster::new(3, &["--partitions", "4"]);
     for number in 0..3 {
         cluster.home(number).configure("session_groups = 2\nworkers = 1\nallow_anonymous = true\n");
@@ -52,6 +52,12 @@ fn a_single_node_becomes_the_first_of_three_and_nothing_is_lost() {
         let seen = nodes(cluster.node(1));
         seen.len() == 3 && seen.iter().all(|(_, _, [_, votes, replicas])| [*votes, *replicas] == [GROUPS; 2])
     });
+    (cluster, password)
+}
+
+#[test]
+fn a_single_node_becomes_the_first_of_three_and_nothing_is_lost() {
+    let (mut cluster, password) = grown();
     for number in 0..3 {
         assert_knows(cluster.node(number), &password);
     }
@@ -66,4 +72,17 @@ fn a_single_node_becomes_the_first_of_three_and_nothing_is_lost() {
     // It comes back as a node of three.
     cluster.start(0);
     cluster.wait_well();
+}
+
+#[test]
+fn a_node_that_has_just_grown_recovers_from_the_loss_of_the_others() {
+    let (mut cluster, password) = grown();
+    // The new members are in the log, and not yet in the flushed state.
+    (0..3).for_each(|number| cluster.kill(number));
+    let dir = cluster.home(0).data();
+    let recover = ["recover", "--i-accept-data-loss", "--data-dir", dir.to_str().expect("a plain path")];
+    let (code, text) = holdfast(&recover);
+    assert_eq!(code, 0, "{text}");
+    cluster.start(0);
+    assert_knows(cluster.node(0), &password);
 }
