@@ -17,7 +17,7 @@ const STARTED: &str = "STARTED";
 const REMOVED: &str = "REMOVED";
 
 /// Cluster and node that a data directory belongs to, with the numbers that never change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Version of the layout.
     pub format: u32,
@@ -32,6 +32,7 @@ pub struct Identity {
     /// Number of session groups, set when the cluster was founded.
     pub session_groups: u16,
     /// UUIDs of the clusters that this directory belonged to before each recovery as a single node, oldest first.
+    #[serde(rename = "former", default, skip_serializing_if = "Vec::is_empty")]
     pub former_cluster_ids: Vec<String>,
 }
 
@@ -51,38 +52,22 @@ pub struct Member {
 }
 
 /// Content of the identity file: the identity, and the settings and members that the founding decided.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ClusterRecord {
     /// Cluster and node that the directory belongs to.
+    #[serde(flatten)]
     pub identity: Identity,
     /// Requested replicas per group, not capped by the number of nodes. 0 if the file does not have the field.
+    #[serde(default)]
     pub replicas: u16,
     /// The founders in address order, or the members at the time when this node joined. Empty for a cluster of
     /// one.
+    #[serde(default)]
     pub members: Vec<Member>,
     /// Whether the node joined an existing cluster. Such a node votes only in the groups that promoted it later.
-    pub joined: bool,
-}
-
-/// JSON of the identity file. Fields that were added later have a default.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct IdentityFile {
-    format: u32,
-    cluster_id: String,
-    node_id: u64,
-    node_uuid: String,
-    partitions: u16,
-    session_groups: u16,
-    #[serde(default)]
-    replicas: u16,
-    #[serde(default)]
-    members: Vec<Member>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    joined: bool,
-    /// Left out while empty, so that earlier versions can still read the file.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    former: Vec<String>,
+    pub joined: bool,
 }
 
 /// Reasons why a data directory cannot be used.
@@ -168,8 +153,8 @@ impl ClusterRecord {
     /// [`IdentityError`] if the file cannot be read, is damaged or of another layout, or is missing beside existing data. The
     /// caller must not start the node.
     pub fn read(dir: &Path) -> Result<Option<Self>, IdentityError> {
-        match read_json::<IdentityFile>(&dir.join(FILE))? {
-            Some(file) => Ok(Some(file.into())),
+        match read_json(&dir.join(FILE))? {
+            Some(record) => Ok(Some(record)),
             None if dir.join("log").exists() || dir.join("state").exists() => {
                 Err(IdentityError::IdentityMissing { path: dir.to_owned() })
             }
@@ -185,7 +170,7 @@ impl ClusterRecord {
     pub fn create(&self, dir: &Path) -> Result<(), IdentityError> {
         let path = dir.join(FILE);
         let failed = |source| IdentityError::Io { path: path.clone(), source };
-        let temp_file = write_temp_file(dir, FILE, &IdentityFile::from(self))?;
+        let temp_file = write_temp_file(dir, FILE, self)?;
         fs::hard_link(&temp_file, &path).map_err(failed)?;
         fs::remove_file(&temp_file).map_err(failed)?;
         sync_dir(dir)
@@ -229,52 +214,9 @@ impl ClusterRecord {
 
     fn replace(&self, dir: &Path) -> Result<(), IdentityError> {
         let path = dir.join(FILE);
-        let temp_file = write_temp_file(dir, FILE, &IdentityFile::from(self))?;
+        let temp_file = write_temp_file(dir, FILE, self)?;
         fs::rename(&temp_file, &path).map_err(|source| IdentityError::Io { path, source })?;
         sync_dir(dir)
-    }
-}
-
-impl From<IdentityFile> for ClusterRecord {
-    fn from(file: IdentityFile) -> Self {
-        let IdentityFile { format, cluster_id, node_id, node_uuid, partitions, session_groups, .. } = file;
-        let former_cluster_ids = file.former;
-        let identity = Identity {
-            format,
-            cluster_id,
-            node_id,
-            node_uuid,
-            partitions,
-            session_groups,
-            former_cluster_ids,
-        };
-        Self { identity, replicas: file.replicas, members: file.members, joined: file.joined }
-    }
-}
-
-impl From<&ClusterRecord> for IdentityFile {
-    fn from(cluster: &ClusterRecord) -> Self {
-        let Identity {
-            format,
-            cluster_id,
-            node_id,
-            node_uuid,
-            partitions,
-            session_groups,
-            former_cluster_ids,
-        } = cluster.identity.clone();
-        Self {
-            format,
-            cluster_id,
-            node_id,
-            node_uuid,
-            partitions,
-            session_groups,
-            replicas: cluster.replicas,
-            members: cluster.members.clone(),
-            joined: cluster.joined,
-            former: former_cluster_ids,
-        }
     }
 }
 

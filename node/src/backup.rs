@@ -12,7 +12,7 @@ use holdfast_log::{CopyError, GroupWriter};
 use crate::admin::{ApiClient, CallError};
 use crate::recover::{self, RecoverError};
 pub use source::BackupSource;
-use stream::{RecordReader, StreamHeader};
+use stream::RecordReader;
 
 mod source;
 mod stream;
@@ -57,7 +57,7 @@ pub fn save(api: &ApiClient, dir: &Path) -> Result<String, BackupError> {
     // The copy has all secrets of the cluster.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     let mut writer = None;
-    let mut source: Option<StreamHeader> = None;
+    let mut source: Option<Identity> = None;
     let (mut records, mut bytes) = (0_u64, 0_u64);
     for part in ["sessions", "partitions"] {
         let mut reader = RecordReader::open(api.download(&format!("/api/v1/backup/{part}"))?)?;
@@ -73,9 +73,8 @@ pub fn save(api: &ApiClient, dir: &Path) -> Result<String, BackupError> {
             writer.put(space, &key, value)?;
         }
     }
-    let (Some(writer), Some(source)) = (writer, source) else { unreachable!("there are two parts") };
+    let (Some(writer), Some(mut identity)) = (writer, source) else { unreachable!("there are two parts") };
     writer.finish()?;
-    let mut identity = source.identity();
     let (node, former) = (identity.node_id, identity.cluster_id.clone());
     // Even a copy that is not complete must never be taken for a node of the living cluster.
     identity.former_cluster_ids.push(std::mem::replace(&mut identity.cluster_id, Identity::new_uuid()));

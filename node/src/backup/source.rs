@@ -7,7 +7,7 @@ use holdfast_cluster::Identity;
 use holdfast_log::{GroupId, RocksStore, StoreView, read_groups};
 use tokio::sync::oneshot;
 
-use super::stream::{StreamHeader, encode, encode_end};
+use super::stream::{encode, encode_end, encode_header};
 use crate::admin::{BackupPart, BackupQuery, Query};
 use crate::channel::{Mailbox, Request};
 use crate::routing::{META, Partition, Routing};
@@ -48,7 +48,7 @@ impl BackupSource {
         let reader = Arc::new(());
         let view = (0..ATTEMPTS_MAX).find_map(|_| self.view(&store, &reader));
         let view = view.ok_or("this node is too busy, or stopping; try again")?;
-        let mut piece = StreamHeader::new(&self.identity).encode();
+        let mut piece = encode_header(&self.identity);
         let mut is_wanted = true;
         let read = read_groups(&view, &groups, &mut |space, key, value| {
             encode(space, key, value, &mut piece);

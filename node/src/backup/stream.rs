@@ -11,7 +11,6 @@ use std::io::{self, BufRead, BufReader, Read};
 
 use holdfast_cluster::{FORMAT, Identity};
 use holdfast_log::Space;
-use serde::{Deserialize, Serialize};
 
 /// Bytes of a key or a value, at most. An entry is far below it.
 const FIELD_BYTES_MAX: u32 = 1 << 30;
@@ -24,42 +23,11 @@ const END: u8 = 0;
 /// Space, key and value of a record.
 pub(super) type Record = (Space, Vec<u8>, Vec<u8>);
 
-/// First line: the node whose groups are copied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StreamHeader {
-    /// Version of the layout on disk. Another version cannot read the records.
-    format: u32,
-    cluster_id: String,
-    node_id: u64,
-    node_uuid: String,
-    partitions: u16,
-    session_groups: u16,
-}
-
-impl StreamHeader {
-    pub(super) fn new(own: &Identity) -> Self {
-        Self {
-            format: own.format,
-            cluster_id: own.cluster_id.clone(),
-            node_id: own.node_id,
-            node_uuid: own.node_uuid.clone(),
-            partitions: own.partitions,
-            session_groups: own.session_groups,
-        }
-    }
-
-    /// The line.
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let mut line = serde_json::to_vec(self).expect("plain fields");
-        line.push(b'\n');
-        line
-    }
-
-    pub(super) fn identity(self) -> Identity {
-        let Self { format, cluster_id, node_id, node_uuid, partitions, session_groups } = self;
-        let former_cluster_ids = Vec::new();
-        Identity { format, cluster_id, node_id, node_uuid, partitions, session_groups, former_cluster_ids }
-    }
+/// The first line: the node whose groups are copied.
+pub(super) fn encode_header(node: &Identity) -> Vec<u8> {
+    let mut line = serde_json::to_vec(node).expect("plain fields");
+    line.push(b'\n');
+    line
 }
 
 /// Adds a record to `out`.
@@ -80,7 +48,7 @@ pub(super) fn encode_end(out: &mut Vec<u8>) {
 
 /// Reads a stream.
 pub(super) struct RecordReader<R> {
-    pub(super) header: StreamHeader,
+    pub(super) header: Identity,
     input: BufReader<R>,
 }
 
@@ -93,7 +61,7 @@ impl<R: Read> RecordReader<R> {
         let mut input = BufReader::with_capacity(1 << 18, input);
         let mut line = Vec::new();
         (&mut input).take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
-        let header: StreamHeader = serde_json::from_slice(&line)?;
+        let header: Identity = serde_json::from_slice(&line)?;
         if header.format != FORMAT {
             let text = format!("the node has layout {}, and this program layout {FORMAT}", header.format);
             return Err(io::Error::other(text));
@@ -153,11 +121,11 @@ mod tests {
         };
         let records =
             [(Space::Meta, &b"a"[..], &b"1"[..]), (Space::Entry, b"b", b""), (Space::State, b"", b"3")];
-        let mut bytes = StreamHeader::new(&identity).encode();
+        let mut bytes = encode_header(&identity);
         records.iter().for_each(|(space, key, value)| encode(*space, key, value, &mut bytes));
         encode_end(&mut bytes);
         let mut reader = RecordReader::open(&*bytes).expect("a header");
-        assert_eq!(reader.header.clone().identity(), identity);
+        assert_eq!(reader.header, identity);
         for (space, key, value) in records {
             assert_eq!(reader.read().expect("a record"), Some((space, key.to_vec(), value.to_vec())));
         }
