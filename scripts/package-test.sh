@@ -23,7 +23,7 @@ main() {
     start_machine
 
     say "install"
-    inside env DEBIAN_FRONTEND=noninteractive dpkg --install /srv/holdfast.deb
+    inside env DEBIAN_FRONTEND=noninteractive sh -c 'cd /srv && apt install -y --no-install-recommends ./holdfast.deb'
     serves
     main_process=$(inside systemctl show -P MainPID holdfast)
     [ "$(inside systemctl show -P LimitNOFILE holdfast)" = 1048576 ] || fail "the limit of open files is not set"
@@ -48,6 +48,26 @@ main() {
     serves
     inside grep -q json /etc/holdfast/holdfast.toml || fail "the settings are lost"
     keeps_the_message
+
+    say "backup and restore"
+    inside sh -ec 'cd /srv && rm -rf backup && holdfast backup --out backup
+        systemctl stop holdfast
+        mv /var/lib/holdfast /var/lib/holdfast-old && cp -r backup /var/lib/holdfast && chown -R holdfast: /var/lib/holdfast
+        systemctl start holdfast'
+    keeps_the_message
+
+    say "upgrade of a node that waits for others"
+    inside sh -c 'systemctl stop holdfast && rm -rf /var/lib/holdfast/*'
+    printf '[cluster]\nseeds = ["127.0.0.1:7881", "127.0.0.1:7882", "127.0.0.1:7883"]\n' >>"$machine/etc/holdfast/holdfast.toml"
+    inside timeout 120 dpkg --install /srv/holdfast.deb || fail "the installation waits for the other nodes"
+    [ "$(inside systemctl is-active holdfast)" = activating ] || fail "the node does not wait for the others"
+    for number in 1 2; do
+        inside systemd-run --quiet --unit "kelp-$number" holdfast start --seeds 127.0.0.1:7881,127.0.0.1:7882,127.0.0.1:7883 \
+            --cluster "127.0.0.1:788$number" --mqtt "127.0.0.1:188$number" --http "127.0.0.1:808$number" --data-dir "/srv/kelp-$number"
+    done
+    until_true "it serves with the others" inside systemctl is-active -q holdfast
+    inside systemctl stop kelp-1 kelp-2
+    inside rm -rf /var/lib/holdfast-old /srv/kelp-1 /srv/kelp-2
 
     say "remove"
     inside dpkg --remove holdfast

@@ -69,7 +69,9 @@ compile() {
         flags="$flags\"--remap-path-prefix=$pair\","
         c_flags="$c_flags -ffile-prefix-map=$pair"
     done
-    CARGO_TARGET_DIR=$build ROCKSDB_LIB_DIR=$build/rocksdb CFLAGS=$c_flags CXXFLAGS=$c_flags
+    CARGO_TARGET_DIR=$build ROCKSDB_LIB_DIR=$build/rocksdb CXXFLAGS=$c_flags
+    # mimalloc names the time of its compilation, and clang before 16 ignores SOURCE_DATE_EPOCH.
+    CFLAGS="$c_flags -Wno-builtin-macro-redefined -D__DATE__=__VERSION__ -D__TIME__=__VERSION__"
     HOLDFAST_GIT_HASH=$commit HOLDFAST_RUSTC=$(rustc -V | cut -d' ' -f2)
     (
         export CARGO_TARGET_DIR ROCKSDB_LIB_DIR CFLAGS CXXFLAGS HOLDFAST_GIT_HASH HOLDFAST_RUSTC
@@ -127,6 +129,7 @@ Architecture: $(dpkg --print-architecture)
 Maintainer: The Holdfast contributors
 Installed-Size: $(du -sk --apparent-size "$package" | cut -f1)
 Depends: $(libraries), passwd
+Recommends: ca-certificates
 Section: net
 Priority: optional
 Description: MQTT broker that keeps what it acknowledges

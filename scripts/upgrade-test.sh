@@ -2,10 +2,11 @@
 # Tries a rolling upgrade under load: three nodes of an earlier commit become nodes of this one, and one goes back in
 # between. Run it through scripts/env.sh.
 #
-#   scripts/upgrade-test.sh [COMMIT]    a commit or tag (default: the last tag)
+#   scripts/upgrade-test.sh [COMMIT]    a commit or tag (default: the last tag; without one, the last commit without backups)
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
-commit=${1:-$(git -C "$root" describe --tags --abbrev=0)}
+commit=${1:-$(git -C "$root" describe --tags --abbrev=0 HEAD~ 2>/dev/null ||
+    git -C "$root" log -1 --format=%P --diff-filter=A -- node/src/backup.rs)}
 # Outside of this clone, whose settings of cargo would count twice. The target folder is that of this clone, so that the
 # dependencies are compiled only once.
 work=$(mktemp -d)
@@ -20,4 +21,4 @@ touch "$root"/*/src/lib.rs
 export HOLDFAST_OLD="$work/holdfast-old" HOLDFAST_NEW="$work/holdfast-new"
 export PYTHONPATH="$root/.tools/python:$root/node/tests/clients" PYTHONDONTWRITEBYTECODE=1
 cd "$root/packaging/upgrade"
-python3 -m pytest -p no:cacheprovider -q .
+python3 -m pytest -p no:cacheprovider -q -s .

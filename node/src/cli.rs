@@ -260,6 +260,21 @@ pub enum CertCommand {
         #[arg(long)]
         if_missing: bool,
     },
+    /// Creates the certificate of one node, and its authority if there is none; overwrites nothing
+    Node {
+        /// Number of the node
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+        number: u32,
+        /// Directory of the authority: ca.pem and ca.key
+        #[arg(long, value_name = "DIR")]
+        authority: PathBuf,
+        /// Directory for the files of the node
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+        /// Succeed without a change if the directory has them
+        #[arg(long)]
+        if_missing: bool,
+    },
     /// Creates a server certificate for MQTT over TLS, and its authority if the directory has none; overwrites nothing
     Server {
         /// Directory for the files

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use holdfast_cluster::link::cert::{self, CertError};
+use holdfast_log::NodeId;
 use holdfast_node::admin::{self, AccessCommandError, ApiArgs, ApiClient, CallError, UserChange};
 use holdfast_node::bootstrap::{Node, NodeError, certificate_faults, chain};
 use holdfast_node::cli::{
@@ -307,6 +308,16 @@ fn certificates(command: &CertCommand) -> u8 {
         }
         CertCommand::Server { out, if_missing: true, .. } if out.join("server.key").exists() => {
             return SUCCESS;
+        }
+        CertCommand::Node { number, out, if_missing: true, .. }
+            if out.join(format!("node-{number}.key")).exists() =>
+        {
+            return SUCCESS;
+        }
+        CertCommand::Node { number, authority, out, .. } => {
+            let written = cert::write_node_files(authority, out, NodeId::new(u64::from(*number)));
+            let text = written.iter().flatten().map(|path| format!("Created {}\n", path.display())).collect();
+            (written, text)
         }
         CertCommand::New { out, nodes, .. } => (cert::write_files(out, *nodes), cert_text(out, *nodes)),
         CertCommand::Server { out, hosts, .. } => {

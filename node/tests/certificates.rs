@@ -1,4 +1,4 @@
-//! `holdfast cert new`: the files, who may read them, and what is never done.
+//! `holdfast cert`: the files, who may read them, and what is never done.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -6,8 +6,14 @@ use std::process::Command;
 
 /// Exit code, standard output and standard error.
 fn cert_new(out: &Path, nodes: &str) -> (Option<i32>, String, String) {
+    cert(&["new", "--nodes", nodes], out)
+}
+
+fn cert(args: &[&str], out: &Path) -> (Option<i32>, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_holdfast"))
-        .args(["cert", "new", "--nodes", nodes, "--out"])
+        .arg("cert")
+        .args(args)
+        .arg("--out")
         .arg(out)
         .output()
         .expect("the program");
@@ -44,4 +50,23 @@ fn certificates_for_nobody_or_nowhere_are_refused() {
     let (code, _, complaint) = cert_new(&dir.path().join("file/below"), "1");
     assert_eq!(code, Some(1), "{complaint}");
     assert!(complaint.contains("cannot write"), "{complaint}");
+}
+
+#[test]
+fn a_later_node_gets_its_certificate_without_the_key_of_the_authority() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let [authority, other, out] = ["authority", "other", "node"].map(|name| dir.path().join(name));
+    let cert_node = |number, authority: &Path| {
+        cert(&["node", number, "--authority", authority.to_str().expect("a plain path")], &out).0
+    };
+    assert_eq!(cert_new(&authority, "3").0, Some(0));
+    assert_eq!(cert_node("12", &authority), Some(0));
+    assert_eq!(cert_node("12", &authority), Some(2), "nothing is overwritten");
+    assert_eq!(cert_node("13", &other), Some(2), "a folder has one authority");
+    let mut files: Vec<_> =
+        out.read_dir().expect("made").map(|file| file.expect("a file").file_name()).collect();
+    files.sort();
+    assert_eq!(files, ["ca.pem", "node-12.key", "node-12.pem"]);
+    let ca = |dir: &Path| std::fs::read(dir.join("ca.pem")).expect("made");
+    assert_eq!(ca(&out), ca(&authority));
 }

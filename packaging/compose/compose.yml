@@ -11,21 +11,39 @@ x-node: &node
   <<: *service
   restart: unless-stopped
   stop_grace_period: 60s
-  depends_on:
-    certificates: {condition: service_completed_successfully}
+
+x-certificate: &certificate
+  <<: *service
+  network_mode: none
+
+x-completed: &completed
+  condition: service_completed_successfully
 
 x-settings: &settings
   HOLDFAST_CLUSTER_SEEDS: node-1:7883,node-2:7883,node-3:7883
   HOLDFAST_LISTENERS_CLUSTER: 0.0.0.0:7883
   HOLDFAST_CLUSTER_TLS_CA: /etc/holdfast/ca.pem
+  # The HTTP ports are published on 127.0.0.1 only, so no password of the console leaves this machine.
+  HOLDFAST_HTTP_PLAIN_LOGIN: "true"
 
 services:
-  # Makes the certificates of the nodes at the first start. Spare ones are for nodes that join later.
-  certificates:
-    <<: *service
-    command: [cert, new, --out, /etc/holdfast, --nodes, "9", --if-missing]
-    network_mode: none
-    volumes: ["certificates:/etc/holdfast"]
+  # These make the certificates at the first start. Each node gets its own key, and none gets that of the authority.
+  certificate-1:
+    <<: *certificate
+    command: [cert, node, "1", --authority, /var/lib/holdfast, --out, /etc/holdfast, --if-missing]
+    volumes: ["authority:/var/lib/holdfast", "certificate-1:/etc/holdfast"]
+
+  certificate-2:
+    <<: *certificate
+    command: [cert, node, "2", --authority, /var/lib/holdfast, --out, /etc/holdfast, --if-missing]
+    volumes: ["authority:/var/lib/holdfast", "certificate-2:/etc/holdfast"]
+    depends_on: {certificate-1: *completed}
+
+  certificate-3:
+    <<: *certificate
+    command: [cert, node, "3", --authority, /var/lib/holdfast, --out, /etc/holdfast, --if-missing]
+    volumes: ["authority:/var/lib/holdfast", "certificate-3:/etc/holdfast"]
+    depends_on: {certificate-1: *completed}
 
   node-1:
     <<: *node
@@ -33,7 +51,8 @@ services:
       <<: *settings
       HOLDFAST_CLUSTER_TLS_CERT: /etc/holdfast/node-1.pem
       HOLDFAST_CLUSTER_TLS_KEY: /etc/holdfast/node-1.key
-    volumes: ["data-1:/var/lib/holdfast", "certificates:/etc/holdfast:ro"]
+    volumes: ["data-1:/var/lib/holdfast", "certificate-1:/etc/holdfast:ro"]
+    depends_on: {certificate-1: *completed}
     ports: ["1881:1883", "127.0.0.1:8081:8083"]
 
   node-2:
@@ -42,7 +61,8 @@ services:
       <<: *settings
       HOLDFAST_CLUSTER_TLS_CERT: /etc/holdfast/node-2.pem
       HOLDFAST_CLUSTER_TLS_KEY: /etc/holdfast/node-2.key
-    volumes: ["data-2:/var/lib/holdfast", "certificates:/etc/holdfast:ro"]
+    volumes: ["data-2:/var/lib/holdfast", "certificate-2:/etc/holdfast:ro"]
+    depends_on: {certificate-2: *completed}
     ports: ["1882:1883", "127.0.0.1:8082:8083"]
 
   node-3:
@@ -51,7 +71,8 @@ services:
       <<: *settings
       HOLDFAST_CLUSTER_TLS_CERT: /etc/holdfast/node-3.pem
       HOLDFAST_CLUSTER_TLS_KEY: /etc/holdfast/node-3.key
-    volumes: ["data-3:/var/lib/holdfast", "certificates:/etc/holdfast:ro"]
+    volumes: ["data-3:/var/lib/holdfast", "certificate-3:/etc/holdfast:ro"]
+    depends_on: {certificate-3: *completed}
     ports: ["1883:1883", "127.0.0.1:8083:8083"]
 
   # Creates the token of Prometheus. It tries again until the cluster has an administrator.
@@ -85,4 +106,14 @@ services:
       - ../../grafana:/var/lib/grafana/dashboards/holdfast:ro
       - grafana:/var/lib/grafana
 
-volumes: {certificates: , data-1: , data-2: , data-3: , token: , prometheus: , grafana: }
+volumes:
+  authority:
+  certificate-1:
+  certificate-2:
+  certificate-3:
+  data-1:
+  data-2:
+  data-3:
+  token:
+  prometheus:
+  grafana:

@@ -37,5 +37,6 @@ secretGenerator:
   - name: holdfast-server
     type: kubernetes.io/tls
     files:
+      - ca.crt=certificates/server/ca.pem
       - tls.crt=certificates/server/server.pem
       - tls.key=certificates/server/server.key

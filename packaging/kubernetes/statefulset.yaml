@@ -53,6 +53,7 @@ spec:
             - {name: HOLDFAST_CLUSTER_TLS_KEY, value: /etc/holdfast/cluster/$(POD_NAME).key}
             - {name: HOLDFAST_LISTENERS_MQTT, value: "off"}
             - {name: HOLDFAST_LISTENERS_MQTTS, value: "0.0.0.0:8883"}
+            - {name: HOLDFAST_TLS_CA, value: /etc/holdfast/server/ca.crt}
             - {name: HOLDFAST_TLS_CERT, value: /etc/holdfast/server/tls.crt}
             - {name: HOLDFAST_TLS_KEY, value: /etc/holdfast/server/tls.key}
             - {name: HOLDFAST_LOG_FORMAT, value: json}

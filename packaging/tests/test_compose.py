@@ -18,12 +18,14 @@ def start(make, service, name):
 
 def test_the_services_found_a_cluster_that_prometheus_can_read(make, tmp_path):
     services = yaml.safe_load((FOLDER / "compose.yml").read_text())["services"]
-    for _ in range(2):
+    for number in (1, 2, 3) * 2:
         # At each start; only the first one makes certificates.
-        assert start(make, services["certificates"], None).wait_end() == 0
+        assert start(make, services[f"certificate-{number}"], None).wait_end() == 0
     nodes = {name: start(make, services[name], name) for name in ("node-2", "node-3", "node-1")}
-    for node in nodes.values():
+    for name, node in nodes.items():
         node.wait_ready()
+        keys = {file.name for folder in node.volumes.values() for file in folder.glob("*.key")}
+        assert keys == {f"{name}.key", "operator.key"}
     status = nodes["node-1"].run("status")
     assert status.count("alive") == 3, status
 

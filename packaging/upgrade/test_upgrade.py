@@ -1,9 +1,12 @@
 """Three nodes of an earlier version become nodes of this one under load, and one goes back in between."""
 
 import itertools
+import json
 import os
 import threading
 import time
+import urllib.error
+import urllib.request
 
 from client import Client
 from cluster import Cluster
@@ -16,7 +19,7 @@ class Load(threading.Thread):
     """Publishes numbers at QoS 1, each until some node acknowledges it."""
 
     def __init__(self, nodes):
-        super().__init__()
+        super().__init__(daemon=True)
         self.nodes = itertools.cycle(nodes)
         self.ended = threading.Event()
         self.stored, self.longest = 0, 0.0
@@ -54,6 +57,33 @@ class Load(threading.Thread):
             time.sleep(0.05)
 
 
+def subscribe_by_api(node):
+    """Status of a request that needs feature level 3."""
+    request = urllib.request.Request(f"http://{node.http}/api/v1/clients/diver/subscriptions",
+                                     json.dumps({"filter": "sand"}).encode(), {"Content-Type": "application/json"})
+    try:
+        return urllib.request.urlopen(request, timeout=PATIENCE).status
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+def check_all_nodes(nodes):
+    """Each node has the retained message, and delivers what any other node gets, whatever their versions are."""
+    clients = [Client(node, f"reader-{number}").connect() for number, node in enumerate(nodes)]
+    for client in clients:
+        assert client.subscribe("reef", 2) == 2
+        assert client.payload() == "sharp"
+    for sender in clients:
+        sender.publish("reef", "wave", 2)
+        assert [client.payload() for client in clients] == ["wave"] * len(nodes)
+    for client in clients:
+        client.disconnect()
+    # The first node is new. It must not write an entry that stops an old one.
+    assert subscribe_by_api(nodes[0]) in (204, 409)
+    for path in ("cluster", "health", "rates", "topics", "settings", "clients/diver", "messages", "audit"):
+        assert nodes[0].get(f"/api/v1/{path}")[0] == 200, path
+
+
 def restart(node, program):
     node.stop()
     os.environ["HOLDFAST_BIN"] = program
@@ -72,6 +102,7 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path):
         nodes = cluster.nodes
         diver = Client(nodes[0], "diver", session=True).connect()
         assert diver.subscribe("kelp/#", 1) == 1
+        diver.publish("reef", "sharp", 1, retain=True)
         diver.disconnect()
         load = Load(nodes)
         load.start()
@@ -79,10 +110,12 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path):
             for node, program in ((0, NEW), (1, NEW), (1, OLD), (1, NEW), (2, NEW)):
                 load.wait_for_more()
                 restart(nodes[node], program)
+                check_all_nodes(nodes)
             load.wait_for_more()
+            assert subscribe_by_api(nodes[0]) == 204, "the feature level has risen"
         finally:
             load.ended.set()
-            load.join()
+            load.join(PATIENCE)
         print(f"{load.stored} messages stored, the longest took {load.longest:.2f} s")
         diver = Client(nodes[2], "diver", session=True).connect()
         assert diver.session_present

@@ -69,6 +69,23 @@ pub fn write_files(dir: &Path, nodes: u16) -> Result<Vec<PathBuf>, CertError> {
     files.into_iter().map(|(path, text, mode)| write(path, &text, mode)).collect()
 }
 
+/// Writes what one node needs to `dir`: `ca.pem`, `node-N.pem` and, at last, `node-N.key`. Returns the paths of all new files.
+///
+/// The authority in the folder `authority` signs the certificate. It is created if the folder has none. Its key stays there.
+///
+/// # Errors
+/// [`CertError`] if `dir` has the certificate or another authority, or a file cannot be read or written.
+pub fn write_node_files(authority: &Path, dir: &Path, node: NodeId) -> Result<Vec<PathBuf>, CertError> {
+    let (_, mut files) = issuer_of(authority)?;
+    let (ca, copy) = (read(authority.join("ca.pem"))?, dir.join("ca.pem"));
+    fs::create_dir_all(dir).map_err(|source| CertError::Io { path: dir.to_owned(), source })?;
+    if !fs::read_to_string(&copy).is_ok_and(|found| found == ca) {
+        files.push(write(copy, &ca, PUBLIC)?);
+    }
+    files.extend(write_signed(authority, dir, &format!("node-{}", node.get()), node_params(node)?)?);
+    Ok(files)
+}
+
 /// Writes a certificate for listeners that clients reach under `hosts` (DNS names and IP addresses) to `dir`: `server.pem`
 /// and `server.key`. Returns the paths of all new files.
 ///
@@ -80,7 +97,7 @@ pub fn write_server_files(dir: &Path, hosts: &[String]) -> Result<Vec<PathBuf>, 
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name.push(DnType::CommonName, hosts.first().map_or("server", String::as_str));
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    write_signed(dir, "server", params)
+    write_signed(dir, dir, "server", params)
 }
 
 /// Writes a certificate for the MQTT client `name` to `dir`: `NAME.pem` and `NAME.key`. The rest is as in
@@ -92,15 +109,20 @@ pub fn write_client_files(dir: &Path, name: &str) -> Result<Vec<PathBuf>, CertEr
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    write_signed(dir, name, params)
+    write_signed(dir, dir, name, params)
 }
 
-fn write_signed(dir: &Path, name: &str, mut params: CertificateParams) -> Result<Vec<PathBuf>, CertError> {
+fn write_signed(
+    authority: &Path,
+    dir: &Path,
+    name: &str,
+    mut params: CertificateParams,
+) -> Result<Vec<PathBuf>, CertError> {
     let [certificate_path, key_path] = ["pem", "key"].map(|end| dir.join(format!("{name}.{end}")));
     if let Some(path) = [&certificate_path, &key_path].into_iter().find(|path| path.exists()) {
         return Err(CertError::Exists(path.clone()));
     }
-    let (issuer, mut files) = issuer_of(dir)?;
+    let (issuer, mut files) = issuer_of(authority)?;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
@@ -114,8 +136,6 @@ fn write_signed(dir: &Path, name: &str, mut params: CertificateParams) -> Result
 fn issuer_of(dir: &Path) -> Result<(Issuer<'static, KeyPair>, Vec<PathBuf>), CertError> {
     let [ca_path, key_path] = ["ca.pem", "ca.key"].map(|name| dir.join(name));
     if ca_path.exists() || key_path.exists() {
-        let read =
-            |path: PathBuf| fs::read_to_string(&path).map_err(|source| CertError::Read { path, source });
         let (ca, key) = (read(ca_path)?, read(key_path)?);
         return Ok((Issuer::from_ca_cert_pem(&ca, KeyPair::from_pem(&key)?)?, Vec::new()));
     }
@@ -156,6 +176,10 @@ fn node_params(node: NodeId) -> Result<CertificateParams, CertError> {
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
     Ok(params)
+}
+
+fn read(path: PathBuf) -> Result<String, CertError> {
+    fs::read_to_string(&path).map_err(|source| CertError::Read { path, source })
 }
 
 fn write(path: PathBuf, text: &str, mode: u32) -> Result<PathBuf, CertError> {
