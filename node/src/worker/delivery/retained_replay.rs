@@ -24,6 +24,10 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
     loop {
         let Some(session) = conns.session_at(slot) else { return };
         let Some(replay) = session.outbound.retained_replays.front_mut() else { return };
+        if session.requests.restoring.is_some() {
+            // The subscription is not in place yet, so its messages would be skipped.
+            return;
+        }
         if let Some(hit) = replay.hits.front().cloned() {
             let filter = Arc::clone(&replay.filter);
             if !send_retained(conns, delivery, slot, &filter, &hit) {
