@@ -33,7 +33,7 @@ impl Client {
             filters: filters.iter().map(|filter| (Ok(parse(*filter)), SubscribeOptions::default())).collect(),
             user_properties: Default::default(),
         };
-        self.requests.subscribe(&mut self.conns, &mut self.delivery, self.key, &packet);
+        self.requests.subscribe(&mut self.conns, &mut self.delivery, self.key, (&packet).into());
         *self.requests.open.keys().last().expect("it is not answered")
     }
 
@@ -123,7 +123,7 @@ fn an_unsubscribe_is_answered_when_it_is_committed() {
     assert_eq!(client.answers(), [(1, 0)]);
     let packet_id = PacketId::new(2).expect("not 0");
     let packet = Unsubscribe { packet_id, filters: vec!["a"], user_properties: Default::default() };
-    client.requests.unsubscribe(&mut client.conns, &mut client.delivery, client.key, &packet);
+    client.requests.unsubscribe(&mut client.conns, &mut client.delivery, client.key, (&packet).into());
     assert!(client.answers().is_empty() && !client.has("a"));
     let request = *client.requests.open.keys().last().expect("it is not answered");
     client.committed(request, None);
