@@ -25,6 +25,7 @@ mod refusals;
 mod mqtt;
 mod settings;
 mod client_actions;
+mod integrations;
 mod messages;
 mod live;
 mod publish;
@@ -53,6 +54,8 @@ mod nodes;
 
 mod broker;
 mod backup_query;
+mod integration_query;
+mod publish_outcome;
 mod nodes_query;
 mod monitor;
 mod status_query;
@@ -95,12 +98,12 @@ pub use answer::{
 pub use backup_query::{BackupPart, BackupQuery, BackupReader};
 pub use broker::{
     AccessAnswer, AccessDocument, AccessError, AuditEntry, BrokerHandle, ChangeReply, ChangeResult,
-    CurrentTls, HttpAccess, NodeAction, NodeRefusal, NodeReply, PublishOutcome, PublishReply,
-    PublishedMessage, Query, ResetOutcome, Setup,
+    CurrentTls, HttpAccess, NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query, ResetOutcome, Setup,
 };
 pub use call::{ApiArgs, ApiClient, CallError};
 pub use findings::{Finding, Health, Level};
 pub use hosts::Hosts;
+pub use integration_query::{FileDigests, IntegrationFacts, IntegrationQuery, IntegrationSetup};
 pub use local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
 pub use message_commands::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
 pub use monitor::Monitor;
@@ -108,6 +111,7 @@ pub use node_commands::{NodeActionError, drain, hand_over, remove, undrain};
 pub use nodes_query::{AskedBy, NodeAnswers, NodesQuery};
 pub use page::{Page, PageQuery};
 pub use passwords::PasswordHasher;
+pub use publish_outcome::{PublishOutcome, PublishReply};
 pub use publishers::Publishers;
 pub use readers::LiveReaders;
 pub use rights::AdminRole;
@@ -174,6 +178,7 @@ async fn serve(listener: TcpListener, mut setup: Setup, stopped: oneshot::Receiv
     let server = Server::new(router, connections_max, tls);
     tokio::spawn(node_answers::serve(Arc::clone(&setup)));
     tokio::spawn(sampler::run(Arc::clone(&setup)));
+    tokio::spawn(integrations::watch(Arc::clone(&setup)));
     let mut upkeep = tokio::time::interval(UPKEEP);
     let keep = async {
         loop {

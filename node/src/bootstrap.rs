@@ -4,6 +4,7 @@ mod foreign_cluster;
 mod descriptors;
 mod formation;
 mod listeners;
+mod integrations;
 mod access;
 mod threads;
 mod settings;
@@ -20,8 +21,8 @@ use holdfast_cluster::link::LinkError;
 use holdfast_log::{ReadError, StoreError};
 
 use crate::admin::{
-    self, BrokerHandle, CurrentTls, Hosts, HttpAccess, LiveReaders, OPERATOR_KEY_FILE, PasswordHasher,
-    Publishers, Setup, write_operator_key,
+    self, BrokerHandle, CurrentTls, Hosts, HttpAccess, IntegrationSetup, LiveReaders, OPERATOR_KEY_FILE,
+    PasswordHasher, Publishers, Setup, write_operator_key,
 };
 use crate::channel::{Event, Mailbox, Request};
 use crate::clock::{Clock, SystemClock};
@@ -35,6 +36,7 @@ pub use access::AccessFileError;
 use access::{AccessFiles, AccessThreads};
 use foreign_cluster::ForeignClusterCheck;
 use formation::FormationContext;
+use integrations::IntegrationThread;
 use listeners::Reserved;
 pub use listeners::certificate_faults;
 pub use threads::Failed;
@@ -174,6 +176,7 @@ pub struct Node {
     http_server: admin::HttpServer,
     threads: Threads,
     access: AccessThreads,
+    integrations: IntegrationThread,
     stop: Arc<AtomicBool>,
     grace: Duration,
 }
@@ -204,6 +207,9 @@ impl Node {
         let (inbox, history) = (Arc::new(Mailbox::blocking()), Arc::new(Mailbox::blocking()));
         let broker = broker(Arc::clone(&inbox), Arc::clone(&history));
         let (operator_key, backup) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
+        let (dir, addresses) =
+            (config.integrations.dir.clone(), http.local_addr().into_iter().chain([cluster]).collect());
+        let integrations = Arc::new(IntegrationSetup { dir, addresses, ..IntegrationSetup::default() });
         let setup = Setup {
             broker,
             metrics,
@@ -223,6 +229,7 @@ impl Node {
             monitor: admin::Monitor::new(config),
             publishers: Publishers::default(),
             live: LiveReaders::default(),
+            integrations: Arc::clone(&integrations),
         };
         // Opened first: operators may ask why there is no cluster yet.
         let admin = admin::open(http, setup).map_err(NodeError::Thread)?;
@@ -245,8 +252,11 @@ impl Node {
         let serving = Arc::clone(&opened.serving);
         let rate = AcceptRate { shared: Arc::clone(&opened.shared), clock: Arc::clone(&channels.clock) };
         let access = AccessThreads::start(config, &files, &channels, &opened.shared)?;
+        let integrations =
+            IntegrationThread::start(config, integrations, &channels, &opened.shared, &failed)?;
         let threads = channels.spawn(config, opened, &access.verifiers, &failed)?;
         let threads = channels.wait_until_serving(threads, &serving, stopping, &mut foreign_check)?;
+        integrations.load_files();
         // A quarter of the sockets may have sent no CONNECT.
         let sockets = Sockets::new(shares.mqtt, shares.mqtt / 4);
         let listeners = reserved.open(config, &channels.workers, &sockets, &rate)?;
@@ -259,6 +269,7 @@ impl Node {
             listeners,
             http_server: admin,
             threads,
+            integrations,
             access,
             stop: channels.stop,
             grace: config.shutdown_grace,
@@ -280,9 +291,10 @@ impl Node {
         self.cluster
     }
 
-    /// Checks at once whether the files of users and rules have changed.
+    /// Checks at once whether the files of users, rules and integrations have changed.
     pub fn check_access_files(&self) {
         self.access.check_files();
+        self.integrations.check_files();
     }
 
     /// Stops the node: it accepts no more connections, disconnects its clients, and syncs everything.
@@ -291,6 +303,7 @@ impl Node {
     /// [`NodeError`] of a thread that has failed.
     pub fn stop(self) -> Result<(), NodeError> {
         self.listeners.close();
+        self.integrations.finish();
         for worker in &self.workers {
             worker.send_one(Event::Stop);
         }

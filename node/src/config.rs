@@ -31,7 +31,7 @@ pub use key::{KEYS, Key};
 pub use memory::StorageMemory;
 pub use mistake::{Mistake, Mistakes, Origin};
 pub use networks::Networks;
-pub use value::{Kind, duration};
+pub use value::{Kind, duration, size};
 
 #[cfg(test)]
 mod tests;
@@ -85,6 +85,8 @@ pub struct Config {
     pub allow_anonymous: bool,
     /// `access`: users and rules.
     pub access: Access,
+    /// `integrations`: their files, and the addresses that they may call.
+    pub integrations: IntegrationsConfig,
     /// `limits`, `mqtt.sessions_max` and the limits of `listener`. They apply until the cluster stores others.
     pub limits: Limits,
     /// `workers`: threads that serve clients, at least one.
@@ -264,6 +266,8 @@ pub struct Access {
     pub admin_password_file: Option<PathBuf>,
     /// Files with secrets of authentication providers.
     pub secrets_dir: Option<PathBuf>,
+    /// Key that encrypts the secrets in settings of integrations. All nodes have the same.
+    pub key_file: Option<PathBuf>,
     /// `partial`: whether a subscription is granted if only some of its topics are allowed. Its messages are filtered
     /// then.
     pub grant_parts: bool,
@@ -278,6 +282,17 @@ impl Access {
     pub fn is_configured(&self) -> bool {
         self.password_file.is_some() || self.acl_file.is_some()
     }
+}
+
+/// `integrations`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct IntegrationsConfig {
+    /// One TOML file for each integration.
+    pub dir: Option<PathBuf>,
+    /// Internal addresses that may be called.
+    pub targets_allowed: Networks,
+    /// Addresses that are never called.
+    pub targets_denied: Networks,
 }
 
 /// `log.format`.

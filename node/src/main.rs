@@ -180,7 +180,10 @@ fn start(config: &Config) -> u8 {
     }
     let (sender, events) = std::sync::mpsc::channel();
     let stopping = Arc::new(AtomicBool::new(false));
-    if let Err(error) = signals(sender.clone(), Arc::clone(&stopping), config.access.is_configured()) {
+    let has_files = config.access.is_configured()
+        || config.access.secrets_dir.is_some()
+        || config.integrations.dir.is_some();
+    if let Err(error) = signals(sender.clone(), Arc::clone(&stopping), has_files) {
         return print_misuse(&error);
     }
     let failed = Arc::new(move |error| drop(sender.send(MainEvent::Failed(error))));

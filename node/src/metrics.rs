@@ -14,6 +14,7 @@ mod cluster;
 mod totals;
 mod activity;
 mod counter;
+mod integration;
 mod process;
 
 mod table;
@@ -25,6 +26,7 @@ pub use cluster::{
     set_peer,
 };
 pub use counter::{Closed, Connect, Counters, Dropped, Limited};
+pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use table::{METRICS, Metric, Sort};
 pub use totals::{COUNTS, Count, Counts, NodeTotals};
 

@@ -181,6 +181,7 @@ impl Bench {
             monitor: admin::Monitor::default(),
             publishers: Publishers::default(),
             live: LiveReaders::default(),
+            integrations: Arc::default(),
         };
         let server = admin::open(listener, setup).expect("a server");
         let address = server.address();

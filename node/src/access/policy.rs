@@ -176,6 +176,11 @@ impl Policy {
             && rule.is_none_or(|rule| rules.iter().any(|one| one.version() == rule))
     }
 
+    /// Whether a role with this name exists.
+    pub fn has_role(&self, name: &str) -> bool {
+        self.stored.role(name).is_some()
+    }
+
     /// The blocked clients.
     pub fn blocks(&self) -> &Blocks {
         self.stored.blocks()

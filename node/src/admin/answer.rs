@@ -22,6 +22,9 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// All partitions.
     pub partitions: Vec<Partition>,
+    /// Nodes whose files in `integrations.dir` differ from the settings in force. The HTTP server fills it in.
+    #[serde(default)]
+    pub integration_files_differ: Vec<u64>,
     /// All session groups.
     #[serde(default)]
     pub session_groups: Vec<Group>,

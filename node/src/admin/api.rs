@@ -22,8 +22,8 @@ use super::rights::{Least, METRICS, OPERATOR, VIEWER};
 use super::routes::Routes;
 use super::status_query::SessionStatus;
 use super::{
-    access, administrators, audit, backup, client_actions, live, login, messages, mqtt, publish, rates,
-    settings, shared_subscriptions, tokens, topics,
+    access, administrators, audit, backup, client_actions, integrations, live, login, messages, mqtt,
+    publish, rates, settings, shared_subscriptions, tokens, topics,
 };
 
 /// Description of the API, which is served as well.
@@ -62,6 +62,7 @@ pub(super) fn routes(setup: Arc<Setup>) -> Routes {
         client_actions::add,
         settings::add,
         mqtt::add,
+        integrations::add,
         backup::add,
         messages::add,
         live::add,
@@ -96,7 +97,8 @@ async fn metrics(State(setup): Shared) -> Result<Response, Problem> {
 }
 
 async fn cluster(State(setup): Shared) -> Answer<Cluster> {
-    Ok(Json(setup.cluster().await?))
+    let cluster = setup.cluster().await?;
+    Ok(Json(Cluster { integration_files_differ: integrations::differing_files(&setup), ..cluster }))
 }
 
 async fn hand_over(State(setup): Shared) -> Result<StatusCode, Problem> {

@@ -52,6 +52,7 @@ impl From<AuditedChange> for Change {
             AccessKind::Block => "block",
             AccessKind::Administrator => "admin",
             AccessKind::Token => "token",
+            AccessKind::Integration => "integration",
             AccessKind::Login => "login",
             AccessKind::Credential => "credential",
         };

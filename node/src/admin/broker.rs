@@ -11,12 +11,14 @@ use super::answer::{
     Client, ClientFilter, Cluster, Reason, Retained, SharedSubscription, Subscription, Time,
 };
 use super::backup_query::{BackupQuery, BackupReader};
+use super::integration_query::{IntegrationQuery, IntegrationSetup};
 use super::local_node::LocalNodeCell;
 use super::monitor::Monitor;
 use super::nodes_query::NodesQuery;
 use super::page::{Page, PageQuery};
 use super::passwords::PasswordHasher;
 use super::problem::Problem;
+use super::publish_outcome::PublishReply;
 use super::publishers::Publishers;
 use super::readers::LiveReaders;
 use super::secret::SecretDigest;
@@ -92,6 +94,8 @@ pub enum Query {
     },
     /// A query of a backup.
     Backup(BackupQuery),
+    /// A query about integrations.
+    Integration(IntegrationQuery),
     /// Sessions in the order of their client ids.
     Clients {
         /// Selects the sessions.
@@ -296,20 +300,6 @@ impl PublishedMessage {
     }
 }
 
-/// Result of a publish.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PublishOutcome {
-    /// It is on the disks of a majority.
-    Stored,
-    /// The disk of a node is full.
-    Full,
-    /// The asked node does not serve.
-    NotServing,
-}
-
-/// Reply to a publish.
-pub type PublishReply = oneshot::Sender<PublishOutcome>;
-
 /// Result of a reset of a shared subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResetOutcome {
@@ -421,6 +411,8 @@ pub struct Setup {
     pub monitor: Monitor,
     /// Readers of live messages.
     pub live: LiveReaders,
+    /// Files and connections of integrations.
+    pub integrations: Arc<IntegrationSetup>,
 }
 
 /// Who may use the HTTP server, beside administrators and tokens that the cluster knows.

@@ -96,7 +96,7 @@ impl From<AccessError> for Problem {
             AccessError::NotServing => Self::unavailable("this node does not serve; ask another one"),
             AccessError::FeatureLevel => conflict(
                 "feature_level",
-                "some nodes have an earlier version, which has no access control; upgrade them first",
+                "some nodes have an earlier version, which does not know this change; upgrade them first",
             ),
             AccessError::InFile => conflict(
                 "in_file",

@@ -18,6 +18,7 @@ use super::problem::Problem;
 use super::rights::OPERATOR;
 use super::routes::Routes;
 use super::subscription_query::SubscriptionRequest;
+use crate::integration::row::CLIENT_ID_PREFIX;
 use crate::state::access::{AuditedAction, Author};
 use crate::state::session::op::{SubscriptionChange, SubscriptionOutcome};
 
@@ -102,6 +103,10 @@ async fn disconnect(
     body: DisconnectBody,
 ) -> Result<Disconnected, Problem> {
     let DisconnectBody { client_ids, forget } = body;
+    if let Some(id) = client_ids.iter().find(|id| id.starts_with(CLIENT_ID_PREFIX)) {
+        let detail = format!("{id} belongs to an integration; pause or delete that instead");
+        return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("integration"));
+    }
     // All are sent before the first answer, so that they share commits.
     let send = |client_id: String| {
         let (reply, answer) = tokio::sync::oneshot::channel();
@@ -202,7 +207,7 @@ async fn change_subscription(
     change: SubscriptionChange,
 ) -> Result<StatusCode, Problem> {
     let conflict = |code, detail| Err(Problem::new(StatusCode::CONFLICT, detail).with_code(code));
-    if change.client_id.starts_with("$integration/") {
+    if change.client_id.starts_with(CLIENT_ID_PREFIX) {
         return conflict(
             "integration",
             "this session belongs to an integration; change its `topics` instead",

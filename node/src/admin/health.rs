@@ -158,6 +158,7 @@ mod tests {
             |id| others.iter().find(|(other, _)| *other == id).map_or(NodeState::Alive, |(_, state)| *state);
         let replica = |node| Replica { node, state: ReplicaState::Follower, r#match: None, behind: 0 };
         Cluster {
+            integration_files_differ: Vec::new(),
             cluster_id: "c".into(),
             node_id: 1,
             feature_level: 1,

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::broker::{Query, Setup};
+use super::integration_query::IntegrationQuery;
+use super::integrations::local_files;
 use super::nodes::NodeQuestion;
 use super::nodes_query::NodesQuery;
 use super::problem::Problem;
@@ -65,6 +67,10 @@ async fn answer(setup: &Setup, question: NodeQuestion) -> Result<Bytes, Problem>
         NodeQuestion::Topics(question) => {
             json(&setup.read(|reply| HistoryRequest::Topics(question, reply)).await?)
         }
+        NodeQuestion::IntegrationStatus(name) => {
+            json(&setup.ask(|reply| Query::Integration(IntegrationQuery::Status { name, reply })).await?)
+        }
+        NodeQuestion::IntegrationFiles => json(&local_files(setup)),
         NodeQuestion::Subscribers(topics) => {
             json(&setup.ask(|reply| Query::Subscribers { topics, reply }).await?)
         }

@@ -41,6 +41,10 @@ pub(super) enum NodeQuestion {
     ClientSubscriptions { client_id: String, page: PageQuery },
     /// The subscriptions that only its workers know.
     Subscriptions { filter: Option<String>, topic: Option<String>, page: PageQuery },
+    /// Its status of one integration, or of all.
+    IntegrationStatus(Option<String>),
+    /// Its files in `integrations.dir`, and its addresses.
+    IntegrationFiles,
 }
 
 impl Setup {

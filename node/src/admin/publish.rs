@@ -8,9 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use holdfast_codec::Property;
 use serde::Deserialize;
 
-use super::broker::{PublishOutcome, PublishedMessage, Query};
+use super::broker::{PublishedMessage, Query};
 use super::input::{Body, Shared, checked_body};
 use super::problem::Problem;
+use super::publish_outcome::PublishOutcome;
 use super::requester::Requester;
 use super::rights::OPERATOR;
 use super::routes::Routes;

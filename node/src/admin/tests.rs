@@ -67,6 +67,7 @@ fn cluster() -> Cluster {
         lost_entries: 0,
     };
     Cluster {
+        integration_files_differ: Vec::new(),
         cluster_id: "c1".into(),
         node_id: 1,
         feature_level: 1,
@@ -162,6 +163,7 @@ fn answer(query: Query, ready: bool) {
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),
         Query::ChangeAccess { reply, .. } => drop(reply.send(Err(AccessError::FeatureLevel))),
+        Query::Integration(_) => unreachable!("the simulated broker has no integrations"),
         Query::Backup(_) => unreachable!("the simulated broker has no store"),
     }
 }
@@ -308,6 +310,7 @@ fn setup(send: Box<dyn Fn(Query) + Send + Sync>) -> Setup {
         monitor: Monitor::default(),
         publishers: Publishers::default(),
         live: LiveReaders::default(),
+        integrations: Arc::default(),
         metrics: None,
         answer_max: Duration::from_millis(200),
         hosts: Hosts::default(),
@@ -602,6 +605,7 @@ fn the_openapi_description_matches_the_answers() {
                 ("get", "/ca.pem", 404),
             ];
             let known = known
+                || path.contains("/integrations/") && matches!(status, 400 | 404)
                 || refusals
                     .iter()
                     .any(|(own, end, code)| own == method && path.ends_with(end) && *code == status);

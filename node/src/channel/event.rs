@@ -7,8 +7,9 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::{Entry, GroupId};
 
 use super::{
-    AccessChanged, Assign, ConnectionKey, CountSubscribers, DrainId, ReadConnections, ReadSubscriptions,
-    Refused, ReplyTo, RetainedPosition, SecretResult, ShareMember, ShareMemberGone, ShareReset,
+    AccessChanged, Assign, ConnectionKey, CountSubscribers, DrainId, FeedRequest, ReadConnections,
+    ReadSubscriptions, Refused, ReplyTo, RetainedPosition, SecretResult, ShareMember, ShareMemberGone,
+    ShareReset,
 };
 use crate::access::{FoundCredential, ProviderAnswer};
 use crate::admin::SubscriptionRequest;
@@ -208,6 +209,8 @@ pub enum Event {
     Connections(Box<ReadConnections>),
     /// A reader of the admin API that sees messages as they come.
     Watch(Box<Watch>),
+    /// A request of the integration thread.
+    Feed(FeedRequest),
     /// A new connection for this worker.
     Accepted(Accepted),
     /// Request of the admin API for subscriptions that only the worker knows, because their sessions are not in the

@@ -1,6 +1,7 @@
 //! Messages between threads, which are always sent in batches: requests to the hub, events for the workers.
 
 mod event;
+mod feed;
 mod access;
 mod request;
 mod share;
@@ -14,6 +15,7 @@ pub use access::AccessChanged;
 pub use event::{
     Accepted, Event, Qos0Batch, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
 };
+pub use feed::{FeedEvent, FeedMessage, FeedRequest};
 pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
 pub use mailbox::{Mailbox, Wake};
 pub use request::{

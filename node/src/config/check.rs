@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 mod access;
+mod integrations;
 mod cluster;
 mod limits;
 mod listeners;
@@ -27,6 +28,7 @@ pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
     let events = events(layers, mistakes);
     let http = http(layers, mistakes);
     access::check(layers, mistakes);
+    let integrations = integrations::finish(layers, mistakes);
     cluster::check(layers, mistakes);
     check_retention(layers, mistakes);
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
@@ -47,6 +49,7 @@ pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         replicas: narrow(layers.number("replicas")?),
         allow_anonymous: access::is_anonymous_allowed(layers),
         access: access::finish(layers)?,
+        integrations,
         limits: limits::finish(layers)?,
         workers,
         log_format: if layers.text("log.format")? == "json" { LogFormat::Json } else { LogFormat::Human },

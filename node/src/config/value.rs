@@ -159,7 +159,8 @@ pub fn duration(text: &str) -> Option<Duration> {
     number.checked_mul(seconds).map(Duration::from_secs)
 }
 
-fn size(text: &str) -> Option<u64> {
+/// Parses a size such as `16MiB`. Unit: bytes.
+pub fn size(text: &str) -> Option<u64> {
     let (number, unit) = split_unit(text)?;
     let shift = match unit {
         "" | "B" => 0,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use holdfast_log::{GroupId, Index};
 
 use super::confirmations::{ChangeAnswer, Confirmations, Confirmed};
+use super::integrations::Integrations;
 use super::quotas::QuotaExchange;
 use super::session_limit::NewSessions;
 use super::worker_queues::WorkerQueues;
@@ -51,6 +52,7 @@ pub(super) struct AccessControl {
     pub(super) confirmations: Confirmations,
     pub(super) new_sessions: NewSessions,
     pub(super) quotas: QuotaExchange,
+    pub(super) integrations: Integrations,
 }
 
 impl AccessControl {
@@ -72,6 +74,7 @@ impl AccessControl {
             confirmations: Confirmations::default(),
             new_sessions: NewSessions::default(),
             quotas: QuotaExchange::default(),
+            integrations: Integrations::default(),
         }
     }
 
@@ -85,6 +88,7 @@ impl AccessControl {
         self.stored.secret = ClusterSecret::new(&meta.secret("access"));
         self.stored.set_blocks(documents(table, AccessKind::Block));
         self.stored.set_has_credentials(table.get(AccessKind::Setting, CREDENTIALS_IN_USE).is_some());
+        self.integrations.load(table, &self.shared);
         let limits_changed = self.load_limits(table);
         if !self.publish(workers) && limits_changed {
             self.send(None, workers);
@@ -193,7 +197,7 @@ impl AccessControl {
 
     /// Changes that are in force on this node since the last call. `applied` returns the last applied index of a group.
     pub(super) fn confirm(&mut self, applied: impl Fn(GroupId) -> Option<Index>) -> Vec<Confirmed> {
-        if self.confirmations.is_idle() {
+        if self.confirmations.is_idle() || self.integrations.is_changing() {
             return Vec::new();
         }
         let next = self.sent + u64::from(!self.credentials.is_empty());

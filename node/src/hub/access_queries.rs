@@ -10,6 +10,7 @@ use super::groups::Groups;
 use crate::access::{Block, CredentialId};
 use crate::admin::{AccessDocument, AuditEntry, Page, PageQuery, Query, Time};
 use crate::state::access::{AccessChange, AccessKind, AccessOp, AccessRow};
+use crate::state::meta::{ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL};
 
 /// Items of one answer.
 const ITEMS_MAX: usize = 256;
@@ -20,6 +21,18 @@ pub(super) fn session_group(op: &AccessOp, groups: &Groups) -> Option<GroupId> {
     let credential = op.changes.iter().find(|change| change.kind() == AccessKind::Credential)?;
     let id = CredentialId::from_row_name(&credential.name)?;
     Some(groups.route.session_group(id.group_name()))
+}
+
+/// The feature level that the cluster needs for an operation.
+pub(super) fn feature_level(op: &AccessOp) -> u32 {
+    let has_integration = op.changes.iter().any(|change| change.kind() == AccessKind::Integration);
+    if has_integration {
+        INTEGRATIONS_LEVEL
+    } else if op.actions.is_empty() {
+        ACCESS_LEVEL
+    } else {
+        CLIENT_ACTIONS_LEVEL
+    }
 }
 
 /// Whether the operation changes a credential of a user that the password file has.

@@ -146,6 +146,7 @@ impl ClusterView<'_> {
         let (route, stored) = (self.groups.route, self.groups.stored());
         let group = |(id, group)| Some(self.group(id, &self.groups.engine.status(group)?));
         Cluster {
+            integration_files_differ: Vec::new(),
             cluster_id: self.nodes.local.identity.cluster_id.clone(),
             node_id: self.groups.node.get(),
             feature_level: meta.level(),

@@ -22,7 +22,7 @@ use crate::channel::{Event, MembersRequest, ReplyTo, ShareMessageKind};
 use crate::message::fenced_ordinals;
 use crate::routing::{META, Partition};
 use crate::state::access::{AccessOp, AccessOutcome};
-use crate::state::meta::{ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, MetaKind, MetaOutcome, Renew};
+use crate::state::meta::{MetaKind, MetaOutcome, Renew};
 use crate::state::session::Outcome;
 use crate::state::session::op::{Kind, OutboxDone, SubscriptionOutcome};
 use holdfast_cluster::placement::MemberState;
@@ -111,7 +111,7 @@ impl Hub {
     pub(super) fn change_access(&mut self, op: AccessOp, answer: ChangeAnswer) {
         let group = access_queries::session_group(&op, &self.groups);
         let is_change = op.actions.is_empty();
-        let level = if is_change { ACCESS_LEVEL } else { CLIENT_ACTIONS_LEVEL };
+        let level = access_queries::feature_level(&op);
         let refusal = match &mut self.serving {
             None => AccessError::NotServing,
             Some(_) if self.groups.meta().level() < level => {
@@ -402,7 +402,8 @@ impl Hub {
                         let group = self.groups.route.session_group(&leave.share);
                         serving.proposals.push_op(group, Kind::ShareLeave(leave), OnApplied::Nothing);
                     }
-                    self.maintenance.retention.begin(usize::from(self.groups.route.partitions()));
+                    let kept = self.access.integrations.floors(self.clock.now().group, &self.groups);
+                    self.maintenance.retention.begin(&kept);
                 }
                 // The backup may have been given up.
                 ReadOutcome::BackupRead(reply, complete) => drop(reply.send(complete)),

@@ -38,6 +38,7 @@ mod interest;
 mod sys_topics;
 mod retained;
 mod access_control;
+mod integrations;
 mod access_queries;
 mod confirmations;
 mod session_limit;
@@ -219,6 +220,7 @@ impl Hub {
             self.groups.latencies.commit.record(self.clock.monotonic() - start);
         }
         self.finish_reads();
+        integrations::advance(self);
         self.confirm_access_changes();
         self.answer_drain_requests();
         self.send_released();

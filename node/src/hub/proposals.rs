@@ -113,9 +113,13 @@ impl ProposalQueue {
         groups: &Groups,
     ) {
         // No client has an empty client id, so No Local concerns nobody.
-        let record = message.record(groups.meta().publisher(""));
+        self.push_own_record(&message.record(groups.meta().publisher("")), reply, groups);
+    }
+
+    /// Adds a record that no client has sent. The reply follows when it is committed.
+    pub(super) fn push_own_record(&mut self, record: &Record<'_>, reply: PublishReply, groups: &Groups) {
         let partition = groups.route.partition_of_slot(record.slot);
-        self.push_record(partition, &record, RecordRun::Published(reply));
+        self.push_record(partition, record, RecordRun::Published(reply));
     }
 
     fn push_record(&mut self, partition: Partition, record: &Record<'_>, run: RecordRun) {

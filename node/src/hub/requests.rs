@@ -165,6 +165,7 @@ impl Hub {
                     None => drop(reply.send(PublishOutcome::NotServing)),
                 }
             }
+            Query::Integration(query) => super::integrations::answer(self, query),
             Query::ResetShare { share, next, reply } => drop(reply.send(self.reset_share(share, next))),
             Query::Status(query) => self.view().answer_status(query, &self.workers),
             Query::Nodes(query) => self.node_questions.handle(query, self.groups.meta(), &mut self.peers),

@@ -52,9 +52,11 @@ impl Retention {
 
     /// Begins to search for the offsets that the sessions need. The session groups are up to date, so a subscription
     /// that is not committed yet starts at one of the recent end offsets or later.
-    pub(super) fn begin(&mut self, partitions: usize) {
+    /// `kept` are the floors of the integrations, one for each partition.
+    pub(super) fn begin(&mut self, kept: &[u64]) {
         let ends = self.end_offsets.oldest().map(<[u64]>::to_vec);
-        self.search = Some(FloorSearch::new(ends.unwrap_or_else(|| vec![0; partitions])));
+        let ends = ends.unwrap_or_else(|| vec![0; kept.len()]).into_iter().zip(kept);
+        self.search = Some(FloorSearch::new(ends.map(|(end, kept)| end.min(*kept)).collect()));
     }
 
     /// Whether a search is not finished.

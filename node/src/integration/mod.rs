@@ -1,5 +1,12 @@
 //! Integrations: they send messages from the log to other systems.
 
+pub mod assignment;
+pub mod status;
+pub mod dead_letter;
+pub mod logged;
+pub mod settings;
+pub mod row;
 pub mod target;
 pub mod outbound;
+pub mod sealing;
 pub mod failure;

@@ -61,6 +61,26 @@ pub const METRICS: &[Metric] = &[
         "holdfast_verified_secrets",
         "Secrets that this node or another has verified: their clients reconnect without another slow hash.",
     ),
+    total(
+        "holdfast_integration_messages_total",
+        "Finished messages, by integration and result (delivered, dead_letter, skipped, expired, lost).",
+    ),
+    total(
+        "holdfast_integration_requests_total",
+        "Requests, by integration and outcome (success, unavailable, misconfigured, refused, unclear).",
+    ),
+    seconds("holdfast_integration_request_seconds", "Duration of requests to targets, by integration."),
+    level("holdfast_integration_state", "1 for the state of an integration, on the node that runs it."),
+    level(
+        "holdfast_integration_lag_messages",
+        "Messages that are unfinished or behind the cursor, by integration.",
+    ),
+    metric(
+        "holdfast_integration_lag_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Age of the oldest message that is unfinished or behind the cursor, by integration.",
+    ),
     total("holdfast_disconnects_total", "Connections that ended, by reason."),
     level("holdfast_sessions", "Sessions, by state (connected, disconnected)."),
     total("holdfast_packets_total", "MQTT packets, by type and direction (in, out)."),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_codec::PacketKind;
 
-use super::Subscription;
+use super::{Feed, IntegrationClient, Subscription};
 use crate::access::{
     AccessRefusal, AuthorizedDelivery, CredentialId, FoundCredential, Grant, Mechanism, Policy, Principal,
     SecurityContext, authorize,
@@ -31,6 +31,8 @@ pub struct SessionClient {
     pub awaits_total: bool,
     /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
     pub receive_maximum: u16,
+    /// The integration that it is. Its rules are fixed for the connection, and it has no rate limits.
+    pub integration: Option<Box<IntegrationClient>>,
 }
 
 impl SessionClient {
@@ -47,6 +49,18 @@ impl SessionClient {
     /// The same client with this Receive Maximum.
     pub fn with_receive_maximum(self, receive_maximum: u16) -> Self {
         Self { receive_maximum, ..self }
+    }
+
+    /// The same client, which may be an integration.
+    pub fn with_integration(self, integration: Option<Box<IntegrationClient>>) -> Self {
+        let reads_copies = integration.as_ref().is_some_and(|own| own.assignment.settings.forwards_qos0);
+        Self { integration, reads_copies, ..self }
+    }
+
+    /// Its feed, if it is an integration without a socket.
+    #[inline]
+    pub fn feed(&mut self) -> Option<&mut Feed> {
+        self.integration.as_mut()?.feed.as_mut()
     }
 
     /// The mechanism by which it may authenticate again.
@@ -114,6 +128,9 @@ impl SessionClient {
 
     /// Follows the rate limits of its roles, of its `listener` and of the node. Returns whether it had or has any.
     pub fn follow_limits(&mut self, limits: &Limits, listener: Option<&str>, now: u64) -> bool {
+        if self.integration.is_some() {
+            return false;
+        }
         let own = self.limits(limits, listener);
         let old = self.limiter.take();
         let had = old.is_some();

@@ -4,6 +4,8 @@
 //! time from one acknowledgement to that of the message sent after it: it doubles while that time hardly grows, and halves
 //! when the client falls behind.
 
+use crate::integration::settings::WINDOW_BYTES_MAX;
+
 /// Size with which a window begins, and below which it does not shrink. Unit: messages.
 const START: u16 = 100;
 /// Bytes in flight above which no more than [`START`] messages are.
@@ -19,6 +21,8 @@ pub struct DeliveryWindow {
     size: u16,
     /// Upper limit: Receive Maximum of the client, or the broker's own.
     max: u16,
+    /// Whether it keeps its size.
+    is_fixed: bool,
     /// Whether messages have waited for the window in this round trip.
     was_full: bool,
     /// Number of the flight whose end is that of the round trip.
@@ -38,7 +42,20 @@ impl Default for DeliveryWindow {
 impl DeliveryWindow {
     /// A window that never exceeds `max` messages.
     pub fn new(max: u16) -> Self {
-        Self { size: START.min(max), max, was_full: false, until: 0, since: None, shortest: u64::MAX }
+        Self {
+            size: START.min(max),
+            max,
+            is_fixed: false,
+            was_full: false,
+            until: 0,
+            since: None,
+            shortest: u64::MAX,
+        }
+    }
+
+    /// The window of an integration: `size` messages and [`WINDOW_BYTES_MAX`], however slow its target is.
+    pub fn fixed(size: u16) -> Self {
+        Self { size, is_fixed: true, ..Self::new(size) }
     }
 
     /// A window that has grown to its limit.
@@ -62,7 +79,9 @@ impl DeliveryWindow {
     pub fn has_room(&mut self, messages: usize, bytes: usize) -> bool {
         let has_room = messages < usize::from(self.size);
         self.was_full |= !has_room;
-        has_room && (bytes < BYTES_MAX || messages < usize::from(START))
+        has_room
+            && (bytes < BYTES_MAX
+                || if self.is_fixed { bytes < WINDOW_BYTES_MAX } else { messages < usize::from(START) })
     }
 
     /// The client has finished the flight `number`; `next` is the number of the next one. `now` is the monotonic time, ms.
@@ -79,7 +98,7 @@ impl DeliveryWindow {
     /// Adapts the size after a round trip that took `time`, ms.
     fn end_round(&mut self, time: u64) {
         self.shortest = self.shortest.min(time);
-        if !std::mem::take(&mut self.was_full) {
+        if !std::mem::take(&mut self.was_full) || self.is_fixed {
             return;
         }
         let longer = time - self.shortest;

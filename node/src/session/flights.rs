@@ -100,6 +100,23 @@ impl Flights {
         Some(flight)
     }
 
+    /// Sets the length of the record of a flight. Unit: bytes.
+    pub(super) fn set_bytes(&mut self, packet_id: u16, bytes: u32) {
+        let Some(flight) = self.number(packet_id).and_then(|number| self.get(number)) else { return };
+        let old = std::mem::replace(&mut flight.bytes, bytes);
+        self.bytes = self.bytes + bytes as usize - old as usize;
+    }
+
+    /// Frees the places of finished flights behind an old one, if they are many. The flights get other numbers.
+    pub(super) fn compact(&mut self) {
+        if self.queue.len() < 2 * self.open + IDS as usize / 2 {
+            return;
+        }
+        self.base = self.next_number() - self.open as u64;
+        self.queue.retain(Option::is_some);
+        self.by_id = Some(self.iter().map(|flight| flight.packet_id).zip(self.base..).collect());
+    }
+
     /// The flight that was added last, if it is not finished.
     pub(super) fn last(&self) -> Option<&Flight> {
         self.queue.back()?.as_ref()

@@ -11,6 +11,7 @@ mod open_requests;
 mod fencing;
 mod alias;
 mod client;
+mod integration;
 
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ pub use client::SessionClient;
 pub use delivery_window::DeliveryWindow;
 pub use fencing::FencesToCarry;
 pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
+pub use integration::{Feed, IntegrationClient};
 pub use open_requests::{OpenRequests, RestoringSession};
 pub use outbound::{Flight, Lag, LogReplay, Outbound, RetainedReplay, Source, Step};
 pub use subscriptions::Subscriptions;
@@ -177,6 +179,12 @@ impl Session {
         ExtensionFields { client_id: Some(&self.client_id), user, common_name, copy: false }
     }
 
+    /// Replays behind which newer messages wait: those of the log, and all of an integration.
+    pub fn ordered_replays(&self) -> impl Iterator<Item = &RetainedReplay> {
+        let retained = self.client.integration.iter().flat_map(|_| &self.outbound.retained_replays);
+        self.outbound.log_replays().chain(retained)
+    }
+
     /// The fences that a record for this partition carries, if any.
     pub fn fences_for(&self, partition: Partition) -> Option<Rc<[[u8; 16]]>> {
         self.fencing.as_ref().and_then(|fencing| fencing.fences_for(partition))
@@ -199,7 +207,9 @@ impl Session {
 
     /// Whether messages to the client depend neither on topic aliases nor on a rate limit.
     pub fn is_direct(&self) -> bool {
-        self.client.limiter.is_none() && (self.version != Version::V5 || self.aliases.outgoing.is_none())
+        self.client.limiter.is_none()
+            && self.client.integration.is_none()
+            && (self.version != Version::V5 || self.aliases.outgoing.is_none())
     }
 
     /// The alias to send with `topic`, and whether the client knows it already; `None`: send the topic alone.

@@ -299,6 +299,18 @@ impl Outbound {
         self.flights.remove(number)
     }
 
+    /// Sets the length of the record of a flight. Unit: bytes.
+    pub fn set_bytes(&mut self, packet_id: u16, bytes: u32) {
+        self.flights.set_bytes(packet_id, bytes);
+    }
+
+    /// Frees the memory of finished flights behind one that stays unfinished.
+    pub fn compact(&mut self) {
+        if self.resend.is_empty() {
+            self.flights.compact();
+        }
+    }
+
     /// Frees the memory of a large window once all messages are finished. Returns whether it is still in use.
     pub fn free_memory(&mut self) -> bool {
         self.flights.free_memory()

@@ -11,7 +11,7 @@ use crate::access::{ClientCertificate, Mechanism, SecurityContext};
 use crate::authentication::Attempt;
 use crate::channel::ConnectionKey;
 use crate::logins::Stranger;
-use crate::session::Session;
+use crate::session::{IntegrationClient, Session};
 use crate::sockets::{Permit, Sockets};
 use crate::state::session::op::Attach;
 
@@ -124,6 +124,8 @@ pub struct PendingConnack {
     pub access: Option<Box<SecurityContext>>,
     /// What the client gets for its own check of the broker.
     pub scram: Option<ScramProof>,
+    /// The integration that connects. It gets no CONNACK.
+    pub integration: Option<Box<IntegrationClient>>,
 }
 
 /// The last message of a SCRAM exchange.

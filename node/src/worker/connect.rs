@@ -17,8 +17,11 @@ use crate::access::{Mechanism, Policy};
 use crate::channel::ConnectionKey;
 use crate::config::Fault;
 use crate::history::without_position;
+use crate::integration::row::CLIENT_ID_PREFIX;
 use crate::metrics::Dropped;
-use crate::session::{FencesToCarry, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases};
+use crate::session::{
+    DeliveryWindow, FencesToCarry, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases,
+};
 use crate::state::session::Attached;
 use crate::state::session::op::Attach;
 use crate::state::session::record::Will;
@@ -34,7 +37,7 @@ pub(super) fn is_reserved(topic: &str) -> bool {
 /// The Reason Code of the CONNACK if it is refused.
 pub(super) fn check(env: &Environment, connect: &Connect<'_>) -> Result<(), ReasonCode> {
     let settings = &env.settings;
-    if !connect.client_id_acceptable() {
+    if !connect.client_id_acceptable() || connect.client_id.starts_with(CLIENT_ID_PREFIX) {
         return Err(ReasonCode::ClientIdentifierNotValid);
     }
     if let Some(method) = connect.properties.auth_method {
@@ -103,6 +106,7 @@ pub(super) fn attach(
         response_information: properties.request_response_information,
         access: None,
         scram: None,
+        integration: None,
     };
     AcceptedConnect { pending, attach }
 }
@@ -161,6 +165,11 @@ pub(super) fn session(env: &Environment, pending: &mut PendingConnack, attached:
     let core = &attached.record.core;
     let window = pending.receive_maximum.min(env.settings.inflight_max);
     let durable = core.durable() || attached.session_present;
+    let mut outbound =
+        if durable { Outbound::resume(window, &attached.record.window) } else { Outbound::clean(window) };
+    if pending.integration.as_ref().is_some_and(|own| own.feed.is_some()) {
+        outbound.window = DeliveryWindow::fixed(pending.receive_maximum);
+    }
     Session {
         client_id: core.client_id.as_str().into(),
         publisher: attached.publisher,
@@ -170,6 +179,7 @@ pub(super) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         version: pending.version,
         client: SessionClient::new(pending.bridge, pending.access.take())
             .with_receive_maximum(pending.receive_maximum)
+            .with_integration(pending.integration.take())
             .with_mechanism(pending.scram.as_ref().map(|proof| proof.mechanism)),
         packet_max: pending.packet_max,
         lifetime: Lifetime { expiry: core.expiry, resumed: attached.session_present },
@@ -177,11 +187,7 @@ pub(super) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         subscriptions: Default::default(),
         requests: Default::default(),
         inbound: Inbound::resume(core, pending.version == Version::V5),
-        outbound: if durable {
-            Outbound::resume(window, &attached.record.window)
-        } else {
-            Outbound::clean(window)
-        },
+        outbound,
         aliases: TopicAliases::new(pending.topic_alias_maximum.min(env.settings.topic_alias_out_max)),
     }
 }
@@ -193,6 +199,9 @@ pub(super) fn send_connack(
     pending: &PendingConnack,
     attached: &Attached,
 ) -> bool {
+    if conns.open_session(key).client.integration.is_some() {
+        return true;
+    }
     let settings = Arc::clone(&conns.env.settings);
     let core = &attached.record.core;
     let deny = Fault::DenySession.is_in(settings.fault) && core.epoch.is_multiple_of(5);

@@ -12,6 +12,7 @@ mod input;
 mod event;
 mod closing;
 mod on_demand;
+mod integration;
 mod publisher;
 mod qos2_inbound;
 mod qos0;
@@ -69,6 +70,7 @@ use cursors::Cursors;
 use delivery::{CatchUp, Delivery};
 use environment::Environment;
 pub use environment::{Now, Outgoing, WorkerContext};
+use integration::Feeds;
 use publisher::Publisher;
 use qos0::{Qos0Path, Qos0Router};
 use requests::Requests;
@@ -90,6 +92,7 @@ pub struct Worker {
     publisher: Publisher,
     qos0: Qos0Router,
     closing: ClosingConnections,
+    feeds: Feeds,
     wheel: Wheel,
     stopping: bool,
 }
@@ -110,6 +113,7 @@ impl Worker {
             publisher: Publisher::new(route.partitions()),
             qos0: Qos0Router::new(&env),
             closing: ClosingConnections::default(),
+            feeds: Feeds::default(),
             wheel: Wheel::default(),
             stopping: false,
             conns: Connections::new(env),
@@ -187,6 +191,10 @@ impl Worker {
         let (publisher, conns, mut qos0) = self.publishing();
         publisher.continue_deferred(conns, &mut qos0);
         self.catch_up.end_turn(&mut self.conns, &mut self.delivery);
+        for key in self.feeds.end_turn(&mut self.conns) {
+            self.close(key, Close::ByClient { discard_will: true, expiry: None });
+            self.remove(key);
+        }
         self.conns.end_turn_of_totals();
         self.cursors.commit_urgent(&mut self.conns, &self.delivery.tails);
         let env = &mut self.conns.env;

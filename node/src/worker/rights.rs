@@ -31,6 +31,10 @@ pub(super) fn follow_policy(
     let Some(conn) = conns.get(key) else { return Ok(()) };
     let address = conn.peer.address().ip();
     if let Some(session) = conn.session() {
+        if session.client.integration.is_some() {
+            // The hub starts it anew when its role changes.
+            return Ok(());
+        }
         let client = ClientNames { client_id: &session.client_id, user: session.client.user(), address };
         if let Some(Block { discard_will, .. }) = policy.blocks().find(client, now) {
             return Err(Close::Blocked { discard_will: *discard_will });

@@ -18,6 +18,7 @@ pub(super) fn finish(layers: &Layers) -> Option<Access> {
         password_file,
         acl_file,
         admin_password_file: layers.text("access.admin_password_file").map(PathBuf::from),
+        key_file: layers.text("access.key_file").map(PathBuf::from),
         secrets_dir: layers.text("access.secrets_dir").map(PathBuf::from),
         grant_parts: layers.text("access.partial")? == "filter",
         anonymous: match layers.switch("allow_anonymous") {

@@ -18,6 +18,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::failure::{Failure, Steps};
+use super::sealing::{SEALED_PREFIX, SealingKey};
 use crate::shared_state::SharedState;
 use tls::TlsFiles;
 
@@ -55,6 +56,7 @@ impl fmt::Display for Server {
 #[derive(Clone, Debug)]
 pub struct Outbound {
     rules: Arc<AddressRules>,
+    sealing_key: Option<Arc<SealingKey>>,
     own_addresses: Arc<Mutex<Vec<SocketAddr>>>,
     shared: Arc<SharedState>,
 }
@@ -62,7 +64,22 @@ pub struct Outbound {
 impl Outbound {
     /// Connects under these rules, with the secrets that the node has at the time.
     pub fn new(rules: AddressRules, shared: Arc<SharedState>) -> Self {
-        Self { rules: Arc::new(rules), own_addresses: Arc::default(), shared }
+        Self { rules: Arc::new(rules), sealing_key: None, own_addresses: Arc::default(), shared }
+    }
+
+    /// The same with the key of `access.key_file`.
+    pub fn with_sealing_key(self, key: Option<SealingKey>) -> Self {
+        Self { sealing_key: key.map(Arc::new), ..self }
+    }
+
+    /// The key of `access.key_file`.
+    pub fn sealing_key(&self) -> Option<&SealingKey> {
+        self.sealing_key.as_deref()
+    }
+
+    /// The addresses of [`Outbound::set_own_addresses`].
+    pub fn own_addresses(&self) -> Vec<SocketAddr> {
+        self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Sets the HTTP and cluster addresses of all nodes. They are never called. An unspecified address stands for all
@@ -77,6 +94,11 @@ impl Outbound {
     /// A [`Failure`] of the class `Misconfigured` if the file is missing or empty.
     pub fn secret(&self, name: &SecretName) -> Result<SecretValue, Failure> {
         let (files, name) = (self.shared.secrets(), name.as_str());
+        if name.starts_with(SEALED_PREFIX) {
+            let wrong =
+                || Failure::misconfigured("`access.key_file` of this node does not open a stored secret");
+            return self.sealing_key().and_then(|key| key.open(name)).map(SecretValue).ok_or_else(wrong);
+        }
         let missing = || format!("there is no file \"{name}\" in `access.secrets_dir`, or it is empty");
         files
             .get(name)

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::check_secret_name;
 use crate::integration::failure::InvalidSetting;
+use crate::integration::sealing::SEALED_PREFIX;
 
-/// The name of a file in `access.secrets_dir`. It cannot lead out of that directory.
+/// The name of a file in `access.secrets_dir`, or a sealed secret. It cannot lead out of that directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct SecretName(String);
@@ -17,6 +18,9 @@ impl TryFrom<String> for SecretName {
     type Error = &'static str;
 
     fn try_from(name: String) -> Result<Self, Self::Error> {
+        if name.starts_with(SEALED_PREFIX) {
+            return Ok(Self(name));
+        }
         // The error does not repeat the name: somebody may have written the secret in its place.
         check_secret_name(&name).map_err(|_| "expected the plain name of a file in `access.secrets_dir`")?;
         Ok(Self(name))

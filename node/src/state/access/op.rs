@@ -24,6 +24,8 @@ pub enum AccessKind {
     Login = 7,
     /// Data that authenticates a client. Only session groups have these rows.
     Credential = 8,
+    /// An integration.
+    Integration = 9,
 }
 
 impl AccessKind {
@@ -36,16 +38,25 @@ impl AccessKind {
         Self::try_from(i32::from(byte)).ok()
     }
 
-    /// Whether rows of this kind are part of the policy for clients.
+    /// Whether rows of this kind change how the messages of clients are treated.
     pub(super) fn concerns_clients(self) -> bool {
-        matches!(self, Self::Setting | Self::Provider | Self::Role | Self::CertificateRule | Self::Block)
+        matches!(
+            self,
+            Self::Setting
+                | Self::Provider
+                | Self::Role
+                | Self::CertificateRule
+                | Self::Block
+                | Self::Integration
+        )
     }
 
     /// Number of rows that a group keeps.
-    pub(super) fn rows_max(self) -> usize {
+    pub fn rows_max(self) -> usize {
         match self {
             Self::Provider => 16,
             Self::Setting => 64,
+            Self::Integration => 128,
             Self::Role => 4_096,
             Self::CertificateRule | Self::Administrator | Self::Token | Self::Login => 1_000,
             Self::Block => 10_000,
@@ -63,6 +74,7 @@ impl AccessKind {
         match self {
             Self::Provider => 16 * 1024,
             Self::Role => 64 * 1024,
+            Self::Integration => 32 * 1024,
             _ => 4 * 1024,
         }
     }

@@ -61,6 +61,7 @@ impl Sessions {
     pub fn apply(&mut self, stamp: u64, op: &Kind, changes: &mut Changes) -> Outcome {
         match op {
             Kind::Attach(op) => self.attach(stamp, op, changes),
+            Kind::Configure(op) => self.configure(stamp, op, changes),
             Kind::Detach(op) => self.detach(stamp, op, changes),
             Kind::Subscribe(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
                 this.subscribe(op, changes);
@@ -269,7 +270,7 @@ impl Sessions {
         })
     }
 
-    fn disconnect(&mut self, stamp: u64, id: &str, changes: &mut Changes) {
+    pub(super) fn disconnect(&mut self, stamp: u64, id: &str, changes: &mut Changes) {
         self.totals.connected -= 1;
         let core = &mut self.session(id).core;
         core.owner = None;
@@ -356,7 +357,7 @@ impl Sessions {
     }
 
     /// Replaces a window. Of its replays only those that have changed are written.
-    fn set_window(&mut self, id: &str, mut window: Window, changes: &mut Changes) {
+    pub(super) fn set_window(&mut self, id: &str, mut window: Window, changes: &mut Changes) {
         let stored = std::mem::take(&mut self.session(id).window.retained_replays);
         for done in stored.iter().take_while(|replay| replay.number < window.replays_from) {
             changes.delete(key::replay(id, done.number));
@@ -370,7 +371,7 @@ impl Sessions {
     }
 
     /// Gives a session that follows the tail vector of its worker a cursor of its own.
-    fn freeze_tail(&mut self, id: &str, changes: &mut Changes) {
+    pub(super) fn freeze_tail(&mut self, id: &str, changes: &mut Changes) {
         let record = self.sessions.get_mut(id).expect("the caller looked it up");
         let (true, Some(owner)) = (record.window.follows_tail, record.core.owner) else { return };
         record.window.follows_tail = false;
@@ -401,7 +402,7 @@ impl Sessions {
     }
 
     /// Removes a session. Its will is published, and it leaves its shared subscriptions.
-    fn end_session(&mut self, id: &str, changes: &mut Changes) {
+    pub(super) fn end_session(&mut self, id: &str, changes: &mut Changes) {
         self.remove_deadlines(id);
         let Some(record) = self.sessions.remove(id) else { return };
         self.totals.remove(&record);

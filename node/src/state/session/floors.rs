@@ -31,7 +31,8 @@ impl FloorSearch {
             for record in group.sessions_after(self.after.as_deref()).take(max - looked) {
                 looked += 1;
                 last = Some(&record.core.client_id);
-                if record.core.durable() {
+                // The caller has the floors of integrations, whose backlog is limited.
+                if record.core.durable() && record.core.configured == 0 {
                     lower_for_session(group, record, route, &mut self.floors);
                 }
             }

@@ -4,6 +4,7 @@ mod floors;
 mod lag;
 mod merge;
 mod load;
+mod integration;
 mod apply;
 mod outcome;
 mod subscription_change;
@@ -21,6 +22,7 @@ mod tests;
 
 pub use apply::Sessions;
 pub use floors::FloorSearch;
+pub use integration::cursor;
 pub use lag::{Backlog, BacklogCount, SLOW_BEHIND};
 pub use merge::by_client_id;
 pub use outcome::{Attached, Outcome};

@@ -19,7 +19,7 @@ pub struct Ops {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Op {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21")]
     pub kind: Option<Kind>,
 }
 
@@ -83,6 +83,9 @@ pub enum Kind {
     /// Changes of credentials.
     #[prost(message, tag = "16")]
     Access(AccessOp),
+    /// A version of the row of an integration.
+    #[prost(message, tag = "21")]
+    Configure(Configure),
 }
 
 /// A CONNECT. MQTT 5.0, 3.1.
@@ -282,6 +285,60 @@ pub enum SubscriptionOutcome {
     Unavailable,
     /// Some nodes have an earlier version.
     FeatureLevel,
+}
+
+/// Applies a version of the row of an integration to its session.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Configure {
+    /// Client Identifier of the session.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Version of the row.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// Version with which the row began.
+    #[prost(uint64, tag = "3")]
+    pub created: u64,
+    /// All subscriptions, in byte order of their filters.
+    #[prost(message, repeated, tag = "4")]
+    pub subscriptions: Vec<ConfiguredFilter>,
+    /// Offset of each partition, in their order. It counts where the session has no cursor.
+    #[prost(message, repeated, tag = "5")]
+    pub starts: Vec<Position>,
+    /// Whether new filters get the retained messages.
+    #[prost(bool, tag = "6")]
+    pub retained: bool,
+    /// Commands of operators, in their order.
+    #[prost(message, repeated, tag = "7")]
+    pub cursor_changes: Vec<CursorChange>,
+}
+
+/// A subscription of an integration.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ConfiguredFilter {
+    /// Topic Filter.
+    #[prost(string, tag = "1")]
+    pub filter: String,
+    /// Subscription options byte. MQTT 5.0, 3.8.3.1.
+    #[prost(uint32, tag = "2")]
+    pub options: u32,
+    /// The only partition that it reads; `None`: all.
+    #[prost(uint32, optional, tag = "3")]
+    pub partition: Option<u32>,
+}
+
+/// A change of the cursor of an integration.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct CursorChange {
+    /// Version of the row before the command. A session with a later one has carried it out.
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+    /// New positions. Unfinished messages of their partitions are forgotten.
+    #[prost(message, repeated, tag = "2")]
+    pub seek: Vec<Position>,
+    /// An unfinished message that is forgotten.
+    #[prost(message, optional, tag = "3")]
+    pub skip: Option<Position>,
 }
 
 /// Cursor and window, replaced as a whole.

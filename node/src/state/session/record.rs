@@ -303,6 +303,9 @@ pub struct Core {
     /// The last refused incoming QoS 2 messages, oldest first.
     #[prost(message, repeated, tag = "15")]
     pub refused: Vec<Refusal>,
+    /// Version of the row that the session of an integration has applied. Sessions of clients have 0.
+    #[prost(uint64, tag = "30")]
+    pub configured: u64,
     /// Lifecycle events that were wanted at the last CONNECT.
     #[prost(message, optional, boxed, tag = "20")]
     pub events: Option<Box<WantedEvents>>,

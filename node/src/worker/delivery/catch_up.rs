@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
 
+use super::feed::{count_expired, count_lost};
 use super::resend::send_resends;
 use super::retained_replay::replay_retained;
 use super::{Delivery, Offer};
@@ -54,7 +55,7 @@ impl CatchUp {
         if !send_resends(conns, delivery, slot) || !self.send_assigned(conns, delivery, slot) {
             return;
         }
-        if conns.session_at(slot).is_some_and(|session| session.outbound.log_replays().next().is_some()) {
+        if conns.session_at(slot).is_some_and(|session| session.ordered_replays().next().is_some()) {
             return replay_retained(conns, delivery, slot);
         }
         let mut budget = TURN_MESSAGES_MAX;
@@ -135,6 +136,7 @@ fn deliver_entry(
         let Some(receiver) = receiver_in_slot(conns, slot, &record, position) else { continue };
         let Some(expiry) = conns.env.expiry_left(&record, entry.stamp.get()) else {
             message_dropped(conns, slot, Dropped::Expired, record.topic);
+            count_expired(conns, slot);
             continue;
         };
         delivery.encoded.clear();
@@ -184,7 +186,7 @@ pub(in crate::worker) fn log_read(
     lag.reading = false;
     let (mut next, requested_to) = (lag.next, lag.requested_to);
     if answer.truncated > next {
-        conns.env.counters.lost_to_retention(answer.truncated - next);
+        count_lost(conns, key.slot, partition, next..answer.truncated);
         add_drops(conns, key.slot, Dropped::RetentionGap, answer.truncated - next);
         if !durable {
             // The hard limit of retention applies. The client notices the gap, because its session ends.

@@ -4,6 +4,7 @@
 use holdfast_codec::{Ack, AckKind, PacketId, Qos, ReasonCode, SubscribeOptions, encode_ack};
 
 use super::Delivery;
+use super::feed::{self, FeedRecord};
 use crate::channel::ConnectionKey;
 use crate::message::{Records, records};
 use crate::metrics::Dropped;
@@ -177,7 +178,7 @@ impl Delivery {
         let Some(source) = flight.source.take() else { return };
         flight.step = Step::Published;
         let (exactly_once, retained) = (flight.exactly_once, flight.retained.is_some());
-        let position = LogPosition::new(flight.partition, u64::MAX);
+        let (position, offset) = (LogPosition::new(flight.partition, u64::MAX), flight.offset);
         let options = SubscribeOptions::from_u8(flight.options).ok();
         let (mut found, stamp) = match &source {
             Source::Entry(entry) => {
@@ -205,6 +206,11 @@ impl Delivery {
                 return self.finish_flight(conns, key, packet_id);
             }
         };
+        let session = conns.open_session(key);
+        if session.client.feed().is_some() {
+            let position = LogPosition { offset, ..position };
+            return feed::pass(session, packet_id, FeedRecord { record: &record, position, stamp, expiry });
+        }
         let receiver = receiver_in_slot(conns, key.slot, &record, position);
         let ids = receiver.as_ref().map_or_else(Default::default, |receiver| receiver.ids.clone());
         let as_published = match options {

@@ -24,8 +24,7 @@ pub(in crate::worker) fn hold_newer_messages(conns: &mut Connections, delivery: 
     let route = conns.env.context.route;
     let Some(session) = conns.session_at(slot) else { return };
     let covers: Vec<_> = session
-        .outbound
-        .log_replays()
+        .ordered_replays()
         .filter_map(|replay| Some(route.covers(session.subscription(&replay.filter)?.plain())))
         .collect();
     for partition in route.all_partitions().map(Partition::get) {

@@ -8,6 +8,7 @@ mod log_replay;
 mod assigned;
 mod catch_up;
 mod restore;
+mod feed;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -158,6 +159,9 @@ impl Delivery {
         }
         if receiver.no_local && session.publisher == record.publisher {
             return Offer::Done;
+        }
+        if session.client.feed().is_some() {
+            return feed::offer(conns, receiver.slot, message);
         }
         let qos = receiver.qos.min(record.qos);
         let limited = !total_allows || !session.client.may_send(now);

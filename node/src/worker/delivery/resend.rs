@@ -8,6 +8,7 @@ use holdfast_codec::{PacketId, ReasonCode};
 use holdfast_log::Entry;
 
 use super::Delivery;
+use super::feed::count_lost;
 use super::flight::send_pubrel;
 use super::log_replay::with_position;
 use crate::channel::{
@@ -74,7 +75,7 @@ pub(in crate::worker) fn resends_read(
             None => match &flight.retained {
                 // Its entry was truncated, but it may still be the retained message of the topic.
                 Some(topic) => retained.push((flight.packet_id, topic.to_string(), flight.offset)),
-                None => missing.push(flight.packet_id),
+                None => missing.push((flight.packet_id, flight.offset)),
             },
         }
     }
@@ -85,9 +86,9 @@ pub(in crate::worker) fn resends_read(
         let scan = RetainedScan { from, filter, below, after: RetainedPosition::default() };
         conns.env.out.requests.push(Request::Retained(Box::new(scan)));
     }
-    for packet_id in missing {
+    for (packet_id, offset) in missing {
         // Truncated by a hard limit.
-        conns.env.counters.lost_to_retention(1);
+        count_lost(conns, key.slot, answer.partition.get(), offset..offset + 1);
         delivery.complete_without_message(conns, key, packet_id);
     }
     conns.schedule_catch_up(key.slot);

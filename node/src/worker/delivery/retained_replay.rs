@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 
+use super::feed::{self, FeedRecord};
 use super::log_replay::request_log_page;
 use super::resend::resend_retained;
-use super::{Delivery, start_flight};
+use super::{Delivery, Offer, start_flight};
 use crate::channel::{Request, RetainedHit, RetainedPage, RetainedScan};
 use crate::history::HistoryPosition;
 use crate::message::Record;
 use crate::session::{Flight, Source, Step};
 use crate::worker::connections::Connections;
 use crate::worker::encoded::PublishForm;
+use crate::worker::origin::LogPosition;
 
 /// Tag of pages for new subscriptions, with a number in the low bits. Without it the page is for a message that is sent
 /// again, and the tag is its Packet Identifier.
@@ -116,6 +118,11 @@ fn send_retained(
     }
     let Some(expiry) = conns.env.expiry_left(&record, hit.stamp) else { return true };
     let session = conns.session_at(slot).expect("it was there before");
+    if session.client.feed().is_some() {
+        let (position, stamp) = (LogPosition::new(hit.partition.get(), hit.offset), hit.stamp);
+        return feed::start(conns, slot, FeedRecord { record: &record, position, stamp, expiry }, true)
+            == Offer::Done;
+    }
     let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
     if let Some(packet_id) = packet_id {
         let flight = Flight {

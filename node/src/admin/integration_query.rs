@@ -1,0 +1,80 @@
+//! Queries about integrations, and the part of the HTTP server's state that belongs to them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{Notify, oneshot};
+
+use super::publish_outcome::PublishReply;
+use crate::access::Policy;
+use crate::integration::assignment::StartRun;
+use crate::integration::outbound::Outbound;
+use crate::integration::row::MessagePosition;
+use crate::integration::status::Status;
+
+/// A query to the hub about integrations.
+#[derive(Debug)]
+pub enum IntegrationQuery {
+    /// The integration thread has started, and takes runs through this channel.
+    ThreadStarted(UnboundedSender<StartRun>),
+    /// Store a dead letter or a reply.
+    Publish {
+        /// The encoded record.
+        record: Vec<u8>,
+        /// Channel for the reply.
+        reply: PublishReply,
+    },
+    /// The status of integrations on this node.
+    Status {
+        /// Only this integration.
+        name: Option<String>,
+        /// Channel for the reply, by name.
+        reply: oneshot::Sender<BTreeMap<String, Status>>,
+    },
+    /// Facts that a change of an integration depends on.
+    Facts {
+        /// Name of the integration, which need not exist.
+        name: String,
+        /// Channel for the reply.
+        reply: oneshot::Sender<IntegrationFacts>,
+    },
+}
+
+/// Facts that a change of an integration depends on.
+#[derive(Debug, Default)]
+pub struct IntegrationFacts {
+    /// Whether this node leads the meta group.
+    pub leads_meta: bool,
+    /// The roles in force.
+    pub policy: Option<Arc<Policy>>,
+    /// Version of the row that the session has applied; `None`: there is no session.
+    pub configured: Option<u64>,
+    /// Unfinished messages of the session.
+    pub unfinished: Vec<MessagePosition>,
+}
+
+/// State of the HTTP server for integrations.
+#[derive(Debug, Default)]
+pub struct IntegrationSetup {
+    /// `integrations.dir`.
+    pub dir: Option<PathBuf>,
+    /// HTTP and cluster address of this node.
+    pub addresses: Vec<SocketAddr>,
+    /// Opens connections to targets, from when the store is open.
+    pub outbound: OnceLock<Outbound>,
+    /// Notified when the files are to be read at once.
+    pub reload: Notify,
+    /// The files as they were read last. `None`: they were not read.
+    pub files: Mutex<Option<FileDigests>>,
+    /// Nodes whose files differed from the rows at the last check.
+    pub differing: Mutex<Vec<u64>>,
+    /// Whether the first check has ended.
+    pub checked: AtomicBool,
+}
+
+/// Digest of the settings in each file, by the name of the integration. `None`: the file is invalid.
+pub type FileDigests = BTreeMap<String, Option<u64>>;

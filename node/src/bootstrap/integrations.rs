@@ -1,0 +1,94 @@
+//! Start and stop of the integration thread.
+
+use std::io::{Error, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{mpsc, watch};
+
+use super::NodeError;
+use super::access::AccessFileError;
+use super::threads::{Failed, NodeChannels, named};
+use crate::admin::{IntegrationQuery, IntegrationSetup, Query};
+use crate::channel::Request;
+use crate::config::Config;
+use crate::integration::outbound::{AddressRules, Outbound};
+use crate::integration::sealing::{KEY_BYTES_MIN, SealingKey};
+use crate::runner::{RunnerContext, run_thread};
+use crate::shared_state::SharedState;
+
+/// Time for which the listeners wait for the integrations of the files.
+const FILES_MAX: Duration = Duration::from_secs(5);
+
+/// The integration thread.
+pub(super) struct IntegrationThread {
+    setup: Arc<IntegrationSetup>,
+    stopping: watch::Sender<bool>,
+    thread: JoinHandle<()>,
+}
+
+impl IntegrationThread {
+    /// Starts the thread, and tells the hub of it.
+    ///
+    /// # Errors
+    /// [`NodeError`] if `access.key_file` cannot be used or the thread cannot be started. The caller ends the process.
+    pub(super) fn start(
+        config: &Config,
+        setup: Arc<IntegrationSetup>,
+        channels: &NodeChannels,
+        shared: &Arc<SharedState>,
+        failed: &Failed,
+    ) -> Result<Self, NodeError> {
+        let own = config.integrations.clone();
+        let rules = AddressRules { allowed: own.targets_allowed, denied: own.targets_denied };
+        let key = config.access.key_file.as_deref().map(read_key).transpose()?;
+        let outbound = Outbound::new(rules, Arc::clone(shared)).with_sealing_key(key);
+        outbound.set_own_addresses(setup.addresses.clone());
+        setup.outbound.get_or_init(|| outbound.clone());
+        let (stopping, (sender, starts)) = (watch::Sender::new(false), mpsc::unbounded_channel());
+        let context = RunnerContext {
+            hub: Arc::clone(&channels.inbox),
+            workers: channels.workers.clone(),
+            clock: Arc::clone(&channels.clock),
+            outbound,
+            stopping: stopping.subscribe(),
+        };
+        let failed = Arc::clone(failed);
+        let thread = named("integration", move || {
+            run_thread(context, starts).unwrap_or_else(|error| failed(NodeError::Thread(error)));
+        })?;
+        channels.inbox.send_one(Request::Query(Query::Integration(IntegrationQuery::ThreadStarted(sender))));
+        Ok(Self { setup, stopping, thread })
+    }
+
+    /// Reads `integrations.dir` at once.
+    pub(super) fn check_files(&self) {
+        self.setup.reload.notify_one();
+    }
+
+    /// Reads `integrations.dir` for the first time and waits for it, so that a new integration gets the first message.
+    pub(super) fn load_files(&self) {
+        self.check_files();
+        let end = Instant::now() + FILES_MAX;
+        while self.setup.dir.is_some() && !self.setup.checked.load(Ordering::Acquire) && Instant::now() < end
+        {
+            std::thread::park_timeout(Duration::from_millis(5));
+        }
+    }
+
+    /// Ends all runs and the thread, within a second. Workers and hub must still run: they commit the last windows.
+    pub(super) fn finish(self) {
+        self.stopping.send_replace(true);
+        // A thread that panicked has ended as well.
+        let _ = self.thread.join();
+    }
+}
+
+fn read_key(path: &Path) -> Result<SealingKey, AccessFileError> {
+    let short = || Error::new(ErrorKind::InvalidData, format!("a key has at least {KEY_BYTES_MIN} bytes"));
+    let key = std::fs::read(path).and_then(|content| SealingKey::new(&content).ok_or_else(short));
+    key.map_err(|source| AccessFileError::Read { path: path.to_owned(), source })
+}

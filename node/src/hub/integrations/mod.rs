@@ -1,0 +1,161 @@
+//! Integrations on this node: their rows in force, their runs, and their status.
+
+mod supervisor;
+mod backlog;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::Hub;
+use super::group_time::{Now, millis};
+use super::groups::Groups;
+use super::on_commit::OnApplied;
+use super::proposals::ProposalQueue;
+use crate::admin::{IntegrationFacts, IntegrationQuery, PublishOutcome};
+use crate::demand::IntegrationDemand;
+use crate::integration::assignment::StartRun;
+use crate::integration::row::{MessagePosition, client_id};
+use crate::integration::status::Status;
+use crate::message::Record;
+use crate::routing::META;
+use crate::shared_state::SharedState;
+use crate::state::access::{AccessKind, AccessTable};
+use crate::state::session::op::{Forget, Kind};
+use backlog::{Backlog, EndSamples, session, sessions};
+use supervisor::{Supervisor, SupervisorContext};
+
+/// Interval between two updates of rates and gauges.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// All integrations, as this node knows them.
+#[derive(Debug, Default)]
+pub(super) struct Integrations {
+    supervisors: BTreeMap<String, Supervisor>,
+    /// Channel to the integration thread; `None` before its start.
+    thread: Option<UnboundedSender<StartRun>>,
+    /// End of the lease of this node by the monotonic clock, ms.
+    lease_end: Arc<AtomicU64>,
+    samples: EndSamples,
+    sampled_at: Duration,
+}
+
+impl Integrations {
+    /// Follows the rows of the meta group. Runs of changed integrations start no request from now on.
+    pub(super) fn load(&mut self, table: &AccessTable, shared: &SharedState) {
+        for (name, _) in table.rows_of(AccessKind::Integration, Bound::Unbounded) {
+            self.supervisors.entry(name.to_owned()).or_insert_with(|| Supervisor::new(name));
+        }
+        self.supervisors.values_mut().for_each(|one| one.load(table));
+        let mut demand = IntegrationDemand::default();
+        for settings in self.supervisors.values().filter_map(Supervisor::settings) {
+            let filters = || settings.filters.iter().map(|(filter, _)| filter.clone());
+            demand.names.extend(filters().filter(|_| settings.needs_names()));
+            demand.copies.extend(filters().filter(|_| settings.forwards_qos0));
+            demand.events = demand.events.or(settings.events.unwrap_or_default());
+        }
+        shared.demand().set_integrations(demand);
+    }
+
+    /// Whether a change of an integration is not in force on this node yet.
+    pub(super) fn is_changing(&self) -> bool {
+        self.supervisors.values().any(Supervisor::is_changing)
+    }
+
+    /// The lowest offset of each partition that integrations keep from retention. `now` is group time, ms.
+    pub(super) fn floors(&self, now: u64, groups: &Groups) -> Vec<u64> {
+        let mut floors = vec![u64::MAX; usize::from(groups.route.partitions())];
+        for (name, record) in groups.route.all_session_groups().flat_map(|group| sessions(groups, group)) {
+            let settings = self.supervisors.get(name).and_then(Supervisor::settings);
+            Backlog::of(&record.core.client_id, groups).lower(&mut floors, settings, now, groups);
+        }
+        floors
+    }
+
+    fn sample(&mut self, now: Now, groups: &Groups) {
+        let passed = now.monotonic - std::mem::replace(&mut self.sampled_at, now.monotonic);
+        self.samples.add(now.group, &groups.machines.next_offsets);
+        self.supervisors.values_mut().for_each(|one| one.sample(now, passed, groups, &self.samples));
+    }
+
+    fn statuses(&self, only: Option<&str>, now: Now, groups: &Groups) -> BTreeMap<String, Status> {
+        let wanted = self.supervisors.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
+        let statuses = wanted.map(|(name, one)| {
+            let mut status = one.status.lock().clone();
+            status.progress = one.progress(now, groups, &self.samples);
+            (name.clone(), status)
+        });
+        statuses.collect()
+    }
+}
+
+/// Starts and stops runs, once in each turn of the hub.
+pub(super) fn advance(hub: &mut Hub) {
+    let Hub { access, groups, peers, serving, lease, clock, workers, .. } = hub;
+    let (own, now) = (&mut access.integrations, clock.now());
+    let lease_end = lease.remaining(now.monotonic).map_or(u64::MAX, |left| millis(now.monotonic + left));
+    own.lease_end.store(lease_end, Ordering::Release);
+    let mut serving = serving.as_mut().filter(|_| lease.serving());
+    if now.monotonic >= own.sampled_at + SAMPLE_INTERVAL {
+        own.sample(now, groups);
+        if let Some(serving) = &mut serving {
+            forget_deleted(groups, &mut serving.proposals);
+        }
+    }
+    let (thread, lease_end) = (own.thread.as_ref(), &own.lease_end);
+    let mut context = SupervisorContext { now: now.monotonic, groups, peers, serving, thread, lease_end };
+    own.supervisors.retain(|_, one| {
+        if one.advance(&mut context) {
+            // The next turn sends the proposal.
+            workers.wake_hub();
+        }
+        one.configuration.is_some() || one.is_changing()
+    });
+}
+
+/// Removes the sessions of deleted integrations from the groups that this node leads.
+fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
+    // The version of a row is an index of the meta group. A replica below it does not know the row yet.
+    let known = groups.engine.status(META).map_or(0, |status| status.applied.get());
+    for group in groups.route.all_session_groups().filter(|group| groups.leads(*group)) {
+        for (name, record) in sessions(groups, group) {
+            let exists = groups.meta().access().get(AccessKind::Integration, name).is_some();
+            if !exists && record.core.configured <= known {
+                let client_id = record.core.client_id.clone();
+                proposals.push_op(group, Kind::Forget(Forget { client_id }), OnApplied::Nothing);
+            }
+        }
+    }
+}
+
+/// Answers a query. The receiver of a reply may have given up.
+pub(super) fn answer(hub: &mut Hub, query: IntegrationQuery) {
+    let (own, groups) = (&mut hub.access.integrations, &hub.groups);
+    match query {
+        IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
+        IntegrationQuery::Publish { record, reply } => match (&mut hub.serving, Record::decode(&record)) {
+            _ if hub.maintenance.space.refuses_writes() => drop(reply.send(PublishOutcome::Full)),
+            (Some(serving), Some((record, _))) => serving.proposals.push_own_record(&record, reply, groups),
+            _ => drop(reply.send(PublishOutcome::NotServing)),
+        },
+        IntegrationQuery::Status { name, reply } => {
+            drop(reply.send(own.statuses(name.as_deref(), hub.clock.now(), groups)));
+        }
+        IntegrationQuery::Facts { name, reply } => {
+            let record = session(groups, &client_id(&name));
+            let flights = record.iter().flat_map(|record| &record.window.flights);
+            let unfinished =
+                flights.map(|one| MessagePosition { partition: one.partition, offset: one.offset });
+            drop(reply.send(IntegrationFacts {
+                leads_meta: groups.leads(META),
+                policy: groups.leaders.shared().policy(),
+                configured: record.map(|record| record.core.configured),
+                unfinished: unfinished.collect(),
+            }));
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! The row of an integration in the meta group: its settings, and the commands of operators.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// Start of the client ids of integrations. No client may use it.
+pub const CLIENT_ID_PREFIX: &str = "$integration/";
+
+/// Client id of the session of an integration. Dead letters that are sent again have it as their topic.
+pub fn client_id(name: &str) -> String {
+    format!("{CLIENT_ID_PREFIX}{name}")
+}
+
+/// The JSON document of the row.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct IntegrationRow {
+    /// The settings as the operator wrote them, with sealed secrets.
+    pub settings: Map<String, Value>,
+    /// Whether a file in `integrations.dir` has the settings.
+    pub in_file: bool,
+    /// Whether an operator has paused it.
+    pub paused: bool,
+    /// Offset of each partition at which it begins to read, unless it has a cursor there.
+    pub starts: Vec<u64>,
+    /// Commands that its session may not have carried out yet, by the version of the row before each.
+    pub commands: BTreeMap<u64, CursorCommand>,
+}
+
+/// A change of the cursor by an operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CursorCommand {
+    /// Continue at these offsets, by partition.
+    Seek(BTreeMap<u32, u64>),
+    /// Finish one message without sending it.
+    Skip(MessagePosition),
+}
+
+/// Position of a message in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MessagePosition {
+    /// Number of the partition.
+    pub partition: u32,
+    /// Offset in the partition.
+    pub offset: u64,
+}

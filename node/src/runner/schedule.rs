@@ -1,0 +1,295 @@
+//! The scheduler of an integration: order, batches and retries. It is pure: messages, results and time go in, requests
+//! come out. Times are those of the monotonic clock.
+//!
+//! Invariant: an ordering key is in one request, or delayed, or ready; its messages leave in the order of their arrival.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::time::Duration;
+
+use foldhash::fast::RandomState;
+
+use crate::integration::failure::{Failure, FailureKind};
+use crate::integration::settings::{DeadLetterAction, ScheduleSettings};
+use crate::routing::hash;
+
+#[cfg(test)]
+mod tests;
+
+/// Longest delay that a target can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
+/// Time after which attempts count although the target has taken no other message, if no other key waits.
+const ALONE_MAX: Duration = Duration::from_secs(3_600);
+
+/// A message in the scheduler.
+#[derive(Debug)]
+pub(super) struct Item<T> {
+    pub(super) message: T,
+    /// Hash of its ordering key. Keys with the same hash share their order, which does no harm.
+    key: u64,
+    bytes: usize,
+    arrived: Duration,
+    pub(super) expires_at: Option<Duration>,
+    /// Size of the largest batch that it may join. A failure halves it.
+    batch_max: usize,
+    attempts: Option<Box<Attempts>>,
+}
+
+/// Failed requests that had only one message.
+#[derive(Debug)]
+struct Attempts {
+    all: u32,
+    /// Those before which the target had taken another message.
+    counted: u32,
+    first_at: Duration,
+    /// Successful requests of the integration at the last attempt.
+    successes: Option<u64>,
+}
+
+impl<T> Item<T> {
+    pub(super) fn new(message: T, key: u64, bytes: usize, arrived: Duration) -> Self {
+        Self { message, key, bytes, arrived, expires_at: None, batch_max: usize::MAX, attempts: None }
+    }
+
+    /// Failed requests that had only this message.
+    pub(super) fn attempts(&self) -> u32 {
+        self.attempts.as_ref().map_or(0, |attempts| attempts.all)
+    }
+}
+
+/// A batch for the target. The caller gives it back with its result.
+#[derive(Debug)]
+pub(super) struct Request<T> {
+    /// At least one message. Those of one key follow each other.
+    pub(super) items: Vec<Item<T>>,
+    /// Whether it tries a target that has failed.
+    is_probe: bool,
+}
+
+/// A failure of the target as a whole.
+#[derive(Debug, Default)]
+struct Outage {
+    failures: u32,
+    probe_at: Duration,
+    is_probing: bool,
+}
+
+/// The scheduler of one run.
+#[derive(Debug)]
+pub(super) struct Scheduler<T> {
+    settings: ScheduleSettings,
+    /// Waiting messages of each key. A key in a request has a queue too, which may be empty.
+    queues: HashMap<u64, VecDeque<Item<T>>, RandomState>,
+    ready: VecDeque<u64>,
+    delayed: BTreeSet<(Duration, u64)>,
+    under_way: usize,
+    successes: u64,
+    outage: Option<Outage>,
+    /// A dead letter holds the integration.
+    is_stopped: bool,
+    /// State of the jitter.
+    random: u64,
+    /// Messages that have expired. The caller takes them.
+    pub(super) expired: Vec<T>,
+}
+
+impl<T> Scheduler<T> {
+    pub(super) fn new(settings: ScheduleSettings, seed: u64) -> Self {
+        Self {
+            settings,
+            queues: HashMap::default(),
+            ready: VecDeque::new(),
+            delayed: BTreeSet::new(),
+            under_way: 0,
+            successes: 0,
+            outage: None,
+            is_stopped: false,
+            random: seed,
+            expired: Vec::new(),
+        }
+    }
+
+    /// Adds a message behind the others of its key.
+    pub(super) fn push(&mut self, item: Item<T>) {
+        let queue = self.queues.entry(item.key).or_insert_with(|| {
+            self.ready.push_back(item.key);
+            VecDeque::with_capacity(1)
+        });
+        queue.push_back(item);
+    }
+
+    /// The next request that may start now.
+    pub(super) fn next_request(&mut self, now: Duration) -> Option<Request<T>> {
+        while self.delayed.first().is_some_and(|(due, _)| *due <= now) {
+            self.ready.push_front(self.delayed.pop_first()?.1);
+        }
+        self.ready_at().filter(|at| *at <= now)?;
+        let items = Some(self.take_batch(now)).filter(|items| !items.is_empty())?;
+        self.under_way += 1;
+        if let Some(outage) = &mut self.outage {
+            outage.is_probing = true;
+        }
+        Some(Request { items, is_probe: self.outage.is_some() })
+    }
+
+    /// Time at which [`Scheduler::next_request`] is due, unless a message or a result comes before.
+    pub(super) fn wake_at(&self) -> Option<Duration> {
+        self.delayed.first().map(|(due, _)| *due).into_iter().chain(self.ready_at()).min()
+    }
+
+    /// Time of the next attempt after a failure; `None`: no message waits for one.
+    pub(super) fn retry_at(&self) -> Option<Duration> {
+        let probe_at = self.outage.as_ref().map(|outage| outage.probe_at);
+        probe_at.or(self.delayed.first().map(|(due, _)| *due))
+    }
+
+    /// Time from which the ready keys may be sent; `None`: there are none, or no request may start.
+    fn ready_at(&self) -> Option<Duration> {
+        let ScheduleSettings { concurrency, messages_max, bytes_max, wait, .. } = self.settings;
+        if self.is_stopped || self.ready.is_empty() || self.under_way >= concurrency {
+            return None;
+        }
+        if let Some(outage) = &self.outage {
+            return (!outage.is_probing).then_some(outage.probe_at);
+        }
+        let (mut bytes, mut oldest) = (0, Duration::MAX);
+        for (count, item) in (1..).zip(self.ready.iter().flat_map(|key| &self.queues[key])) {
+            bytes += item.bytes;
+            oldest = oldest.min(item.arrived);
+            if wait.is_zero() || count >= messages_max || bytes >= bytes_max || item.batch_max < messages_max
+            {
+                return Some(Duration::ZERO);
+            }
+        }
+        Some(oldest + wait)
+    }
+
+    fn take_batch(&mut self, now: Duration) -> Vec<Item<T>> {
+        let (mut items, mut bytes, mut limit) = (Vec::new(), 0, self.settings.messages_max);
+        while let Some(key) = self.ready.pop_front() {
+            let queue = self.queues.get_mut(&key).expect("a ready key has a queue");
+            let before = items.len();
+            while let Some(item) = queue.front() {
+                let fits =
+                    items.len() < limit.min(item.batch_max) && bytes + item.bytes <= self.settings.bytes_max;
+                if item.expires_at.is_some_and(|at| at <= now) {
+                    self.expired.extend(queue.pop_front().map(|item| item.message));
+                } else if fits || items.is_empty() {
+                    bytes += item.bytes;
+                    limit = limit.min(item.batch_max);
+                    items.extend(queue.pop_front());
+                } else {
+                    if items.len() == before {
+                        self.ready.push_front(key);
+                    }
+                    return items;
+                }
+            }
+            if items.len() == before {
+                self.queues.remove(&key);
+            }
+        }
+        items
+    }
+
+    /// The target has taken the messages of a request.
+    pub(super) fn succeeded(&mut self, request: &Request<T>) {
+        self.under_way -= 1;
+        self.successes += 1;
+        self.outage.take_if(|_| request.is_probe);
+        for same in request.items.chunk_by(|one, other| one.key == other.key) {
+            self.release(same[0].key);
+        }
+    }
+
+    /// A request has failed. Returns its message if that is a dead letter now.
+    pub(super) fn failed(
+        &mut self,
+        request: Request<T>,
+        failure: &Failure,
+        now: Duration,
+    ) -> Option<Item<T>> {
+        let Request { mut items, is_probe } = request;
+        self.under_way -= 1;
+        if matches!(failure.kind, FailureKind::Unavailable | FailureKind::Misconfigured) {
+            self.target_failed(is_probe, failure, now);
+            // Another key makes the next probe, in case this one causes the failure.
+            let keys = self.put_back(items);
+            self.ready.extend(keys);
+            return None;
+        }
+        self.outage.take_if(|_| is_probe);
+        if items.len() == 1 {
+            return self.message_failed(items.pop()?, failure, now);
+        }
+        let half = items.len().div_ceil(2);
+        items.iter_mut().for_each(|item| item.batch_max = half);
+        self.put_back(items).into_iter().rev().for_each(|key| self.ready.push_front(key));
+        None
+    }
+
+    fn target_failed(&mut self, is_probe: bool, failure: &Failure, now: Duration) {
+        let mut outage = self.outage.take().unwrap_or_default();
+        // Requests that were under way together count as one failure.
+        if is_probe || outage.failures == 0 {
+            let failures = outage.failures.saturating_add(1);
+            outage = Outage { failures, probe_at: now + self.delay(failures), is_probing: false };
+        }
+        outage.probe_at = outage.probe_at.max(now + requested_delay(failure));
+        self.outage = Some(outage);
+    }
+
+    fn message_failed(&mut self, mut item: Item<T>, failure: &Failure, now: Duration) -> Option<Item<T>> {
+        let first = || Box::new(Attempts { all: 0, counted: 0, first_at: now, successes: None });
+        let attempts = item.attempts.get_or_insert_with(first);
+        attempts.all = attempts.all.saturating_add(1);
+        attempts.counted += u32::from(attempts.successes.replace(self.successes) != Some(self.successes));
+        let is_alone = self.queues.len() == 1 && now >= attempts.first_at + ALONE_MAX;
+        let counted = if is_alone { attempts.all } else { attempts.counted };
+        // The first attempt alone does not show that the target takes other messages.
+        let is_used_up = counted >= self.settings.attempts_max.max(2);
+        if failure.kind == FailureKind::Refused || is_used_up {
+            self.is_stopped = self.settings.dead_letter == DeadLetterAction::Stop;
+            self.release(item.key);
+            return Some(item);
+        }
+        let due = now + self.delay(attempts.all).max(requested_delay(failure));
+        self.delayed.insert((due, item.key));
+        item.batch_max = 1;
+        self.put_back(vec![item]);
+        None
+    }
+
+    /// Puts messages back at the front of their queues. Returns their keys in order.
+    fn put_back(&mut self, items: Vec<Item<T>>) -> Vec<u64> {
+        let keys = items.chunk_by(|one, other| one.key == other.key).map(|same| same[0].key).collect();
+        for item in items.into_iter().rev() {
+            self.queues.entry(item.key).or_default().push_front(item);
+        }
+        keys
+    }
+
+    /// The request of a key has ended, so its next messages may leave.
+    fn release(&mut self, key: u64) {
+        if self.queues[&key].is_empty() {
+            self.queues.remove(&key);
+        } else {
+            self.ready.push_back(key);
+        }
+    }
+
+    fn delay(&mut self, failures: u32) -> Duration {
+        self.random = self.random.wrapping_add(1);
+        retry_delay(&self.settings, failures, self.random)
+    }
+}
+
+/// Delay after so many failures in a row: it doubles up to its limit. `seed` changes it by up to 20 %.
+pub(super) fn retry_delay(settings: &ScheduleSettings, failures: u32, seed: u64) -> Duration {
+    let doubled = settings.delay.saturating_mul(2u32.saturating_pow(failures.saturating_sub(1)));
+    let permille = 800 + u32::try_from(hash(&seed.to_le_bytes()) % 401).expect("below 401");
+    doubled.min(settings.delay_max) * permille / 1_000
+}
+
+fn requested_delay(failure: &Failure) -> Duration {
+    failure.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX)
+}

@@ -1,0 +1,95 @@
+//! Delivery to the session of an integration that has no socket. Each message is a flight of QoS 1, whatever its own
+//! QoS is, and goes to the integration thread as a record.
+
+use std::ops::Range;
+
+use super::Offer;
+use crate::channel::FeedMessage;
+use crate::history::LoggedMessage;
+use crate::integration::logged::is_wanted;
+use crate::integration::status::Gap;
+use crate::message::Record;
+use crate::metrics::MessageResult;
+use crate::routing::Partition;
+use crate::session::{Flight, Session, Step};
+use crate::worker::connections::Connections;
+use crate::worker::origin::{LogPosition, Message, Origin};
+
+/// A message of the log for a feed.
+#[derive(Clone, Copy)]
+pub(super) struct FeedRecord<'a> {
+    pub(super) record: &'a Record<'a>,
+    pub(super) position: LogPosition,
+    /// Group time at which it was stored, ms.
+    pub(super) stamp: u64,
+    /// Rest of its Message Expiry Interval, seconds.
+    pub(super) expiry: Option<u32>,
+}
+
+/// Offers a message. One that is not in the log is ignored, because its copy follows.
+#[inline(never)]
+pub(super) fn offer(conns: &mut Connections, slot: u32, message: Message<'_>) -> Offer {
+    let Message { record, expiry, origin: Origin::Log(from) } = message else { return Offer::Done };
+    let (position, stamp) = (from.position, from.entry.stamp.get());
+    start(conns, slot, FeedRecord { record, position, stamp, expiry }, false)
+}
+
+/// Takes a message into flight and passes it on. `is_retained`: it comes from the retained messages.
+pub(super) fn start(conns: &mut Connections, slot: u32, message: FeedRecord<'_>, is_retained: bool) -> Offer {
+    let Some(session) = conns.session_at(slot) else { return Offer::Done };
+    if !session
+        .client
+        .integration
+        .as_ref()
+        .is_some_and(|own| is_wanted(&own.assignment.settings, message.record))
+    {
+        return Offer::Done;
+    }
+    if !session.outbound.has_room() {
+        return Offer::Full;
+    }
+    let packet_id = session.outbound.take_id().get();
+    session.outbound.push(Flight {
+        packet_id,
+        partition: message.position.partition,
+        exactly_once: false,
+        offset: message.position.offset,
+        bytes: 0,
+        step: Step::Published,
+        source: None,
+        retained: is_retained.then(|| message.record.topic.into()),
+        share: None,
+        replayed: false,
+        options: 0,
+    });
+    pass(session, packet_id, message);
+    conns.window_changed(slot);
+    Offer::Done
+}
+
+/// Passes the message of a flight on.
+pub(super) fn pass(session: &mut Session, packet_id: u16, message: FeedRecord<'_>) {
+    let FeedRecord { record, position: LogPosition { partition, offset }, stamp, expiry } = message;
+    let Some(feed) = session.client.feed() else { return };
+    let mut bytes = Vec::new();
+    record.encode(&mut bytes);
+    session.outbound.set_bytes(packet_id, u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+    let message = LoggedMessage { partition: Partition::new(partition), offset, stamp, record: bytes.into() };
+    feed.messages.push(FeedMessage { packet_id, expiry, message });
+}
+
+/// Counts a message that expired before a session read it, if the session is that of an integration.
+pub(super) fn count_expired(conns: &mut Connections, slot: u32) {
+    if let Some(own) = conns.session_at(slot).and_then(|session| session.client.integration.as_ref()) {
+        own.assignment.status.count(MessageResult::Expired, 1);
+    }
+}
+
+/// Counts offsets that retention removed before a session read them, also for its integration if it is one.
+pub(super) fn count_lost(conns: &mut Connections, slot: u32, partition: u16, offsets: Range<u64>) {
+    conns.env.counters.lost_to_retention(offsets.end - offsets.start);
+    let gap = Gap { partition, from: offsets.start, to: offsets.end, time: conns.env.now.wall };
+    if let Some(own) = conns.session_at(slot).and_then(|session| session.client.integration.as_ref()) {
+        own.assignment.status.gap(gap);
+    }
+}

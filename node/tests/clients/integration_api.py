@@ -1,0 +1,177 @@
+"""Integrations through the admin API, and numbered messages for them."""
+
+import collections
+import contextlib
+import json
+import os
+import threading
+import time
+import urllib.error
+import urllib.request
+
+import pytest
+import raw as mqtt
+from broker import Broker
+from cluster import Cluster
+from http_target import HttpTarget
+
+FULL_SIZE = bool(os.environ.get("INTEGRATIONS_FULL_SIZE"))
+WAIT_SECONDS = 600 if FULL_SIZE else 90
+TIME_LIMIT = pytest.mark.timeout(4 * WAIT_SECONDS)
+LOOPBACK = 'integrations.targets_allowed = ["127.0.0.1"]\n'
+QUICK_RETRY = {"delay": "10ms", "delay_max": "50ms"}
+
+
+def sized(small, full):
+    return full if FULL_SIZE else small
+
+
+def until(condition, describe=lambda: ""):
+    """Returns the first true result of `condition`."""
+    end = time.monotonic() + WAIT_SECONDS
+    while not (result := condition()):
+        assert time.monotonic() < end, describe()
+        time.sleep(0.05)
+    return result
+
+
+def call(node, method, path, body=None, headers=None):
+    """Status and JSON body of a request below /api/v1. It waits while the node takes no more changes in this second."""
+    data = None if body is None else json.dumps(body).encode()
+    headers = {"Content-Type": "application/json", **(headers or {})}
+    request = urllib.request.Request(f"http://{node.http}/api/v1/{path}", data, headers, method=method)
+
+    def attempt():
+        try:
+            answer = urllib.request.urlopen(request, timeout=WAIT_SECONDS)
+        except urllib.error.HTTPError as error:
+            answer = error
+        with answer:
+            return answer.status != 429 and (answer.status, json.loads(answer.read() or "null"))
+
+    return until(attempt)
+
+
+class Integration:
+    """One integration, as `node` shows it."""
+
+    def __init__(self, node, name="out"):
+        self.node, self.path = node, f"integrations/{name}"
+
+    def call(self, method, path="", body=None):
+        status, answer = call(self.node, method, self.path + path, body)
+        assert 200 <= status < 300, (status, answer)
+        return answer
+
+    def put(self, **settings):
+        self.call("PUT", body=settings)
+        return self
+
+    def to_http(self, target, **settings):
+        return self.put(**{"kind": "http", "url": target.url, "topics": ["t/#"], "retry": QUICK_RETRY, **settings})
+
+    def post(self, action, **body):
+        return self.call("POST", f"/{action}", body)
+
+    def status(self):
+        return self.call("GET", "/status")
+
+    def wait(self, condition):
+        """Returns the first status for which `condition` holds."""
+        return until(lambda: condition(status := self.status()) and status, self.status)
+
+    def wait_state(self, state):
+        return self.wait(lambda status: status["state"] == state)
+
+    def wait_counts(self, **counts):
+        return self.wait(lambda status: counts.items() <= status["messages"].items() and not status["lag"]["messages"])
+
+
+@contextlib.contextmanager
+def running(directory, config=""):
+    """A node that may call 127.0.0.1. `config` has further settings, with dotted keys."""
+    broker = Broker(directory, config=LOOPBACK + config)
+    broker.start()
+    try:
+        yield broker
+    finally:
+        broker.stop()
+
+
+@contextlib.contextmanager
+def running_cluster(directory, config=lambda node: ""):
+    """Three such nodes, by their numbers."""
+    cluster = Cluster(directory)
+    for one in cluster.nodes:
+        one.config = LOOPBACK + "partitions = 4\nsession_groups = 2\n" + config(one)
+    try:
+        cluster.start()
+        yield {call(one, "GET", "cluster")[1]["node_id"]: one for one in cluster.nodes}
+    finally:
+        cluster.stop()
+
+
+@pytest.fixture
+def node(tmp_path, holdfast_only):
+    with running(tmp_path) as broker:
+        yield broker
+
+
+@pytest.fixture
+def target():
+    with HttpTarget() as server:
+        yield server
+
+
+def publish(node, numbers, topics=8, size=0):
+    """Publishes each number at QoS 1 to one of the topics t/0, t/1, ... and waits for the acknowledgements."""
+    numbers = list(numbers)
+    with contextlib.closing(mqtt.Raw(node)) as client:
+        client.socket.settimeout(WAIT_SECONDS)
+        client.send(mqtt.connect("")).expect(mqtt.CONNACK)
+        for start in range(0, len(numbers), 500):
+            part = list(enumerate(numbers[start:start + 500], 1))
+            client.send(b"".join(mqtt.publish(f"t/{n % topics}", str(n).ljust(size).encode(), 1, at) for at, n in part))
+            for at, _ in part:
+                client.expect(mqtt.PUBACK, at)
+
+
+def numbers(source):
+    """The numbers in a request, or all that a target has accepted."""
+    return [int(message["payload"]) for message in source.messages()]
+
+
+def assert_arrive(target, expected):
+    """Exactly these numbers arrive. First deliveries keep the order of their topic, and a repeat has the same id."""
+    expected = set(expected)
+    until(lambda: len(target.messages()) >= len(expected) and expected <= set(numbers(target)),
+          lambda: f"missing: {sorted(expected - set(numbers(target)))[:20]}")
+    ids, last = {}, collections.defaultdict(lambda: -1)
+    for message in list(target.messages()):
+        number, topic = int(message["payload"]), message["topic"]
+        if number not in ids:
+            assert number > last[topic], topic
+            last[topic] = number
+        assert ids.setdefault(number, message["id"]) == message["id"]
+    assert set(ids) == expected and len(set(ids.values())) == len(ids)
+
+
+@contextlib.contextmanager
+def load(node):
+    """Publishes rising numbers until the block ends. Yields the list of those that are acknowledged."""
+    sent, done = [], threading.Event()
+
+    def run():
+        while not done.wait(0.02):
+            part = range(len(sent), len(sent) + sized(8, 80))
+            publish(node, part)
+            sent.extend(part)
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        yield sent
+        assert thread.is_alive()
+    finally:
+        done.set()
+        thread.join()

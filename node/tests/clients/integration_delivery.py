@@ -1,0 +1,181 @@
+"""Delivery by an integration while its target fails: retries, dead letters, memory, and the limit of its backlog."""
+
+import pathlib
+import re
+import threading
+import time
+
+from http_target import Answer, HttpTarget
+from integration_api import (FULL_SIZE, TIME_LIMIT, WAIT_SECONDS, Integration, assert_arrive, call, load, node, numbers,
+                             publish, running, sized, target, until)
+
+pytestmark = TIME_LIMIT
+
+
+def test_one_refused_message_of_a_batch_is_a_dead_letter_and_can_be_sent_again(node, target, connect):
+    reader = connect(broker=node)
+    reader.subscribe("$dead_letter/out", 1)
+    target.script = lambda request: Answer(400, b"no 37") if 37 in numbers(request) else 200
+    out = Integration(node).to_http(target, batch={"messages_max": 100, "wait": "1m"})
+    publish(node, range(100))
+    assert_arrive(target, set(range(100)) - {37})
+    assert len(numbers(target.requests[0])) == 100 and len(numbers(target)) == 99
+    letter, first = reader.message(), next(one for one in target.requests[0].messages() if one["payload"] == "37")
+    told = dict(letter.properties.UserProperty)
+    assert (letter.payload, told["topic"], told["id"], told["status"]) == (b"37", "t/5", first["id"], "400")
+    assert "400" in told["error"] and told["attempts"] == "1"
+    assert out.wait_counts(delivered=99, dead_letter=1)["errors"][0]["body"] == "no 37"
+    assert 'holdfast_integration_messages_total{integration="out",result="dead_letter"} 1' in node.get("/metrics")[2]
+    target.script = lambda request: 200
+    out.to_http(target).post("pause")
+    assert out.post("dead_letters/retry", to="-1h") == {"retried": 0}
+    assert out.post("dead_letters/retry") == {"retried": 1}
+    node.restart()
+    out.post("resume")
+    assert target.wait_messages(100)[99] == first
+
+
+def test_a_message_that_always_gets_500_is_a_dead_letter_after_20_attempts(node, target, connect):
+    reader = connect(broker=node)
+    reader.subscribe("$dead_letter/out", 1)
+    target.script = lambda request: 500 if numbers(request) == [0] else 200
+    Integration(node).to_http(target, **sized({}, {"retry": {"delay_max": "2s"}}))
+    with load(node) as sent:
+        attempts = int(dict(reader.inbox.get(timeout=WAIT_SECONDS).properties.UserProperty)["attempts"])
+    assert_arrive(target, sent[1:])
+    tried = [at for at, request in enumerate(target.requests) if numbers(request) == [0]]
+    assert len(tried) == attempts >= 20 and (attempts == 20 or not FULL_SIZE)
+    meanwhile = {request.json()["topic"] for request in target.requests[:tried[-1]] if request.status == 200}
+    assert meanwhile == {f"t/{number}" for number in range(1, 8)}
+
+
+def test_a_target_that_answers_401_costs_no_message(node, target):
+    target.script = lambda request: 401
+    out = Integration(node).to_http(target, attempts_max=2, **sized({}, {"retry": {}}))
+    publish(node, range(40))
+    # At full size the tenth probe comes after five minutes.
+    status = out.wait(lambda status: sum(error["count"] for error in status["errors"]) >= 18 and status["oldest"])
+    assert status["state"] == "misconfigured" and "401" in status["reason"] and status["next_attempt"]
+    out.wait(lambda status: status["lag"]["messages"] == 40 and status["lag"]["seconds"] and status["lag"]["bytes"])
+    target.script = lambda request: 200
+    assert_arrive(target, range(40))
+    assert out.wait_counts(delivered=40, dead_letter=0)["state"] == "running"
+
+
+def test_a_slow_target_delays_neither_another_one_nor_a_subscriber(node, target, connect):
+    done, count = threading.Event(), sized(400, 20_000)
+    with HttpTarget(lambda request: [done.wait(sized(WAIT_SECONDS, 9)), 200][1]) as slow:
+        Integration(node, "slow").to_http(slow, window=50, timeout="5m")
+        Integration(node).to_http(target)
+        reader = connect(broker=node)
+        reader.subscribe("t/#", 1)
+        publish(node, range(count))
+        assert_arrive(target, range(count))
+        assert len(set(reader.payloads(count))) == count
+        assert until(lambda: slow.requests) and len(slow.accepted) <= sized(0, 50)
+        done.set()
+        assert_arrive(slow, range(count))
+
+
+def memory(node):
+    """Bytes of the process that are no file."""
+    return int(re.search(r"RssAnon:\s+(\d+)", pathlib.Path(f"/proc/{node.process.pid}/status").read_text())[1]) << 10
+
+
+def test_a_target_that_is_down_costs_disk_and_no_memory(tmp_path, target, holdfast_only):
+    count, size, step = sized((1_200, 20_000, 100), (1_200_000, 100, 200))
+
+    def measure():
+        """Peak of memory, and the 99th percentile of the time until PUBACK, at 20,000 messages a second."""
+        times, peak, start = [], 0, time.monotonic()
+        for first in range(0, count, step):
+            time.sleep(max(0, start + first / 20_000 - time.monotonic()))
+            began = time.monotonic()
+            publish(node, range(first, first + step), size=size)
+            times.append(time.monotonic() - began)
+            peak = max(peak, memory(node))
+        return peak, sorted(times)[len(times) * 99 // 100]
+
+    with running(tmp_path, 'storage.memory = "64MiB"\n') as node:
+        target.stop()
+        before = FULL_SIZE and measure()
+        out = Integration(node).to_http(target, batch={"messages_max": 1_000}, fields=["id", "topic", "payload"])
+        after = measure()
+        print(f"bytes of memory and p99: without {before}, with {after}")
+        assert not before or (after[0] < before[0] + (32 << 20) and after[1] < 2 * before[1])
+        for _ in range(2):
+            out.wait(lambda status: status["state"] == "retrying" and status["lag"]["messages"] == count)
+            out.post("resume")
+        unfinished = call(node, "GET", "clients/$integration%2Fout")[1]["inflight"]
+        assert 0 < unfinished <= min(8_192, (16 << 20) // size + 1)
+        target.start()
+        assert_arrive(target, range(count))
+
+
+def test_retention_cuts_a_backlog_above_its_limit_and_the_gap_is_counted(tmp_path, target, holdfast_only):
+    size, limit = 1 << 16, sized(3 << 20, 1 << 30)
+    count = sized(12 << 20, 20 << 30) // size
+    with running(tmp_path, 'partitions = 1\nretention.bytes = "1MiB"\n') as node:
+        out = Integration(node).to_http(target, backlog_max=limit, fields=["id"])
+        out.post("pause")
+        publish(node, range(count), size=size)
+        first = lambda: call(node, "GET", "cluster")[1]["partitions"][0]["first_offset"]
+        until(lambda: (count - first()) * size <= limit)
+        # A worker may still have the removed messages in memory.
+        node.restart()
+        lost = first()
+        assert (count - lost) * size > limit - (1 << 20)
+        out.post("resume")
+        gaps = out.wait_counts(lost=lost, delivered=count - lost)["gaps"]
+        assert [(gap["partition"], gap["from"], gap["to"]) for gap in gaps] == [(0, 0, lost)]
+        assert sorted(int(one["id"].rsplit("-", 1)[1]) for one in target.messages()) == list(range(lost, count))
+
+
+def test_a_dead_letter_can_hold_the_integration_until_it_is_skipped(node, target):
+    target.script = lambda request: 422 if numbers(request) == [2] else 200
+    out = Integration(node).to_http(target, dead_letter="stop")
+    publish(node, range(5), topics=1)
+    oldest = out.wait(lambda status: status["state"] == "misconfigured" and (status["oldest"] or {}).get("offset") == 2)["oldest"]
+    assert numbers(target) == [0, 1]
+    assert call(node, "POST", "integrations/out/skip", {**oldest, "offset": 0})[0] == 409
+    out.post("skip", **oldest)
+    assert_arrive(target, [0, 1, 3, 4])
+    out.wait_counts(delivered=4, skipped=1, dead_letter=0)
+    assert call(node, "GET", "audit")[1]["items"][0]["changes"][1]["name"] == f"out/skip/{oldest['partition']}/2"
+
+
+def test_dead_letters_do_not_multiply_and_expired_messages_are_not_sent(node, target, connect):
+    target.script = lambda request: 503
+    out = Integration(node).to_http(target, topics=["t/#", "$dead_letter/#"])
+    dropping = Integration(node, "dropping").to_http(target, dead_letter="drop")
+    connect(broker=node).publish("t/a", "1", 1, MessageExpiryInterval=2)
+    out.wait_counts(expired=1)
+    dropping.wait_counts(expired=1)
+    target.script = lambda request: 400
+    publish(node, [2])
+    out.wait_counts(dead_letter=2)
+    dropping.wait_counts(dead_letter=1)
+    assert [one["topic"] for one in call(node, "GET", "messages?filter=$dead_letter/%23")[1]["items"]] == ["$dead_letter/out"]
+
+
+def test_a_reply_does_not_come_back_to_its_integration(node, target, connect):
+    target.script = lambda request: Answer(200, b"-1")
+    Integration(node).to_http(target, reply={"topic": "t/0", "qos": 1})
+    reader = connect(broker=node)
+    reader.subscribe("t/0", 1)
+    for number in range(3):
+        publish(node, [number], topics=1)
+        assert reader.payloads(2) == [str(number), "-1"]
+    assert numbers(target) == [0, 1, 2]
+
+
+def test_more_messages_than_packet_identifiers_pass_one_that_stays_unfinished(node, target, connect):
+    target.script = lambda request: 500 if b'"t/stuck"' in request.body else 200
+    out = Integration(node).to_http(target, batch={"messages_max": 2_000}, fields=["topic"], retry={"delay": "1h", "delay_max": "1h"})
+    connect(broker=node).publish("t/stuck", "", 1)
+    out.wait_state("retrying")
+    publish(node, range(70_000))
+    out.wait(lambda status: status["messages"]["delivered"] == 70_000 and status["lag"]["messages"] == 1)
+    target.script = lambda request: 200
+    out.post("resume")
+    assert target.wait_messages(70_001)[70_000:] == [{"topic": "t/stuck"}]

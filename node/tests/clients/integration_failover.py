@@ -1,0 +1,114 @@
+"""Integrations while nodes are killed, frozen and stopped."""
+
+import signal
+import threading
+import time
+
+from integration_api import (FULL_SIZE, TIME_LIMIT, WAIT_SECONDS, Integration, assert_arrive, call, node, numbers, publish,
+                             running_cluster, sized, target, until)
+
+pytestmark = TIME_LIMIT
+
+
+def accept_below(target, limit):
+    """The target takes numbers below `limit` and is unavailable for the others, so that some are unfinished."""
+    target.script = lambda request: 200 if max(numbers(request)) < limit else 503
+
+
+def epoch(request):
+    return int(request.headers["Holdfast-Epoch"])
+
+
+def runner_and_other(nodes):
+    """The status, the node that runs the integration, and the integration as another node shows it."""
+    status = Integration(nodes[1]).wait(lambda status: status["epoch"])
+    return status, nodes[status["node"]], Integration(nodes[status["node"] % 3 + 1])
+
+
+def test_an_integration_loses_nothing_over_five_kills(node, target):
+    part = sized(400, 20_000)
+    Integration(node).to_http(target, window=sized(100, 8_192))
+    for kills in range(5):
+        target.script = lambda request: 200 if len(target.accepted) < (kills + 0.9) * part else 503
+        publish(node, range(kills * part, (kills + 1) * part))
+        target.wait(lambda: len(target.accepted) > (kills + 0.5) * part, WAIT_SECONDS)
+        node.restart()
+    target.script = lambda request: 200
+    assert_arrive(target, range(5 * part))
+    assert len({epoch(request) for request in target.requests}) == 6
+
+
+def test_another_node_continues_when_the_runner_is_killed_or_stopped(tmp_path, target, holdfast_only):
+    count = sized(400, 8_000)
+    with running_cluster(tmp_path) as nodes:
+        Integration(nodes[1]).to_http(target)
+        accept_below(target, count // 2)
+        publish(nodes[2], range(count))
+        target.wait(lambda: any(request.status == 503 for request in target.requests[-8:]))
+        old, runner, out = runner_and_other(nodes)
+        runner.kill()
+        killed_at = time.monotonic()
+        accept_below(target, count)
+        target.wait(lambda: epoch(target.requests[-1]) > old["epoch"])
+        print(f"continued after {time.monotonic() - killed_at:.2f} s")
+        assert time.monotonic() - killed_at < 3 or not FULL_SIZE
+        assert_arrive(target, range(count))
+        assert out.wait_state("running")["node"] != old["node"]
+        runner.start()
+        publish(runner, range(count, 2 * count))
+        _, runner, out = runner_and_other(nodes)
+        accept_below(target, 2 * count)
+        target.wait(lambda: numbers(target.accepted[-1])[0] >= count)
+        assert runner.stop() == 0
+        assert_arrive(target, range(2 * count))
+        assert sum(number >= count for number in numbers(target)) == count or not FULL_SIZE
+
+
+def test_a_frozen_runner_sends_and_commits_nothing_when_it_continues(tmp_path, target, holdfast_only):
+    frozen = threading.Event()
+    target.script = lambda request: frozen.wait(WAIT_SECONDS) and 200
+    with running_cluster(tmp_path) as nodes:
+        Integration(nodes[1]).to_http(target, timeout="5m")
+        publish(nodes[2], range(200))
+        target.wait(lambda: len(target.requests) >= 8)
+        old, runner, out = runner_and_other(nodes)
+        seen = len(out.node.lines)
+        runner.process.send_signal(signal.SIGSTOP)
+        try:
+            frozen.set()
+            assert_arrive(target, range(200))
+            until(lambda: any("the lease of a node has ended" in line for line in out.node.lines[seen:]))
+            time.sleep(sized(0, 14))
+            out.wait(lambda status: status["epoch"] and not status["lag"]["messages"])
+            before, seen = len(target.requests), len(runner.lines)
+        finally:
+            runner.process.send_signal(signal.SIGCONT)
+        until(lambda: any("stops serving" in line for line in runner.lines[seen:]) and runner.get("/readyz")[0] == 200)
+        # A new run begins at the committed cursor.
+        out.post("resume")
+        publish(out.node, range(200, 208))
+        assert_arrive(target, range(208))
+        assert all(epoch(request) > old["epoch"] and numbers(request)[0] >= 200 for request in target.requests[before:])
+
+
+def test_a_file_that_one_node_lacks_is_reported_and_deletes_nothing(tmp_path, target, holdfast_only):
+    def config(one):
+        (one.directory / "in").mkdir()
+        (one.directory / "in/out.toml").write_text(f'kind = "http"\ntopics = ["t/#"]\nurl = "{target.url}"\n')
+        return f'integrations.dir = "{one.directory}/in"\n'
+
+    def after_reload(path):
+        for one in nodes.values():
+            one.process.send_signal(signal.SIGHUP)
+        return call(nodes[3], "GET", path)
+
+    with running_cluster(tmp_path, config) as nodes:
+        version = until(lambda: after_reload("integrations/out")[1].get("version"))
+        for number in (1, 2):
+            (nodes[number].directory / "in/out.toml").unlink()
+        until(lambda: after_reload("cluster")[1]["integration_files_differ"] == [1, 2])
+        assert Integration(nodes[1]).call("GET")["version"] == version
+        settings = {"kind": "http", "topics": ["t"], "url": f"http://{nodes[1].http}/"}
+        until(lambda: "belongs to this cluster" in str(Integration(nodes[3]).post("test", settings=settings)))
+        (nodes[3].directory / "in/out.toml").unlink()
+        until(lambda: after_reload("integrations/out")[0] == 404)
