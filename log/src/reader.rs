@@ -91,7 +91,9 @@ impl Reader {
         if from == next {
             return Ok(Vec::new());
         }
-        let mut found = match tail.read(from, bytes_max) {
+        // Only the disk can show that a record is lost.
+        let begins_with_it = |found: &Vec<Arc<Entry>>| found.first().is_some_and(|entry| entry.base <= from);
+        let mut found = match tail.read(from, bytes_max).filter(begins_with_it) {
             Some(found) => found,
             None => {
                 drop(tail);

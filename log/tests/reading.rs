@@ -149,6 +149,28 @@ fn the_only_replica_gives_up_a_damaged_entry_and_reads_the_others() {
 }
 
 #[test]
+fn damage_that_a_start_finds_costs_one_entry_wherever_it_is() {
+    for victim in 0..30 {
+        let store = Arc::new(MemoryStore::new());
+        let mut node = filled(&store, 30);
+        node.engine.flush_state().unwrap();
+        let mut all = read_all(&node.engine.reader(), GROUP);
+        drop(node);
+        let lost = all.remove(victim);
+        let key = [&[1][..], &GROUP.get().to_be_bytes(), &lost.index.get().to_be_bytes()].concat();
+        assert!(store.rot(Space::Entry, &key));
+        let mut node = Node::open(store, &[spec(GROUP, true)], 2).unwrap();
+        let reader = node.engine.reader();
+        assert!(reader.read(GROUP, lost.base, 1).is_err());
+        node.ticks(2);
+        assert_eq!(reader.read(GROUP, lost.base, 1), Err(ReadError::Lost { next: lost.end() }), "{victim}");
+        for entry in all {
+            assert_eq!(reader.read(GROUP, entry.base, 1), Ok(vec![entry]), "{victim}");
+        }
+    }
+}
+
+#[test]
 fn retention_cuts_by_age_and_by_bytes_and_the_log_shrinks() {
     let store = Arc::new(MemoryStore::new());
     let mut node = filled(&store, 300);

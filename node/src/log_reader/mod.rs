@@ -8,10 +8,11 @@ mod merge;
 mod partition_reader;
 mod index;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_log::{Entry, Offset, ReadError, Reader};
+use holdfast_log::{Entry, GroupId, Offset, ReadError, Reader};
 
 use crate::channel::{Event, Mailbox, ReadAnswer, ReadRequest};
 use crate::routing::Partition;
@@ -30,8 +31,8 @@ pub struct LogReader {
     reader: Reader,
     index: Index,
     inbox: Arc<Mailbox<ReadRequest>>,
-    /// Requests that have met a damaged entry. They are read again until it is repaired or given up.
-    waiting: Vec<ReadRequest>,
+    /// Requests that wait until a damaged entry is repaired or given up, by its group and index.
+    waiting: BTreeMap<(GroupId, holdfast_log::Index), Vec<ReadRequest>>,
     workers: Vec<Arc<Mailbox<Event>>>,
     partitions: u16,
     /// Next partition whose segments are indexed.
@@ -61,7 +62,7 @@ impl LogReader {
             index: Index::new(reader.clone(), partitions),
             reader,
             inbox,
-            waiting: Vec::new(),
+            waiting: BTreeMap::new(),
             workers,
             partitions,
             next: 0,
@@ -88,13 +89,13 @@ impl LogReader {
     /// As [`LogReader::run`].
     pub fn turn(&mut self, requests: &mut Vec<ReadRequest>) -> Result<(), ReadError> {
         let busy = !requests.is_empty();
-        requests.append(&mut self.waiting);
         for request in requests.drain(..) {
             self.answer(request)?;
         }
         let partition = Partition::new(self.next);
         self.next = (self.next + 1) % self.partitions;
         if !busy || self.next == 0 {
+            self.retry_waiting()?;
             match self.index.build_next(partition) {
                 // The segment is indexed after the entry is repaired or given up.
                 Err(ReadError::Damaged { .. }) => {}
@@ -104,11 +105,24 @@ impl LogReader {
         Ok(())
     }
 
+    /// Reads one waiting request of each damaged entry again, and the others if the damage is gone.
+    fn retry_waiting(&mut self) -> Result<(), ReadError> {
+        for (entry, mut requests) in std::mem::take(&mut self.waiting) {
+            while let Some(request) = requests.pop() {
+                self.answer(request)?;
+                if let Some(waiting) = self.waiting.get_mut(&entry) {
+                    waiting.append(&mut requests);
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn answer(&mut self, request: ReadRequest) -> Result<(), ReadError> {
         let found = if request.filters.is_empty() { self.exact(&request) } else { self.matching(&request) };
         let found = match found {
-            Err(ReadError::Damaged { .. }) => {
-                self.waiting.push(request);
+            Err(ReadError::Damaged { group, index, .. }) => {
+                self.waiting.entry((group, index)).or_default().push(request);
                 return Ok(());
             }
             other => other?,
