@@ -21,8 +21,8 @@ use holdfast_cluster::link::LinkError;
 use holdfast_log::{ReadError, StoreError};
 
 use crate::admin::{
-    self, BrokerHandle, CurrentTls, Hosts, HttpAccess, IntegrationSetup, LiveReaders, OPERATOR_KEY_FILE,
-    PasswordHasher, Publishers, Setup, write_operator_key,
+    self, BrokerHandle, CurrentTls, Hosts, HttpAccess, LiveReaders, OPERATOR_KEY_FILE, PasswordHasher,
+    Publishers, Setup, write_operator_key,
 };
 use crate::channel::{Event, Mailbox, Request};
 use crate::clock::{Clock, SystemClock};
@@ -199,17 +199,12 @@ impl Node {
         let http = TcpListener::bind(http).map_err(failed_at("http", http))?;
         let socket = UdpSocket::bind(cluster).map_err(failed_at("cluster", cluster))?;
         let cluster = socket.local_addr().unwrap_or(config.listeners.cluster);
-        let metrics = if config.metrics {
-            Some(Metrics::install().map_err(|error| NodeError::Metrics(error.to_string()))?)
-        } else {
-            None
-        };
+        let metrics = config.metrics.then(Metrics::install).transpose();
+        let metrics = metrics.map_err(|error| NodeError::Metrics(error.to_string()))?;
         let (inbox, history) = (Arc::new(Mailbox::blocking()), Arc::new(Mailbox::blocking()));
         let broker = broker(Arc::clone(&inbox), Arc::clone(&history));
         let (operator_key, backup) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
-        let (dir, addresses) =
-            (config.integrations.dir.clone(), http.local_addr().into_iter().chain([cluster]).collect());
-        let integrations = Arc::new(IntegrationSetup { dir, addresses, ..IntegrationSetup::default() });
+        let integrations = integrations::setup(config, http.local_addr().into_iter().chain([cluster]));
         let setup = Setup {
             broker,
             metrics,
@@ -218,13 +213,7 @@ impl Node {
             hosts,
             connections_max: shares.http,
             tls: reserved.http.clone().map(|tls| -> CurrentTls { Box::new(move || tls.server()) }),
-            access: HttpAccess {
-                open_metrics: config.allow_anonymous,
-                plain_login: config.http.plain_login,
-                operator_key: Arc::clone(&operator_key),
-                first_password: access::first_password(config)?,
-                passwords: PasswordHasher::default(),
-            },
+            access: http_access(config, &operator_key)?,
             backup: Arc::clone(&backup),
             monitor: admin::Monitor::new(config),
             publishers: Publishers::default(),
@@ -334,6 +323,20 @@ impl Node {
             std::thread::park_timeout(std::time::Duration::from_millis(5));
         }
     }
+}
+
+/// The settings about who may use the HTTP server.
+fn http_access(
+    config: &Config,
+    operator_key: &Arc<OnceLock<admin::SecretDigest>>,
+) -> Result<HttpAccess, NodeError> {
+    Ok(HttpAccess {
+        open_metrics: config.allow_anonymous,
+        plain_login: config.http.plain_login,
+        operator_key: Arc::clone(operator_key),
+        first_password: access::first_password(config)?,
+        passwords: PasswordHasher::default(),
+    })
 }
 
 /// The broker for the HTTP server: its hub, and the thread that reads the history.

@@ -38,7 +38,11 @@ impl Setup {
         author: Option<&Author>,
         changes: Vec<AccessChange>,
     ) -> Result<AccessAnswer, Problem> {
-        let op = AccessOp { changes, author: author.cloned(), actions: Vec::new() };
+        self.propose(AccessOp { changes, author: author.cloned(), actions: Vec::new() }).await
+    }
+
+    /// Like [`Setup::change`], for a whole operation.
+    pub(super) async fn propose(&self, op: AccessOp) -> Result<AccessAnswer, Problem> {
         Ok(self.ask_within(CHANGE_MAX, |reply| Query::ChangeAccess { op, confirm: true, reply }).await??)
     }
 }

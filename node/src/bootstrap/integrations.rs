@@ -1,6 +1,7 @@
 //! Start and stop of the integration thread.
 
 use std::io::{Error, ErrorKind};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,6 +23,12 @@ use crate::shared_state::SharedState;
 
 /// Time for which the listeners wait for the integrations of the files.
 const FILES_MAX: Duration = Duration::from_secs(5);
+
+/// The state of the HTTP server for integrations. `own` are the HTTP and cluster address of this node.
+pub(super) fn setup(config: &Config, own: impl Iterator<Item = SocketAddr>) -> Arc<IntegrationSetup> {
+    let dir = config.integrations.dir.clone();
+    Arc::new(IntegrationSetup { dir, addresses: own.collect(), ..IntegrationSetup::default() })
+}
 
 /// The integration thread.
 pub(super) struct IntegrationThread {

@@ -110,7 +110,7 @@ impl Hub {
     /// Proposes a change of access control. The reply follows when it is in force.
     pub(super) fn change_access(&mut self, op: AccessOp, answer: ChangeAnswer) {
         let group = access_queries::session_group(&op, &self.groups);
-        let is_change = op.actions.is_empty();
+        let is_change = op.actions.is_empty() || !op.changes.is_empty();
         let level = access_queries::feature_level(&op);
         let refusal = match &mut self.serving {
             None => AccessError::NotServing,

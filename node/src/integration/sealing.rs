@@ -62,12 +62,24 @@ pub fn seal(
     stored: &Map<String, Value>,
     key: Option<&SealingKey>,
 ) -> Result<(), InvalidSetting> {
+    let whole = Value::from(settings.clone());
+    let text = whole.to_string();
+    if ["_file\":\"", "secret:"].iter().any(|before| text.contains(&format!("{before}{SEALED_PREFIX}"))) {
+        return Err(InvalidSetting::new(
+            "settings",
+            "expected the plain name of a file in `access.secrets_dir`",
+        ));
+    }
+    let has_same_servers = servers(&whole) == servers(&stored.clone().into());
     for (table, field) in SECRETS {
         let Some(Value::Object(fields)) = settings.get_mut(table) else { continue };
         let Some(secret) = fields.remove(field) else { continue };
         let file = format!("{field}_file");
         let sealed = match (secret.as_str(), key) {
             _ if fields.contains_key(&file) => Err(format!("`{file}` is set as well")),
+            (Some(MASK), _) if !has_same_servers => {
+                Err("enter the secret again for another server".to_owned())
+            }
             (Some(MASK), _) => {
                 let old = stored.get(table).and_then(|fields| fields.get(&file));
                 old.cloned().ok_or_else(|| "no secret is stored".to_owned())
@@ -80,6 +92,19 @@ pub fn seal(
             .insert(file, sealed.map_err(|reason| InvalidSetting::new(format!("{table}.{field}"), reason))?);
     }
     Ok(())
+}
+
+/// The servers that get the secrets of these settings.
+fn servers(settings: &Value) -> [Value; 4] {
+    let fields =
+        [&settings["url"], &settings["auth"]["token_url"], &settings["server"], &settings["servers"]];
+    fields.map(|field| field.as_str().map_or_else(|| field.clone(), |url| origin(url).into()))
+}
+
+/// Scheme, host and port of a URL.
+pub fn origin(url: &str) -> &str {
+    let host = url.find("://").map_or(0, |at| at + 3);
+    url[host..].find(['/', '?', '#']).map_or(url, |end| &url[..host + end])
 }
 
 /// Replaces the sealed secrets of stored settings by [`MASK`].

@@ -12,6 +12,7 @@ use super::target::{TargetDefaults, TargetSettings};
 use crate::config::{duration, size};
 use crate::events::{EVENTS_FILTER, EventKind, EventKinds};
 use crate::history::parse_time;
+use crate::routing::hash;
 
 /// Topic Filters of one integration, at most.
 const FILTERS_MAX: usize = 64;
@@ -99,6 +100,15 @@ pub struct ScheduleSettings {
     pub delay_max: Duration,
     /// Treatment of dead letters.
     pub dead_letter: DeadLetterAction,
+}
+
+impl ScheduleSettings {
+    /// Delay after so many failures in a row: it doubles up to its limit. `seed` changes it by up to 20 %.
+    pub fn retry_delay(&self, failures: u32, seed: u64) -> Duration {
+        let doubled = self.delay.saturating_mul(2u32.saturating_pow(failures.saturating_sub(1)));
+        let permille = 800 + u32::try_from(hash(&seed.to_le_bytes()) % 401).expect("below 401");
+        doubled.min(self.delay_max) * permille / 1_000
+    }
 }
 
 #[derive(PartialEq, Deserialize)]

@@ -66,7 +66,11 @@ pub(super) async fn run(run: &Arc<Run>, settings: &TargetSettings) {
         connection,
         epoch,
         rights: assignment.role.as_ref().map(|role| role.context()),
-        scheduler: Scheduler::new(assignment.settings.schedule, assignment.publisher ^ epoch),
+        scheduler: Scheduler::new(
+            assignment.settings.schedule,
+            assignment.settings.window,
+            assignment.publisher ^ epoch,
+        ),
         requests: JoinSet::new(),
         publishes: JoinSet::new(),
         in_window: 0,

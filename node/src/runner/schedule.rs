@@ -9,16 +9,17 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 
 use crate::integration::failure::{Failure, FailureKind};
-use crate::integration::settings::{DeadLetterAction, ScheduleSettings};
-use crate::routing::hash;
+use crate::integration::settings::{DeadLetterAction, ScheduleSettings, WINDOW_BYTES_MAX};
 
 #[cfg(test)]
 mod tests;
 
 /// Longest delay that a target can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
-/// Time after which attempts count although the target has taken no other message, if no other key waits.
-const ALONE_MAX: Duration = Duration::from_secs(3_600);
+/// Time between two dead letters while the target takes no message at all.
+const BLOCKED_MAX: Duration = Duration::from_secs(3_600);
+/// Dead letters that need not wait so long if the window is full. They show whether the messages behind them pass.
+const TRIALS_MAX: u32 = 8;
 
 /// A message in the scheduler.
 #[derive(Debug)]
@@ -31,6 +32,8 @@ pub(super) struct Item<T> {
     pub(super) expires_at: Option<Duration>,
     /// Size of the largest batch that it may join. A failure halves it.
     batch_max: usize,
+    /// Requests that had succeeded or were under way when this message first failed alone.
+    successes_before: Option<u64>,
     attempts: Option<Box<Attempts>>,
 }
 
@@ -47,7 +50,16 @@ struct Attempts {
 
 impl<T> Item<T> {
     pub(super) fn new(message: T, key: u64, bytes: usize, arrived: Duration) -> Self {
-        Self { message, key, bytes, arrived, expires_at: None, batch_max: usize::MAX, attempts: None }
+        Self {
+            message,
+            key,
+            bytes,
+            arrived,
+            expires_at: None,
+            batch_max: usize::MAX,
+            successes_before: None,
+            attempts: None,
+        }
     }
 
     /// Failed requests that had only this message.
@@ -83,6 +95,11 @@ pub(super) struct Scheduler<T> {
     delayed: BTreeSet<(Duration, u64)>,
     under_way: usize,
     successes: u64,
+    /// Messages of a full window.
+    window: usize,
+    /// Messages that were given up since the last success, and the time of the last one.
+    given_up: u32,
+    given_up_at: Duration,
     outage: Option<Outage>,
     /// A dead letter holds the integration.
     is_stopped: bool,
@@ -93,7 +110,7 @@ pub(super) struct Scheduler<T> {
 }
 
 impl<T> Scheduler<T> {
-    pub(super) fn new(settings: ScheduleSettings, seed: u64) -> Self {
+    pub(super) fn new(settings: ScheduleSettings, window: u16, seed: u64) -> Self {
         Self {
             settings,
             queues: HashMap::default(),
@@ -101,6 +118,9 @@ impl<T> Scheduler<T> {
             delayed: BTreeSet::new(),
             under_way: 0,
             successes: 0,
+            window: window.into(),
+            given_up: 0,
+            given_up_at: Duration::ZERO,
             outage: None,
             is_stopped: false,
             random: seed,
@@ -195,6 +215,7 @@ impl<T> Scheduler<T> {
     pub(super) fn succeeded(&mut self, request: &Request<T>) {
         self.under_way -= 1;
         self.successes += 1;
+        self.given_up = 0;
         self.outage.take_if(|_| request.is_probe);
         for same in request.items.chunk_by(|one, other| one.key == other.key) {
             self.release(same[0].key);
@@ -210,19 +231,27 @@ impl<T> Scheduler<T> {
     ) -> Option<Item<T>> {
         let Request { mut items, is_probe } = request;
         self.under_way -= 1;
-        if matches!(failure.kind, FailureKind::Unavailable | FailureKind::Misconfigured) {
+        let half = items.len().div_ceil(2);
+        items.iter_mut().for_each(|item| item.batch_max = half);
+        // Requests that were under way with its first failure say nothing about the time after it.
+        let others_pass = match &mut items[..] {
+            [item] => {
+                self.successes > *item.successes_before.get_or_insert(self.successes + self.under_way as u64)
+            }
+            _ => false,
+        };
+        let is_of_target = matches!(failure.kind, FailureKind::Unavailable | FailureKind::Misconfigured);
+        if is_of_target && (is_probe || !others_pass || failure.retry_after.is_some()) {
             self.target_failed(is_probe, failure, now);
-            // Another key makes the next probe, in case this one causes the failure.
+            // Other keys make the next probe, in case a message causes the failure.
             let keys = self.put_back(items);
             self.ready.extend(keys);
             return None;
         }
         self.outage.take_if(|_| is_probe);
         if items.len() == 1 {
-            return self.message_failed(items.pop()?, failure, now);
+            return self.message_failed(items.pop()?, failure, others_pass, now);
         }
-        let half = items.len().div_ceil(2);
-        items.iter_mut().for_each(|item| item.batch_max = half);
         self.put_back(items).into_iter().rev().for_each(|key| self.ready.push_front(key));
         None
     }
@@ -238,25 +267,47 @@ impl<T> Scheduler<T> {
         self.outage = Some(outage);
     }
 
-    fn message_failed(&mut self, mut item: Item<T>, failure: &Failure, now: Duration) -> Option<Item<T>> {
+    /// Delays the key of a message, or gives the message up. `others_pass`: the target took others after its first failure.
+    fn message_failed(
+        &mut self,
+        mut item: Item<T>,
+        failure: &Failure,
+        others_pass: bool,
+        now: Duration,
+    ) -> Option<Item<T>> {
+        let is_unclear = failure.kind == FailureKind::Unclear;
+        let all_wait = is_unclear && self.delayed.len() + 1 == self.queues.len();
+        // No other message can come in, so none can show that the target works.
+        let blocks_window =
+            all_wait && (others_pass || !self.queues[&item.key].is_empty()) && self.is_full(&item);
         let first = || Box::new(Attempts { all: 0, counted: 0, first_at: now, successes: None });
         let attempts = item.attempts.get_or_insert_with(first);
         attempts.all = attempts.all.saturating_add(1);
-        attempts.counted += u32::from(attempts.successes.replace(self.successes) != Some(self.successes));
-        let is_alone = self.queues.len() == 1 && now >= attempts.first_at + ALONE_MAX;
-        let counted = if is_alone { attempts.all } else { attempts.counted };
+        let has_taken_another = attempts.successes.replace(self.successes) != Some(self.successes);
+        attempts.counted += u32::from(is_unclear && has_taken_another);
+        let is_trial = blocks_window && self.given_up < TRIALS_MAX;
+        let is_overdue = all_wait && now >= attempts.first_at.max(self.given_up_at) + BLOCKED_MAX;
+        let counted = if is_trial || is_overdue { attempts.all } else { attempts.counted };
         // The first attempt alone does not show that the target takes other messages.
-        let is_used_up = counted >= self.settings.attempts_max.max(2);
-        if failure.kind == FailureKind::Refused || is_used_up {
+        let is_used_up = is_unclear && counted >= self.settings.attempts_max.max(2);
+        if is_used_up {
+            (self.given_up, self.given_up_at) = (self.given_up.saturating_add(1), now);
+        }
+        if is_used_up || failure.kind == FailureKind::Refused {
             self.is_stopped = self.settings.dead_letter == DeadLetterAction::Stop;
             self.release(item.key);
             return Some(item);
         }
-        let due = now + self.delay(attempts.all).max(requested_delay(failure));
-        self.delayed.insert((due, item.key));
-        item.batch_max = 1;
+        let delay = self.delay(if is_trial && others_pass { 1 } else { attempts.all });
+        self.delayed.insert((now + delay.max(requested_delay(failure)), item.key));
         self.put_back(vec![item]);
         None
+    }
+
+    /// Whether this message and the waiting ones fill the window. The worker may count some more bytes for them.
+    fn is_full(&self, item: &Item<T>) -> bool {
+        let all = || self.queues.values().flatten().chain([item]);
+        all().count() >= self.window || all().map(|one| one.bytes).sum::<usize>() >= WINDOW_BYTES_MAX / 4 * 3
     }
 
     /// Puts messages back at the front of their queues. Returns their keys in order.
@@ -279,15 +330,8 @@ impl<T> Scheduler<T> {
 
     fn delay(&mut self, failures: u32) -> Duration {
         self.random = self.random.wrapping_add(1);
-        retry_delay(&self.settings, failures, self.random)
+        self.settings.retry_delay(failures, self.random)
     }
-}
-
-/// Delay after so many failures in a row: it doubles up to its limit. `seed` changes it by up to 20 %.
-pub(super) fn retry_delay(settings: &ScheduleSettings, failures: u32, seed: u64) -> Duration {
-    let doubled = settings.delay.saturating_mul(2u32.saturating_pow(failures.saturating_sub(1)));
-    let permille = 800 + u32::try_from(hash(&seed.to_le_bytes()) % 401).expect("below 401");
-    doubled.min(settings.delay_max) * permille / 1_000
 }
 
 fn requested_delay(failure: &Failure) -> Duration {

@@ -23,7 +23,7 @@ impl Worker {
     /// Handles one event.
     pub fn event(&mut self, event: Event) {
         self.conns.env.now = self.now;
-        let (conns, delivery, dispatcher) = (&mut self.conns, &mut self.delivery, &mut self.dispatcher);
+        let (conns, delivery) = (&mut self.conns, &mut self.delivery);
         let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
         match event {
             Event::Entry(partition, entry) => self.receive_entry(partition, entry),
@@ -60,6 +60,39 @@ impl Worker {
                 let (_, conns, mut qos0) = self.publishing();
                 qos0.deliver_sys_topics(conns, &values);
             }
+            Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
+            Event::Connections(question) => status::read_connections(conns, tails, &question),
+            Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
+            Event::ChangeSubscription(key, change) => {
+                change_subscription(conns, delivery, &mut self.requests, key, *change)
+            }
+            Event::Feed(request) => self.feeds.handle(conns, request, self.stopping),
+            Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
+            Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
+            Event::Stop => self.stop(),
+            event @ (Event::DispatcherTerm(..)
+            | Event::ShareGroupReady(..)
+            | Event::MembersRequested { .. }
+            | Event::ShareStarted(..)
+            | Event::ShareMember(..)
+            | Event::ShareMemberGone(..)
+            | Event::ShareMemberLeft { .. }
+            | Event::ShareNodeLost { .. }
+            | Event::ShareRemoved(..)
+            | Event::ShareReset(..)
+            | Event::ShareWindowCommitted(..)
+            | Event::Assign(..)
+            | Event::ShareMessageDone { .. }
+            | Event::ShareJoined { .. }
+            | Event::ShareDoneRecorded { .. }) => self.share_event(event),
+        }
+    }
+
+    /// Handles an event about shared subscriptions.
+    fn share_event(&mut self, event: Event) {
+        let (conns, delivery, dispatcher) = (&mut self.conns, &mut self.delivery, &mut self.dispatcher);
+        let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
+        match event {
             Event::DispatcherTerm(group, term) => dispatcher.term_changed(env, subscriptions, group, term),
             Event::ShareGroupReady(group, term) => dispatcher.group_ready(group, term),
             Event::MembersRequested { group, node, term } => {
@@ -86,16 +119,7 @@ impl Worker {
             Event::ShareDoneRecorded { connection, done } => {
                 delivery.share_done_recorded(conns, connection, done.into());
             }
-            Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
-            Event::Connections(question) => status::read_connections(conns, tails, &question),
-            Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
-            Event::ChangeSubscription(key, change) => {
-                change_subscription(conns, delivery, &mut self.requests, key, *change)
-            }
-            Event::Feed(request) => self.feeds.handle(conns, request, self.stopping),
-            Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
-            Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
-            Event::Stop => self.stop(),
+            _ => {}
         }
     }
 

@@ -148,7 +148,7 @@ def test_dead_letters_do_not_multiply_and_expired_messages_are_not_sent(node, ta
     target.script = lambda request: 503
     out = Integration(node).to_http(target, topics=["t/#", "$dead_letter/#"])
     dropping = Integration(node, "dropping").to_http(target, dead_letter="drop")
-    connect(broker=node).publish("t/a", "1", 1, MessageExpiryInterval=2)
+    connect(broker=node).publish("t/a", "1", 1, MessageExpiryInterval=4)
     out.wait_counts(expired=1)
     dropping.wait_counts(expired=1)
     target.script = lambda request: 400
@@ -179,3 +179,11 @@ def test_more_messages_than_packet_identifiers_pass_one_that_stays_unfinished(no
     target.script = lambda request: 200
     out.post("resume")
     assert target.wait_messages(70_001)[70_000:] == [{"topic": "t/stuck"}]
+
+
+def test_bad_messages_whose_topics_fill_the_window_stop_nothing(node, target):
+    target.script = lambda request: 500 if numbers(request)[0] < 2 else 200
+    out = Integration(node).to_http(target, window=10)
+    publish(node, range(300), topics=3)
+    assert_arrive(target, range(2, 300))
+    out.wait_counts(dead_letter=2)

@@ -137,6 +137,9 @@ def test_a_file_creates_changes_and_deletes_an_integration(tmp_path, target, hol
         out.post("resume")
         assert_arrive(target, [0, 1])
         file.unlink()
+        node.restart()
+        until(lambda: any("its file is missing" in line for line in node.lines))
+        assert out.call("GET")["source"] == "file"
         node.process.send_signal(signal.SIGHUP)
         until(lambda: call(node, "GET", out.path)[0] == 404)
 
@@ -180,6 +183,8 @@ def test_secrets_reach_the_target_and_no_other_place(tmp_path, target, monkeypat
         outs = [Integration(node, f"n{at}").to_http(target, auth=auth, headers={"X-Key": "${secret:s3}"}) for at, auth in enumerate(logins)]
         # The mask stands for the stored secret.
         outs[4].put(**outs[4].call("GET"))
+        for stolen in ({"url": "http://127.0.0.1:9"}, {"auth": {"kind": "bearer", "token_file": "sealed/AAAA"}}):
+            assert call(node, "POST", outs[4].path + "/test", {"settings": {**outs[4].call("GET"), **stolen}})[0] == 400
         publish(node, [1])
         until(lambda: len(call(node, "GET", "messages?filter=$dead_letter/%23")[1]["items"]) >= 7)
         shown = [(out.call("GET"), out.post("test"), out.post("preview")) for out in outs]

@@ -137,7 +137,7 @@ pub(super) async fn retry(
     let (name, Retry { from, to }) = (existing(&setup, &checked_id(id)?).await?.name, checked_body(body)?);
     let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
     let (from, to) = (bound(from, HistoryPosition::default())?, bound(to, last)?);
-    setup.change(Some(&author), vec![audited(&name, "dead_letters/retry")]).await?;
+    setup.audit(&author, vec![audited(&name, "dead_letters/retry")]).await?;
     let mut query = HistoryQuery {
         filter: HistoryFilter::topics(&format!("{TOPIC_PREFIX}{name}")),
         from: HistoryPosition::before(from.time).into(),

@@ -17,7 +17,7 @@ use crate::admin::rights::ADMIN;
 use crate::integration::assignment::IntegrationRole;
 use crate::integration::failure::InvalidSetting;
 use crate::integration::row::IntegrationRow;
-use crate::integration::sealing::{MASK, mask};
+use crate::integration::sealing::{MASK, mask, origin};
 use crate::state::access::{AccessChange, AccessOutcome, Author};
 
 pub(super) async fn get(
@@ -29,22 +29,22 @@ pub(super) async fn get(
     let mut shown = stored.row.settings.clone();
     mask(&mut shown);
     if !ADMIN.is_met_by(requester.rights) {
-        mask_headers_and_query(&mut shown);
+        mask_possible_keys(&mut shown);
     }
     shown.extend(stored.added_fields());
     Ok((etag(stored.version), Json(shown)).into_response())
 }
 
 /// Hides the places in which operators often write a key of an API.
-fn mask_headers_and_query(settings: &mut Map<String, Value>) {
+fn mask_possible_keys(settings: &mut Map<String, Value>) {
     if let Some(Value::Object(headers)) = settings.get_mut("headers") {
         headers.values_mut().for_each(|value| *value = MASK.into());
     }
-    if let Some(Value::String(url)) = settings.get_mut("url")
-        && let Some(at) = url.find('?')
-    {
-        url.replace_range(at + 1.., MASK);
-    }
+    let mask_url =
+        |url: &mut Value| *url = format!("{}/{MASK}", origin(url.as_str().unwrap_or_default())).into();
+    settings.get_mut("url").into_iter().for_each(mask_url);
+    settings.get_mut("auth").and_then(|auth| auth.get_mut("token_url")).into_iter().for_each(mask_url);
+    settings.entry("template").and_modify(|template| *template = MASK.into());
 }
 
 pub(super) async fn put(

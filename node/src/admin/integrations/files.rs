@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,8 @@ use crate::state::access::{AccessChange, Author};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The same while the cluster cannot take a change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which a file must be missing before its integration is deleted, unless an operator sends SIGHUP.
+const MISSING_MIN: Duration = Duration::from_secs(60);
 /// Time for the resolution of the name of a node.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
 
@@ -44,6 +46,32 @@ pub(in crate::admin) struct NodeFiles {
 impl NodeFiles {
     fn may_have(&self, name: &str) -> bool {
         self.files.as_ref().map_or(self.has_dir, |files| files.contains_key(name))
+    }
+}
+
+/// Integrations whose file no node has. An editor or a mount may remove a file for a moment.
+#[derive(Default)]
+struct MissingFiles {
+    since: BTreeMap<String, Instant>,
+    /// Whether an operator has asked for this check.
+    is_requested: bool,
+}
+
+impl MissingFiles {
+    /// Removes the deletions that are not due.
+    fn delay_deletions(&mut self, changes: &mut Vec<AccessChange>) {
+        let before = std::mem::take(&mut self.since);
+        changes.retain(|AccessChange { name, document, .. }| {
+            if document.is_some() {
+                return true;
+            }
+            let since = before.get(name).copied().unwrap_or_else(|| {
+                tracing::warn!(integration = name, "its file is missing; it will be deleted with its cursor");
+                Instant::now()
+            });
+            self.since.insert(name.clone(), since);
+            self.is_requested || since.elapsed() >= MISSING_MIN
+        });
     }
 }
 
@@ -69,19 +97,24 @@ pub(super) async fn has_file(setup: &Setup, name: &str) -> Result<bool, Problem>
 pub(in crate::admin) async fn watch(setup: Arc<Setup>) {
     let own = &setup.integrations;
     own.reload.notified().await;
-    let mut logged = BTreeSet::new();
+    let (mut logged, mut missing) = (BTreeSet::new(), MissingFiles::default());
     loop {
         let mut faults = BTreeSet::new();
-        let interval = check(&setup, &mut faults).await.map_or(RETRY_INTERVAL, |()| CHECK_INTERVAL);
+        let interval =
+            check(&setup, &mut missing, &mut faults).await.map_or(RETRY_INTERVAL, |()| CHECK_INTERVAL);
         faults.difference(&logged).for_each(|fault| tracing::error!("integrations.dir: {fault}"));
         logged = faults;
         own.checked.store(true, std::sync::atomic::Ordering::Release);
-        let _ = tokio::time::timeout(interval, own.reload.notified()).await;
+        missing.is_requested = tokio::time::timeout(interval, own.reload.notified()).await.is_ok();
     }
 }
 
 /// Reads the files and changes the rows. `faults` gets the mistakes that an operator has to correct.
-async fn check(setup: &Setup, faults: &mut BTreeSet<String>) -> Result<(), Problem> {
+async fn check(
+    setup: &Setup,
+    missing: &mut MissingFiles,
+    faults: &mut BTreeSet<String>,
+) -> Result<(), Problem> {
     let files = read_files(setup, faults).await;
     let digest_of = |(name, new): (&String, &Option<NewSettings>)| {
         (name.clone(), new.as_ref().map(|new| digest(&new.document)))
@@ -94,7 +127,9 @@ async fn check(setup: &Setup, faults: &mut BTreeSet<String>) -> Result<(), Probl
     set_own_addresses(setup, &nodes).await?;
     if let Some(files) = files {
         let author = Author { name: "integrations.dir".to_owned(), address: String::new() };
-        for change in changes(setup, files, &rows, &nodes).await? {
+        let mut changes = changes(setup, files, &rows, &nodes).await?;
+        missing.delay_deletions(&mut changes);
+        for change in changes {
             let name = change.name.clone();
             match setup.change(Some(&author), vec![change]).await {
                 Err(problem) if problem.status() == StatusCode::CONFLICT => {

@@ -18,7 +18,7 @@ use crate::integration::outbound::Outbound;
 use crate::integration::row::IntegrationRow;
 use crate::integration::sealing::seal;
 use crate::integration::settings::IntegrationSettings;
-use crate::state::access::{AccessChange, AccessKind, Author};
+use crate::state::access::{AccessKind, AccessOp, AuditedAction, Author};
 
 pub(super) const KIND: AccessKind = AccessKind::Integration;
 /// Fields that answers add to the settings. A change ignores them, so that an answer can be sent back.
@@ -180,9 +180,9 @@ impl NewSettings {
     }
 }
 
-/// A change that only names an action in the audit records. No row has such a name.
-pub(super) fn audited(name: &str, action: &str) -> AccessChange {
-    AccessChange::new(KIND, format!("{name}/{action}"), None)
+/// A command as the audit records show it.
+pub(super) fn audited(name: &str, action: &str) -> AuditedAction {
+    AuditedAction::new("integration", &format!("{name}/{action}"), None)
 }
 
 /// Changes an existing row for an `action` of an operator. It begins again if another change comes in between.
@@ -200,7 +200,12 @@ pub(super) async fn update(
         stored.row.commands.retain(|after, _| Some(*after) >= configured);
         change(&mut stored)?;
         let row = document_change(KIND, name, &stored.row).expecting(Some(stored.version));
-        match setup.change(Some(author), vec![row, audited(name, action)]).await {
+        let op = AccessOp {
+            changes: vec![row],
+            author: Some(author.clone()),
+            actions: vec![audited(name, action)],
+        };
+        match setup.propose(op).await {
             Err(problem)
                 if problem.status() == StatusCode::PRECONDITION_FAILED && attempts.next().is_some() => {}
             other => return other,

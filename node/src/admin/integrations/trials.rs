@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc;
 
-use super::rows::{NewSettings, check_name, existing, facts, find, log_bounds, outbound};
+use super::rows::{NewSettings, audited, check_name, existing, facts, find, log_bounds, outbound};
 use crate::access::Action;
 use crate::admin::broker::{PublishedMessage, Query, Setup};
 use crate::admin::input::{Body, Id, Shared, checked_body, checked_id};
@@ -27,6 +27,7 @@ use crate::integration::settings::{IntegrationSettings, KindSettings};
 use crate::integration::target::{Message, Preview, Target, TargetContext};
 use crate::message::Record;
 use crate::routing::Partition;
+use crate::state::access::Author;
 use crate::topic::matches_filter;
 
 /// Messages that a preview shows.
@@ -74,11 +75,14 @@ async fn prepare(
 
 pub(super) async fn test(
     State(setup): Shared,
+    Extension(author): Extension<Author>,
     id: Id,
     body: Body<TestRequest>,
 ) -> Result<Json<Value>, Problem> {
     let TestRequest { settings, send } = checked_body(body)?;
     let (settings, context) = prepare(&setup, id, settings).await?;
+    // A test shows secrets to the server that its settings name.
+    setup.audit(&author, vec![audited(&context.integration, "test")]).await?;
     let (node, sample) = (context.node, test_message(&settings));
     let name = Some("test");
     let message = Message { client_id: name, user: name, common_name: name, ..for_target(&sample) };

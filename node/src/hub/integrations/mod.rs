@@ -27,8 +27,10 @@ use crate::shared_state::SharedState;
 use crate::state::access::{AccessKind, AccessTable};
 use crate::state::session::op::{Forget, Kind};
 use backlog::{Backlog, EndSamples, session, sessions};
-use supervisor::{Supervisor, SupervisorContext};
+use supervisor::{Supervisor, SupervisorContext, knows_version};
 
+/// Bytes of dead letters and replies that are stored although a disk is full. The backlog that fills it waits for them.
+const RESERVE_BYTES: usize = 16 << 20;
 /// Interval between two updates of rates and gauges.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -42,6 +44,8 @@ pub(super) struct Integrations {
     lease_end: Arc<AtomicU64>,
     samples: EndSamples,
     sampled_at: Duration,
+    /// The used part of [`RESERVE_BYTES`].
+    reserve_used: usize,
 }
 
 impl Integrations {
@@ -74,6 +78,12 @@ impl Integrations {
             Backlog::of(&record.core.client_id, groups).lower(&mut floors, settings, now, groups);
         }
         floors
+    }
+
+    /// Whether a record of this length may be stored.
+    fn admit(&mut self, bytes: usize, is_disk_full: bool) -> bool {
+        self.reserve_used = if is_disk_full { self.reserve_used.saturating_add(bytes) } else { 0 };
+        self.reserve_used <= RESERVE_BYTES
     }
 
     fn sample(&mut self, now: Now, groups: &Groups) {
@@ -119,12 +129,10 @@ pub(super) fn advance(hub: &mut Hub) {
 
 /// Removes the sessions of deleted integrations from the groups that this node leads.
 fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
-    // The version of a row is an index of the meta group. A replica below it does not know the row yet.
-    let known = groups.engine.status(META).map_or(0, |status| status.applied.get());
     for group in groups.route.all_session_groups().filter(|group| groups.leads(*group)) {
         for (name, record) in sessions(groups, group) {
             let exists = groups.meta().access().get(AccessKind::Integration, name).is_some();
-            if !exists && record.core.configured <= known {
+            if !exists && knows_version(groups, record.core.configured) {
                 let client_id = record.core.client_id.clone();
                 proposals.push_op(group, Kind::Forget(Forget { client_id }), OnApplied::Nothing);
             }
@@ -138,7 +146,9 @@ pub(super) fn answer(hub: &mut Hub, query: IntegrationQuery) {
     match query {
         IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
         IntegrationQuery::Publish { record, reply } => match (&mut hub.serving, Record::decode(&record)) {
-            _ if hub.maintenance.space.refuses_writes() => drop(reply.send(PublishOutcome::Full)),
+            _ if !own.admit(record.len(), hub.maintenance.space.refuses_writes()) => {
+                drop(reply.send(PublishOutcome::Full))
+            }
             (Some(serving), Some((record, _))) => serving.proposals.push_own_record(&record, reply, groups),
             _ => drop(reply.send(PublishOutcome::NotServing)),
         },

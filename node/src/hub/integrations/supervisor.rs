@@ -26,7 +26,7 @@ use crate::integration::row::{CursorCommand, IntegrationRow, MessagePosition, cl
 use crate::integration::settings::IntegrationSettings;
 use crate::integration::status::{Progress, StatusRecorder, Waiting};
 use crate::metrics::{IntegrationState, MessageResult};
-use crate::routing::{Cover, Routing};
+use crate::routing::{Cover, META, Routing};
 use crate::state::access::{AccessKind, AccessRow, AccessTable};
 use crate::state::session::op::{Configure, ConfiguredFilter, CursorChange, Kind};
 use crate::state::session::record::Position;
@@ -63,8 +63,8 @@ enum Phase {
     Idle(Duration),
     /// It waits for the previous runner, until this time.
     Releasing(Duration),
-    /// It has proposed the row to the session group, under this boot epoch.
-    Configuring(u64),
+    /// It has proposed the row to the session group, under this boot epoch and in place of this version.
+    Configuring { boot: u64, replaces: u64 },
     /// The integration is paused or cannot run.
     Held,
     /// The integration runs under this boot epoch.
@@ -132,7 +132,7 @@ impl Supervisor {
 
     /// Whether a change is not in force yet.
     pub(super) fn is_changing(&self) -> bool {
-        matches!(self.phase, Phase::Stopping(_) | Phase::Releasing(_) | Phase::Configuring(_))
+        matches!(self.phase, Phase::Stopping(_) | Phase::Releasing(_) | Phase::Configuring { .. })
     }
 
     fn group(&self, groups: &Groups) -> GroupId {
@@ -147,7 +147,9 @@ impl Supervisor {
         match &self.phase {
             Phase::Stopping(stop) if stop.is_closed() => self.phase = Phase::Idle(now),
             Phase::Stopping(_) => {}
-            Phase::Running(own, _) | Phase::Configuring(own) if boot != Some(*own) => self.stop(),
+            Phase::Running(own, _) | Phase::Configuring { boot: own, .. } if boot != Some(*own) => {
+                self.stop()
+            }
             _ if !is_runner => self.stop(),
             Phase::Running(_, stop) if stop.is_closed() => self.phase = Phase::Idle(now + RESTART_DELAY),
             _ => {}
@@ -155,11 +157,11 @@ impl Supervisor {
         if is_runner && matches!(self.phase, Phase::Idle(until) if until <= now) {
             self.phase = Phase::Releasing(now + RELEASE_MAX);
         }
-        if matches!(self.phase, Phase::Releasing(_) | Phase::Configuring(_))
+        if matches!(self.phase, Phase::Releasing(_) | Phase::Configuring { .. })
             && let Some(next) = self.prepare(context)
         {
             self.phase = next;
-            return matches!(self.phase, Phase::Configuring(_));
+            return matches!(self.phase, Phase::Configuring { .. });
         }
         false
     }
@@ -175,16 +177,16 @@ impl Supervisor {
         let settings = match (&self.phase, &own.settings) {
             (_, Err(reason)) => return Some(self.hold(reason.clone())),
             (Phase::Releasing(until), _) if may_release && context.now < *until => return None,
-            (Phase::Releasing(_), Ok(settings)) if configured < own.version => {
-                let op = own.operation(&self.client_id, settings, groups.route);
+            (Phase::Configuring { replaces, .. }, _) if *replaces == configured => return None,
+            _ if !knows_version(groups, configured) => return None,
+            (_, Ok(settings)) if configured != own.version => {
+                let op = own.operation(&self.client_id, settings, groups.route, configured);
                 let skips =
                     op.cursor_changes.iter().filter(|one| one.skip.is_some() && one.after >= configured);
                 self.status.count(MessageResult::Skipped, skips.count() as u64);
                 serving.proposals.push_op(self.group(groups), Kind::Configure(op), OnApplied::Nothing);
-                return Some(Phase::Configuring(serving.boot));
+                return Some(Phase::Configuring { boot: serving.boot, replaces: configured });
             }
-            // The operation is not committed, or the replica of the meta group is behind.
-            _ if configured != own.version => return None,
             (_, Ok(settings)) => Arc::clone(settings),
         };
         self.status.lock().waiting = None;
@@ -261,6 +263,13 @@ impl Supervisor {
     }
 }
 
+/// Whether the rows here are not behind a version, which is an index of the meta group. A single node is never behind:
+/// after a recovery its sessions may have versions that its meta group has lost.
+pub(super) fn knows_version(groups: &Groups, version: u64) -> bool {
+    groups.meta().count() == 1
+        || groups.engine.status(META).is_some_and(|status| status.applied.get() >= version)
+}
+
 impl Drop for Supervisor {
     fn drop(&mut self) {
         self.status.metrics.set(None, 0, 0);
@@ -280,7 +289,13 @@ impl Configuration {
     }
 
     /// The operation that applies this version to the session.
-    fn operation(&self, client_id: &str, settings: &IntegrationSettings, route: Routing) -> Configure {
+    fn operation(
+        &self,
+        client_id: &str,
+        settings: &IntegrationSettings,
+        route: Routing,
+        replaces: u64,
+    ) -> Configure {
         let mut filters = BTreeMap::from([(client_id, Qos::AtLeastOnce)]);
         for (filter, qos) in settings.subscriptions() {
             let highest = filters.entry(filter).or_insert(qos);
@@ -309,6 +324,7 @@ impl Configuration {
             client_id: client_id.to_owned(),
             version: self.version,
             created: self.created,
+            replaces,
             subscriptions: subscriptions.collect(),
             starts: (0..)
                 .zip(&self.row.starts)

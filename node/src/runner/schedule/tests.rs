@@ -19,7 +19,7 @@ fn scheduler(messages_max: usize, keys: &[u64]) -> Scheduler<usize> {
         delay_max: 60 * SECOND,
         dead_letter: DeadLetterAction::Publish,
     };
-    let mut scheduler = Scheduler::new(settings, 7);
+    let mut scheduler = Scheduler::new(settings, 100, 7);
     keys.iter().enumerate().for_each(|(number, key)| scheduler.push(Item::new(number, *key, 10, START)));
     scheduler
 }
@@ -28,30 +28,53 @@ fn messages(request: &Request<usize>) -> Vec<usize> {
     request.items.iter().map(|item| item.message).collect()
 }
 
-/// Fails all requests for a day, or until the first dead letter. Returns its time.
-fn first_dead_letter(mut scheduler: Scheduler<usize>, kind: FailureKind) -> Option<Duration> {
-    let mut now = START;
-    while now < 86_400 * SECOND {
-        now = now.max(scheduler.wake_at().expect("messages wait"));
-        let request = scheduler.next_request(now).expect("it is due");
-        if scheduler.failed(request, &Failure::new(kind, ""), now).is_some() {
-            return Some(now);
+/// Fails each request with a bad message, for a day. Returns the seconds of all deliveries and of all dead letters.
+fn run(mut scheduler: Scheduler<usize>, kind: FailureKind, is_bad: fn(usize) -> bool) -> [Vec<u64>; 2] {
+    let (mut now, mut delivered, mut dead) = (START, Vec::new(), Vec::new());
+    while let Some(due) = scheduler.wake_at().filter(|due| *due < 86_400 * SECOND) {
+        now = now.max(due);
+        let Some(request) = scheduler.next_request(now) else { continue };
+        if messages(&request).into_iter().any(is_bad) {
+            dead.extend(scheduler.failed(request, &Failure::new(kind, ""), now).map(|_| now.as_secs()));
+        } else {
+            scheduler.succeeded(&request);
+            delivered.extend(request.items.iter().map(|_| now.as_secs()));
         }
     }
-    None
+    [delivered, dead]
 }
 
 #[test]
 fn an_outage_makes_no_dead_letter() {
-    for kind in [FailureKind::Unavailable, FailureKind::Misconfigured, FailureKind::Unclear] {
-        assert_eq!(first_dead_letter(scheduler(10, &[1, 2, 1, 3]), kind), None, "{kind:?}");
+    for kind in [FailureKind::Unavailable, FailureKind::Misconfigured] {
+        let [_, dead] = run(scheduler(10, &[1, 2].repeat(100)), kind, |_| true);
+        assert!(dead.is_empty(), "{kind:?}");
     }
 }
 
 #[test]
-fn the_only_key_gives_a_message_up_after_an_hour() {
-    let at = first_dead_letter(scheduler(1, &[1, 1]), FailureKind::Unclear).expect("a dead letter");
-    assert!((3_600..3_673).contains(&at.as_secs()), "{at:?}");
+fn a_target_that_fails_all_messages_unclearly_costs_one_an_hour() {
+    let [_, dead] = run(scheduler(10, &[1, 2].repeat(40)), FailureKind::Unclear, |_| true);
+    assert!(dead.len() == 23 && dead[0] >= 3_600, "{dead:?}");
+    let [_, dead] = run(scheduler(10, &[1, 2].repeat(100)), FailureKind::Unclear, |_| true);
+    assert!(dead.len() <= 8 + 23 && dead[0] > 600, "a full window: {dead:?}");
+}
+
+#[test]
+fn two_bad_messages_whose_keys_fill_the_window_do_not_hold_it() {
+    let keys = [[1, 2].repeat(100), vec![3]].concat();
+    let [delivered, dead] = run(scheduler(1, &keys), FailureKind::Unclear, |message| message < 2);
+    assert!(delivered.len() == 199 && dead.len() == 2 && dead[1] < 30, "{dead:?}");
+}
+
+#[test]
+fn a_message_that_looks_like_an_outage_holds_only_its_key() {
+    let keys: Vec<u64> = (0..64).collect();
+    for messages_max in [1, 100] {
+        let [delivered, dead] =
+            run(scheduler(messages_max, &keys), FailureKind::Misconfigured, |one| one == 5);
+        assert!(delivered.len() == 63 && delivered[62] < 30 && dead.is_empty(), "{delivered:?}");
+    }
 }
 
 #[test]
@@ -117,7 +140,7 @@ proptest! {
                 under_way.push(request);
             }
             if under_way.is_empty() {
-                now = scheduler.wake_at().expect("messages wait");
+now = now.max(scheduler.wake_at().expect("messages wait"));
                 continue;
             }
             let choice = choices.next().unwrap_or(0);

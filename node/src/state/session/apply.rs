@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::event::{BY_OPERATOR, ConnectionEvent, NODE_LOST};
+use super::intents;
 use super::key;
 use super::op::{
     Attach, ChangeSubscription, Detach, Kind, RequestNumber, Subscribe, SubscriptionOutcome, Unsubscribe,
@@ -75,22 +76,12 @@ impl Sessions {
             }),
             Kind::Intents(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
                 let core = &mut this.session(&op.client_id).core;
-                core.refuse(&op.refused);
-                for intent in &op.intents {
-                    core.release(&[intent.packet_id]);
-                    core.intents.push(*intent);
-                    core.next_token = core.next_token.max(intent.token + 1);
-                    if let Some(partition) = intent.partition
-                        && let Err(at) = core.token_partitions.binary_search(&partition)
-                    {
-                        core.token_partitions.insert(at, partition);
-                    }
-                }
+                intents::add(core, op);
                 changes.put(key::core(&op.client_id), core);
             }),
             Kind::Release(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
                 let core = &mut this.session(&op.client_id).core;
-                core.release(&op.packet_ids);
+                intents::release(core, &op.packet_ids);
                 changes.put(key::core(&op.client_id), core);
             }),
             Kind::Expire(_) => {

@@ -27,7 +27,7 @@ impl Sessions {
         let id = &op.client_id;
         if let Some(&Core { configured, owner, epoch, .. }) = self.sessions.get(id).map(|record| &record.core)
         {
-            if configured >= op.version {
+            if configured != op.replaces {
                 return Outcome::Stale;
             }
             if let Some(owner) = owner {

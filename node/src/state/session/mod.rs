@@ -8,6 +8,7 @@ mod integration;
 mod apply;
 mod outcome;
 mod subscription_change;
+mod intents;
 mod share;
 mod totals;
 mod previous_owners;

@@ -241,9 +241,6 @@ pub struct Intent {
     pub partition: Option<u32>,
 }
 
-/// Remembered refusals: the number of messages that a client can send before it learns of a refusal.
-const REFUSED_MAX: usize = 1_024;
-
 /// An incoming QoS 2 message that was refused. Its client may not know that.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Refusal {
@@ -351,24 +348,6 @@ impl SessionRecord {
 }
 
 impl Core {
-    /// Removes incoming QoS 2 messages.
-    pub fn release(&mut self, packet_ids: &[u32]) {
-        self.intents.retain(|intent| !packet_ids.contains(&intent.packet_id));
-        self.refused.retain(|old| !packet_ids.contains(&old.packet_id));
-    }
-
-    /// Removes incoming QoS 2 messages, and remembers that they were refused.
-    pub fn refuse(&mut self, packet_ids: &[u32]) {
-        for packet_id in packet_ids {
-            let intent = self.intents.iter().find(|intent| intent.packet_id == *packet_id);
-            let refusal = intent.map(|intent| Refusal { packet_id: *packet_id, hash: intent.hash });
-            self.release(&[*packet_id]);
-            self.refused.extend(refusal);
-        }
-        let over = self.refused.len().saturating_sub(REFUSED_MAX);
-        self.refused.drain(..over);
-    }
-
     /// Whether the session outlives its connection.
     pub fn durable(&self) -> bool {
         self.expiry > 0
