@@ -72,7 +72,12 @@ pub fn seal(
     }
     let has_same_servers = servers(&whole) == servers(&stored.clone().into());
     for (table, field) in SECRETS {
-        let Some(Value::Object(fields)) = settings.get_mut(table) else { continue };
+        let fields = match settings.get_mut(table) {
+            None | Some(Value::Null) => continue,
+            Some(Value::Object(fields)) => fields,
+            // A list would be read as the fields in their order, and stored with its secret.
+            Some(_) => return Err(InvalidSetting::new(table, "expected a table")),
+        };
         let Some(secret) = fields.remove(field) else { continue };
         let file = format!("{field}_file");
         let sealed = match (secret.as_str(), key) {

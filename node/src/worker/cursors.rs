@@ -52,6 +52,9 @@ impl Cursors {
             let Some(session) = conns.session(key) else { continue };
             if session.outbound.commit.urgent && !session.outbound.commit.restoring {
                 commit_window(conns, tails, key, true);
+                // A session that is caught up returns to the tail with the next interval, or its cursor would stand.
+                let outbound = &mut conns.open_session(key).outbound;
+                outbound.commit.changed = outbound.is_caught_up();
             }
         }
     }

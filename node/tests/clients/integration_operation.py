@@ -71,7 +71,7 @@ def test_retained_messages_come_first_and_once_and_changed_filters_keep_the_curs
         client.publish(f"t/{number}", str(number), number % 3, retain=True)
     publish(node, range(8, 16))
     target.script = lambda request: 503
-    out = Integration(node).to_http(target, retained=True, window=2)
+    out = Integration(node).to_http(target, topics=["t/#", "t/3"], retained=True, window=2)
     publish(node, range(16, 24))
     node.restart()
     target.script = lambda request: 200
@@ -101,7 +101,7 @@ def test_wrong_settings_and_the_client_ids_of_integrations_are_refused(node, tar
     good = {"kind": "http", "url": target.url, "topics": ["t"]}
     for field, value in [("topics", []), ("topics", ["a/#/b"]), ("topics", ["$share/g/t"]), ("window", 0), ("window", 65_536),
                          ("batch", {"size": 1}), ("start", "soon"), ("retry", {"delay": "0s"}), ("colour", 1), ("role", "x"),
-                         ("auth", {"kind": "bearer", "token": "no key seals it"})]:
+                         ("auth", {"kind": "bearer", "token": "no key seals it"}), ("auth", ["bearer", "secret", None])]:
         status, problem = call(node, "PUT", "integrations/out", {**good, field: value})
         assert status == 400 and field in problem["detail"], problem
     assert call(node, "PUT", "integrations/a%2Fb", good)[0] == 400
@@ -199,3 +199,11 @@ def test_secrets_reach_the_target_and_no_other_place(tmp_path, target, monkeypat
         forms = [secret.encode(), base64.b64encode(f"hf:{secret}".encode())]
         assert any(form in received for form in forms) == (secret != secrets[9]), secret
         assert not any(form in visible for form in forms), secret
+
+
+def test_the_cursor_of_an_idle_integration_follows_the_log(node, target):
+    out = Integration(node).to_http(target, topics=["rare/#"])
+    out.wait(lambda status: status["epoch"])
+    for _ in range(3):
+        publish(node, range(20))
+        out.wait_counts(delivered=0)

@@ -100,6 +100,10 @@ pub(super) async fn offsets_at(setup: &Setup, position: &str) -> Result<Vec<u64>
     match (position, parse_time(position, now_ms())) {
         ("now", _) => Ok(log_bounds(setup).await?.iter().map(|bounds| bounds.end).collect()),
         ("earliest", _) => Ok(log_bounds(setup).await?.iter().map(|bounds| bounds.start).collect()),
+        // The clock of the operator may be a minute ahead.
+        (_, Some(time)) if time > now_ms() + 60_000 => {
+            Err(Problem::bad_request(format!("{position} is in the future")))
+        }
         (_, Some(time)) => {
             setup.read(|reply| HistoryRequest::Offsets(HistoryPosition::before(time), reply)).await
         }

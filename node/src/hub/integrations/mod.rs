@@ -147,7 +147,7 @@ pub(super) fn answer(hub: &mut Hub, query: IntegrationQuery) {
         IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
         IntegrationQuery::Publish { record, reply } => match (&mut hub.serving, Record::decode(&record)) {
             _ if !own.admit(record.len(), hub.maintenance.space.refuses_writes()) => {
-                drop(reply.send(PublishOutcome::Full))
+                let _ = reply.send(PublishOutcome::Full);
             }
             (Some(serving), Some((record, _))) => serving.proposals.push_own_record(&record, reply, groups),
             _ => drop(reply.send(PublishOutcome::NotServing)),

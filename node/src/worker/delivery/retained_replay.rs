@@ -13,6 +13,7 @@ use crate::channel::{Request, RetainedHit, RetainedPage, RetainedScan};
 use crate::history::HistoryPosition;
 use crate::message::Record;
 use crate::session::{Flight, Source, Step};
+use crate::topic::matches_filter;
 use crate::worker::connections::Connections;
 use crate::worker::encoded::PublishForm;
 use crate::worker::origin::LogPosition;
@@ -102,6 +103,13 @@ fn send_retained(
     let Some(subscription) = session.subscription(filter) else { return true };
     let (record, _) = Record::decode(&hit.record).expect("the partition encoded it");
     let Some(authorized) = session.client.authorize(record.topic) else { return true };
+    let mut later = session.outbound.retained_replays.iter().skip(1);
+    if session.client.integration.is_some()
+        && later.any(|replay| matches_filter(&replay.filter, record.topic))
+    {
+        // An integration gets it once, with the last of its filters.
+        return true;
+    }
     let replays_log = session.outbound.retained_replays.front().is_some_and(|replay| replay.log.is_some());
     if replays_log && subscription.options.no_local && session.publisher == record.publisher {
         return true;
