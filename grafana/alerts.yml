@@ -90,6 +90,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} drops {{ $value | humanize }} messages a second ({{ $labels.reason }})"
           description: "QoS 0 for who is too slow or not there, or messages that are too large for a client."
+      - alert: HoldfastIntegrationFailing
+        expr: max by (integration) (holdfast_integration_state{state=~"retrying|misconfigured"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the integration {{ $labels.integration }} cannot deliver"
+          description: "Its messages wait in the log. `holdfast integration status` gives the reason."
+      - alert: HoldfastIntegrationUndelivered
+        expr: sum by (integration, result) (rate(holdfast_integration_messages_total{result=~"dead_letter|lost"}[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the integration {{ $labels.integration }} has given up messages ({{ $labels.result }})"
+          description: "The target refused them, or the backlog exceeded its limit."
       - alert: HoldfastFilesNearlyOut
         expr: holdfast_process_open_fds / holdfast_process_max_fds > 0.8
         for: 1m

@@ -9,12 +9,14 @@ export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIE
 export EVENT_MOVES="${EVENT_MOVES:-1000}"
 export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
 export INTEGRATIONS_FULL_SIZE=1
+export KAFKA_MESSAGES="${KAFKA_MESSAGES:-1000000}" KAFKA_OUTAGE_SECONDS="${KAFKA_OUTAGE_SECONDS:-10}"
 export SIM_SEED="$seed" SIM_SEEDS="${SIM_SEEDS:-1000}" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
 cargo build --profile test --workspace --bins --tests
 cargo test --workspace
 scripts/clients.sh
 scripts/clients.sh interop
-cargo build --release --bin holdfast
+cargo build --release --workspace --bins
 HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 \
     scripts/clients.sh history_at_size.py -s -n0
+scripts/integration-cost.sh "$CARGO_TARGET_DIR/release"
 scripts/fuzz.sh 300

@@ -4,7 +4,7 @@
 #   scripts/tools.sh just     the recipe runner, into .tools/bin
 #   scripts/tools.sh build    what a build needs beside Rust: clang with libclang, for RocksDB and its bindings
 #   scripts/tools.sh lint     rustfmt and clippy
-#   scripts/tools.sh bench    the broker mosquitto, to measure beside
+#   scripts/tools.sh bench    the broker mosquitto, to measure beside, and a Kafka server
 #   scripts/tools.sh fuzz     cargo-fuzz, into .tools/bin
 #   scripts/tools.sh test     mosquitto and its clients, Prometheus, pytest with paho-mqtt into .tools/python, and the clients
 #                             of node/tests/interop
@@ -30,7 +30,7 @@ main() {
     build) need_rust && need_clang ;;
     lint) need_rust && need_lints ;;
     fuzz) need_rust && need_fuzzer ;;
-    bench) need_mosquitto_broker ;;
+    bench) need_mosquitto_broker && need_kafka ;;
     browser) need_browser ;;
     release) need_dpkg_dev ;;
     containers) need_iproute && need_kubernetes ;;

@@ -22,6 +22,8 @@ mod table;
 mod machine;
 mod disk;
 mod access;
+mod integrations;
+mod http_sink;
 mod syncs;
 mod cluster;
 
@@ -40,6 +42,9 @@ pub struct BenchArgs {
     /// Path of the mosquitto binary
     #[arg(long)]
     pub mosquitto: Option<PathBuf>,
+    /// Path of the Kafka server tansu; without it the rows for Kafka stay empty
+    #[arg(long)]
+    pub tansu: Option<PathBuf>,
     /// Also compare with a cluster of this many holdfast nodes; connections are spread over them
     #[arg(long, value_parser = clap::value_parser!(u16).range(3..=7))]
     pub nodes: Option<u16>,
@@ -126,6 +131,9 @@ impl BenchArgs {
 
     fn compare(&self, workload: &Workload, brokers: &[TestedBroker]) -> Vec<Rounds> {
         let mut results: Vec<Rounds> = brokers.iter().map(|_| Vec::new()).collect();
+        if workload.setup.needs_kafka() && self.tansu.is_none() {
+            return results;
+        }
         for round in 1..=self.rounds() {
             for (broker, rounds) in brokers.iter().zip(&mut results) {
                 let is_holdfast =
@@ -170,6 +178,7 @@ impl BenchArgs {
         let mut load = self.load(workload, instance.address());
         match workload.setup {
             Setup::Default | Setup::Credentials | Setup::ChangedRoles => {}
+            Setup::Integration(setup) => return integrations::measure(self, workload, setup, launcher),
             Setup::Acl(acl) => instance.set_acl(acl)?,
             Setup::Listener(transport) => {
                 load.port = instance.add_listener(transport)?.port();

@@ -44,6 +44,8 @@ pub struct Instance {
     acl: Option<PathBuf>,
     /// A listener for TLS or WebSocket beside the plain one, and its port.
     listener: Option<(Transport, u16)>,
+    /// Names and values of variables of the environment.
+    variables: Vec<(String, String)>,
 }
 
 /// A running broker process, which is killed when this is dropped.
@@ -91,7 +93,12 @@ impl Instance {
             None => builder.tempdir()?,
         };
         let [mqtt, http, cluster] = [free_port()?, free_port()?, free_port()?];
-        Ok(Instance { directory, mqtt, http, cluster, acl: None, listener: None })
+        Ok(Instance { directory, mqtt, http, cluster, acl: None, listener: None, variables: Vec::new() })
+    }
+
+    /// Sets a variable of the environment for all later starts.
+    pub fn set_variable(&mut self, name: &str, value: &str) {
+        self.variables.push((name.to_owned(), value.to_owned()));
     }
 
     /// Gives rules for topics to all later starts of `holdfast` and mosquitto. Clients need no user name.
@@ -218,6 +225,7 @@ impl Launcher {
             command.env("HOLDFAST_TLS_KEY", folder.join("server.key"));
         }
         let child = command
+            .envs(instance.variables.iter().cloned())
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

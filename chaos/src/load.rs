@@ -15,6 +15,7 @@ use crate::wire::Level;
 use connections::Connections;
 
 pub use figures::Figures;
+pub(crate) use forward::forward;
 
 mod steady;
 mod connect;
@@ -22,6 +23,7 @@ mod idle;
 mod backlog;
 mod resume;
 mod retained;
+mod forward;
 mod bulk;
 mod flow;
 mod clients;

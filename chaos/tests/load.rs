@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_chaos::bench::BenchArgs;
 use holdfast_chaos::broker::{Broker, Instance, Launcher};
 use holdfast_chaos::endpoint::ClientArgs;
 use holdfast_chaos::load::{Figures, LoadArgs, Workload};
@@ -82,6 +83,25 @@ fn tls_and_websocket_lose_nothing() {
         }));
         assert!(run_over(transport, Workload::Connect, |_| {}).get("connects") > Some(0.0));
     }
+}
+
+/// Only completion is checked here. scripts/integration-cost.sh checks the figures of an optimised build.
+#[test]
+fn the_benchmarks_of_integrations_complete() {
+    let bench = BenchArgs {
+        holdfast: Some(binary::holdfast()),
+        mosquitto: None,
+        tansu: None,
+        nodes: None,
+        rounds: 1,
+        duration: 0.05,
+        quick: true,
+        only: Some("integration:".to_owned()),
+        dir: None,
+        json: None,
+    };
+    let report = bench.run().expect("the machine can be described");
+    assert!(report.contains("none matches") && !report.contains("failed)"), "{report}");
 }
 
 /// `IDLE_CLIENTS` connect; `just test-long` sets it to 10,000.

@@ -76,6 +76,7 @@ mod status;
 mod node_commands;
 mod account_commands;
 mod message_commands;
+mod integration_commands;
 mod access_import;
 mod access_commands;
 mod call;
@@ -103,6 +104,7 @@ pub use broker::{
 pub use call::{ApiArgs, ApiClient, CallError};
 pub use findings::{Finding, Health, Level};
 pub use hosts::Hosts;
+pub use integration_commands::{IntegrationCommand, IntegrationCommandError};
 pub use integration_query::{FileDigests, IntegrationFacts, IntegrationQuery, IntegrationSetup};
 pub use local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
 pub use message_commands::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};

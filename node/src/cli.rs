@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 
 use crate::admin::{
-    AdminCommand, ApiArgs, ClientsArgs, MessagesArgs, PublishArgs, TokenCommand, TopicsArgs, TraceArgs,
+    AdminCommand, ApiArgs, ClientsArgs, IntegrationCommand, MessagesArgs, PublishArgs, TokenCommand,
+    TopicsArgs, TraceArgs,
 };
 use crate::config::{self, Sources};
 pub use access::{AccessCommand, BlockCommand, RoleCommand, UserCommand};
@@ -228,6 +229,15 @@ pub enum Command {
         /// The command.
         #[command(subcommand)]
         command: AccessCommand,
+    },
+    /// Integrations: they send messages to HTTP servers, Kafka and other brokers
+    Integration {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The command.
+        #[command(subcommand)]
+        command: IntegrationCommand,
     },
     /// Prints the script with which a shell completes the commands
     Completions {

@@ -84,6 +84,7 @@ fn main() -> ExitCode {
         Command::Role { api, command } => with_api(&api, |api| role(api, command)),
         Command::Block { api, command } => with_api(&api, |api| block(api, command)),
         Command::Access { api, command } => with_api(&api, |api| access(api, command)),
+        Command::Integration { api, command } => with_api(&api, |api| command.run(api)),
         Command::Completions { shell } => print_bytes(&completions(Cli::command(), shell)),
         Command::Man { out } => match write_manual(Cli::command(), &out) {
             Ok(()) => SUCCESS,
@@ -269,7 +270,7 @@ enum MainEvent {
 }
 
 /// Starts the thread that handles signals. SIGTERM and SIGINT stop the node gracefully. With `has_files`, SIGHUP checks
-/// the files of users and rules; otherwise it ends the process, as when its terminal is closed.
+/// the files of users, rules and secrets; otherwise it ends the process, as when its terminal is closed.
 fn signals(
     sender: std::sync::mpsc::Sender<MainEvent>,
     stopping: Arc<AtomicBool>,

@@ -26,12 +26,33 @@ pub(super) enum Setup {
     Credentials,
     /// The role of all clients is changed while the load runs. Only `holdfast` has roles.
     ChangedRoles,
+    /// With integrations or events. Only `holdfast` has them.
+    Integration(IntegrationSetup),
+}
+
+/// The integrations of a workload.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IntegrationSetup {
+    /// To an HTTP server, over 16 connections.
+    Http { messages_max: usize },
+    /// To Kafka. A backlog is published while the integration is paused.
+    Kafka { is_backlog: bool },
+    /// To a second `holdfast`.
+    Mqtt,
+    /// Three that match no message, compared with none.
+    NotMatching,
+    /// Lifecycle events, compared with none.
+    Events,
 }
 
 impl Setup {
     /// Whether other brokers can be compared.
     pub(super) fn is_for_holdfast_alone(self) -> bool {
-        matches!(self, Self::Credentials | Self::ChangedRoles)
+        matches!(self, Self::Credentials | Self::ChangedRoles | Self::Integration(_))
+    }
+
+    pub(super) fn needs_kafka(self) -> bool {
+        matches!(self, Self::Integration(IntegrationSetup::Kafka { .. }))
     }
 }
 
@@ -126,6 +147,15 @@ const RETAINED: &[Figure] = &[
     higher("set_per_second", "set/s"),
     higher("read_per_second", "read/s"),
     lower("broker_rss_bytes", "resident bytes"),
+];
+const FORWARDED: &[Figure] = &[
+    higher("messages_per_second", "messages/s"),
+    lower("broker_cpu_us_per_message", "broker CPU per message, us"),
+];
+const PAIRED: &[Figure] = &[
+    higher("without_per_second", "per second without"),
+    higher("with_per_second", "per second with"),
+    higher("with_percent", "with, % of without"),
 ];
 
 /// Each client has a rule of its own beside those of all.
@@ -342,7 +372,61 @@ pub(super) const TABLE: &[Workload] = &[
         adjust: idle,
         figures: CHANGED_ROLES,
     },
+    Workload {
+        name: "integration: http, one message a request",
+        kind: LoadKind::FanIn,
+        setup: Setup::Integration(IntegrationSetup::Http { messages_max: 1 }),
+        adjust: |load, _| forwarded(load, 25_000.0),
+        figures: FORWARDED,
+    },
+    Workload {
+        name: "integration: http, batches of 100",
+        kind: LoadKind::FanIn,
+        setup: Setup::Integration(IntegrationSetup::Http { messages_max: 100 }),
+        adjust: |load, _| forwarded(load, 300_000.0),
+        figures: FORWARDED,
+    },
+    Workload {
+        name: "integration: kafka, live",
+        kind: LoadKind::FanIn,
+        setup: Setup::Integration(IntegrationSetup::Kafka { is_backlog: false }),
+        adjust: |load, _| forwarded(load, 400_000.0),
+        figures: FORWARDED,
+    },
+    Workload {
+        name: "integration: kafka, backlog 10,000,000",
+        kind: LoadKind::Backlog,
+        setup: Setup::Integration(IntegrationSetup::Kafka { is_backlog: true }),
+        adjust: |load, quick| load.messages = Some(if quick { 1_000_000 } else { 10_000_000 }),
+        figures: FORWARDED,
+    },
+    Workload {
+        name: "integration: mqtt out",
+        kind: LoadKind::FanIn,
+        setup: Setup::Integration(IntegrationSetup::Mqtt),
+        adjust: |load, _| forwarded(load, 300_000.0),
+        figures: FORWARDED,
+    },
+    Workload {
+        name: "integration: qos0 fan-in, none matches",
+        kind: LoadKind::FanIn,
+        setup: Setup::Integration(IntegrationSetup::NotMatching),
+        adjust: |_, _| {},
+        figures: PAIRED,
+    },
+    Workload {
+        name: "integration: connect with events",
+        kind: LoadKind::Connect,
+        setup: Setup::Integration(IntegrationSetup::Events),
+        adjust: |_, _| {},
+        figures: PAIRED,
+    },
 ];
+
+/// As many messages as fill the duration at the rate that is the goal.
+fn forwarded(load: &mut LoadArgs, goal_per_second: f64) {
+    load.messages = Some((load.duration * goal_per_second) as u64);
+}
 
 fn qos1(load: &mut LoadArgs, _quick: bool) {
     load.qos = 1;

@@ -186,7 +186,7 @@ pub fn test_access(api: &ApiClient, question: &Value) -> Result<String, AccessCo
 }
 
 /// The result, with the nodes that have not confirmed a change.
-fn pending(answer: &Value, done: &str) -> String {
+pub(super) fn pending(answer: &Value, done: &str) -> String {
     match answer["pending"].as_array() {
         Some(nodes) if !nodes.is_empty() => {
             let nodes: Vec<String> = nodes.iter().map(Value::to_string).collect();

@@ -157,6 +157,9 @@ impl IntegrationSettings {
         if !matches!(&*self.start, "now" | "earliest") && parse_time(&self.start, 0).is_none() {
             return Err(InvalidSetting::new("start", "expected `now`, `earliest` or a time"));
         }
+        if let (KindSettings::Target(TargetSettings::Http(http)), None) = (&self.kind, &self.role) {
+            http.check_without_role()?;
+        }
         if self.filters.len() > FILTERS_MAX {
             return Err(InvalidSetting::new("topics", format!("at most {FILTERS_MAX} Topic Filters")));
         }

@@ -12,6 +12,7 @@ import urllib.request
 
 import pytest
 
+from broker import holdfast
 from client import Client
 from cluster import Cluster
 
@@ -147,6 +148,9 @@ def cluster(tmp_path, holdfast_only):
 def test_every_query_of_every_panel_and_rule_finds_series(cluster, tmp_path, name):
     wanted = [(where, shown(expression)) for where, expression in queries()]
     assert len(wanted) > 50
+    # The nodes refuse this address. Failed attempts make the same series as successful ones.
+    (tmp_path / "hook.toml").write_text(f'kind = "http"\ntopics = ["{name}/1/#"]\nurl = "http://127.0.0.1:1"\n')
+    holdfast("integration", "set", "hook", tmp_path / "hook.toml", "--http", cluster.nodes[0].http)
     load = Load(cluster.nodes, name)
     prometheus = Prometheus(tmp_path, [node.http for node in cluster.nodes], create_token(cluster.nodes[0]))
     try:

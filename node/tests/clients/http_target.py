@@ -45,13 +45,14 @@ class HttpTarget:
     """Listens on 127.0.0.1. `stop` and `start` keep its port. Use it in `with`.
 
     `script` takes a Request and returns a status, an Answer, or None to close the connection without an answer. It may
-    block, and may be replaced at any time. `tls` is an SSLContext.
+    block, and may be replaced at any time. `tls` is an SSLContext. A body above `body_max` gets 413 without being read.
 
     `requests` has each request from its arrival on, and `accepted` those that got 2xx. `connections` counts all.
     """
 
     def __init__(self, script=lambda request: 200, tls=None):
         self.script, self.tls = script, tls
+        self.body_max = float("inf")
         self.port, self.connections = 0, 0
         self.requests, self.accepted = [], []
         self._changed, self._sockets, self._server = threading.Condition(), set(), None
@@ -162,6 +163,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self):
         target, length = self.server.target, int(self.headers.get("content-length", 0))
+        if length > target.body_max:
+            return self.send_error(413)
         request = Request(self.command, self.path, self.headers, self.rfile.read(length))
         if target.tls and (certificate := self.connection.getpeercert()):
             request.client = dict(part[0] for part in certificate["subject"])["commonName"]

@@ -6,6 +6,7 @@ mod reply;
 mod request;
 mod status;
 mod pool;
+mod early_answer;
 mod url;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -15,11 +15,10 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use tokio::io::AsyncReadExt;
 
+use super::early_answer::EarlyAnswerStream;
 use super::url::UrlTemplate;
 use crate::integration::failure::{Failure, FailureKind, Steps};
-use crate::integration::outbound::{
-    Connector, Outbound, Server, Stream, StreamIo, TlsSettings, connection_failure,
-};
+use crate::integration::outbound::{Connector, Outbound, Server, Stream, TlsSettings, connection_failure};
 use crate::integration::target::batch::{MaySend, check_may_send};
 
 /// Size of the head of an answer, at most.
@@ -36,18 +35,19 @@ pub(super) struct Answer {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Vec<u8>,
-    /// Whether the body exceeds the limit. `body` is then only its beginning.
-    pub(super) is_truncated: bool,
+    pub(super) end: BodyEnd,
 }
 
-/// A request that got no whole answer.
-struct BrokenExchange {
-    error: hyper::Error,
-    /// Whether the head of the answer arrived.
-    has_head: bool,
+/// The reason why no more of a body was read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum BodyEnd {
+    Complete,
+    TooLarge,
+    /// The connection ended, or the time.
+    Broken,
 }
 
-type Driver = http1::Connection<TokioIo<Box<dyn StreamIo>>, Full<Bytes>>;
+type Driver = http1::Connection<TokioIo<EarlyAnswerStream>, Full<Bytes>>;
 
 struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
@@ -59,9 +59,15 @@ struct Connection {
 }
 
 impl Connection {
-    async fn exchange(&mut self, request: Request<Bytes>, body_max: usize) -> Result<Answer, BrokenExchange> {
+    /// Sends a request. `answer` has all that has arrived, also after an error or when the future is dropped.
+    async fn exchange(
+        &mut self,
+        request: Request<Bytes>,
+        body_max: usize,
+        answer: &mut Option<Answer>,
+    ) -> hyper::Result<()> {
         let Self { sender, driver, .. } = self;
-        let mut work = pin!(read_answer(sender, request, body_max));
+        let mut work = pin!(read_answer(sender, request, body_max, answer));
         let mut ended_by = None;
         let result = std::future::poll_fn(|context| {
             if let Poll::Ready(result) = work.as_mut().poll(context) {
@@ -72,7 +78,7 @@ impl Connection {
             }
             work.as_mut().poll(context)
         });
-        result.await.map_err(|broken| BrokenExchange { error: ended_by.unwrap_or(broken.error), ..broken })
+        result.await.map_err(|error| ended_by.unwrap_or(error))
     }
 }
 
@@ -80,23 +86,23 @@ async fn read_answer(
     sender: &mut http1::SendRequest<Full<Bytes>>,
     request: Request<Bytes>,
     body_max: usize,
-) -> Result<Answer, BrokenExchange> {
-    let unanswered = |error| BrokenExchange { error, has_head: false };
-    sender.ready().await.map_err(unanswered)?;
-    let (head, mut frames) =
-        sender.send_request(request.map(Full::new)).await.map_err(unanswered)?.into_parts();
-    let mut body = Vec::new();
+    answer: &mut Option<Answer>,
+) -> hyper::Result<()> {
+    sender.ready().await?;
+    let (head, mut frames) = sender.send_request(request.map(Full::new)).await?.into_parts();
+    let Answer { body, end, .. } = answer.insert(Answer {
+        status: head.status,
+        headers: head.headers,
+        body: Vec::new(),
+        end: BodyEnd::Broken,
+    });
     while body.len() <= body_max
         && let Some(frame) = frames.frame().await
     {
-        match frame {
-            Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
-            // The status is all that the caller needs.
-            Err(_) if !head.status.is_success() => break,
-            Err(error) => return Err(BrokenExchange { error, has_head: true }),
-        }
+        body.extend_from_slice(&frame?.into_data().unwrap_or_default());
     }
-    Ok(Answer { status: head.status, headers: head.headers, is_truncated: body.len() > body_max, body })
+    *end = if body.len() > body_max { BodyEnd::TooLarge } else { BodyEnd::Complete };
+    Ok(())
 }
 
 /// The connections to one server. There are never more than the caller has requests at once.
@@ -159,19 +165,21 @@ impl Pool {
                 None => Box::pin(self.open(tls.clone())).await?,
             };
             check_may_send(may_send)?;
-            let exchange = connection.exchange(self.addressed(request), body_max);
-            match tokio::time::timeout(self.timeout, exchange).await {
-                Ok(Ok(answer)) => {
-                    if connection.driver.is_some() && !answer.is_truncated {
+            let mut answer = None;
+            let exchange = connection.exchange(self.addressed(request), body_max, &mut answer);
+            let result = tokio::time::timeout(self.timeout, exchange).await;
+            match (answer, result) {
+                (Some(answer), _) => {
+                    if connection.driver.is_some() && answer.end == BodyEnd::Complete {
                         connection.used_at = Instant::now();
                         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
                     }
                     return Ok(answer);
                 }
                 // A server may close an idle connection at any time (RFC 9112, 9.5).
-                Ok(Err(broken)) if is_kept && !broken.has_head && !broken.error.is_parse() => {}
-                Ok(Err(broken)) => return Err(self.failure(&broken.error)),
-                Err(_) => {
+                (None, Ok(Err(error))) if is_kept && !error.is_parse() => {}
+                (None, Ok(Err(error))) => return Err(self.failure(&error)),
+                (None, _) => {
                     // The other connections may be dead as well, and each would cost another timeout.
                     self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
                     let Self { server, timeout, .. } = self;
@@ -184,10 +192,10 @@ impl Pool {
     }
 
     fn addressed(&self, request: &Request<Bytes>) -> Request<Bytes> {
-        const AGENT: HeaderValue = HeaderValue::from_static(concat!("holdfast/", env!("CARGO_PKG_VERSION")));
+        const AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
         let mut request = request.clone();
         request.headers_mut().insert(HOST, self.host.clone());
-        request.headers_mut().entry(USER_AGENT).or_insert(AGENT);
+        request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
         request
     }
 
@@ -205,7 +213,7 @@ impl Pool {
         let stream = self.connector.connect(&self.server, &mut Steps::default()).await?;
         let mut builder = http1::Builder::new();
         builder.max_buf_size(HEAD_BYTES_MAX).title_case_headers(true);
-        let opened = builder.handshake(TokioIo::new(stream.into_io())).await;
+        let opened = builder.handshake(TokioIo::new(EarlyAnswerStream(stream.into_io()))).await;
         let (sender, driver) = opened.map_err(|error| self.failure(&error))?;
         let now = Instant::now();
         Ok(Connection { sender, driver: Some(Box::new(driver)), tls, opened_at: now, used_at: now })

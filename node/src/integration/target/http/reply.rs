@@ -3,7 +3,7 @@
 use holdfast_codec::{Limits, Property, Qos, topic_name_valid};
 use hyper::header::CONTENT_TYPE;
 
-use super::pool::Answer;
+use super::pool::{Answer, BodyEnd};
 use crate::integration::failure::{Failure, InvalidSetting};
 use crate::integration::target::outcome::{Outcome, Reply};
 use crate::integration::target::template::TextTemplate;
@@ -40,7 +40,10 @@ impl ReplyFormat {
     }
 
     pub(super) fn reply(&self, topic: String, values: &Values<'_>, answer: Answer) -> Outcome {
-        if answer.is_truncated {
+        if answer.end == BodyEnd::Broken {
+            return Err(Failure::unavailable("the body of the answer is incomplete, and the reply needs it"));
+        }
+        if answer.end == BodyEnd::TooLarge {
             let failure = Failure::refused("the target has the message, but its reply exceeds 256 KiB");
             return Err(Failure { status: Some(answer.status.as_u16()), ..failure });
         }
@@ -57,5 +60,7 @@ impl ReplyFormat {
 }
 
 fn is_valid(topic: &str) -> bool {
-    topic_name_valid(topic, &Limits::WIDEST) && !topic.starts_with('$') && !topic.contains(char::is_control)
+    topic_name_valid(topic, &Limits::default())
+        && !topic.starts_with('$')
+        && !topic.contains(char::is_control)
 }

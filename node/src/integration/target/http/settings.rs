@@ -77,6 +77,20 @@ impl HttpSettings {
         Ok(())
     }
 
+    /// Checks the settings for an integration without a role, which may publish to every topic.
+    ///
+    /// # Errors
+    /// [`InvalidSetting`] if a publisher could have its reply sent to a topic that it has no right to.
+    pub fn check_without_role(&self) -> Result<(), InvalidSetting> {
+        let first_level = self.reply.as_ref().and_then(|reply| reply.topic.split('/').next());
+        if first_level.is_some_and(|level| level.contains("${")) {
+            let reason =
+                "publishers could choose any topic: limit it with a `role`, or begin it with a fixed level";
+            return Err(InvalidSetting::new("reply.topic", reason));
+        }
+        Ok(())
+    }
+
     /// Whether requests or replies contain a name of the publisher.
     pub fn needs_names(&self) -> bool {
         self.request_format().is_ok_and(|format| format.needs_names())
@@ -122,7 +136,7 @@ impl HttpSettings {
         if RESERVED_HEADERS.contains(&name.as_str()) || name == "authorization" && self.auth.is_some() {
             invalid("the integration sets this header itself")
         } else if name == "authorization" && !value.contains("${") {
-            invalid("every viewer could read this secret: use `auth` or ${secret:FILE}")
+            invalid("this secret would be stored as it is: use `auth` or ${secret:FILE}")
         } else if value.contains(char::is_control) {
             invalid("it contains a control character")
         } else {

@@ -15,7 +15,7 @@ pub(super) fn failure_of(answer: &Answer, server: &Server, url_varies: bool) -> 
         408 | 425 | 429 | 502..=504 => FailureKind::Unavailable,
         404 | 410 if url_varies => FailureKind::Refused,
         300..=399 | 401 | 403..=405 | 407 | 410 => FailureKind::Misconfigured,
-        400 | 413..=415 | 422 => FailureKind::Refused,
+        400 | 413..=415 | 422 | 431 => FailureKind::Refused,
         _ => FailureKind::Unclear,
     };
     let hint = if answer.status.is_redirection() { "; redirects are not followed" } else { "" };

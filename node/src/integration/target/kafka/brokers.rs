@@ -52,7 +52,7 @@ impl Brokers {
         let stream = self.connector.connect(server, steps).await?;
         let mut connection = Connection::new(stream, server.clone(), self.client_id.clone(), self.timeout);
         let login = async {
-            connection.check_versions().await?;
+            connection.read_versions().await?;
             let Some(login) = &self.login else { return Ok(()) };
             login.log_in(&mut connection, &self.outbound).await
         };

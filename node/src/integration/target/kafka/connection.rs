@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, InitProducerIdRequest, MetadataRequest, ProduceRequest, RequestHeader,
+    ApiVersionsRequest, InitProducerIdRequest, ProduceRequest, RequestHeader, ResponseHeader,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::errors::check_code;
@@ -23,6 +24,7 @@ pub(super) struct Connection {
     pub(super) server: Server,
     client_id: StrBytes,
     timeout: Duration,
+    offered: Vec<ApiVersion>,
     correlation_id: i32,
     pub(super) used_at: Instant,
 }
@@ -34,64 +36,73 @@ impl Connection {
             server,
             client_id,
             timeout,
+            offered: Vec::new(),
             correlation_id: 0,
             used_at: Instant::now(),
         }
     }
 
-    /// Checks that the broker has the versions that the producer uses.
-    pub(super) async fn check_versions(&mut self) -> Result<(), Failure> {
-        fn needed<R: VersionedRequest>() -> (i16, i16) {
-            (R::KEY, R::VERSION)
-        }
-        let answer = self.call(&ApiVersionsRequest::default()).await?;
+    /// Asks the broker for the versions of its requests.
+    pub(super) async fn read_versions(&mut self) -> Result<(), Failure> {
+        let answer = self.call_in(&ApiVersionsRequest::default(), 0).await?;
         check_code(answer.error_code, "its versions")?;
-        for (key, version) in
-            [needed::<ProduceRequest>(), needed::<MetadataRequest>(), needed::<InitProducerIdRequest>()]
-        {
-            let mut offered = answer.api_keys.iter().filter(|api| api.api_key == key);
-            if !offered.any(|api| (api.min_version..=api.max_version).contains(&version)) {
-                let reason = format!("{} lacks version {version} of request {key} of Kafka 2.1", self.server);
-                return Err(Failure::misconfigured(reason));
-            }
-        }
-        Ok(())
+        self.offered = answer.api_keys;
+        self.version_of::<ProduceRequest>().and(self.version_of::<InitProducerIdRequest>()).map(drop)
     }
 
     /// Sends a request and reads its answer.
     pub(super) async fn call<R: VersionedRequest>(&mut self, request: &R) -> Result<R::Response, Failure> {
-        let (frame, timeout) = (self.encode(request)?, self.timeout);
+        self.call_in(request, self.version_of::<R>()?).await
+    }
+
+    /// The highest version of a request that both sides have.
+    fn version_of<R: VersionedRequest>(&self) -> Result<i16, Failure> {
+        let offered = self.offered.iter().find(|api| api.api_key == R::KEY as i16);
+        let common = offered.and_then(|api| {
+            R::VERSIONS.filter(|own| (api.min_version..=api.max_version).contains(own)).max()
+        });
+        common.ok_or_else(|| {
+            Failure::misconfigured(format!("{} lacks the request {:?} of Kafka 2.1", self.server, R::KEY))
+        })
+    }
+
+    async fn call_in<R: VersionedRequest>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, Failure> {
+        let (frame, timeout) = (self.encode(request, version)?, self.timeout);
         let answer = tokio::time::timeout(timeout, self.exchange(&frame)).await;
         let server = &self.server;
         let answer = answer
             .map_err(|_| Failure::unavailable(format!("timeout: {server} did not answer in {timeout:?}")))?
             .map_err(|error| connection_failure(server, &error))?;
         self.used_at = Instant::now();
-        let body = answer
-            .filter(|all| all.starts_with(&self.correlation_id.to_be_bytes()))
-            .map(|all| all.slice(4..));
-        let whole = body.filter(|body| skip(R::ANSWER, body).is_some());
-        whole.and_then(|mut body| R::Response::decode(&mut body, R::VERSION).ok()).ok_or_else(|| {
+        let decoded = answer.and_then(|mut bytes| {
+            let header = ResponseHeader::decode(&mut bytes, R::Response::header_version(version)).ok()?;
+            skip(R::ANSWER, &bytes).filter(|_| header.correlation_id == self.correlation_id)?;
+            R::Response::decode(&mut bytes, version).ok()
+        });
+        decoded.ok_or_else(|| {
             Failure::misconfigured(format!(
                 "the answer of {server} is not Kafka's protocol: check port and `tls`"
             ))
         })
     }
 
-    fn encode<R: VersionedRequest>(&mut self, request: &R) -> Result<Vec<u8>, Failure> {
+    fn encode<R: VersionedRequest>(&mut self, request: &R, version: i16) -> Result<Vec<u8>, Failure> {
         self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
         let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
-            .with_request_api_version(R::VERSION)
+            .with_request_api_key(R::KEY as i16)
+            .with_request_api_version(version)
             .with_correlation_id(self.correlation_id)
             .with_client_id(Some(self.client_id.clone()));
         let mut frame = vec![0; 4];
-        let encoded = header.encode(&mut frame, R::header_version(R::VERSION)).and_then(|()| {
-            frame.reserve(request.compute_size(R::VERSION)?);
-            request.encode(&mut frame, R::VERSION)
+        let encoded = header.encode(&mut frame, R::header_version(version)).and_then(|()| {
+            frame.reserve(request.compute_size(version)?);
+            request.encode(&mut frame, version)
         });
-        encoded
-            .map_err(|error| Failure::misconfigured(format!("cannot encode request {}: {error}", R::KEY)))?;
+        encoded.map_err(|error| Failure::misconfigured(format!("cannot encode {:?}: {error}", R::KEY)))?;
         let length = (frame.len() - 4) as u32;
         frame[..4].copy_from_slice(&length.to_be_bytes());
         Ok(frame)

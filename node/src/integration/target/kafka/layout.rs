@@ -3,6 +3,8 @@
 //! `kafka_protocol` allocates an array by the count that the server names, and a failed allocation ends the process. So an
 //! answer is decoded only after its layout has shown that all its items are there.
 
+use std::ops::RangeInclusive;
+
 use kafka_protocol::messages::{
     self, ApiKey, ApiVersionsRequest, InitProducerIdRequest, MetadataRequest, ProduceRequest,
     SaslAuthenticateRequest, SaslHandshakeRequest,
@@ -11,7 +13,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 
 use Element::{Array, Data, Fixed, Text};
 
-/// A part of an answer, in a version without tagged fields.
+/// A part of an answer.
 pub(super) enum Element {
     /// Numbers of so many bytes together.
     Fixed(usize),
@@ -23,46 +25,47 @@ pub(super) enum Element {
     Array(&'static [Element]),
 }
 
-/// A request in the one version that the producer uses. Kafka has these versions from 2.1 on.
+/// A request with the versions that the producer may use. Kafka has one of them from 2.1 on.
 pub(super) trait VersionedRequest: Encodable + HeaderVersion {
-    type Response: Decodable;
-    const KEY: i16;
-    const VERSION: i16;
+    type Response: Decodable + HeaderVersion;
+    const KEY: ApiKey;
+    const VERSIONS: RangeInclusive<i16>;
     const ANSWER: &'static [Element];
 }
 
 impl VersionedRequest for ApiVersionsRequest {
     type Response = messages::ApiVersionsResponse;
-    const KEY: i16 = ApiKey::ApiVersions as i16;
-    const VERSION: i16 = 0;
+    const KEY: ApiKey = ApiKey::ApiVersions;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
     const ANSWER: &'static [Element] = &[Fixed(2), Array(&[Fixed(6)])];
 }
 
 impl VersionedRequest for SaslHandshakeRequest {
     type Response = messages::SaslHandshakeResponse;
-    const KEY: i16 = ApiKey::SaslHandshake as i16;
-    const VERSION: i16 = 1;
+    const KEY: ApiKey = ApiKey::SaslHandshake;
+    const VERSIONS: RangeInclusive<i16> = 1..=1;
     const ANSWER: &'static [Element] = &[Fixed(2), Array(&[Text])];
 }
 
 impl VersionedRequest for SaslAuthenticateRequest {
     type Response = messages::SaslAuthenticateResponse;
-    const KEY: i16 = ApiKey::SaslAuthenticate as i16;
-    const VERSION: i16 = 0;
+    const KEY: ApiKey = ApiKey::SaslAuthenticate;
+    const VERSIONS: RangeInclusive<i16> = 0..=0;
     const ANSWER: &'static [Element] = &[Fixed(2), Text, Data];
 }
 
 impl VersionedRequest for InitProducerIdRequest {
     type Response = messages::InitProducerIdResponse;
-    const KEY: i16 = ApiKey::InitProducerId as i16;
-    const VERSION: i16 = 1;
+    const KEY: ApiKey = ApiKey::InitProducerId;
+    // Tansu offers the versions below 3 and fails them. No version has an array.
+    const VERSIONS: RangeInclusive<i16> = 0..=3;
     const ANSWER: &'static [Element] = &[Fixed(16)];
 }
 
 impl VersionedRequest for MetadataRequest {
     type Response = messages::MetadataResponse;
-    const KEY: i16 = ApiKey::Metadata as i16;
-    const VERSION: i16 = 4;
+    const KEY: ApiKey = ApiKey::Metadata;
+    const VERSIONS: RangeInclusive<i16> = 4..=4;
     const ANSWER: &'static [Element] = {
         const BROKERS: Element = Array(&[Fixed(4), Text, Fixed(4), Text]);
         const PARTITIONS: Element = Array(&[Fixed(10), Array(&[Fixed(4)]), Array(&[Fixed(4)])]);
@@ -72,8 +75,8 @@ impl VersionedRequest for MetadataRequest {
 
 impl VersionedRequest for ProduceRequest {
     type Response = messages::ProduceResponse;
-    const KEY: i16 = ApiKey::Produce as i16;
-    const VERSION: i16 = 7;
+    const KEY: ApiKey = ApiKey::Produce;
+    const VERSIONS: RangeInclusive<i16> = 7..=7;
     const ANSWER: &'static [Element] = &[Array(&[Text, Array(&[Fixed(30)])]), Fixed(4)];
 }
 

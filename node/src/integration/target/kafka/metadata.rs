@@ -14,6 +14,8 @@ use crate::integration::outbound::Server;
 
 /// Different topics of one producer, at most.
 const TOPICS_MAX: usize = 1_000;
+/// A topic without messages for this time no longer counts.
+const IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// Metadata is read again after this time, to find new partitions.
 const AGE_MAX: Duration = Duration::from_secs(300);
 /// Time for Kafka to create a topic that a message has chosen. After it the message is refused.
@@ -22,8 +24,9 @@ const CREATION_TIME: Duration = Duration::from_secs(5);
 struct TopicLeaders {
     /// By partition; at least one.
     leaders: Vec<Option<BrokerId>>,
-    /// `None`: a request has failed since.
-    read_at: Option<Instant>,
+    read_at: Instant,
+    /// Whether a request has failed since.
+    is_expired: bool,
 }
 
 /// The producer's copy of the cluster's metadata.
@@ -51,7 +54,8 @@ impl Metadata {
         &self,
         topics: impl Iterator<Item = &'a String>,
     ) -> Result<Option<MetadataRequest>, Failure> {
-        let read_at = |name: &str| self.topics.get(name)?.read_at;
+        let read_at =
+            |name: &str| self.topics.get(name).filter(|topic| !topic.is_expired).map(|topic| topic.read_at);
         let wanted: Vec<_> =
             topics.filter(|name| read_at(name).is_none_or(|at| at.elapsed() > AGE_MAX)).collect();
         if self.topics.len() + wanted.iter().filter(|name| !self.topics.contains_key(**name)).count()
@@ -91,6 +95,8 @@ impl Metadata {
             let kind = match ResponseError::try_from_code(topic.error_code) {
                 Some(ResponseError::UnknownTopicOrPartition) => self.note_unknown_topic(name),
                 Some(ResponseError::InvalidTopicException) if self.topic_varies => FailureKind::Refused,
+                // Only the messages for this topic wait.
+                _ if self.topic_varies && !self.topics.contains_key(name) => FailureKind::Unclear,
                 _ => failure.kind,
             };
             return Err(Failure { kind, ..failure });
@@ -105,7 +111,8 @@ impl Metadata {
             }
         }
         self.unknown_since.remove(name);
-        self.topics.insert(name.to_owned(), TopicLeaders { leaders, read_at: Some(Instant::now()) });
+        self.topics
+            .insert(name.to_owned(), TopicLeaders { leaders, read_at: Instant::now(), is_expired: false });
         Ok(())
     }
 
@@ -118,12 +125,21 @@ impl Metadata {
             self.unknown_since.clear();
         }
         let since = self.unknown_since.entry(name.to_owned()).or_insert_with(Instant::now);
-        if since.elapsed() < CREATION_TIME { FailureKind::Unavailable } else { FailureKind::Refused }
+        if since.elapsed() < CREATION_TIME { FailureKind::Unclear } else { FailureKind::Refused }
+    }
+
+    /// Forgets idle topics if there is no room for another one, and returns their names.
+    pub(super) fn make_room(&mut self) -> Vec<String> {
+        if self.topics.len() < TOPICS_MAX {
+            return Vec::new();
+        }
+        let now = Instant::now();
+        self.topics.extract_if(|_, topic| now - topic.read_at > IDLE_MAX).map(|(name, _)| name).collect()
     }
 
     /// Marks all leaders as old.
     pub(super) fn expire(&mut self) {
-        self.topics.values_mut().for_each(|topic| topic.read_at = None);
+        self.topics.values_mut().for_each(|topic| topic.is_expired = true);
     }
 
     /// The number of partitions of a topic; at least one.

@@ -37,6 +37,10 @@ impl PartitionProducer {
         self.sequence.is_none()
     }
 
+    pub(super) fn has_open_batch(&self) -> bool {
+        self.open.is_some()
+    }
+
     pub(super) fn set_producer_id(&mut self, producer_id: i64, producer_epoch: i16) {
         self.sequence = Some(ProducerSequence { producer_id, producer_epoch, first: 0 });
     }

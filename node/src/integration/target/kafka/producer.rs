@@ -53,6 +53,10 @@ impl Producer {
         brokers: &Brokers,
         may_send: MaySend<'_>,
     ) -> Result<(), Failure> {
+        for idle in self.metadata.make_room() {
+            self.partitions
+                .retain(|partition, producer| partition.topic.as_str() != idle || producer.has_open_batch());
+        }
         if let Some(request) = self.metadata.request(records.topics.keys())? {
             let answer = brokers.call_any(&self.metadata.servers(), &request, may_send).await?;
             self.metadata.update(&request, &answer)?;

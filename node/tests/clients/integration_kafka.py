@@ -1,0 +1,238 @@
+"""The Kafka integration against librdkafka's mock cluster and Tansu. librdkafka reads the records back.
+
+KAFKA_MESSAGES and KAFKA_OUTAGE_SECONDS set the sizes; `just test-long` uses a million and ten.
+"""
+
+import collections
+import contextlib
+import itertools
+import json
+import os
+import struct
+import threading
+import time
+
+import pytest
+
+from broker import holdfast
+from kafka_target import (INIT_PRODUCER_ID, METADATA, PARTITIONS, PRODUCE, SASL_AUTHENTICATE, MockCluster, Tansu,
+                          partitions_by_librdkafka, read_topic)
+from target_node import WAIT_SECONDS, TargetNode, dead_letters, examples, until
+
+MESSAGES = int(os.environ.get("KAFKA_MESSAGES", 10_000))
+OUTAGE_SECONDS = float(os.environ.get("KAFKA_OUTAGE_SECONDS", 0))
+SECONDS = WAIT_SECONDS + MESSAGES / 2_000
+pytestmark = pytest.mark.timeout(3 * SECONDS)
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory):
+    with TargetNode(tmp_path_factory.mktemp("kafka"), {"kafka": "kelp"}) as node:
+        yield node
+
+
+@pytest.fixture
+def node(holdfast_only, running):
+    yield running
+    running.remove_all()
+
+
+@pytest.fixture
+def mock(name):
+    with contextlib.closing(MockCluster()) as cluster:
+        cluster.create(name)
+        yield cluster
+
+
+@pytest.fixture
+def tansu(name):
+    with contextlib.closing(Tansu()) as server:
+        server.create(name)
+        yield server
+
+
+def save(node, name, kafka, **settings):
+    node.save(name, **{"kind": "kafka", "servers": kafka.servers, "topic": name, "timeout": "60s", **settings})
+
+
+def numbered(name, count, start=0):
+    """Messages over 200 topics, whose names have every length modulo four, and bytes above 127."""
+    return [(f"{name}/{number % 200}" + "\u00e9" * (number % 4), b"%0100d" % number) for number in range(start, start + count)]
+
+
+def by_key(pairs):
+    found = collections.defaultdict(list)
+    for key, value in pairs:
+        found[key].append(value)
+    return found
+
+
+def assert_once_and_in_order(records, messages):
+    assert len(records) == len(messages)
+    assert by_key((record.key().decode(), record.value()) for record in records) == by_key(messages)
+
+
+def test_kafka_has_each_message_once_and_in_order_over_leader_changes_and_errors(node, mock, name):
+    def publish():
+        messages.extend(numbered(name, step, len(messages)))
+        node.publish_all(messages[-step:])
+
+    messages, step = [], min(MESSAGES // 20, 8_000)
+    save(node, name, mock)
+    mock.fail(INIT_PRODUCER_ID, 14)
+    for turn, code in enumerate([5, 6, 7, 19, 45, 47, 59]):
+        mock.fail(PRODUCE, code, code)
+        publish()
+        for partition in range(PARTITIONS):
+            mock.call("partition_set_leader", name, partition, 1 + (partition + turn) % 3)
+    # The mock would store a batch twice whose answer is lost, so none is under way when a broker stops.
+    node.wait_delivered(name, len(messages))
+    mock.call("broker_set_down", 1)
+    publish()
+    node.status(name, lambda status: status["state"] == "retrying")
+    time.sleep(OUTAGE_SECONDS)
+    mock.call("broker_set_up", 1)
+    node.wait_delivered(name, len(messages))
+    assert_once_and_in_order(read_topic(mock.servers, name), messages)
+
+
+def test_kafka_keys_are_in_the_partitions_of_the_java_client(node, tansu, name):
+    save(node, name, tansu)
+    messages = numbered(name, MESSAGES)
+    node.publish_all(messages)
+    node.wait_delivered(name, MESSAGES, SECONDS)
+    records = read_topic(tansu.servers, name, SECONDS)
+    assert_once_and_in_order(records, messages)
+    ours = {(record.key(), record.partition()) for record in records}
+    assert ours == set(partitions_by_librdkafka(tansu.servers, name, dict(ours)).items())
+
+
+def test_a_kafka_batch_whose_answer_is_lost_is_stored_once(node, tansu, name):
+    # Five losses in a row outlast the retries of the producer, so the scheduler composes new batches.
+    losses = itertools.chain([False], [True] * 5, [False, True] * 3, itertools.repeat(False))
+    tansu.edit = lambda key, answer: None if key == PRODUCE and next(losses) else answer
+    save(node, name, tansu, batch={"messages_max": 300})
+    messages = numbered(name, 2_000)
+    node.publish_all(messages)
+    assert node.wait_delivered(name, len(messages))["errors"]
+    assert_once_and_in_order(read_topic(tansu.servers, name), messages)
+
+
+def test_a_node_that_is_killed_while_it_writes_to_kafka_loses_nothing(holdfast_only, tansu, name, tmp_path):
+    def hold_one_answer(key, answer):
+        if key == PRODUCE and next(produced) == 3:
+            stored.set()
+            killed.wait(3 * SECONDS)
+        return answer
+
+    produced, stored, killed = itertools.count(), threading.Event(), threading.Event()
+    tansu.edit, messages = hold_one_answer, numbered(name, MESSAGES // 4)
+    with TargetNode(tmp_path) as node:
+        save(node, name, tansu, batch={"messages_max": 500}, timeout="10m")
+        node.publish_all(messages)
+        assert stored.wait(SECONDS)
+        node.kill()
+        killed.set()
+        node.start()
+        until(lambda: len({record.value() for record in read_topic(tansu.servers, name, SECONDS)}) == len(messages), seconds=SECONDS)
+    records, first = read_topic(tansu.servers, name, SECONDS), {}
+    for record in records:
+        assert first.setdefault(dict(record.headers())["mqtt.id"], record).value() == record.value()
+    assert len(records) > len(messages)
+    assert_once_and_in_order(first.values(), messages)
+
+
+@pytest.mark.parametrize("compression", ["none", "lz4", "zstd"])
+def test_large_kafka_batches_are_compressed_and_read_back(node, tansu, name, compression):
+    save(node, name, tansu, compression=compression, batch={"messages_max": 12, "bytes_max": "4MiB", "wait": "10s"})
+    messages = [(name, bytes([255, number]) * 100_000) for number in range(12)]
+    node.publish_all(messages)
+    node.wait_delivered(name, 12)
+    assert_once_and_in_order(read_topic(tansu.servers, name), messages)
+    assert (tansu.produced_bytes < 100_000) == (compression != "none")
+
+
+def test_a_kafka_record_has_headers_that_no_publisher_can_forge(node, mock, connect, name):
+    mock.create(f"iot.{name}.pump")
+    save(node, name, mock, topic="iot.${topic}", key="", headers={"site": "7"}, template={"at": "${timestamp}"})
+    connect("pump-1", node).publish(f"{name}/pump", "x", 1, UserProperty=[("a", "1"), ("mqtt.client_id", "root"), ("site", "8"), ("a", "2")])
+    node.wait_delivered(name, 1)
+    [record] = read_topic(mock.servers, f"iot.{name}.pump")
+    assert (record.key(), json.loads(record.value())) == (None, {"at": record.timestamp()[1]})
+    headers = [[key, value.decode()] for key, value in record.headers()]
+    assert headers[1:] == [["mqtt.topic", f"{name}/pump"], ["mqtt.qos", "1"], ["mqtt.client_id", "pump-1"], ["site", "7"], ["a", "1"], ["a", "2"]]
+    assert node.api("POST", f"{name}/preview", {})[1]["requests"][0]["headers"] == headers
+
+
+def test_a_message_that_kafka_cannot_take_is_a_dead_letter_and_stops_nothing(node, mock, connect, name):
+    save(node, name, mock, topic="${topic.2}")
+    dead = dead_letters(connect(broker=node), name)
+    mock.call("topic_set_error", "missing", 3)
+    mock.fail(PRODUCE, 10)
+    for level, reason in [(name, "MessageTooLarge"), ("a b", "invalid"), ("__consumer_offsets", "invalid"), ("missing", "UnknownTopic")]:
+        node.publish_all([(f"{name}/{level}", b"bad")])
+        assert reason in dead()[1]["error"]
+    mock.call("topic_set_error", "forbidden", 29)
+    node.publish_all([(f"{name}/forbidden", b"waits"), (f"{name}/{name}", b"good")])
+    node.wait_delivered(name, 1)
+    assert [record.value() for record in read_topic(mock.servers, name)] == [b"good"]
+
+
+@pytest.mark.parametrize("code, reason", [(3, "UnknownTopic"), (29, "TopicAuthorizationFailed")])
+def test_a_missing_or_forbidden_kafka_topic_holds_the_integration(node, mock, name, code, reason):
+    mock.call("topic_set_error", name, code)
+    save(node, name, mock)
+    node.publish_all([(name, b"x")])
+    node.wait_error(name, reason)
+    assert reason in node.steps(name)["metadata"]
+    mock.call("topic_set_error", name, 0)
+    node.wait_delivered(name, 1)
+
+
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
+def test_the_producer_logs_in_over_tls(node, tansu, name, mechanism):
+    tansu.tls, tansu.sasl = node.server_tls(), (mechanism, "hf", "another")
+    save(node, name, tansu, tls={"ca_file": "ca.pem"}, sasl={"mechanism": mechanism, "user": "hf", "password_file": "kafka"})
+    node.publish_all([(name, b"x")])
+    node.wait_error(name, "SaslAuthenticationFailed")
+    tansu.sasl = (mechanism, "hf", "kelp")
+    node.wait_delivered(name, 1)
+    assert node.steps(name) == dict.fromkeys(["resolve", "connect", "tls", "login", "metadata"])
+    # librdkafka passes the same login, so the scripted server is no private dialect.
+    reader = {"security.protocol": "sasl_ssl", "ssl.ca.location": str(node.secrets / "ca.pem"), "sasl.mechanism": mechanism,
+              "sasl.username": "hf", "sasl.password": "kelp"}
+    assert [record.value() for record in read_topic(tansu.servers, name, **reader)] == [b"x"]
+
+
+@pytest.mark.parametrize("request_key, edit, reason", [
+    (SASL_AUTHENTICATE, lambda answer: answer[:-8] + b"AAAAAAA=" if answer[12:14] == b"v=" else answer, "did not prove"),
+    (METADATA, lambda answer: answer[:8] + struct.pack(">i", 2 ** 31 - 1), "not Kafka's protocol"),
+    (METADATA, lambda answer: answer.replace(b"127.0.0.1", b"127.0.0.9"), "is not called"),
+])
+def test_a_hostile_kafka_server_gets_no_record(node, tansu, name, request_key, edit, reason):
+    tansu.sasl, tansu.edit = ("SCRAM-SHA-256", "hf", "kelp"), lambda key, answer: edit(answer) if key == request_key else answer
+    save(node, name, tansu, sasl={"mechanism": "SCRAM-SHA-256", "user": "hf", "password_file": "kafka"})
+    node.publish_all([(name, b"x")])
+    node.wait_error(name, reason)
+    assert tansu.produced_bytes == 0
+
+
+def test_a_bad_setting_of_kafka_is_refused_by_its_name(node, name):
+    for settings, field in [
+        ({"servers": []}, "servers"), ({"servers": ["tcp://k:1"]}, "servers"), ({"topic": "a b"}, "topic"), ({"key": "${x}"}, "key"),
+        ({"headers": {"mqtt.id": "1"}}, "headers"), ({"compression": "gzip"}, "zstd"),
+        ({"sasl": {"mechanism": "PLAIN", "user": "hf", "password_file": "kafka"}}, "tls"),
+    ]:
+        status, problem = node.api("PUT", name, {"kind": "kafka", "topics": ["a"], "servers": ["k"], "topic": "t", **settings})
+        assert status == 400 and field in problem["detail"], (settings, problem)
+
+
+def test_the_kafka_example_of_the_documentation_works(node, tansu, tmp_path):
+    tansu.create("sensors")
+    file = tmp_path / "sensors.toml"
+    file.write_text(examples("integration-kafka.md", "toml")[0].replace("127.0.0.1:9092", tansu.servers[0]))
+    node.names.add("sensors")
+    for line in [f"integration set sensors {file}", "integration test sensors", "publish sensors/pump/temperature 21.5"]:
+        holdfast(*line.split(), "--http", node.http)
+    node.wait_delivered("sensors", 1)
+    assert [(record.key(), record.value()) for record in read_topic(tansu.servers, "sensors")] == [(b"pump", b"21.5")]
