@@ -183,12 +183,19 @@ pub struct HistoryFilter {
     pub contains: Option<Regex>,
     /// Only messages of this publisher, by its hash.
     pub publisher: Option<u64>,
+    /// Selects every record instead, also those that `#` does not match: topics with `$`, and QoS 0 copies.
+    pub selects_all: bool,
 }
 
 impl HistoryFilter {
+    /// Every record of the log.
+    pub fn all() -> Self {
+        Self { selects_all: true, ..Self::topics("#") }
+    }
+
     /// All messages that a Topic Filter matches.
     pub fn topics(filter: &str) -> Self {
-        Self { topics: filter.to_owned(), contains: None, publisher: None }
+        Self { topics: filter.to_owned(), contains: None, publisher: None, selects_all: false }
     }
 
     /// Whether the filter selects a message.

@@ -273,7 +273,7 @@ impl Setup {
         let contains = contains.map(|text| Regex::new(&regex::escape(&text)));
         let contains =
             contains.transpose().map_err(|_| Problem::bad_request("`contains` is too long".to_owned()))?;
-        Ok(HistoryFilter { topics: checked_filter(topics)?, contains, publisher })
+        Ok(HistoryFilter { topics: checked_filter(topics)?, contains, publisher, selects_all: false })
     }
 
     fn kept(&self) -> Kept {

@@ -88,7 +88,10 @@ impl PartitionAnswer {
             self.next = offset + 1;
             let partition = question.partition;
             let position = HistoryPosition { time: self.time, partition: partition.get(), offset };
-            if position > question.after && !record.is_copy() && question.filter.selects(&record) {
+            let filter = question.filter;
+            if position > question.after
+                && (filter.selects_all || !record.is_copy() && filter.selects(&record))
+            {
                 let mut bytes = Vec::new();
                 record.encode(&mut bytes);
                 self.messages.push(LoggedMessage {
@@ -221,11 +224,11 @@ impl PartitionReader {
             from: offset,
             below: offset + 1,
             after: HistoryPosition::default(),
-            filter: &HistoryFilter::topics("#"),
+            filter: &HistoryFilter::all(),
             messages_max: 1,
             bytes_max: 1,
         };
-        Ok(self.read(&question)?.messages.pop())
+        Ok(self.read(&question)?.messages.pop().filter(|message| !message.record().is_copy()))
     }
 
     /// The first offset of a partition whose message is after this position, or the next one that will be stored.
@@ -238,7 +241,7 @@ impl PartitionReader {
         after: HistoryPosition,
     ) -> Result<u64, ReadError> {
         let (_, below) = self.bounds(partition);
-        let filter = HistoryFilter::topics("#");
+        let filter = HistoryFilter::all();
         let mut question = PartitionQuestion {
             partition,
             from: self.start(partition, None, after.time)?,

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import datetime
 import json
 import signal
 import subprocess
@@ -272,6 +273,15 @@ def test_the_answer_is_published_to_the_response_topic(node, serve, client, name
     assert (reply.payload, reply.qos) == (b"PING", 1)
     assert (reply.properties.CorrelationData, reply.properties.ContentType) == (b"7", "text/plain")
     node.status(name, lambda status: (status["messages"]["delivered"], status["messages"]["dead_letter"]) == (3, 2))
+
+
+def test_a_seek_to_a_time_reaches_copies_of_qos_0(node, target, client, name):
+    node.save(name, kind="http", url=target.url)
+    client.publish(name, "x")
+    [first] = target.wait_messages(1)
+    time = datetime.datetime.fromtimestamp((first["timestamp"] - 1) / 1000, datetime.timezone.utc)
+    holdfast("integration", "seek", name, time.isoformat(), "--http", node.http)
+    assert target.wait_messages(2) == [first, first]
 
 
 def test_a_bad_setting_of_http_is_refused_by_its_name(node, name):
