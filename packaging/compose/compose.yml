@@ -80,6 +80,8 @@ services:
     <<: *service
     command: [token, new, prometheus, --role, metrics, --out, /etc/holdfast/prometheus.token]
     restart: on-failure
+    # So `up` returns when the cluster serves.
+    depends_on: {node-1: {condition: service_healthy}}
     network_mode: "service:node-1"
     volumes: ["data-1:/var/lib/holdfast:ro", "token:/etc/holdfast"]
 
