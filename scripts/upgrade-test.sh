@@ -11,13 +11,14 @@ commit=${1:-$(git -C "$root" describe --tags --abbrev=0 HEAD~ 2>/dev/null ||
 # dependencies are compiled only once.
 work=$(mktemp -d)
 git -C "$root" worktree add --quiet --detach "$work/source" "$commit"
-trap 'git -C "$root" worktree remove --force "$work/source"; rm -rf "$work"' EXIT
+trap 'touch "$root"/*/src/lib.rs; git -C "$root" worktree remove --force "$work/source"; rm -rf "$work"' EXIT
 (cd "$root" && cargo build --profile test -p holdfast-node --bin holdfast)
 cp "$CARGO_TARGET_DIR/debug/holdfast" "$work/holdfast-new"
+# Cargo takes the crates of both folders for the same, so they have to look new: these now, the others at the end.
+touch "$work"/source/*/src/lib.rs
 (cd "$work/source" && cargo build --profile test -p holdfast-node --bin holdfast)
 cp "$CARGO_TARGET_DIR/debug/holdfast" "$work/holdfast-old"
-# Cargo takes the crates of both folders for the same, so those of this one have to look new for the next build.
-touch "$root"/*/src/lib.rs
+! cmp -s "$work/holdfast-old" "$work/holdfast-new" || { echo "upgrade-test: $commit has the same program" >&2; exit 1; }
 export HOLDFAST_OLD="$work/holdfast-old" HOLDFAST_NEW="$work/holdfast-new"
 export PYTHONPATH="$root/.tools/python:$root/node/tests/clients" PYTHONDONTWRITEBYTECODE=1
 cd "$root/packaging/upgrade"
