@@ -22,8 +22,10 @@ use super::local_node::WorkerConnection;
 use super::peer::Peer;
 use super::problem::Problem;
 use super::requester::Requester;
-use super::rights::{ADMIN, VIEWER};
+use super::rights::{ADMIN, Least, OPERATOR, VIEWER};
 use super::routes::Routes;
+use crate::access::AnonymousClients;
+use crate::state::access::{AccessKind, CREDENTIALS_IN_USE};
 
 /// Headers of the handshake. The worker gets no others: `Origin` is checked already, and it needs no cookie.
 const HANDSHAKE: [&str; 6] =
@@ -47,6 +49,21 @@ async fn upgrade(
     if !node.is_open_to(peer) && !ADMIN.is_met_by(requester.rights) {
         let detail = "no MQTT listener of this node accepts your address without a client certificate, so MQTT on \
                       the HTTP port needs the role `admin`";
+        return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
+    }
+    let allows_anonymous = match node.config.access.anonymous {
+        AnonymousClients::Allowed => true,
+        AnonymousClients::AllowedWithoutCredentials => {
+            setup.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_none()
+        }
+        AnonymousClients::Refused => false,
+    };
+    // A firewall may be all that protects the listeners then.
+    if allows_anonymous
+        && !(OPERATOR.is_met_by(requester.rights) && Least::Payloads.is_met_by(requester.rights))
+    {
+        let detail = "this node accepts anonymous clients, so MQTT on the HTTP port needs the role `operator` and the \
+                      right `payloads`";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
     }
     let Some(upgraded) = request.extensions_mut().remove::<OnUpgrade>() else {
