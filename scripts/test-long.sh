@@ -6,7 +6,7 @@ seed=$1
 echo "again with: ./just test-long seed=$seed"
 export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-4096}"
 export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-10000}"
-export EVENT_MOVES="${EVENT_MOVES:-1000}"
+export EVENT_MOVES="${EVENT_MOVES:-1000}" QOS0_COPIES="${QOS0_COPIES:-200000}" BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"
 export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
 export INTEGRATIONS_FULL_SIZE=1
 export KAFKA_MESSAGES="${KAFKA_MESSAGES:-1000000}" KAFKA_OUTAGE_SECONDS="${KAFKA_OUTAGE_SECONDS:-10}"
@@ -19,4 +19,5 @@ cargo build --release --workspace --bins
 HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 \
     scripts/clients.sh history_at_size.py -s -n0
 scripts/integration-cost.sh "$CARGO_TARGET_DIR/release"
+scripts/demand-cost.py "$CARGO_TARGET_DIR/release"
 scripts/fuzz.sh 300

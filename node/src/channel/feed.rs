@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use holdfast_codec::Limits;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::ConnectionKey;
 use crate::history::LoggedMessage;
 use crate::integration::assignment::Assignment;
+use crate::state::session::record::TargetSession;
 
 /// A request of the integration thread to a worker.
 #[derive(Debug)]
@@ -18,20 +20,42 @@ pub enum FeedRequest {
     Finish(ConnectionKey, Vec<u16>),
     /// Commit the window and detach the session.
     Close(ConnectionKey),
+    /// Packets of MQTT 5.0 from a bridge, which the session handles like those of a client: PUBLISH, PUBREC and PUBREL.
+    Packets(ConnectionKey, Vec<u8>),
+    /// The target of a bridge has a new session: forget its unfinished QoS 2 messages.
+    ForgetIncoming(ConnectionKey),
+    /// Commit the subscriptions of a bridge at its target. [`FeedEvent::TargetRecorded`] follows.
+    RecordTarget(ConnectionKey, Box<TargetSession>),
 }
 
 /// An event of a worker for the integration thread.
 #[derive(Debug)]
 pub enum FeedEvent {
     /// The session is attached. This is the first event.
-    Opened {
-        /// Its connection, which has no socket.
-        connection: ConnectionKey,
-        /// Its epoch.
-        epoch: u64,
-    },
+    Opened(Box<OpenedFeed>),
+    /// Packets of MQTT 5.0 for a bridge: PUBACK, PUBREC, PUBREL and PUBCOMP.
+    Packets(Vec<u8>),
+    /// The session has handled so many further bytes of [`FeedRequest::Packets`].
+    Handled(usize),
+    /// A [`FeedRequest::RecordTarget`] is committed, so this connection still owned the session then.
+    TargetRecorded,
     /// The messages of one turn, in the order of each partition.
     Messages(Vec<FeedMessage>),
+}
+
+/// An attached session.
+#[derive(Debug)]
+pub struct OpenedFeed {
+    /// Its connection, which has no socket.
+    pub connection: ConnectionKey,
+    /// Its epoch.
+    pub epoch: u64,
+    /// Limits of the packets that it accepts.
+    pub limits: Limits,
+    /// Whether it accepts retained messages.
+    pub retain_available: bool,
+    /// Subscriptions of a bridge at its target, as far as they are known.
+    pub target: TargetSession,
 }
 
 /// An unfinished message of an integration.
@@ -39,6 +63,10 @@ pub enum FeedEvent {
 pub struct FeedMessage {
     /// Packet Identifier of its flight.
     pub packet_id: u16,
+    /// Whether the flight has QoS 2. Only those of a bridge can.
+    pub exactly_once: bool,
+    /// Whether an earlier owner of the session had the flight.
+    pub is_repeat: bool,
     /// Rest of its Message Expiry Interval. Unit: seconds.
     pub expiry: Option<u32>,
     /// The message. Its record is a copy: one message must not keep a whole entry in memory.

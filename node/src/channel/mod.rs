@@ -15,7 +15,7 @@ pub use access::AccessChanged;
 pub use event::{
     Accepted, Event, Qos0Batch, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
 };
-pub use feed::{FeedEvent, FeedMessage, FeedRequest};
+pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
 pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
 pub use mailbox::{Mailbox, Wake};
 pub use request::{

@@ -6,6 +6,7 @@ pub mod dead_letter;
 pub mod logged;
 pub mod settings;
 pub mod row;
+pub mod bridge;
 pub mod target;
 pub mod outbound;
 pub mod sealing;

@@ -40,7 +40,7 @@ pub enum CursorCommand {
 }
 
 /// Position of a message in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MessagePosition {
     /// Number of the partition.

@@ -7,12 +7,14 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use super::bridge::settings::{BridgeDocument, BridgeSettings};
 use super::failure::InvalidSetting;
 use super::target::{TargetDefaults, TargetSettings};
 use crate::config::{duration, size};
 use crate::events::{EVENTS_FILTER, EventKind, EventKinds};
 use crate::history::parse_time;
 use crate::routing::hash;
+use crate::topic::overlaps;
 
 /// Topic Filters of one integration, at most.
 const FILTERS_MAX: usize = 64;
@@ -53,6 +55,8 @@ pub struct IntegrationSettings {
 pub enum KindSettings {
     /// A target that takes batches: HTTP or Kafka.
     Target(TargetSettings),
+    /// A bridge to another MQTT broker.
+    Mqtt(Box<BridgeSettings>),
 }
 
 /// The value whose messages stay in order.
@@ -127,23 +131,18 @@ impl IntegrationSettings {
         let (common, own): (Map<_, _>, Map<_, _>) =
             document.clone().into_iter().partition(|(name, _)| COMMON_FIELDS.contains(&name.as_str()));
         let mut fields = Fields { prefix: "", values: common };
-        let target: TargetSettings = serde_json::from_value(own.into())
-            .map_err(|error| InvalidSetting::new("settings", without_values(&error)))?;
-        let schedule = schedule(&mut fields, target.defaults())?;
-        target.check(schedule.messages_max)?;
-        let topics: Vec<String> = fields.take("topics")?.unwrap_or_default();
         let events = fields.take::<Vec<EventKind>>("events")?.filter(|kinds| !kinds.is_empty());
-        if topics.is_empty() && events.is_none() {
-            return Err(InvalidSetting::new("topics", "name at least one Topic Filter, or `events`"));
-        }
+        let is_bridge = own.get("kind").is_some_and(|kind| kind == "mqtt");
+        let parse = if is_bridge { KindParts::of_bridge } else { KindParts::of_target };
+        let KindParts { kind, filters, schedule } = parse(own, &mut fields, events.is_some())?;
         let settings = Self {
-            kind: KindSettings::Target(target),
-            filters: topics.into_iter().map(|filter| (filter, Qos::AtLeastOnce)).collect(),
+            kind,
+            filters,
             events: events.map(|kinds| kinds.into_iter().collect()),
             role: fields.take("role")?,
             forwards_qos0: fields.take("qos0")? != Some(Qos0::Skip),
             start: fields.take("start")?.unwrap_or_else(|| "now".to_owned()),
-            retained: fields.take("retained")?.unwrap_or(false),
+            retained: fields.take("retained")?.unwrap_or(is_bridge),
             window: fields.count("window", u16::MAX)?.unwrap_or(8_192),
             order_by: fields.take("order_by")?.unwrap_or(OrderBy::Topic),
             schedule,
@@ -170,7 +169,10 @@ impl IntegrationSettings {
             }
             if filter.starts_with('$') && !is_logged {
                 let reason = "of the topics with `$` only `$events/` and `$dead_letter/` can be read";
-                return Err(InvalidSetting::new("topics", reason));
+                return Err(InvalidSetting::new(
+                    if self.bridge().is_some() { "out" } else { "topics" },
+                    reason,
+                ));
             }
         }
         Ok(())
@@ -186,8 +188,72 @@ impl IntegrationSettings {
     pub fn needs_names(&self) -> bool {
         match &self.kind {
             KindSettings::Target(target) => target.needs_names(),
+            KindSettings::Mqtt(_) => false,
         }
     }
+
+    /// Its settings as a bridge; `None`: it is of another kind.
+    pub fn bridge(&self) -> Option<&BridgeSettings> {
+        match &self.kind {
+            KindSettings::Mqtt(bridge) => Some(bridge),
+            KindSettings::Target(_) => None,
+        }
+    }
+}
+
+/// The settings that each kind reads in its own way.
+struct KindParts {
+    kind: KindSettings,
+    filters: Vec<(String, Qos)>,
+    schedule: ScheduleSettings,
+}
+
+impl KindParts {
+    fn of_target(
+        own: Map<String, Value>,
+        fields: &mut Fields,
+        has_events: bool,
+    ) -> Result<Self, InvalidSetting> {
+        if !own.get("kind").is_some_and(|kind| kind == "http" || kind == "kafka") {
+            return Err(InvalidSetting::new("kind", "expected `http`, `kafka` or `mqtt`"));
+        }
+        let target: TargetSettings = own_fields(own)?;
+        let schedule = schedule(fields, target.defaults())?;
+        target.check(schedule.messages_max)?;
+        let topics: Vec<String> = fields.take("topics")?.unwrap_or_default();
+        if topics.is_empty() && !has_events {
+            return Err(InvalidSetting::new("topics", "name at least one Topic Filter, or `events`"));
+        }
+        let filters = topics.into_iter().map(|filter| (filter, Qos::AtLeastOnce)).collect();
+        Ok(Self { kind: KindSettings::Target(target), filters, schedule })
+    }
+
+    fn of_bridge(
+        mut own: Map<String, Value>,
+        fields: &mut Fields,
+        has_events: bool,
+    ) -> Result<Self, InvalidSetting> {
+        let unused = ["topics", "order_by", "concurrency", "batch"];
+        if let Some(name) = unused.into_iter().find(|name| fields.values.contains_key(*name)) {
+            return Err(InvalidSetting::new(
+                name,
+                "a bridge has no such field: it sends the topics of `out` in order",
+            ));
+        }
+        own.remove("kind");
+        let bridge = own_fields::<BridgeDocument>(own)?.check()?;
+        let filters: Vec<_> = bridge.outgoing.iter().map(|one| (one.filter.clone(), one.qos_max)).collect();
+        if has_events && !filters.iter().any(|(filter, _)| overlaps(filter, EVENTS_FILTER)) {
+            return Err(InvalidSetting::new("events", format!("needs the filter {EVENTS_FILTER} in `out`")));
+        }
+        let schedule = schedule(fields, TargetDefaults { messages_max: 1, concurrency: 1 })?;
+        Ok(Self { kind: KindSettings::Mqtt(Box::new(bridge)), filters, schedule })
+    }
+}
+
+fn own_fields<T: DeserializeOwned>(own: Map<String, Value>) -> Result<T, InvalidSetting> {
+    serde_json::from_value(own.into())
+        .map_err(|error| InvalidSetting::new("settings", without_values(&error)))
 }
 
 /// Fields that all kinds have.

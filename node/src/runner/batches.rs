@@ -45,7 +45,8 @@ pub(super) async fn run(run: &Arc<Run>, settings: &TargetSettings) {
         first = feed.recv() => first,
         () = run.stopped() => None,
     };
-    let Some(FeedEvent::Opened { connection, epoch }) = first else { return };
+    let Some(FeedEvent::Opened(opened)) = first else { return };
+    let (connection, epoch) = (opened.connection, opened.epoch);
     let context = TargetContext {
         integration: assignment.name.clone(),
         cluster: assignment.cluster.clone(),
@@ -174,7 +175,7 @@ impl BatchSender {
     fn receive(&mut self, messages: Vec<FeedMessage>) {
         let now = self.run.now();
         self.in_window += messages.len();
-        for FeedMessage { packet_id, expiry, mut message } in messages {
+        for FeedMessage { packet_id, expiry, mut message, .. } in messages {
             let position = MessageId { partition: message.partition.get(), offset: message.offset };
             if let Some(first) = original(&message.record()) {
                 if !self.allows(Action::Subscribe, first.record().topic) {

@@ -3,6 +3,7 @@
 //! Formats, TLS and sockets of targets are on this thread, so a slow target delays no worker.
 
 mod batches;
+mod bridge;
 mod schedule;
 mod run;
 
@@ -51,5 +52,6 @@ pub fn run_thread(context: RunnerContext, mut starts: UnboundedReceiver<StartRun
 async fn run(run: Arc<Run>) {
     match &run.assignment.settings.kind {
         KindSettings::Target(target) => batches::run(&run, target).await,
+        KindSettings::Mqtt(settings) => bridge::run(&run, settings).await,
     }
 }

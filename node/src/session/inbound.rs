@@ -253,6 +253,11 @@ impl Inbound {
         }
     }
 
+    /// Forgets all QoS 2 messages of a resumed session, before its first PUBLISH. Returns their Packet Identifiers.
+    pub fn forget_qos2(&mut self) -> Vec<u32> {
+        self.qos2.drain().map(|(packet_id, _)| u32::from(packet_id)).collect()
+    }
+
     /// Whether a PUBREL of this identifier is being committed.
     pub fn is_releasing(&self, packet_id: u16) -> bool {
         self.qos2.get(&packet_id).is_some_and(|once| once.releasing)

@@ -6,6 +6,8 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::channel::{FeedEvent, FeedMessage};
 use crate::integration::assignment::Assignment;
+use crate::state::session::Attached;
+use crate::state::session::record::TargetSession;
 
 /// An integration as the client of its session.
 #[derive(Debug)]
@@ -23,4 +25,17 @@ pub struct Feed {
     pub sender: UnboundedSender<FeedEvent>,
     /// Messages of this turn.
     pub messages: Vec<FeedMessage>,
+    /// Of a bridge: its session at the target, until the integration thread gets it.
+    pub target: TargetSession,
+}
+
+impl Feed {
+    /// Continues from the record of the session. If the previous owner has recorded nothing, its CONNECT may have begun a
+    /// new session at the target, so no subscription is certain.
+    pub fn resume(&mut self, attached: &Attached) {
+        self.target = attached.record.core.target.as_deref().cloned().unwrap_or_default();
+        if self.target.epoch != attached.previous_epoch {
+            self.target.filters.iter_mut().for_each(|filter| filter.qos = None);
+        }
+    }
 }

@@ -167,7 +167,8 @@ pub(super) fn session(env: &Environment, pending: &mut PendingConnack, attached:
     let durable = core.durable() || attached.session_present;
     let mut outbound =
         if durable { Outbound::resume(window, &attached.record.window) } else { Outbound::clean(window) };
-    if pending.integration.as_ref().is_some_and(|own| own.feed.is_some()) {
+    if let Some(feed) = pending.integration.as_mut().and_then(|own| own.feed.as_mut()) {
+        feed.resume(attached);
         outbound.window = DeliveryWindow::fixed(pending.receive_maximum);
     }
     Session {

@@ -13,7 +13,9 @@ use super::{
     Close, Conn, Phase, Worker, client_log, connect, cursors, delivery, qos2_inbound, rights, status, tags,
 };
 use crate::access::Policy;
-use crate::channel::{AccessChanged, ConnectionKey, Event, ReadAnswer, Refused, ReplayPage, Request};
+use crate::channel::{
+    AccessChanged, ConnectionKey, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, Request,
+};
 use crate::metrics::Connect;
 use crate::routing::Partition;
 use crate::state::session::op::{Detach, Kind};
@@ -273,6 +275,7 @@ impl Worker {
                 let request = RequestKey { connection: key, number };
                 self.requests.committed(&mut self.conns, &mut self.delivery, request, outcome.err());
             }
+            tags::TARGET => super::integration::notify(&mut self.conns, key, FeedEvent::TargetRecorded),
             tags::REJOIN => self.membership_restored(key, number),
             tags::WINDOW => self.delivery.window_committed(&mut self.conns, key, number),
             _ => {}

@@ -9,8 +9,8 @@ use holdfast_codec::{
 use super::authentication::ConnectStep;
 use super::conn::AcceptedConnect;
 use super::delivery_cutoff::DeliveryCutoff;
-use super::{Close, Phase, Worker, client_events, client_log, connect, qos2_inbound};
-use crate::channel::{ConnectionKey, Request};
+use super::{Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound};
+use crate::channel::{ConnectionKey, FeedEvent, Request};
 use crate::state::session::op::Kind;
 
 impl Worker {
@@ -22,6 +22,25 @@ impl Worker {
         let used = self.handle_input(key, bytes);
         self.conns.input_handled(key);
         used
+    }
+
+    /// Handles the packets that bridges have sent, unless publishers must pause.
+    pub(super) fn read_bridges(&mut self) {
+        for key in self.feeds.with_input(&mut self.conns) {
+            if self.must_pause_publishers() {
+                return;
+            }
+            let mut bytes =
+                self.conns.get(key).map(|conn| std::mem::take(&mut conn.input)).unwrap_or_default();
+            let used = self.input(key, &bytes);
+            bytes.drain(..used);
+            if let Some(conn) = self.conns.get(key) {
+                conn.input = bytes;
+            }
+            if used > 0 {
+                integration::notify(&mut self.conns, key, FeedEvent::Handled(used));
+            }
+        }
     }
 
     fn handle_input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {

@@ -7,10 +7,11 @@ use holdfast_codec::Version;
 
 use super::conn::{PendingConnack, Phase};
 use super::connections::Connections;
-use crate::channel::{ConnectionKey, FeedEvent, FeedRequest};
+use super::tags;
+use crate::channel::{ConnectionKey, FeedEvent, FeedRequest, OpenedFeed};
 use crate::integration::row::client_id;
 use crate::session::{Feed, IntegrationClient};
-use crate::state::session::op::{Attach, Kind};
+use crate::state::session::op::{Attach, Kind, RecordTarget, Release};
 use crate::state::session::record::NEVER;
 
 /// Address of a connection without a socket.
@@ -76,11 +77,28 @@ impl Feeds {
             FeedRequest::Open(assignment, _) if is_stopping || assignment.boot != conns.env.context.boot => {}
             FeedRequest::Open(assignment, sender) => {
                 let key = conns.insert(NO_ADDRESS);
-                let feed = Some(Feed { sender, messages: Vec::new() });
+                let feed = Some(Feed { sender, messages: Vec::new(), target: Default::default() });
                 attach(conns, key, IntegrationClient { assignment, feed }, Version::V5);
                 self.connections.push(FeedConnection { key, is_announced: false, must_close: false });
             }
             FeedRequest::Finish(key, packet_ids) => finish(conns, key, &packet_ids),
+            FeedRequest::Packets(key, mut bytes) => {
+                if let Some(conn) = conns.get(key) {
+                    conn.input.append(&mut bytes);
+                }
+            }
+            FeedRequest::ForgetIncoming(key) => {
+                let Some(session) = conns.session(key) else { return };
+                let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
+                let release = Release { client_id, epoch, packet_ids: session.inbound.forget_qos2() };
+                conns.env.send_unanswered_op(group, Kind::Release(release));
+            }
+            FeedRequest::RecordTarget(key, target) => {
+                let Some(session) = conns.session(key) else { return };
+                let (client_id, group) = (session.client_id.to_string(), session.group);
+                let op = Kind::RecordTarget(RecordTarget { client_id, target: *target });
+                conns.env.send_session_op(key, tags::TARGET, group, op);
+            }
             FeedRequest::Close(key) => {
                 self.connections
                     .iter_mut()
@@ -88,6 +106,12 @@ impl Feeds {
                     .for_each(|one| one.must_close = true);
             }
         }
+    }
+
+    /// The connections with packets that are not handled.
+    pub(super) fn with_input(&self, conns: &mut Connections) -> Vec<ConnectionKey> {
+        let keys = self.connections.iter().map(|one| one.key);
+        keys.filter(|key| conns.get(*key).is_some_and(|conn| !conn.input.is_empty())).collect()
     }
 
     /// End of turn: sends the messages of this turn. Returns the connections that have ended; the caller removes them.
@@ -100,11 +124,18 @@ impl Feeds {
 impl FeedConnection {
     /// Sends the events of this turn. `None`: one of the two sides has ended.
     fn flush(&mut self, conns: &mut Connections) -> Option<()> {
+        let (limits, retain_available) = (conns.env.settings.limits, conns.env.settings.retained_available);
         let conn = conns.get(self.key).filter(|conn| !conn.is_closing())?;
+        let packets = std::mem::take(&mut conn.output);
         let Some(session) = conn.session() else { return Some(()) };
         let feed = session.client.feed().filter(|feed| !feed.sender.is_closed())?;
         if !std::mem::replace(&mut self.is_announced, true) {
-            feed.sender.send(FeedEvent::Opened { connection: self.key, epoch: session.epoch }).ok()?;
+            let (connection, epoch, target) = (self.key, session.epoch, std::mem::take(&mut feed.target));
+            let opened = OpenedFeed { connection, epoch, limits, retain_available, target };
+            feed.sender.send(FeedEvent::Opened(Box::new(opened))).ok()?;
+        }
+        if !packets.is_empty() {
+            feed.sender.send(FeedEvent::Packets(packets)).ok()?;
         }
         if !feed.messages.is_empty() {
             feed.sender.send(FeedEvent::Messages(std::mem::take(&mut feed.messages))).ok()?;
@@ -128,4 +159,12 @@ fn finish(conns: &mut Connections, key: ConnectionKey, packet_ids: &[u16]) {
     }
     conns.window_changed(key.slot);
     conns.schedule_catch_up(key.slot);
+}
+
+/// Sends an event to the integration thread at once.
+pub(super) fn notify(conns: &mut Connections, key: ConnectionKey, event: FeedEvent) {
+    if let Some(feed) = conns.session(key).and_then(|session| session.client.feed()) {
+        // The end of the turn notices a closed channel.
+        let _ = feed.sender.send(event);
+    }
 }

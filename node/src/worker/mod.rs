@@ -187,6 +187,7 @@ impl Worker {
         for key in self.conns.take_unanswerable() {
             self.close(key, Close::ByBroker(ReasonCode::PacketTooLarge));
         }
+        self.read_bridges();
         self.closing.answer_drains(&mut self.conns);
         let (publisher, conns, mut qos0) = self.publishing();
         publisher.continue_deferred(conns, &mut qos0);

@@ -150,6 +150,7 @@ impl Publisher {
         let session = conns.open_session(key);
         if publish.qos > Qos::AtMostOnce
             && !session.inbound.is_below(receive_maximum)
+            && session.client.integration.is_none()
             && session.version == Version::V5
             && session.inbound.outstanding() >= receive_maximum
             && !publish.packet_id.is_some_and(|id| session.inbound.is_counted(id.get()))
@@ -166,12 +167,7 @@ impl Publisher {
             return self.refuse_limited(conns, key, publish, limit);
         }
         if !session.client.may_publish(topic) {
-            let closes = session.version < Version::V5 && conns.env.settings.close_refused_3x;
-            conns.env.counters.dropped(Dropped::NotAuthorized);
-            client_events::authorization_failed(conns, key, "publish", topic);
-            if closes {
-                return Err(Close::ByBroker(ReasonCode::NotAuthorized));
-            }
+            report_forbidden(conns, key, topic)?;
             return self.refuse_publish(conns, key, publish);
         }
         let properties = without_position(&publish.properties.forward);
@@ -448,6 +444,21 @@ impl Publisher {
         }
         Ok(())
     }
+}
+
+/// Counts a PUBLISH to a topic that the client has no right to.
+///
+/// # Errors
+/// The reason to close the connection, if the settings say so.
+#[cold]
+fn report_forbidden(conns: &mut Connections, key: ConnectionKey, topic: &str) -> Result<(), Close> {
+    let closes = conns.open_session(key).version < Version::V5 && conns.env.settings.close_refused_3x;
+    conns.env.counters.dropped(Dropped::NotAuthorized);
+    client_events::authorization_failed(conns, key, "publish", topic);
+    if closes {
+        return Err(Close::ByBroker(ReasonCode::NotAuthorized));
+    }
+    Ok(())
 }
 
 /// A QoS 0 message without RETAIN that waits for earlier publishes.

@@ -15,3 +15,5 @@ pub(super) const RESTORE: u64 = 4 << 60;
 pub(super) const WINDOW: u64 = 5 << 60;
 /// Commit of a membership of a resumed session, with the index of its subscription.
 pub(super) const REJOIN: u64 = 6 << 60;
+/// Commit of the subscriptions of a bridge at its target.
+pub(super) const TARGET: u64 = 9 << 60;

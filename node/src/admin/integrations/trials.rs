@@ -21,6 +21,7 @@ use crate::history::{
     HistoryCursor, HistoryFilter, HistoryPosition, HistoryQuery, HistoryRequest, LoggedMessage, Watch,
 };
 use crate::integration::assignment::IntegrationRole;
+use crate::integration::bridge::probe;
 use crate::integration::failure::InvalidSetting;
 use crate::integration::logged::{for_target, is_wanted};
 use crate::integration::settings::{IntegrationSettings, KindSettings};
@@ -87,6 +88,7 @@ pub(super) async fn test(
     let name = Some("test");
     let message = Message { client_id: name, user: name, common_name: name, ..for_target(&sample) };
     let steps = match &settings.kind {
+        KindSettings::Mqtt(bridge) => probe::test(bridge, outbound(&setup)?, send).await,
         KindSettings::Target(target) => {
             Target::new(target, context, outbound(&setup)?)?.test(send.then_some(message)).await
         }
@@ -126,6 +128,11 @@ pub(super) async fn preview(
     let [qos0, qos1, qos2] = sample(&setup, &settings, &mut newest).await?;
     let messages: Vec<_> = newest.messages.values().map(for_target).collect();
     let rendered: Vec<_> = match &settings.kind {
+        KindSettings::Mqtt(bridge) => newest
+            .messages
+            .values()
+            .map(|one| probe::preview(bridge, &context.cluster, &one.record()))
+            .collect(),
         KindSettings::Target(target) => {
             let target = Target::new(target, context, outbound(&setup)?)?;
             messages.iter().map(|message| target.preview(message)).collect()

@@ -84,6 +84,7 @@ impl Sessions {
                 intents::release(core, &op.packet_ids);
                 changes.put(key::core(&op.client_id), core);
             }),
+            Kind::RecordTarget(op) => self.record_target(op, changes),
             Kind::Expire(_) => {
                 self.expire(stamp, changes);
                 Outcome::Done
@@ -459,7 +460,7 @@ impl Sessions {
     }
 
     /// Runs `act` if `epoch` owns the session.
-    fn if_owner(
+    pub(super) fn if_owner(
         &mut self,
         id: &str,
         epoch: u64,
@@ -477,7 +478,7 @@ impl Sessions {
         Outcome::Done
     }
 
-    fn session(&mut self, id: &str) -> &mut SessionRecord {
+    pub(super) fn session(&mut self, id: &str) -> &mut SessionRecord {
         self.sessions.get_mut(id).expect("the caller looked it up")
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::apply::Sessions;
 use super::key;
-use super::op::Configure;
+use super::op::{Configure, RecordTarget};
 use super::outcome::Outcome;
-use super::record::{Core, NEVER, PendingRetained, Position, SessionRecord, Subscription, position};
+use super::record::{Core, NEVER, PendingRetained, Position, SessionRecord, Stage, Subscription, position};
 use crate::state::changes::Changes;
 
 /// The next offset of each partition that a session reads. `next` are the positions of its window.
@@ -21,6 +21,14 @@ pub fn cursor(record: &SessionRecord, next: &[Position]) -> BTreeMap<u32, u64> {
 }
 
 impl Sessions {
+    pub(super) fn record_target(&mut self, op: &RecordTarget, changes: &mut Changes) -> Outcome {
+        self.if_owner(&op.client_id, op.target.epoch, changes, |this, changes| {
+            let core = &mut this.session(&op.client_id).core;
+            core.target = Some(Box::new(op.target.clone()));
+            changes.put(key::core(&op.client_id), core);
+        })
+    }
+
     /// Applies a version of the row, once. It creates the session if there is none, and takes it from its owner, whose
     /// windows would overwrite the new cursor.
     pub(super) fn configure(&mut self, stamp: u64, op: &Configure, changes: &mut Changes) -> Outcome {
@@ -73,9 +81,14 @@ fn change_record(record: &mut SessionRecord, op: &Configure) {
     let window = &mut record.window;
     for change in op.cursor_changes.iter().filter(|change| change.after >= record.core.configured) {
         next.extend(change.seek.iter().map(|to| (to.partition, to.next)));
-        window.flights.retain(|flight| {
-            position(&change.seek, flight.partition).is_none()
-                && change.skip != Some(Position { partition: flight.partition, next: flight.offset })
+        window.flights.retain_mut(|flight| {
+            let stays = position(&change.seek, flight.partition).is_none()
+                && change.skip != Some(Position { partition: flight.partition, next: flight.offset });
+            if !stays && flight.qos == 2 {
+                // The target of a bridge may keep the Packet Identifier until its PUBREL.
+                flight.set_stage(Stage::Released);
+            }
+            stays || flight.qos == 2
         });
     }
     let at = |start: &Position| Position {

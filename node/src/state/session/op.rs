@@ -6,7 +6,9 @@ pub use subscription_change::{ChangeSubscription, SubscriptionChange, Subscripti
 
 use crate::state::access::AccessOp;
 
-use super::record::{Intent, Owner, PendingRetained, Position, Subscription, WantedEvents, Will, Window};
+use super::record::{
+    Intent, Owner, PendingRetained, Position, Subscription, TargetSession, WantedEvents, Will, Window,
+};
 
 /// All operations of one entry.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -20,7 +22,7 @@ pub struct Ops {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Op {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23")]
     pub kind: Option<Kind>,
 }
 
@@ -87,6 +89,20 @@ pub enum Kind {
     /// A version of the row of an integration.
     #[prost(message, tag = "21")]
     Configure(Configure),
+    /// The session of a bridge at its target.
+    #[prost(message, tag = "23")]
+    RecordTarget(RecordTarget),
+}
+
+/// The session of a bridge at its target, replaced as a whole.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RecordTarget {
+    /// Client Identifier of the local session.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// The session at the target, with the epoch of the local owner.
+    #[prost(message, required, tag = "2")]
+    pub target: TargetSession,
 }
 
 /// A CONNECT. MQTT 5.0, 3.1.

@@ -306,6 +306,34 @@ pub struct Core {
     /// Lifecycle events that were wanted at the last CONNECT.
     #[prost(message, optional, boxed, tag = "20")]
     pub events: Option<Box<WantedEvents>>,
+    /// Of a bridge: its session at the target.
+    #[prost(message, optional, boxed, tag = "23")]
+    pub target: Option<Box<TargetSession>>,
+}
+
+/// The session of a bridge at its target.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct TargetSession {
+    /// Server, protocol level and Client Identifier.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// All subscriptions that it may have.
+    #[prost(message, repeated, tag = "2")]
+    pub filters: Vec<TargetFilter>,
+    /// Epoch of the local owner that has recorded this.
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
+}
+
+/// A subscription of a bridge at its target.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct TargetFilter {
+    /// Topic Filter.
+    #[prost(string, tag = "1")]
+    pub filter: String,
+    /// The requested QoS; `None`: it is unknown whether the subscription exists.
+    #[prost(uint32, optional, tag = "2")]
+    pub qos: Option<u32>,
 }
 
 /// Lifecycle events that are wanted of a connection.

@@ -209,7 +209,12 @@ impl Delivery {
         let session = conns.open_session(key);
         if session.client.feed().is_some() {
             let position = LogPosition { offset, ..position };
-            return feed::pass(session, packet_id, FeedRecord { record: &record, position, stamp, expiry });
+            return feed::pass(
+                session,
+                packet_id,
+                FeedRecord { record: &record, position, stamp, expiry },
+                dup,
+            );
         }
         let receiver = receiver_in_slot(conns, key.slot, &record, position);
         let ids = receiver.as_ref().map_or_else(Default::default, |receiver| receiver.ids.clone());

@@ -128,8 +128,13 @@ fn send_retained(
     let session = conns.session_at(slot).expect("it was there before");
     if session.client.feed().is_some() {
         let (position, stamp) = (LogPosition::new(hit.partition.get(), hit.offset), hit.stamp);
-        return feed::start(conns, slot, FeedRecord { record: &record, position, stamp, expiry }, true)
-            == Offer::Done;
+        return feed::start(
+            conns,
+            slot,
+            FeedRecord { record: &record, position, stamp, expiry },
+            true,
+            || Source::Retained(hit.clone()),
+        ) == Offer::Done;
     }
     let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
     if let Some(packet_id) = packet_id {
