@@ -46,6 +46,17 @@ interop *args: rocksdb
     {{env}} cargo build --profile test -p holdfast-node --bin holdfast
     {{env}} scripts/clients.sh interop {{args}}
 
+# Take the pictures of docs/console.md from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
+screenshots *args: build
+    @scripts/tools.sh test
+    @scripts/tools.sh fonts
+    {{env}} sh -c 'HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" scripts/clients.sh console screenshots "$@"' screenshots {{args}}
+
+# Measure three nodes under load with and without twenty open pages of the console
+bench-console *args: build
+    @scripts/tools.sh test
+    {{env}} sh -c 'HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" scripts/clients.sh console open_pages "$@"' bench {{args}}
+
 # Formatting, lints, and licences, sources and duplicates of dependencies; never writes
 check:
     @scripts/tools.sh build

@@ -13,6 +13,8 @@ cat >&2 <<TEXT
   node 3   127.0.0.1:1883    127.0.0.1:8083    127.0.0.1:7883/udp
   data     $data
 
+  Open the console of any node: http://127.0.0.1:8081/
+
   Subscribe at one node and publish at another (Debian: apt-get install mosquitto-clients):
     mosquitto_sub -p 1881 -t 'kelp/#' -q 1 -v
     mosquitto_pub -p 1882 -t kelp/forest -q 1 -m hello

@@ -9,6 +9,8 @@ cat >&2 <<TEXT
   HTTP   127.0.0.1:8083      (/healthz, /readyz, /metrics, /api/v1)
   data   $data
 
+  Open the console: http://127.0.0.1:8083/
+
   Try it from two other terminals (Debian: apt-get install mosquitto-clients):
     mosquitto_sub -h 127.0.0.1 -t 'kelp/#' -q 1 -v
     mosquitto_pub -h 127.0.0.1 -t kelp/forest -q 1 -m hello

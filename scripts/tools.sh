@@ -8,6 +8,8 @@
 #   scripts/tools.sh fuzz     cargo-fuzz, into .tools/bin
 #   scripts/tools.sh test     mosquitto and its clients, Prometheus, pytest with paho-mqtt into .tools/python, and the clients
 #                             of node/tests/interop
+#                             and for the console Chromium, Playwright, axe-core and nginx
+#   scripts/tools.sh fonts    the fonts of the pictures of the console
 #   scripts/tools.sh kafka    the Kafka server Tansu and the client librdkafka, into .tools; a part of `test`
 #   scripts/tools.sh release  dpkg-dev, which knows the packages of libraries
 #   scripts/tools.sh containers   what scripts/release-test.sh needs: iproute2, and the types of Kubernetes into .tools/kubernetes
@@ -32,12 +34,14 @@ main() {
     fuzz) need_rust && need_fuzzer ;;
     bench) need_mosquitto_broker && need_kafka ;;
     browser) need_browser ;;
+    fonts) need_fonts ;;
     release) need_dpkg_dev ;;
     containers) need_iproute && need_kubernetes ;;
     libclang) shift && have_libclang "$@" ;;
     kafka) need_kafka ;;
-    test) need_kafka && need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients ;;
-    *) sed -n '2,19s/^# \{0,1\}//p' "$0" && exit 2 ;;
+    test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients &&
+        need_kafka && need_console_tools ;;
+    *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
 }
 
@@ -151,6 +155,40 @@ need_browser() {
     have chromium && have chromedriver && have certutil && return
     can_apt || refuse chromium chromium-driver libnss3-tools
     apt_install chromium chromium-driver libnss3-tools
+}
+
+# Playwright drives the system's Chromium, axe checks accessibility, and nginx puts the console below a path.
+need_console_tools() {
+    if ! have chromium; then
+        can_apt || refuse chromium
+        apt_install chromium
+    fi
+    if ! have nginx && [ ! -x /usr/sbin/nginx ]; then
+        can_apt || refuse nginx
+        apt_install nginx
+        no_service nginx
+    fi
+    wanted=$root/node/tests/console/requirements.txt
+    if ! cmp -s "$wanted" "$tools/playwright/requirements.txt"; then
+        say "installing Playwright into .tools (once)"
+        rm -rf "$tools/playwright"
+        pip_install_or_get_pip "$tools/playwright" -r "$wanted" || refuse python3 python3-pip
+        cp "$wanted" "$tools/playwright/requirements.txt"
+    fi
+    axe=4.14.1
+    grep -qs "\"version\": \"$axe\"" "$tools/axe/node_modules/axe-core/package.json" && return
+    say "installing axe-core into .tools (once)"
+    npm_or_get_it install --no-audit --no-fund --ignore-scripts --prefix "$tools/axe" "axe-core@$axe" >"$tools/npm.log" 2>&1 || {
+        say "npm could not install axe-core (details in .tools/npm.log)"
+        exit 1
+    }
+}
+
+# The pictures of the console have the same fonts on every machine.
+need_fonts() {
+    fc-list -q Inter && fc-list -q "JetBrains Mono" && return
+    can_apt || refuse fonts-inter fonts-jetbrains-mono
+    apt_install fonts-inter fonts-jetbrains-mono
 }
 
 # Debian starts what it installs as a service; only the program is wanted.

@@ -1,4 +1,4 @@
-//! The HTTP server: health, metrics and the admin API, on a thread of its own.
+//! The HTTP server: health, metrics, the admin API and the console, on a thread of its own.
 //!
 //! It uses the broker only through the [`BrokerHandle`]: each request becomes a [`Query`], and the answers are plain
 //! values. If the broker does not answer in time, the response is 503. Each route names the least role that it needs
@@ -18,6 +18,7 @@ use server::Server;
 
 mod server;
 mod hosts;
+mod console;
 mod api;
 mod node_answers;
 mod access;
@@ -176,7 +177,8 @@ async fn serve(listener: TcpListener, mut setup: Setup, stopped: oneshot::Receiv
     let is_reachable = !listener.local_addr()?.ip().is_loopback();
     let (metrics, connections_max, tls) = (setup.metrics.clone(), setup.connections_max, setup.tls.take());
     let (hosts, setup) = (Arc::new(setup.hosts.clone()), Arc::new(setup));
-    let router = api::router(Arc::clone(&setup)).layer(from_fn_with_state(hosts, hosts::check));
+    let router = api::router(Arc::clone(&setup)).merge(console::router());
+    let router = router.layer(from_fn_with_state(hosts, hosts::check));
     let server = Server::new(router, connections_max, tls);
     tokio::spawn(node_answers::serve(Arc::clone(&setup)));
     tokio::spawn(sampler::run(Arc::clone(&setup)));

@@ -248,8 +248,19 @@ fn log_ready(node: &Node, config: &Config) {
         http = %node.http(),
         cluster = %node.cluster(),
         data_dir = %config.data_dir.display(),
+        console = %console_url(node.http(), config),
         "ready"
     );
+}
+
+/// Address of the console for a browser on this machine.
+fn console_url(http: std::net::SocketAddr, config: &Config) -> String {
+    let scheme = if config.http.tls.is_some() { "https" } else { "http" };
+    if http.ip().is_unspecified() {
+        format!("{scheme}://localhost:{}/", http.port())
+    } else {
+        format!("{scheme}://{http}/")
+    }
 }
 
 /// Reports a state to the service manager, if one has started this process.

@@ -9,6 +9,7 @@ import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 sys.path.insert(1, str(pathlib.Path(__file__).parents[1] / "interop"))
+sys.path.insert(2, str(pathlib.Path(__file__).parents[1] / "console"))
 collect_ignore = ["conftest.py", "broker.py", "client.py", "cluster.py", "raw.py"]
 
 from broker import Broker  # noqa: E402

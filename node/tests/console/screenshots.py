@@ -1,0 +1,114 @@
+"""Takes the pictures of docs/console.md from three real nodes. A node restarts meanwhile, and a client falls behind."""
+
+import argparse
+import pathlib
+import random
+import tempfile
+import time
+
+from farm import PASSWORD, Farm
+from tab import PAGES, ROOT, Tab, chromium
+
+FONTS = """addEventListener('DOMContentLoaded', () => {
+    document.documentElement.style.setProperty('--sans', 'Inter');
+    document.documentElement.style.setProperty('--mono', 'JetBrains Mono');
+})"""
+
+
+def let_time_pass(farm, minutes):
+    """Fills the time axis with something to see."""
+    began, dice = time.monotonic(), random.Random(17)
+
+    def wait(share, refusals=0):
+        while time.monotonic() < began + share * minutes * 60:
+            farm.api("GET", "clients/harvest-planner/rates")
+            for number in dice.sample(range(1, 210), dice.randint(refusals // 2, refusals)):
+                farm.try_login(f"east-{number:04}-buoy", "east", "old", f"127.20.4.{number}")
+            time.sleep(2)
+
+    farm.api("PUT", "admins/ida", {"role": "operator", "payloads": True, "password": PASSWORD})
+    farm.api("PUT", "admins/tor", {"role": "viewer", "password": PASSWORD})
+    farm.api("PUT", "access/blocks/address/203.0.113.0%2F24", {"reason": "guesses passwords"})
+    farm.join("crew-tablet-07", "crew", "kelp/north/+/temp-03m", "$share/alarms/kelp/+/+/anchor-load")
+    wait(0.25)
+    farm.try_login("mosq-8fk2", "admin", "admin", "127.24.9.2")
+    farm.leave("harvest-planner")
+    wait(0.45)
+    farm.nodes[1].kill()
+    time.sleep(20)
+    farm.nodes[1].start()
+    wait(0.6)
+    farm.leave("east-0419-gateway")
+    wait(0.7, refusals=4)
+    farm.try_login("harvest-planner", "planner", "old", "127.20.1.17")
+    planner = farm.join("harvest-planner", "planner", "kelp/plan/orders")
+    planner.on_message = lambda *_: time.sleep(2.2 / farm.rate)
+    wait(1, refusals=4)
+
+
+def prepare(tab, farm, name):
+    """Does on a page what a user would do."""
+    if name.startswith("messages"):
+        tab.row("").nth(20).wait_for()
+        tab.press("Space")
+        tab.row("celsius").first.click()
+        tab.sees("tide-archive")
+    elif name == "refusals":
+        tab.row("127.20.4.0/24").first.click()
+        tab.fill({"User": "north", "Topic": "kelp/plan/orders"})
+        tab.sees("Nearest")
+    elif name in ("users", "roles"):
+        tab.fill({"User": "north", "Topic": "kelp/plan/prices"})
+        tab.sees("denies it")
+    elif name == "test":
+        tab.connect_test_client("crew", farm.passwords["crew"])
+        for topic in ("kelp/north/0417/#", "kelp/plan/orders"):
+            tab.fill({"Topic filter": topic})
+            tab.click("Subscribe")
+            tab.sees(f"{topic}QoS 1")
+        tab.fill({"Topic": "kelp/plan/orders", "Payload": '{\n  "line": 417,\n  "crew": "ida"\n}', "Expires after": "1 h",
+                  "Content type": "application/json"})
+        tab.page.locator(".traffic li").nth(6).wait_for()
+        tab.press("Control+Enter")
+        tab.sees("acknowledged after")
+    tab.page.evaluate("document.activeElement.blur(); scrollTo(0, 0)")
+    tab.page.mouse.move(0, 0)
+
+
+def take_pictures(browser, farm, folder):
+    tab = Tab(browser, farm.url())
+    tab.page.add_init_script(FONTS)
+
+    def take(name):
+        tab.page.wait_for_timeout(700)
+        tab.page.screenshot(path=folder / f"{name}.png")
+
+    for name, route, text in PAGES:
+        prepare(tab.open(route, text), farm, name)
+        take(name)
+    tab.open("overview", "Partitions by leader").page.emulate_media(color_scheme="dark")
+    tab.page.mouse.move(590, 300)
+    take("overview-dark")
+    tab.page.mouse.move(0, 0)
+    tab.page.emulate_media(color_scheme="light")
+    farm.nodes[1].kill()
+    tab.sees("down for 45 s")
+    take("overview-node-lost")
+    tab.page.set_viewport_size({"width": 390, "height": 844})
+    take("phone")
+    assert not tab.faults, tab.faults
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--minutes", type=float, default=60, help="of traffic before the pictures")
+    parser.add_argument("--out", type=pathlib.Path, default=ROOT / "docs/console")
+    args = parser.parse_args()
+    with tempfile.TemporaryDirectory() as folder, Farm(pathlib.Path(folder), lines=5, rate=40) as farm:
+        let_time_pass(farm, args.minutes)
+        with chromium() as browser:
+            take_pictures(browser, farm, args.out)
+
+
+if __name__ == "__main__":
+    main()

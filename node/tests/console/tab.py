@@ -1,0 +1,127 @@
+"""The console in Chromium, driven by Playwright."""
+
+import contextlib
+import pathlib
+import shutil
+import urllib.parse
+
+from farm import ADMIN, PASSWORD, WAIT_SECONDS
+from playwright.sync_api import expect, sync_playwright
+
+ROOT = pathlib.Path(__file__).parents[3]
+AXE = ROOT / ".tools/axe/node_modules/axe-core/axe.min.js"
+WCAG = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
+FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
+         "--disable-sync", "--disable-lcd-text", "--font-render-hinting=none"]
+# Each page of a farm: its name, its address, and a text that shows when its data has come.
+PAGES = [
+    ("overview", "overview", "Partitions by leader"),
+    ("clients", "clients", "east-0417-gateway"),
+    ("client", "clients/harvest-planner?topic=kelp/north/0417/oxygen", "Committed"),
+    ("subscriptions", "subscriptions?topic=kelp/north/0417/temp-03m", "tide-archive"),
+    ("shared", "shared?name=$share/graphs/kelp/%2B/%2B/temp-03m", "graphs-2"),
+    ("connect", "connect?language=Python&user=crew", "loop_forever"),
+    ("messages", "messages?filter=kelp/%23", "/0417/"),
+    ("messages-history", "messages?filter=kelp/north/%23&from=-10m", "celsius"),
+    ("topics", "topics/kelp/north/0417/temp-03m", "Kept in"),
+    ("refusals", "access/refusals", "127.20.4.0/24"),
+    ("users", "access/users?user=north", "for north: kelp/north/#"),
+    ("roles", "access/roles?name=sensor", "Add rule"),
+    ("blocks", "access/blocks", "stolen from the boat"),
+    ("certificates", "access/certificates?name=buoys", "A regular expression"),
+    ("providers", "access/providers?name=passwords", "Enabled"),
+    ("audit", "access/audit", "added"),
+    ("cluster", "cluster", "partition 1"),
+    ("settings", "settings?show=set", "differs"),
+    ("test", "test", "The same in a shell"),
+    ("account", "account", "Log out"),
+    ("admins", "admins", "Reads payloads"),
+    ("tokens", "tokens", "prometheus"),
+]
+
+expect.set_options(timeout=WAIT_SECONDS * 1000)
+
+
+@contextlib.contextmanager
+def chromium():
+    program = shutil.which("chromium")
+    assert program, "there is no chromium: run scripts/tools.sh test"
+    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=program, args=FLAGS) as browser:
+        yield browser
+
+
+class Tab:
+    """A page with its own cookies. It notes exceptions, errors in the log, failed requests and requests to other places."""
+
+    def __init__(self, browser, base, user=ADMIN, **options):
+        self.base, self.faults = base, []
+        # Statuses of failed requests that the test causes; 0 is a request without a response.
+        self.expected = set()
+        self.context = browser.new_context(**{"viewport": {"width": 1440, "height": 900}, **options})
+        self.context.set_default_timeout(WAIT_SECONDS * 1000)
+        if user:
+            assert self.context.request.post(base + "api/v1/login", data={"name": user, "password": PASSWORD}).ok
+        self.page = page = self.context.new_page()
+        self.main = page.locator("main")
+        page.on("pageerror", lambda error: self.faults.append(f"{error} {error.stack}"))
+        page.on("console", self._logged)
+        page.on("request", lambda request: request.url.startswith(base.rstrip("/")) or self.faults.append(request.url))
+        page.on("response", lambda response: response.status < 400 or self._failed(response.status, response.url))
+        # The page itself aborts a stream that it needs no longer.
+        page.on("requestfailed", lambda request: "ERR_ABORTED" in request.failure or self._failed(0, request.url))
+
+    def _logged(self, message):
+        if message.type == "error" and not message.text.startswith("Failed to load resource"):
+            self.faults.append(message.text)
+
+    def _failed(self, status, url):
+        if status not in self.expected:
+            self.faults.append(f"{status} {url}")
+
+    def open(self, route, text=None):
+        self.page.goto(f"{self.base}#/{route}")
+        if text:
+            self.sees(text)
+        expect(self.page.locator("[aria-busy]")).to_have_count(0)
+        return self
+
+    def sees(self, text):
+        expect(self.main).to_contain_text(text)
+
+    def button(self, name):
+        return self.page.get_by_role("button", name=name, exact=True)
+
+    def click(self, *names):
+        for name in names:
+            self.button(name).click()
+
+    def field(self, label):
+        return self.page.get_by_label(label, exact=True)
+
+    def fill(self, values):
+        for label, value in values.items():
+            self.field(label).fill(value)
+
+    def press(self, *keys):
+        for key in keys:
+            self.page.keyboard.press(key)
+
+    def row(self, text):
+        return self.page.locator("tbody tr").filter(has_text=text)
+
+    def violations(self, only=WCAG):
+        """What axe finds with these tags or rules. The Content Security Policy would block it as a script element."""
+        if not self.page.evaluate("'axe' in window"):
+            self.page.evaluate(AXE.read_text())
+        return self.page.evaluate("""async (runOnly) => {
+            const { violations } = await axe.run({ runOnly, resultTypes: ['violations'], preload: false });
+            return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`));
+        }""", only)
+
+    def connect_test_client(self, user, password, settings=None):
+        self.open("test").fill({"MQTT user": user, "Password, not stored": password, **(settings or {})})
+        self.click("Connect")
+
+
+def quoted(name):
+    return urllib.parse.quote(name, safe="")

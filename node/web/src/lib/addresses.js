@@ -1,0 +1,32 @@
+/** The addresses under which clients reach the nodes, and commands that use them. */
+import { cluster, listeners } from './live.js';
+
+/** A word for a POSIX shell. */
+export const shellWord = (text) => (/^[\w.:/@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+
+/** The listeners of these nodes, each with `node`, `host`, `isSecure`, `isWebSocket` and `ca`. */
+export function endpoints(nodes = listeners.value) {
+  return nodes.flatMap(({ node, host: name, ca, listeners: own }) =>
+    own.map((listener) => {
+      const bound = listener.address.replace(/:\d+$/, '');
+      const known = (node !== cluster.value?.node_id && name) || location.hostname;
+      const host = (['0.0.0.0', '[::]'].includes(bound) ? known : bound).replace(/[[\]]/g, '');
+      const isSecure = ['mqtts', 'wss'].includes(listener.kind);
+      return { ...listener, node, host, ca: ca && isSecure, isSecure, isWebSocket: listener.kind.startsWith('ws') };
+    }),
+  );
+}
+
+/** mqtt://host:1883 */
+export const endpointUrl = ({ kind, host, port, path }) =>
+  `${kind}://${host.includes(':') ? `[${host}]` : host}:${port}${path ?? ''}`;
+
+/** Arguments with which the clients of mosquitto reach an endpoint; by default one of this node. */
+export function mosquittoArguments(
+  endpoint = endpoints().find((one) => one.node === cluster.value?.node_id && !one.isWebSocket),
+) {
+  const { host = location.hostname, port = 1883, isSecure, ca, client_certificate: certificate } = endpoint ?? {};
+  const trust = isSecure && (ca ? '--cafile ca.pem' : '--tls-use-os-certs');
+  const own = certificate === 'required' && '--cert device.pem --key device.key';
+  return [`-h ${shellWord(host)} -p ${port}`, trust, own].filter(Boolean).join(' ');
+}

@@ -1,0 +1,62 @@
+/** Requests to the admin API, and the login that they use. */
+import { signal } from '@preact/signals';
+import { withQuery } from './router.js';
+
+const ANSWER_MAX_MS = 25_000;
+const ROLES = ['metrics', 'viewer', 'operator', 'admin'];
+
+/** The user: `{name, role, payloads}`. The name is empty while the cluster has no administrator. */
+export const identity = signal(null);
+/** Whether the node asks for a login. */
+export const needsLogin = signal(false);
+let clockOffset = 0;
+
+/** The time of the node, ms since 1970. The clock of the browser may be wrong. */
+export const now = () => Date.now() + clockOffset;
+
+/** Whether the user has at least this role, or the right `payloads`. */
+export function may(least) {
+  const { role, payloads } = identity.value ?? {};
+  if (least === 'payloads') return may('admin') || (may('viewer') && payloads);
+  return ROLES.indexOf(role) >= ROLES.indexOf(least);
+}
+
+/** An error response (RFC 9457). Status 0: there was no response. */
+export class Problem extends Error {
+  constructor(status, { detail, code }) {
+    super(detail ?? 'the node does not answer');
+    Object.assign(this, { status, code, isTemporary: !status || status === 429 || status >= 500 });
+  }
+}
+
+/** Tag for paths, which encodes each value. */
+export const path = (parts, ...values) => String.raw(parts, ...values.map(encodeURIComponent));
+
+/**
+ * Sends a request to a path below `api/v1`, and returns the response.
+ * @throws {Problem}
+ */
+export async function request(target, options) {
+  // The browser would resolve such a name, and the request would reach another object.
+  if (/\/\.\.?([/?]|$)/.test(target)) throw new Problem(400, { detail: 'a browser cannot ask for a name of dots' });
+  const defaults = { cache: 'no-store', signal: AbortSignal.timeout(ANSWER_MAX_MS) };
+  const response = await fetch(`api/v1/${target}`, { ...defaults, ...options }).catch(() => null);
+  if (!response) throw new Problem(0, {});
+  const offset = Date.parse(response.headers.get('date')) - Date.now();
+  clockOffset = Math.abs(offset) > 5000 ? offset : 0;
+  if (response.ok) return response;
+  if (response.status === 401) needsLogin.value = true;
+  throw new Problem(response.status, await response.json().catch(() => ({})));
+}
+
+/** Reads JSON. */
+export const get = async (target, query) => (await request(withQuery(target, query))).json();
+
+/** Sends JSON, and returns the answer if there is one. The object must have `version`; `null`: it must not exist. */
+export async function send(method, target, body, version) {
+  const headers = { 'content-type': 'application/json' };
+  if (version) headers['if-match'] = `"${version}"`;
+  if (version === null) headers['if-none-match'] = '*';
+  const text = await (await request(target, { method, headers, body: JSON.stringify(body) })).text();
+  return text ? JSON.parse(text) : null;
+}

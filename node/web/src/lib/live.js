@@ -1,0 +1,35 @@
+/** The state of the cluster, from the stream of the node. */
+import { computed, signal } from '@preact/signals';
+import { now } from './api.js';
+import { follow } from './stream.js';
+
+export const health = signal(null);
+export const cluster = signal(null);
+/** The addresses of each node. */
+export const listeners = signal([]);
+/** Rates of the last hour in steps of ten seconds, the oldest first. */
+export const rates = signal([]);
+/** The newest step. Pages with figures load them again when it changes. */
+export const latest = computed(() => rates.value.at(-1));
+/** `{since, error}` while the stream fails. */
+export const outage = signal(null);
+/** The time of the node, each second. */
+export const clock = signal(now());
+setInterval(() => (clock.value = now()), 1000);
+
+/** Keeps the state current. Returns a function that ends it. */
+export function followCluster() {
+  let since = now();
+  return follow('stream', {
+    silenceMs: 12_000,
+    onEvent(name, data) {
+      if (name === 'health') health.value = data;
+      if (name === 'cluster') cluster.value = data;
+      if (name === 'rates') rates.value = [...rates.value, ...data.steps].slice(-361);
+    },
+    onState(error) {
+      if (!error) since = now();
+      outage.value = error && { since, error };
+    },
+  });
+}

@@ -1,0 +1,53 @@
+/** Text that the user types, as values. A function throws an error that says what it expects. */
+import { now } from './api.js';
+import { DAY, HOUR, MINUTE } from './format.js';
+
+const UNITS = { s: 1000, m: MINUTE, min: MINUTE, h: HOUR, d: DAY, day: DAY, days: DAY };
+const MONTHS = ['jan', 'feb', 'mar', 'apr', 'may', 'jun', 'jul', 'aug', 'sep', 'oct', 'nov', 'dec'];
+const NEAR_DAYS = { yesterday: -1, today: 0, tomorrow: 1 };
+const MOMENT =
+  /^(?:(yesterday|today|tomorrow)|(\d\d?) ([a-z]{3})(?: (\d{4}))?)? ?(?:([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?)?$/;
+
+/** Milliseconds of `90 s`, `10 min`, `1h` or `7 days`. A bare number is seconds. */
+export function parseDuration(text) {
+  const [, value, unit = 's'] = /^(\d{1,10}) ?(s|m|min|h|d|days?)?$/.exec(text.trim()) ?? [];
+  if (!value) throw new Error(`"${text}" is no duration. Write it as 90 s, 10 min, 1 h or 7 days`);
+  return value * UNITS[unit];
+}
+
+/** RFC 3339 of `17:13`, `yesterday 17:13:42`, `16 Dec 03:12`, `-10 min` or `2026-12-31T12:00:00Z`. */
+export function parseTime(typed) {
+  const text = typed.trim().toLowerCase();
+  let time;
+  if (text.startsWith('-')) time = now() - parseDuration(text.slice(1));
+  else time = /^\d{4}-/.test(text) ? Date.parse(text.toUpperCase()) : parseMoment(text);
+  if (time >= 0) return new Date(time).toISOString();
+  throw new Error(`"${typed}" is no time. Write it as 17:13, yesterday 17:13, 16 Dec 03:12:04 or -10 min`);
+}
+
+function parseMoment(text) {
+  const [whole, near, day, month, year, hours = 0, minutes = 0, seconds = 0] = MOMENT.exec(text) ?? [];
+  if (!whole) return NaN;
+  const date = new Date(now());
+  if (near) date.setDate(date.getDate() + NEAR_DAYS[near]);
+  if (month) date.setFullYear(year ?? date.getFullYear(), MONTHS.indexOf(month), day);
+  return month && MONTHS[date.getMonth()] !== month ? NaN : date.setHours(hours, minutes, seconds, 0);
+}
+
+/** The words between commas. */
+export function parseList(text) {
+  const words = text.split(',').map((word) => word.trim());
+  return words.filter(Boolean);
+}
+
+/** A JSON object. Empty text is an empty object. */
+export function parseObject(text, label) {
+  let value;
+  try {
+    value = JSON.parse(text.trim() || '{}');
+  } catch (error) {
+    throw new Error(`${label}: ${error.message}`);
+  }
+  if (typeof value !== 'object' || !value || Array.isArray(value)) throw new Error(`${label}: write a JSON object`);
+  return value;
+}

@@ -1,0 +1,60 @@
+/** The start of the console: the login, the frame, and the page that the address names. */
+import { render } from 'preact';
+import { useEffect, useErrorBoundary } from 'preact/hooks';
+import { get, identity, may, needsLogin } from 'lib/api.js';
+import { capital, duration, timeOfDay } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import 'lib/keys.js';
+import { clock, cluster, followCluster, listeners, outage } from 'lib/live.js';
+import { useLoad } from 'lib/load.js';
+import { route } from 'lib/router.js';
+import { Header } from 'ui/header.js';
+import { lazy } from 'ui/lazy.js';
+import { Allowed, Failure, Notice } from 'ui/states.js';
+import { Title } from 'ui/title.js';
+import Overview from './pages/overview.js';
+
+const NAMES = 'clients subscriptions shared connect messages topics access cluster settings test account admins tokens';
+const PAGES = new Map(NAMES.split(' ').map((name) => [name, lazy(`pages/${name}`)])).set('overview', Overview);
+const Client = lazy('pages/client');
+const Login = lazy('ui/login');
+
+function Page({ page, item, query }) {
+  const [error] = useErrorBoundary((thrown) => reportError(thrown));
+  const Content = page === 'clients' && item ? Client : PAGES.get(page);
+  if (error) return html`<${Failure} error=${error} />`;
+  if (!Content) return html`<${Title}>There is no such page<//>`;
+  return html`<${Allowed} least=${page === 'account' ? 'metrics' : 'viewer'}><${Content} item=${item} query=${query} /><//>`;
+}
+
+/** The band above old data. */
+function Outage({ since, error }) {
+  const own = cluster.value?.node_id;
+  const others = listeners.value.filter(({ node, http_url: url }) => node !== own && url);
+  const silence = `No answer from ${own ? `node ${own}` : 'the node'} for ${duration(clock.value - since)}`;
+  return html`<${Notice} level="warn" title="${error.status ? capital(error.message) : silence}.">
+    ${own && `Figures are from ${timeOfDay(since, 8)}.`}
+    ${others.map((node, at) => [
+      at ? ', ' : ' Other nodes: ',
+      html`<a href=${node.http_url + location.hash}>node ${node.node}</a>`,
+    ])}
+  <//>`;
+}
+
+function App() {
+  const login = useLoad(async () => (identity.value = await get('login')), []);
+  useEffect(() => (may('viewer') ? followCluster() : undefined), [may('viewer')]);
+  const states = cluster.value?.nodes.map((node) => node.state).join();
+  useLoad(async () => states && (listeners.value = (await get('listeners')).nodes), [states]);
+  const { page } = route.value;
+  return html`
+    ${identity.value && html`<${Header} page=${page} />`}
+    <main class=${outage.value && 'stale'}>
+      ${outage.value && html`<${Outage} ...${outage.value} />`}
+      ${identity.value ? html`<${Page} key=${page} ...${route.value} />` : login.error && html`<${Failure} ...${login} />`}
+    </main>
+    ${needsLogin.value && html`<${Login} />`}
+  `;
+}
+
+render(html`<${App} />`, document.getElementById('app'));

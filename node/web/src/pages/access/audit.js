@@ -1,0 +1,60 @@
+/** Who changed what, and when? */
+import { get, may } from 'lib/api.js';
+import { count } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { useList } from 'lib/list.js';
+import { useLoad } from 'lib/load.js';
+import { Time } from 'ui/marks.js';
+import { Loaded, State } from 'ui/states.js';
+import { List } from 'ui/table.js';
+import { WithPermissionTest } from './permission.js';
+
+const NOUNS = { credential: 'user', admin: 'administrator', certificate: 'certificate rule' };
+/** Words for the records that are actions, and no changes of a document. */
+const ACTIONS = {
+  subscribe: ({ name, client_id: id }) => `subscribed ${id} to ${name}`,
+  unsubscribe: ({ name, client_id: id }) => `unsubscribed ${id} from ${name}`,
+  disconnect: ({ name }) => `disconnected ${name}`,
+  forget: ({ name }) => `removed the session of ${name}`,
+  publish: ({ name }) => `published to ${name}`,
+};
+
+function describe({ changes: [change, ...others] }) {
+  if (!change) return '';
+  const { kind, name, client_id: id, before, after } = change;
+  const verb = after ? (before ? 'changed' : 'added') : before ? 'removed' : '';
+  const text = ACTIONS[kind]?.(change) ?? `${verb} ${NOUNS[kind] ?? kind} ${name}${id ? ` for client id ${id}` : ''}`;
+  return others.length ? `${text}, and ${count(others.length, 'other change')}` : text;
+}
+
+const author = (record) => html`<b>${record.author || 'somebody local'}</b>`;
+
+const COLUMNS = [
+  { title: 'Time', width: 130, kind: 'soft', cell: ({ time }) => html`<${Time} at=${time} />` },
+  { title: 'Who', width: 150, cell: author },
+  { title: 'From', width: 170, kind: 'mono soft', cell: ({ address }) => address },
+  { title: 'What', cell: describe },
+];
+
+export function Audit() {
+  const empty = html`<${State}
+    title="Nothing was changed yet"
+    text="Each change of users, roles and blocks shows here, with its author."
+  />`;
+  return html`<${WithPermissionTest}><${List} label="Changes" list=${useList('audit')} columns=${COLUMNS} empty=${empty} /><//>`;
+}
+
+/** The last three changes, for an admin. It loads again when `changed` changes. */
+export function RecentChanges({ changed }) {
+  const answer = useLoad(() => may('admin') && get('audit', { limit: 3 }), [changed]);
+  const line = (record) =>
+    html`<li class="change">
+      <span class="soft"><${Time} at=${record.time} /></span>
+      <p>${author(record)} ${describe(record)}</p>
+    </li>`;
+  if (!may('admin') || answer.data?.items.length === 0) return null;
+  return html`<section>
+    <h2>Changes</h2>
+    <${Loaded} from=${answer} rows=${3}>${({ items }) => html`<ul class="lines">${items.map(line)}</ul>`}<//>
+  </section>`;
+}

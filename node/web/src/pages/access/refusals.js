@@ -1,0 +1,133 @@
+/** Refused clients, grouped by user, reason and network. */
+import { useState } from 'preact/hooks';
+import { get } from 'lib/api.js';
+import { capital, count, number } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { groupBy, sum, useList } from 'lib/list.js';
+import { latest, rates } from 'lib/live.js';
+import { useLoad } from 'lib/load.js';
+import { link } from 'lib/router.js';
+import { Age, ClientLink, MissingNodes, Steps } from 'ui/details.js';
+import { Loaded, State } from 'ui/states.js';
+import { Table } from 'ui/table.js';
+import { Chart, Timeline, series } from 'ui/timeline.js';
+import { BlockForm, BlockList } from './blocks.js';
+import { WithPermissionTest } from './permission.js';
+
+const GROUPS_SHOWN = 50;
+const CLIENTS_SHOWN = 5;
+
+/** The /24 network of an IPv4 address, or the /64 network of an IPv6 address. */
+function network(address) {
+  if (address.includes('.')) return address.replace(/^.*:/, '').replace(/\d+$/, '0/24');
+  const [head, tail = []] = address.split('::').map((part) => part.split(':').filter(Boolean));
+  const groups = [...head, ...Array(8 - head.length - tail.length).fill(0), ...tail];
+  return `${groups.slice(0, 4).join(':')}::/64`;
+}
+
+/** The answer that explains a refusal best: one that decided, or else one that found a secret wrong. */
+const deciding = (reasons) =>
+  reasons.find(({ result }) => result !== 'skipped') ??
+  reasons.findLast(({ reason }) => /wrong|expired/.test(reason)) ??
+  reasons.at(-1);
+
+function group(refusals) {
+  const keyOf = ({ user, reasons, address }) => JSON.stringify([user, deciding(reasons)?.reason, network(address)]);
+  const groups = groupBy(refusals, keyOf).map(([key, members]) => {
+    const { user, reasons, address } = members[0];
+    return {
+      key,
+      user,
+      reasons,
+      cause: deciding(reasons),
+      address: members.every((one) => one.address === address) ? address : network(address),
+      clients: [...new Set(members.map((one) => one.client_id))],
+      times: sum(members, (one) => one.count),
+      last: Math.max(...members.map((one) => Date.parse(one.last))),
+    };
+  });
+  return groups.sort((one, other) => other.last - one.last);
+}
+
+const isAboutPassword = ({ user, cause }) => user && /password|secret/.test(cause?.reason);
+
+/** A link to the page that can mend it. */
+function remedy(refusal) {
+  const { user, cause } = refusal;
+  if (isAboutPassword(refusal)) return html`<a href=${link('access', 'users', { user })}>Open user</a>`;
+  if (/block/.test(cause?.reason)) return html`<a href="#/access/blocks">Open blocks</a>`;
+  if (/certificate rule/.test(cause?.reason)) return html`<a href="#/access/certificates">Open rules</a>`;
+  return html`<a href="#/access/providers">Open providers</a>`;
+}
+
+export function Refusals() {
+  const answer = useLoad(() => get('access/refusals').then((all) => ({ ...all, groups: group(all.items) })), [], latest.value);
+  const blocks = useList('access/blocks');
+  const [opened, setOpened] = useState(null);
+  const [shown, setShown] = useState(GROUPS_SHOWN);
+  const who = ({ key, clients }) =>
+    html`<button
+      class="link ink"
+      data-row
+      aria-expanded=${key === opened}
+      data-key=${key === opened ? 'Escape' : null}
+      onClick=${() => setOpened(key === opened ? null : key)}
+    >
+      <b>${clients.length > 1 ? count(clients.length, 'client') : clients[0] || 'no client id'}</b>
+    </button>`;
+  const columns = [
+    { title: 'Who', width: 170, cell: who },
+    { title: 'User', width: 90, cell: ({ user }) => user ?? html`<span class="soft">none</span>` },
+    { title: 'Address', width: 132, kind: 'mono soft optional', cell: (one) => one.address },
+    { title: 'Why', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
+    { title: 'Times', width: 68, kind: 'right', cell: (one) => number(one.times) },
+    { title: 'Last', width: 88, kind: 'right soft', cell: (one) => html`<${Age} at=${one.last} />` },
+    { width: 112, kind: 'right', cell: remedy },
+  ];
+  const content = ({ groups, missing_nodes: missing }) => html`
+    <${MissingNodes} nodes=${missing} />
+    ${groups.length
+      ? html`<${Table}
+          label="Refusals"
+          columns=${columns}
+          items=${groups.slice(0, shown)}
+          keyOf=${(one) => one.key}
+          detail=${(one) => one.key === opened && html`<${Reasons} refusal=${one} onBlocked=${blocks.reload} />`}
+        />`
+      : html`<${State}
+          title="No client was refused"
+          text="A client that cannot log in shows here, with what each provider said."
+        />`}
+    ${groups.length > shown &&
+      html`<button class="link" onClick=${() => setShown(shown + GROUPS_SHOWN)}>${number(groups.length - shown)} more</button>`}
+  `;
+  return html`<${WithPermissionTest}>
+    <${Timeline} kind="spaced">
+      <${Chart} label="Refused" unit="/s" color="bad" height=${64} points=${series(rates.value, 'refused')} />
+    <//>
+    <${Loaded} from=${answer}>${content}<//>
+    <section><h2>Blocked</h2><${BlockList} list=${blocks} empty=${html`<p class="soft">Nobody.</p>`} /></section>
+  <//>`;
+}
+
+function Reasons({ refusal, onBlocked }) {
+  const { user, address, reasons, cause, clients } = refusal;
+  const [isBlocking, setBlocking] = useState(false);
+  const steps = reasons.map((one) => ({ level: one === cause ? 'bad' : 'off', name: one.provider, text: one.reason }));
+  const names = clients.filter(Boolean).slice(0, CLIENTS_SHOWN);
+  function blocked() {
+    setBlocking(false);
+    onBlocked();
+  }
+  return html`<div class="field">
+    <${Steps} steps=${steps} />
+    ${isBlocking
+      ? html`<${BlockForm} kind="address" value=${address} onSaved=${blocked} onCancel=${() => setBlocking(false)} />`
+      : html`<div class="actions">
+          ${isAboutPassword(refusal) &&
+            html`<a class="button small" href=${link('access', 'users', { user, edit: 'password' })}>Set a new password</a>`}
+          <button class="small" onClick=${() => setBlocking(true)}>Block ${address}</button>
+          <div class="end actions">${names.map((id) => html`<${ClientLink} id=${id} class="mono soft" />`)}</div>
+        </div>`}
+  </div>`;
+}

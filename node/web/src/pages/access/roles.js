@@ -1,0 +1,118 @@
+/** Roles: which topics may a client use? */
+import { useState } from 'preact/hooks';
+import { may } from 'lib/api.js';
+import { html } from 'lib/html.js';
+import { parseObject } from 'lib/parse.js';
+import { route } from 'lib/router.js';
+import { LITERAL } from 'ui/controls.js';
+import { DocumentEditor, Documents } from 'ui/documents.js';
+import { Field } from 'ui/forms.js';
+import { Amount } from 'ui/marks.js';
+import { State } from 'ui/states.js';
+import { PermissionTest } from './permission.js';
+import { Rules, readRule } from './rules.js';
+
+const COLUMNS = [
+  {
+    title: 'Allows',
+    kind: 'mono',
+    cell: ({ rules = [] }) =>
+      rules
+        .filter(({ allow }) => allow)
+        .map(({ topic }) => topic)
+        .join(', '),
+  },
+  {
+    title: 'Denies',
+    width: 70,
+    kind: 'right',
+    cell: ({ rules = [] }) => html`<${Amount} value=${rules.filter(({ deny }) => deny).length} />`,
+  },
+];
+const PARTIAL = [
+  ['refuse', 'is refused'],
+  ['filter', 'gets only what the rules allow'],
+];
+
+export const Roles = () =>
+  html`<${Documents}
+    target="access/roles"
+    noun="role"
+    columns=${COLUMNS}
+    Editor=${may('admin') ? RoleEditor : RoleReader}
+    sentence="The rules of all roles of a user add up. A deny always wins."
+    empty=${html`<${State} title="There is no role yet" text="A role lists the topics that its users may use." />`}
+  >
+    <${PermissionTest} />
+  <//>`;
+
+function RoleReader({ stored }) {
+  const { name, rules, patterns, partial } = stored;
+  return html`<h2 class="name">${name}</h2><${Rules} role=${stored} /><${PermissionTest} role=${{ rules, patterns, partial }} />`;
+}
+
+function RoleEditor(props) {
+  const { name, rules: stored = [], patterns, limits } = props.stored;
+  // A link may propose one more rule.
+  const { action, topic = '' } = route.value.query;
+  const proposed = action || !name ? [{ effect: 'allow', action: action ?? 'both', topic }] : [];
+  const [rules, setRules] = useState([...stored.map(readRule), ...proposed]);
+  const [partial, setPartial] = useState(props.stored.partial ?? 'refuse');
+  const role = {
+    partial,
+    rules: rules.filter((rule) => rule.topic).map((rule) => ({ [rule.effect]: rule.action, topic: rule.topic })),
+  };
+  const read = (values) => ({ ...parseObject(values.more, 'Limits and patterns'), ...role });
+
+  function line(rule, at) {
+    const bind = (field) => ({
+      'aria-label': `Rule ${at + 1}: ${field}`,
+      value: rule[field],
+      onInput: ({ target }) => setRules(rules.with(at, { ...rule, [field]: target.value })),
+    });
+    return html`<div class="rule-form">
+      <select class=${rule.effect === 'deny' ? 'bad' : 'good'} ...${bind('effect')}>
+        <option>allow</option>
+        <option>deny</option>
+      </select>
+      <select ...${bind('action')}><option>publish</option><option>subscribe</option><option>both</option></select>
+      <input ...${LITERAL} class="mono" placeholder="Topic filter" ...${bind('topic')} />
+      <button type="button" class="link" aria-label="Delete rule ${at + 1}" onClick=${() => setRules(rules.toSpliced(at, 1))}>
+        Delete
+      </button>
+    </div>`;
+  }
+
+  return html`
+    <${DocumentEditor} ...${props} read=${read} removal="Its users lose its rules at once, its denies too.">
+      ${rules.map(line)}
+      <div class="row">
+        <small>${'${user}, ${client_id} and ${cn} stand for one level.'}</small>
+        <button
+          type="button"
+          class="small end"
+          onClick=${() => setRules([...rules, { effect: 'allow', action: 'both', topic: '' }])}
+        >
+          Add rule
+        </button>
+      </div>
+      <${Field}
+        label="A subscription that goes further than the rules"
+        options=${PARTIAL}
+        value=${partial}
+        onInput=${({ target }) => setPartial(target.value)}
+      />
+      <details>
+        <summary>Limits and patterns</summary>
+        <${Field}
+          label="As JSON"
+          name="more"
+          rows="5"
+          initial=${JSON.stringify({ limits, patterns }, null, 2)}
+          hint=${'For example {"limits": {"messages_in": ["100/s"]}}'}
+        />
+      </details>
+    <//>
+    <${PermissionTest} role=${{ ...role, patterns }} />
+  `;
+}

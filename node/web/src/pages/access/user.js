@@ -1,0 +1,171 @@
+/** One stored user: its password, its roles and their rules. */
+import { get, may, path, send } from 'lib/api.js';
+import { count } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { useLoad } from 'lib/load.js';
+import { parseList } from 'lib/parse.js';
+import { link, setQuery } from 'lib/router.js';
+import { Close } from 'ui/controls.js';
+import { Check, Confirm, DocumentForm, Field, Form } from 'ui/forms.js';
+import { Badge } from 'ui/marks.js';
+import { Loaded, Notice, State } from 'ui/states.js';
+import { Rules, roleLink } from './rules.js';
+
+/** The path of a credential in the API, or `null` if neither name is given. */
+export function credentialPath({ user, client_id: id }) {
+  return user || id ? `access${user ? path`/users/${user}` : ''}${id ? path`/client_ids/${id}` : ''}` : null;
+}
+
+export const credentialName = ({ user, client_id: id }) => [user, id && `client id ${id}`].filter(Boolean).join(', ');
+
+const edit = (part) => () => setQuery({ edit: part });
+const cancel = edit('');
+
+const PasswordFields = ({ hasScram }) => html`
+  <${Field}
+    label="Password"
+    name="password"
+    type="password"
+    autocomplete="new-password"
+    hint="Leave it empty, and the node makes a strong one."
+  />
+  <${Check} label="Also for SCRAM" name="scram" initial=${hasScram} />
+`;
+
+const readPassword = ({ password, scram }) => ({
+  ...(password ? { password } : { generate_password: true }),
+  scram: Boolean(scram),
+});
+
+const RightsFields = ({ roles, stored = {} }) => html`
+  <fieldset>
+    <legend class="small soft">Roles</legend>
+    <div class="actions">
+      ${roles.map(({ name }) => html`<${Check} label=${name} name="role:${name}" initial=${stored.roles?.includes(name)} />`)}
+      ${!roles.length && html`<p>Without a <a href="#/access/roles">role</a> a user may do nothing.</p>`}
+    </div>
+  </fieldset>
+  <div class="fields">
+    <${Field} label="Allowed client ids" name="client_ids" placeholder="any" initial=${stored.client_ids?.join(', ')} />
+    <${Field} label="Note" name="note" initial=${stored.note} />
+  </div>
+`;
+
+function readRights(values) {
+  const roles = Object.keys(values).filter((name) => name.startsWith('role:'));
+  return { roles: roles.map((name) => name.slice('role:'.length)), client_ids: parseList(values.client_ids), note: values.note };
+}
+
+export function NewUser({ query, roles, isFirst, onSaved }) {
+  const read = (values) => ({ target: credentialPath(values), body: { ...readRights(values), ...readPassword(values) } });
+  return html`<${DocumentForm} read=${read} onSaved=${onSaved} onCancel=${cancel}>
+    <h2 class="name">New user</h2>
+    ${isFirst &&
+      html`<${Notice} level="warn" title="The first user.">
+        From now on clients without a user name are refused, unless <code>allow_anonymous</code> is set.
+      <//>`}
+    <${Field} label="Name" name="user" initial=${query.user} required />
+    <${PasswordFields} />
+    <${RightsFields} roles=${roles} />
+  <//>`;
+}
+
+export function User({ query, roles, onSaved, children }) {
+  const answer = useLoad(() => get(credentialPath(query)), []);
+  function saved(result) {
+    answer.reload();
+    onSaved(result, query);
+  }
+  const role = (one) => html`<section>
+    <div class="row">
+      <h2>Role ${one.name}</h2>
+      ${may('admin') && html`<a class="button small end" href=${roleLink(one.name, { action: 'publish' })}>Add rule</a>`}
+    </div>
+    <${Rules} role=${one} user=${query.user} />
+  </section>`;
+  function content(stored) {
+    if (stored.source === 'file') return html`<p class="soft">The password file has this user. Change it there.</p>`;
+    return html`
+      ${stored.note && html`<p class="soft">${stored.note}</p>`}
+      <${Actions}
+        key=${query.edit}
+        stored=${stored}
+        roles=${roles}
+        part=${query.edit}
+        onSaved=${saved}
+        onRemoved=${() => onSaved(null, {})}
+      />
+      ${children}
+      ${roles.filter(({ name }) => stored.roles.includes(name)).map(role)}
+    `;
+  }
+  return html`<div class="stack">
+    <div class="entry">
+      <h2 class="name">${credentialName(query)}</h2>
+      ${answer.data?.disabled && html`<${Badge} level="warn">disabled<//>`}
+      <${Connected} user=${query.user} prefix=${query.client_id} />
+      <${Close} onClick=${() => setQuery({ user: '', client_id: '', edit: '' })} />
+    </div>
+    ${answer.error?.status === 404
+      ? html`<${State} title="This user is not stored" text="A provider may know it.">
+          <button onClick=${edit('new')}>Store it</button>
+        <//>`
+      : html`<${Loaded} from=${answer}>${content}<//>`}
+  </div>`;
+}
+
+/** A link to the connected clients of a user. It counts one page of them. */
+function Connected({ user, prefix }) {
+  const filter = { user, prefix, state: 'connected' };
+  const { data } = useLoad(() => get('clients', { ...filter, limit: 100 }), []);
+  const text = data && `${data.next_cursor ? 'at least ' : ''}${count(data.items.length, 'client')} connected`;
+  return data && html`<a class="soft fixed" href=${link('clients', '', filter)}>${text}</a>`;
+}
+
+/** The buttons of a user, or the form of the `part` that is being edited. */
+function Actions({ stored, roles, part, onSaved, onRemoved }) {
+  const { version, disabled } = stored;
+  const target = credentialPath(stored);
+  const patch = (body) => send('PATCH', target, body).then(onSaved);
+  const toggle = disabled ? 'Enable' : 'Disable';
+  switch (part) {
+    case 'password':
+      return html`<${Form}
+        kind="panel"
+        action="Set it and disconnect its clients"
+        onSubmit=${(values) => patch(readPassword(values))}
+        onCancel=${cancel}
+      >
+        <${PasswordFields} hasScram=${stored.secret.scram.length > 0} />
+      <//>`;
+    case 'roles':
+      return html`<${DocumentForm}
+        kind="panel"
+        version=${version}
+        onSaved=${onSaved}
+        onCancel=${cancel}
+        read=${(values) => ({ target, body: { ...readRights(values), disabled } })}
+      >
+        <${RightsFields} roles=${roles} stored=${stored} />
+      <//>`;
+    case 'disabled':
+      return html`<${Confirm} action="${toggle} it" onConfirm=${() => patch({ disabled: !disabled })} onClose=${cancel}>
+        ${disabled ? 'Its clients may connect again.' : 'Its clients are disconnected and refused.'}
+      <//>`;
+    case 'remove':
+      return html`<${Confirm}
+        action="Remove it"
+        onConfirm=${() => send('DELETE', target, undefined, version).then(onRemoved)}
+        onClose=${cancel}
+      >
+        Its clients are disconnected, and its password is gone for good.
+      <//>`;
+    default:
+      return html`<div class="actions">
+        <button onClick=${edit('password')}>Set password</button>
+        <button onClick=${edit('roles')}>Change roles</button>
+        <button onClick=${edit('disabled')}>${toggle}</button>
+        <button class="bad" onClick=${edit('remove')}>Remove</button>
+      </div>`;
+  }
+}

@@ -1,0 +1,68 @@
+/** The user's own account: password, keys, logout. */
+import { identity, may, needsLogin, send } from 'lib/api.js';
+import { html } from 'lib/html.js';
+import { hasSingleKeys, setSingleKeys } from 'lib/keys.js';
+import { Facts } from 'ui/details.js';
+import { ActionError, Check, Field, Form, useAction } from 'ui/forms.js';
+import { KeyList } from 'ui/help.js';
+import { Notice } from 'ui/states.js';
+import { Heading, ROLES } from './accounts/frame.js';
+
+async function changePassword({ again, ...passwords }, form) {
+  if (again !== passwords.new) throw new Error('the two new passwords differ');
+  await send('PUT', 'password', passwords);
+  form.reset();
+  needsLogin.value = true;
+}
+
+export default function Account() {
+  return html`
+    <${Heading} page="account" />
+    <div class="columns editor">
+      <div class="narrow">${identity.value.name ? html`<${Login} ...${identity.value} />` : html`<${NoLogin} />`}</div>
+      <section class="stack">
+        <h2>Keys</h2>
+        <${Check} label="Use single keys" initial=${hasSingleKeys()} onChange=${({ target }) => setSingleKeys(target.checked)} />
+        <${KeyList} />
+      </section>
+    </div>
+  `;
+}
+
+const NoLogin = () =>
+  html`<div class="stack">
+    <${Notice} level="warn" title="There is no administrator.">
+      Anybody on the machine of a node may do everything, and nobody else can use the console.
+    <//>
+    <div><a class="button" href="#/admins?new=1">Create the first administrator</a></div>
+  </div>`;
+
+function Login({ name, role }) {
+  const { run, error } = useAction();
+  const logOut = () => send('POST', 'logout').then(() => location.reload());
+  return html`
+    <div class="stack">
+      <div class="row"><h2 class="name">${name}</h2><button class="end" onClick=${() => run(logOut)}>Log out</button></div>
+      <${ActionError} error=${error} />
+      <${Facts} facts=${[
+        ['Role', `${role}: ${ROLES[role]}`],
+        ['Reads payloads', may('payloads') ? 'yes' : 'no'],
+      ]} />
+    </div>
+    <section>
+      <h2>Password</h2>
+      <${Form} action="Change the password" onSubmit=${changePassword}>
+        <${Field} label="Current password" name="current" type="password" autocomplete="current-password" required />
+        <${Field} label="New password" name="new" type="password" autocomplete="new-password" required />
+        <${Field}
+          label="New password again"
+          name="again"
+          type="password"
+          autocomplete="new-password"
+          required
+          hint="A change ends all your logins."
+        />
+      <//>
+    </section>
+  `;
+}

@@ -1,0 +1,43 @@
+/** What the pages of the account, the administrators and the tokens share. */
+import { html } from 'lib/html.js';
+import { link } from 'lib/router.js';
+import { Tabs } from 'ui/controls.js';
+import { Check, Field } from 'ui/forms.js';
+import { Title } from 'ui/title.js';
+
+const PAGES = { account: 'Account', admins: 'Admins', tokens: 'Tokens' };
+
+/** What each role may do. */
+export const ROLES = {
+  metrics: 'reads /metrics and nothing else',
+  viewer: 'reads clients, topics and the cluster',
+  operator: 'also changes clients, users, blocks and nodes',
+  admin: 'may do everything',
+};
+
+export const RIGHTS_COLUMNS = [
+  { title: 'Role', cell: ({ role }) => role },
+  {
+    title: 'Reads payloads',
+    kind: 'soft',
+    cell: ({ role, payloads }) => (role === 'admin' || (payloads && role !== 'metrics') ? 'yes' : 'no'),
+  },
+];
+
+export const Heading = ({ page }) =>
+  html`<div class="title">
+    <${Title} name=${PAGES[page]}>Console<//>
+    <${Tabs} label="Console" tabs=${Object.entries(PAGES).map(([name, label]) => [link(name), label])} current=${link(page)} />
+  </div>`;
+
+export const RightsFields = ({ role = 'viewer', payloads }) => html`
+  <${Field}
+    label="Role"
+    name="role"
+    initial=${role}
+    options=${Object.entries(ROLES).map(([name, text]) => [name, `${name}: ${text}`])}
+  />
+  <${Check} label="May read payloads" name="payloads" initial=${payloads} />
+`;
+
+export const readRights = ({ role, payloads }) => ({ role, payloads: Boolean(payloads) });

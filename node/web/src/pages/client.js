@@ -1,0 +1,102 @@
+/** One client: does it get its messages? */
+import { useEffect, useState } from 'preact/hooks';
+import { get, path, send } from 'lib/api.js';
+import { html } from 'lib/html.js';
+import { useLoad } from 'lib/load.js';
+import { link } from 'lib/router.js';
+import { isVisible } from 'lib/stream.js';
+import { needs } from 'ui/controls.js';
+import { Confirm } from 'ui/forms.js';
+import { Badge } from 'ui/marks.js';
+import { Loaded, State } from 'ui/states.js';
+import { Title } from 'ui/title.js';
+import { BlockForm } from './access/blocks.js';
+import { ClientCharts } from './client/charts.js';
+import { ClientEvents, ClientFacts } from './client/facts.js';
+import { Subscriptions } from './client/subscriptions.js';
+import { Trace } from './client/trace.js';
+
+const POLL_MS = 5000;
+
+export default ({ item, query }) => html`<${Client} key=${item} id=${item} query=${query} />`;
+
+/** A number that rises every five seconds while the tab is in view, and a function that raises it now. */
+function usePolling() {
+  const [tick, setTick] = useState(0);
+  const poll = () => setTick((last) => last + 1);
+  useEffect(() => {
+    const timer = setInterval(() => isVisible.value && poll(), POLL_MS);
+    return () => clearInterval(timer);
+  }, []);
+  return [tick, poll];
+}
+
+function Client({ id, query }) {
+  const [tick, poll] = usePolling();
+  const session = useLoad(() => get(path`clients/${id}`), [], tick);
+  const exists = Boolean(session.data);
+  const rates = useLoad(() => (exists ? get(path`clients/${id}/rates`) : undefined), [exists], tick);
+  const events = useLoad(() => get(path`clients/${id}/events`), [], tick);
+  const main = (client) => html`
+    <${ClientCharts} client=${client} rates=${rates.data} events=${events.data?.items ?? []} />
+    <${Trace} id=${id} query=${query} />
+    <${Subscriptions} id=${id} rates=${rates.data} tick=${tick} />
+  `;
+  return html`
+    <a class="crumb" href="#/clients">Clients</a>
+    <${Heading} id=${id} client=${session.data} onChanged=${poll}>${exists && html`<${Sentence} ...${rates} />`}<//>
+    <div class="columns">
+      <div>
+        ${session.error?.status === 404
+          ? html`<${State} title="This client has no session" text="It has never connected, or its session has ended." />`
+          : html`<${Loaded} from=${session}>${main}<//>`}
+      </div>
+      <div>${exists && html`<${ClientFacts} client=${session.data} />`}<${ClientEvents} events=${events} /></div>
+    </div>
+  `;
+}
+
+/** The sentence of the node, with its conclusion in bold. */
+function Sentence({ data, error }) {
+  if (error) return html`<span class="warn">Its rates are not known: ${error.message}.</span>`;
+  const [facts, conclusion] = (data?.sentence ?? '').split(/(?=catches up|falls further)/);
+  return html`${facts}<b>${conclusion}</b>`;
+}
+
+function Heading({ id, client, onChanged, children }) {
+  const [asked, setAsked] = useState(null);
+  const isConnected = client?.state === 'connected';
+  const ask = (action, kind) =>
+    html`<button class=${kind} ...${needs('operator')} onClick=${() => setAsked(action)}>${action}</button>`;
+  const disconnect = () => send('DELETE', path`clients/${id}`).then(onChanged);
+  const remove = () => send('DELETE', path`clients/${id}?forget=true`).then(() => location.assign('#/clients'));
+  return html`
+    <div class="title">
+      <${Title}>${id}<//>
+      ${client && html`<${Badge} level=${isConnected ? 'good' : 'plain'}>${isConnected ? 'connected' : 'away'}<//>`}
+      <div class="end actions">
+        <a class="button" href=${link('messages', '', { client_id: id, from: '-1h' })}>Show its messages</a>
+        ${ask('Block')}
+        ${client && ask(isConnected ? 'Disconnect' : 'Remove', 'bad')}
+      </div>
+    </div>
+    <p class="sentence">${children}${'\xa0'}</p>
+    ${asked === 'Block' &&
+      html`<${BlockForm}
+        kind="client_id"
+        value=${id}
+        onCancel=${() => setAsked(null)}
+        onSaved=${() => location.assign('#/access/blocks')}
+      />`}
+    ${asked === 'Disconnect' &&
+      html`<${Confirm} kind="spaced" action="Disconnect it" onConfirm=${disconnect} onClose=${setAsked}>
+        ${client?.will_topic ? 'Its will is published.' : 'It has no will.'} The session ${client?.session_expiry_seconds === 0
+          ? 'ends'
+          : 'stays'}.
+      <//>`}
+    ${asked === 'Remove' &&
+      html`<${Confirm} kind="spaced" action="Remove it" onConfirm=${remove} onClose=${setAsked}>
+        Its session, its subscriptions and its waiting messages are gone for good.
+      <//>`}
+  `;
+}

@@ -1,0 +1,53 @@
+/** The last hour of one client: its connections, what waits for it, and what it gets. */
+import { now } from 'lib/api.js';
+import { duration, percent, timeOfDay } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { nodeColor } from 'ui/marks.js';
+import { Chart, Timeline, axis, place, series, spanStyle } from 'ui/timeline.js';
+
+/** Periods with a connection to a `node`, and periods without one, which have a `reason`. */
+function periods(client, events) {
+  const changes = events.filter(({ kind }) => kind === 'connected' || kind === 'closed').toReversed();
+  const starts = changes.map(({ kind, time, node, reason }) => ({
+    from: Date.parse(time),
+    node: kind === 'connected' ? node : null,
+    reason,
+  }));
+  // A node forgets its events when it stops. The session knows the last change.
+  if (starts.at(-1)?.node !== client.node) starts.push({ from: Date.parse(client.since), node: client.node });
+  return starts.map((start, at) => ({ ...start, to: starts[at + 1]?.from ?? now() }));
+}
+
+function Period({ from, to, node, reason }) {
+  if (to < axis.value.from) return null;
+  const share = place(to) - place(from);
+  if (node) {
+    return html`<span class="span named small" title="node ${node}" style=${{ ...spanStyle(from, to), color: nodeColor(node) }}>
+      ${share > 0.08 && html`<b>node ${node}</b>`}
+    </span>`;
+  }
+  const text = `${reason ? `${reason}, ` : ''}away for ${duration(to - from)}`;
+  const style = { top: '14px', left: percent(place(from)), maxWidth: `calc(${percent(share)} - 12px)` };
+  return share > 0.08 && html`<span class="caption small cut" title=${text} style=${style}>${text}</span>`;
+}
+
+export function ClientCharts({ client, rates, events }) {
+  const { steps: past = [], counted_since: since, behind, waiting, delivered_per_second: delivered } = rates ?? {};
+  const steps = rates ? [...past, { time: new Date(now()).toISOString(), behind, waiting, delivered }] : [];
+  // The node counts matching messages only while somebody looks. Without them the row shows all that lie behind the cursor.
+  const isCounted = steps.every((step) => step.waiting != null) && !rates?.waiting_is_more;
+  const from = Date.parse(since) > axis.value.from ? `, from ${timeOfDay(since)}` : '';
+  return html`<${Timeline}>
+    <div class="track" style=${{ height: '44px' }}>
+      <div><small>Connection</small></div>
+      <div class="plot">${periods(client, events).map(Period)}</div>
+    </div>
+    <${Chart}
+      label="${isCounted ? 'Waiting for it' : 'Behind in the log'}${from}"
+      unit="messages"
+      color="warn"
+      points=${series(steps, isCounted ? 'waiting' : 'behind')}
+    />
+    <${Chart} label="Delivered to it${from}" unit="messages/s" height=${76} points=${series(steps, 'delivered')} />
+  <//>`;
+}

@@ -1,0 +1,65 @@
+/** The side column of one client: session, connection and events. */
+import { useState } from 'preact/hooks';
+import { bytes, duration, moment, number } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { link } from 'lib/router.js';
+import { Age, Facts, MissingNodes } from 'ui/details.js';
+import { Dot, Meter, NodeName, Time } from 'ui/marks.js';
+import { Loaded } from 'ui/states.js';
+
+const TRANSPORTS = { mqtt: 'TCP', mqtts: 'TLS', ws: 'WebSocket', wss: 'WebSocket, TLS' };
+const EVENTS_SHOWN = 5;
+
+/** A value, and its maximum if that is known. */
+function ofMaximum(value, maximum, format = number) {
+  if (!maximum) return format(value);
+  return html`${format(value)} of ${format(maximum)}${value / maximum >= 0.1 && html`<${Meter} share=${value / maximum} />`}`;
+}
+
+export function ClientFacts({ client }) {
+  const { user, address, node, since, will_topic: will, session_expiry_seconds: expiry } = client;
+  const connection = client.connection ?? {};
+  const limit = ([name, rates]) => [
+    `Limit ${name.replaceAll('_', ' ')}`,
+    connection.limited_by.includes(name) ? html`<span class="warn">${rates.join(', ')}, reached</span>` : rates.join(', '),
+  ];
+  const session = [
+    ['In flight', ofMaximum(client.inflight, connection.inflight_max)],
+    ['Subscriptions', ofMaximum(client.subscriptions, connection.subscriptions_max)],
+    ['Kept when away', expiry === null ? 'for ever' : expiry ? duration(expiry * 1000) : 'no'],
+    ['Will', will ? html`<code>${will}</code>` : html`<span class="soft">none</span>`],
+  ];
+  const facts = [
+    ['Served by', node && html`<${NodeName} id=${node} />`],
+    [node ? 'Since' : 'Ended', html`<${Time} at=${since} />, <${Age} at=${since} />`],
+    ['Address', address && html`<code>${address}</code>`],
+    ['User', user && html`<a href=${link('access', 'users', { user })}>${user}</a>`],
+    ['Protocol', [`MQTT ${client.protocol}`, TRANSPORTS[connection.transport]].filter(Boolean).join(', ')],
+    ['Keep alive', client.keep_alive_seconds ? `${client.keep_alive_seconds} s` : 'none'],
+    ['Receive maximum', number(connection.receive_maximum)],
+    ['Send buffer', ofMaximum(connection.outgoing_bytes, connection.outgoing_bytes_max, bytes)],
+    ...Object.entries(connection.limits ?? {}).map(limit),
+  ];
+  return html`
+    <section><h2>Session</h2><${Facts} apart facts=${session} /></section>
+    <section><h2>${node ? 'Connection' : 'Last connection'}</h2><${Facts} apart facts=${facts} /></section>
+  `;
+}
+
+export function ClientEvents({ events }) {
+  const [shown, setShown] = useState(EVENTS_SHOWN);
+  const entry = ({ level, detail, time }) =>
+    html`<li class="entry small">
+      <${Dot} level=${level} />
+      <p>${detail.replace(/\.$/, '')}<small><${Time} at=${time}>${moment(time, 8).replace('today ', '')}<//></small></p>
+    </li>`;
+  const content = ({ items, missing_nodes: missing }) => html`
+    <${MissingNodes} nodes=${missing} />
+    ${items.length
+      ? html`<ul class="lines">${items.slice(0, shown).map(entry)}</ul>`
+      : html`<p class="soft">The nodes remember none.</p>`}
+    ${items.length > shown &&
+      html`<button class="link small" onClick=${() => setShown(Infinity)}>Show all ${items.length}</button>`}
+  `;
+  return html`<section><h2>Events</h2><${Loaded} from=${events} rows=${3}>${content}<//></section>`;
+}

@@ -1,0 +1,65 @@
+/** Did a message arrive? The first step that fails is the answer. */
+import { get, path } from 'lib/api.js';
+import { capital, moment } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { useLoad } from 'lib/load.js';
+import { parseTime } from 'lib/parse.js';
+import { setQuery } from 'lib/router.js';
+import { LITERAL } from 'ui/controls.js';
+import { Steps } from 'ui/details.js';
+import { submitted } from 'ui/forms.js';
+import { Time } from 'ui/marks.js';
+import { Loaded } from 'ui/states.js';
+
+/** Names of the steps when they fail. */
+const FAILED = { published: 'Not found', matches: 'No match', allowed: 'Not allowed', delivered: 'Waits' };
+
+/** The end of the minute or second that was typed: "17:13" also means a message of 17:13:42. */
+function endOf(typed) {
+  const time = Date.parse(parseTime(typed));
+  const rest = typed.includes('.') ? 0 : /:\d\d:/.test(typed) ? 999 : 59_999;
+  return new Date(time + rest).toISOString();
+}
+
+function steps({ steps: all, time, client_id: publisher, qos }) {
+  return all.map(({ step, passed, detail }) => {
+    if (step === 'published' && passed) {
+      const note = html`<${Time} at=${time}>${moment(time, 12).replace('today ', '')}<//>`;
+      return {
+        level: 'good',
+        name: 'Published',
+        text: `By ${publisher ?? 'a client that is gone, or the API,'} with QoS ${qos}.`,
+        note,
+      };
+    }
+    if (passed === null) return { level: 'off', name: `${capital(step)}?`, text: detail };
+    if (passed) return { level: 'good', name: capital(step), text: detail };
+    return { level: step === 'delivered' ? 'warn' : 'bad', name: FAILED[step] ?? `Not ${step}`, text: detail };
+  });
+}
+
+export function Trace({ id, query: { topic, at } }) {
+  const trace = useLoad(() => topic && get(path`clients/${id}/trace`, { topic, at: at && endOf(at) }), [topic, at]);
+  function ask(values) {
+    setQuery(values);
+    trace.reload();
+  }
+  return html`<section>
+    <h2>Did a message arrive?</h2>
+    <form class="trace row" onSubmit=${submitted(ask)}>
+      <input
+        ...${LITERAL}
+        class="mono grow"
+        name="topic"
+        aria-label="Topic"
+        placeholder="Topic"
+        defaultValue=${topic}
+        data-key="f"
+        required
+      />
+      <input ...${LITERAL} name="at" aria-label="Time" placeholder="Time, or the last" defaultValue=${at} />
+      <button class="primary">Trace</button>
+    </form>
+    ${topic && html`<${Loaded} from=${trace}>${(answer) => html`<${Steps} steps=${steps(answer)} />`}<//>`}
+  </section>`;
+}

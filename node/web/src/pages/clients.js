@@ -1,0 +1,181 @@
+/** Which client is in trouble? */
+import { useLayoutEffect, useState } from 'preact/hooks';
+import { may, send } from 'lib/api.js';
+import { count, number } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { useList } from 'lib/list.js';
+import { cluster } from 'lib/live.js';
+import { setQuery } from 'lib/router.js';
+import { Choice, Filter, FilterMenu } from 'ui/controls.js';
+import { Age, Bar, ClientLink } from 'ui/details.js';
+import { Confirm } from 'ui/forms.js';
+import { Amount, Dot, NodeName } from 'ui/marks.js';
+import { TrySubscribe } from 'ui/shell.js';
+import { State } from 'ui/states.js';
+import { List, NoMatch } from 'ui/table.js';
+import { Title } from 'ui/title.js';
+
+const FILTERS = ['prefix', 'state', 'user', 'address', 'node'];
+const VIEWS = [
+  ['', 'All'],
+  ['connected', 'Connected'],
+  ['disconnected', 'Away'],
+  ['backlog', 'Furthest behind'],
+];
+/** Clients of one request to disconnect. */
+const SELECTED_MAX = 1000;
+/** The list of those that are furthest behind has no filters. */
+const UNORDERED = { order: '' };
+
+const isConnected = (client) => client.state === 'connected';
+
+const COLUMNS = [
+  {
+    title: 'Client id',
+    kind: 'mono essential',
+    cell: (client) =>
+      html`<${Dot} level=${isConnected(client) ? 'good' : 'off'} /><${ClientLink} id=${client.client_id} class="ink" data-row />`,
+  },
+  {
+    title: 'For',
+    width: 140,
+    cell: (client) =>
+      isConnected(client)
+        ? html`<${Age} at=${client.since} />`
+        : html`<span class="soft">away <${Age} at=${client.since} /></span>`,
+  },
+  { title: 'User', width: 112, cell: (client) => client.user },
+  { title: 'Address', width: 182, kind: 'mono soft optional', cell: (client) => client.address },
+  { title: 'Node', width: 102, cell: (client) => html`<${NodeName} id=${client.node} />` },
+  { title: 'Protocol', width: 90, kind: 'soft optional', cell: (client) => client.protocol },
+  {
+    title: 'Subscriptions',
+    width: 120,
+    kind: 'right optional',
+    cell: (client) => html`<${Amount} value=${client.subscriptions} />`,
+  },
+  { title: 'In flight', width: 102, kind: 'right optional', cell: (client) => html`<${Amount} value=${client.inflight} />` },
+  {
+    title: 'Behind',
+    width: 140,
+    kind: 'right',
+    // The bar begins at a hundred messages, and is full at a million.
+    cell: ({ backlog }) =>
+      html`<${Bar} share=${(Math.log10(backlog) - 2) / 4} width=${56} color="warn" /><${Amount} value=${backlog} />`,
+  },
+];
+
+export default function Clients({ query }) {
+  const filter = Object.fromEntries([...FILTERS, 'order'].map((name) => [name, query[name]]));
+  const list = useList('clients', filter);
+  const [selected, setSelected] = useState([]);
+  // An action must not reach clients that a new filter hides.
+  useLayoutEffect(() => setSelected([]), Object.values(filter));
+  const sessions = cluster.value?.sessions;
+  const columns = [may('operator') && selectColumn(list.data?.items ?? [], selected, setSelected), ...COLUMNS];
+  const keys = { move: ['j', 'k'], open: ['Enter'], ...(may('operator') && { select: ['x'] }), filter: ['f'] };
+  return html`
+    <div class="title">
+      <${Title}>Clients<//>
+      ${sessions && html`<p class="soft">${number(sessions.connected)} connected, ${number(sessions.disconnected)} away</p>`}
+      <div class="end actions">
+        <a href="#/subscriptions">Subscriptions</a>
+        <a href="#/shared">Shared subscriptions</a>
+        <a href="#/connect">Connect a device</a>
+      </div>
+    </div>
+    ${selected.length
+      ? html`<${Selection} ids=${selected} onSelect=${setSelected} onChanged=${list.reload} />`
+      : html`<${Filters} query=${query} />`}
+    <${List}
+      label="Clients"
+      kind="inset"
+      rowHeight=${34}
+      list=${list}
+      columns=${columns}
+      keys=${keys}
+      keyOf=${(client) => client.client_id}
+      isSelected=${(client) => selected.includes(client.client_id)}
+      empty=${html`<${NoClients} query=${query} />`}
+    />
+  `;
+}
+
+function Filters({ query }) {
+  const nodes = (cluster.value?.nodes ?? []).map(({ id }) => [String(id), `node ${id}`]);
+  const unfiltered = Object.fromEntries(FILTERS.map((name) => [name, '']));
+  const show = (view) => setQuery(view === 'backlog' ? { ...unfiltered, order: view } : { ...UNORDERED, state: view });
+  return html`<div class="toolbar">
+    <${Filter} name="prefix" label="Client id begins with" class="long" data-key="f" clears=${UNORDERED} />
+    <${Choice} label="State" options=${VIEWS} value=${query.order ?? query.state ?? ''} onChange=${show} />
+    <div class="end actions">
+      <${FilterMenu} name="user" label="User" prompt="Name of the user" clears=${UNORDERED} />
+      <${FilterMenu} name="address" label="Address" prompt="Address begins with" clears=${UNORDERED} />
+      <${FilterMenu} name="node" label="Node" options=${nodes} clears=${UNORDERED} />
+    </div>
+  </div>`;
+}
+
+function NoClients({ query }) {
+  const used = FILTERS.filter((name) => query[name]);
+  if (query.order) return html`<${State} title="No client is behind" text="Every session has got its messages." />`;
+  if (!used.length) return html`<${TrySubscribe} title="No client has connected yet" />`;
+  const all = used.map((name) => `${name} "${query[name]}"`).join(' and ');
+  const title = used.join() === 'prefix' ? `No client id begins with "${query.prefix}"` : `No client has ${all}`;
+  return html`<${NoMatch} title=${title} names=${FILTERS} />`;
+}
+
+function selectColumn(clients, selected, setSelected) {
+  const toggle = (id) =>
+    setSelected(selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id].slice(0, SELECTED_MAX));
+  const toggleAll = () => setSelected(selected.length ? [] : clients.slice(0, SELECTED_MAX).map((client) => client.client_id));
+  return {
+    width: 30,
+    title: html`<label>
+      <input
+        type="checkbox"
+        checked=${selected.length > 0}
+        onChange=${toggleAll}
+        indeterminate=${selected.length > 0 && selected.length < clients.length}
+      />
+      <span class="unseen">Select all loaded clients</span>
+    </label>`,
+    cell: ({ client_id: id }) =>
+      html`<input
+        type="checkbox"
+        aria-label="Select ${id}"
+        data-key="x"
+        checked=${selected.includes(id)}
+        onChange=${() => toggle(id)}
+      />`,
+  };
+}
+
+/** Actions for the selected clients. Those for which an action fails stay selected. */
+function Selection({ ids, onSelect, onChanged }) {
+  const [asked, setAsked] = useState(null);
+  const clients = count(ids.length, 'client');
+  async function disconnect() {
+    const { failed } = await send('POST', 'disconnect', { client_ids: ids, forget: asked === 'Remove' });
+    onSelect(failed);
+    onChanged();
+    if (failed.length) throw new Error(`the cluster did not confirm it for ${count(failed.length, 'client')}`);
+  }
+  return html`<div class="selection">
+    <div class="toolbar">
+      <b>${clients} selected</b>
+      <button class="link" data-key="Escape" onClick=${() => onSelect([])}>Select none</button>
+      <div class="end actions">
+        ${['Disconnect', 'Remove'].map(
+          (action) => html`<button class="bad" onClick=${() => setAsked(action)}>${action}</button>`,
+        )}
+      </div>
+    </div>
+    ${asked &&
+      html`<${Confirm} key=${asked} action="${asked} ${clients}" onConfirm=${disconnect} onClose=${setAsked}>
+        ${asked === 'Remove'
+          ? 'Their connections end. Their sessions, subscriptions and waiting messages are gone for good.'
+          : 'Their wills are published. Durable sessions stay, and the clients may connect again.'}
+      <//>`}
+  </div>`;
+}

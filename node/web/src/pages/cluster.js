@@ -1,0 +1,152 @@
+/** Who leads what, and who is behind? */
+import { useState } from 'preact/hooks';
+import { shellWord } from 'lib/addresses.js';
+import { send } from 'lib/api.js';
+import { bytes, count, number } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { cluster, health } from 'lib/live.js';
+import { Copy, needs } from 'ui/controls.js';
+import { Age } from 'ui/details.js';
+import { Confirm } from 'ui/forms.js';
+import { Meter, NodeName } from 'ui/marks.js';
+import { Loading, Notice } from 'ui/states.js';
+import { Table } from 'ui/table.js';
+import { Title } from 'ui/title.js';
+import { Leaders } from './cluster/leaders.js';
+import { Legend, replicaColumn } from './cluster/replicas.js';
+
+/** The request and the effect of each action on a node. */
+const ACTIONS = {
+  Drain: ['POST', '/drain', 'Its clients are sent to other nodes, which lead and vote in its place.'],
+  Undrain: ['DELETE', '/drain', 'It takes clients, votes and leaders again.'],
+  Remove: ['DELETE', '', 'It leaves the cluster for good. Its number is never used again.'],
+};
+const ACTIONS_BY_STATE = { alive: ['Drain'], draining: ['Undrain', 'Remove'], dead: ['Remove'], joining: ['Remove'] };
+
+const newestVersion = (nodes) =>
+  nodes
+    .map(({ version }) => version)
+    .sort(new Intl.Collator('en', { numeric: true }).compare)
+    .at(-1);
+
+function sentence({ nodes, partitions }) {
+  if (health.value?.level !== 'good') return health.value?.sentence;
+  const copies = Math.min(...partitions.map(({ replicas }) => replicas.length));
+  const older = nodes.filter(({ version }) => version && version !== newestVersion(nodes));
+  const versions = older.map(({ id, version }) => ` Node ${id} still runs ${version}.`);
+  return `Every partition has a leader and ${count(copies, 'copy', 'copies')}.${versions.join('')}`;
+}
+
+export default function Cluster() {
+  const view = cluster.value;
+  const [isAdding, setAdding] = useState(false);
+  return html`
+    <div class="title">
+      <${Title}>Cluster<//>
+      <p class="soft">${view && sentence(view)}</p>
+      <div class="end actions">
+        <a href="#/settings">Settings</a>
+        <button aria-expanded=${isAdding} data-key=${isAdding ? 'Escape' : null} onClick=${() => setAdding(!isAdding)}>
+          Add a node
+        </button>
+      </div>
+    </div>
+    ${view
+      ? html`
+          ${isAdding && html`<${AddNode} nodes=${view.nodes} />`}
+          <${Nodes} view=${view} />
+          <${Legend} view=${view} />
+          <${Leaders} view=${view} />
+        `
+      : html`<${Loading} rows=${3} height=${55} />`}
+  `;
+}
+
+function AddNode({ nodes }) {
+  const seeds = nodes.filter(({ state }) => state === 'alive').map(({ address }) => address);
+  const command = `holdfast start --seeds ${shellWord(seeds.join(','))} --cluster ITS_ADDRESS:7883 --data-dir EMPTY_FOLDER`;
+  return html`<div class="panel stack spaced">
+    <div class="row">
+      <p>Start it with these nodes as seeds. It joins, gets its copies, and takes its share of the leaders.</p>
+      <${Copy} text=${command} />
+    </div>
+    <pre>${command}</pre>
+    <small>
+      On another machine it needs the certificates of the cluster link. On the same one it needs its own --mqtt and --http.
+    </small>
+  </div>`;
+}
+
+function Nodes({ view }) {
+  const [asked, setAsked] = useState(null);
+  const newest = newestVersion(view.nodes);
+  const actionsOf = ({ state }) => (view.nodes.length > 1 && ACTIONS_BY_STATE[state]) || [];
+  const buttons = (node) =>
+    actionsOf(node).map(
+      (action) =>
+        html` <button class="small" ...${needs('operator')} onClick=${() => setAsked({ id: node.id, action })}>${action}</button>
+        `,
+    );
+  const disk = ({ disk_bytes: size, disk_free_bytes: free, disk_full: isFull }) =>
+    size > 0 &&
+    html`
+      <${Meter} share=${1 - free / size} />
+      <small class=${isFull ? 'bad' : ''}>${isFull ? 'full' : `${bytes(free)} free`}</small>
+    `;
+  const columns = [
+    {
+      title: 'Node',
+      width: 172,
+      cell: ({ id, address }) => html`<b><${NodeName} id=${id} /></b><code class="soft cut">${address}</code>`,
+    },
+    {
+      title: 'Version',
+      width: 90,
+      kind: 'optional',
+      cell: ({ version }) => html`<span class=${version === newest ? '' : 'warn'}>${version}</span>`,
+    },
+    { title: 'Clients', width: 84, kind: 'right', cell: ({ clients }) => number(clients) },
+    { title: 'Disk', width: 132, kind: 'optional', cell: disk },
+    replicaColumn(view),
+    { width: view.nodes.some((node) => actionsOf(node).length > 1) ? 150 : 80, kind: 'right', cell: buttons },
+  ];
+  function detail(node) {
+    if (asked?.id !== node.id) return progress(node);
+    const [method, suffix, effect] = ACTIONS[asked.action];
+    return html`<${Confirm}
+      key=${asked.action}
+      action="${asked.action} node ${node.id}"
+      onClose=${setAsked}
+      onConfirm=${() => send(method, `cluster/nodes/${node.id}${suffix}`)}
+    >
+      ${effect}
+    <//>`;
+  }
+  return html`<${Table}
+    label="Nodes"
+    kind="nodes"
+    columns=${columns}
+    items=${view.nodes}
+    keyOf=${({ id }) => id}
+    detail=${detail}
+  />`;
+}
+
+/** What a node that does not serve is doing, or what to do about it. */
+function progress({ state, since, clients, leads, votes, replicas }) {
+  const left = `It has ${count(clients ?? 0, 'client')}, leads ${count(leads, 'group')} and votes in ${number(votes)}.`;
+  switch (state) {
+    case 'dead':
+      return html`<${Notice} level="bad" title=${html`Down${since && html` for <${Age} at=${since} />`}.`}>
+        Start it again with its data, and it catches up. If its disk is lost, add a new node and remove this one.
+      <//>`;
+    case 'draining':
+      return html`<${Notice} level="plain" title=${clients || leads ? 'Draining.' : 'Drained.'}>${left}<//>`;
+    case 'joining':
+      return html`<${Notice} level="plain" title="Joining.">It has a copy of ${count(replicas, 'group')}.<//>`;
+    case 'removed':
+      return html`<${Notice} level="plain" title="Being removed.">${count(replicas, 'copy is', 'copies are')} left.<//>`;
+    default:
+      return null;
+  }
+}

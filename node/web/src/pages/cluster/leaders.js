@@ -1,0 +1,53 @@
+/** Who led each partition in the last hour: pale for the usual leader, strong for another one. */
+import { get } from 'lib/api.js';
+import { number } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { rates } from 'lib/live.js';
+import { useLoad } from 'lib/load.js';
+import { nodeColor } from 'ui/marks.js';
+import { Loaded } from 'ui/states.js';
+import { Timeline, axis, spanStyle } from 'ui/timeline.js';
+
+/** The terms of office in a partition, as `{node, from, to}`. `events` are the newest first. */
+function terms(partition, events) {
+  const found = [];
+  let [node, to] = [partition.leader, Infinity];
+  for (const change of events.filter((one) => one.kind === 'leader_changed' && one.partition === partition.id)) {
+    found.push({ node: change.node, from: Date.parse(change.to ?? change.from), to });
+    [node, to] = [change.previous_node, Date.parse(change.from)];
+  }
+  // Nothing is known of the time before the first rates.
+  found.push({ node, from: Date.parse(rates.value[0]?.time) || axis.value.to, to });
+  return found.filter((term) => term.node && term.to > Math.max(term.from, axis.value.from));
+}
+
+export function Leaders({ view }) {
+  const events = useLoad(() => get('cluster/events', { since: '-1h' }), [], view);
+  function track(partition, items) {
+    const all = terms(partition, items);
+    const usual = partition.preferred_leader ?? partition.leader;
+    const bar = ({ node, from, to }) =>
+      html`<i
+        class="span ${node === usual ? 'usual' : ''}"
+        title="node ${node}"
+        style=${{ ...spanStyle(from, to), color: nodeColor(node) }}
+      />`;
+    return html`<div class="track">
+      <div class="soft">partition ${partition.id}</div>
+      <div class="plot" role="img" aria-label="Led by ${all.map(({ node }) => `node ${node}`).join(', before by ') || 'nobody'}">
+        ${all.map(bar)}
+      </div>
+      <div class="right">${number(partition.next_offset - partition.first_offset)}</div>
+    </div>`;
+  }
+  return html`<section>
+    <div class="actions">
+      <h2>Leaders over time</h2>
+      <small>strong where it was not the usual one</small>
+      <small class="end">messages kept</small>
+    </div>
+    <${Loaded} from=${events}>
+      ${({ items }) => html`<${Timeline} kind="leaders">${view.partitions.map((one) => track(one, items))}<//>`}
+    <//>
+  </section>`;
+}

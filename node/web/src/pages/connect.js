@@ -1,0 +1,110 @@
+/** Connect a device: the address of each listener, the certificate to trust, and lines to begin with. */
+import { endpointUrl, endpoints } from 'lib/addresses.js';
+import { get } from 'lib/api.js';
+import { html } from 'lib/html.js';
+import { useLoad } from 'lib/load.js';
+import { linkHere, setQuery } from 'lib/router.js';
+import { Choice, Copy, Filter } from 'ui/controls.js';
+import { MissingNodes } from 'ui/details.js';
+import { NodeName } from 'ui/marks.js';
+import { Loaded, Notice } from 'ui/states.js';
+import { Table } from 'ui/table.js';
+import { Title } from 'ui/title.js';
+import { EXAMPLES } from './connect/examples.js';
+
+const keyOf = ({ node, kind, address }) => `${node}-${kind}-${address}`;
+
+function transport({ isWebSocket, isSecure, client_certificate: certificate, proxy }) {
+  const words = [
+    isWebSocket ? 'WebSocket' : 'TCP',
+    isSecure && 'TLS',
+    certificate !== 'none' && `certificate ${certificate}`,
+    proxy && 'behind a proxy',
+  ];
+  return words.filter(Boolean).join(', ');
+}
+
+const COLUMNS = [
+  {
+    title: 'Address',
+    kind: 'mono',
+    cell: (one) => html`<a class="ink" href=${linkHere({ listener: keyOf(one) })} data-row>${endpointUrl(one)}</a>`,
+  },
+  { title: 'Transport', kind: 'soft', cell: transport },
+  { title: 'Node', width: 72, cell: (one) => html`<${NodeName} id=${one.node} />` },
+];
+
+export default function Connect({ query }) {
+  const answer = useLoad(() => get('listeners'), []);
+  function content({ nodes, ca, missing_nodes: missing }) {
+    const all = endpoints(nodes);
+    const selected = all.find((one) => keyOf(one) === query.listener) ?? all.find((one) => one.kind === 'mqtts') ?? all[0];
+    return html`<div class="columns halves">
+      <div>
+        <${MissingNodes} nodes=${missing} />
+        <${Table} label="Listeners" columns=${COLUMNS} items=${all} isSelected=${(one) => one === selected} />
+        <${Authority} all=${all} hasCertificate=${ca} />
+      </div>
+      ${selected && html`<${Example} endpoint=${selected} query=${query} />`}
+    </div>`;
+  }
+  return html`
+    <div class="title">
+      <${Title}>Connect a device<//>
+      <p class="soft">Any node serves any client. Choose an address, and copy the lines.</p>
+      <a class="end" href="#/clients">Clients</a>
+    </div>
+    <${Loaded} from=${answer}>${content}<//>
+  `;
+}
+
+function Authority({ all, hasCertificate }) {
+  let content = html`
+    <p class="soft">No listener has TLS. This command makes certificates for a try:</p>
+    <pre>holdfast cert server --out certs</pre>
+  `;
+  if (hasCertificate) {
+    content = html`
+      <p class="soft">A device checks the nodes with this certificate. It is no secret.</p>
+      <div><a class="button" href="api/v1/listeners/ca.pem" download="ca.pem">Download ca.pem</a></div>
+    `;
+  } else if (all.some((one) => one.isSecure)) {
+    content = html`<p class="soft">
+      The lines trust the authorities of the system. If you have your own, name its certificate in <code>
+        tls.ca
+      </code> to offer it here.
+    </p>`;
+  }
+  return html`<section><h2>CA certificate</h2><div class="stack">${content}</div></section>`;
+}
+
+function Example({ endpoint, query }) {
+  // The clients of mosquitto and PubSubClient do not speak WebSocket.
+  const languages = endpoint.isWebSocket ? ['Python', 'JavaScript'] : Object.keys(EXAMPLES);
+  const language = languages.includes(query.language) ? query.language : languages[0];
+  const defaults = { host: endpoint.host, user: '', client_id: 'device-1', topic: 'kelp/forest' };
+  const values = Object.fromEntries(Object.entries(defaults).map(([name, value]) => [name, query[name] ?? value]));
+  const text = EXAMPLES[language]({ ...endpoint, ...values });
+  const field = (name, label) =>
+    html`<label class="field">
+      <small>${label}</small>
+      <${Filter} name=${name} label=${label} placeholder=${defaults[name] || 'none'} />
+    </label>`;
+  return html`<div class="stack">
+    <div class="fields">
+      ${field('host', 'Host')}
+      ${field('user', 'User')}
+      ${field('client_id', 'Client id')}
+      ${field('topic', 'Topic')}
+    </div>
+    <div class="row">
+      <${Choice} label="Language" options=${languages} value=${language} onChange=${(chosen) => setQuery({ language: chosen })} />
+      <${Copy} text=${text} />
+    </div>
+    <pre id="example">${text}</pre>
+    ${values.user &&
+      html`<p class="soft">Put the password in place of PASSWORD. <a href="#/access/users">Users</a> can get a new one.</p>`}
+    ${/^(127\.|\[::1\])/.test(endpoint.address) &&
+      html`<${Notice} level="plain" title="Loopback only.">Devices on other machines cannot reach this listener.<//>`}
+  </div>`;
+}

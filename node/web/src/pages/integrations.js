@@ -1,0 +1,80 @@
+/** Do messages reach the other systems? */
+import { count, duration } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { useList } from 'lib/list.js';
+import { latest } from 'lib/live.js';
+import { link } from 'lib/router.js';
+import { needs } from 'ui/controls.js';
+import { Amount, Dot, NodeName } from 'ui/marks.js';
+import { State } from 'ui/states.js';
+import { List } from 'ui/table.js';
+import { Title } from 'ui/title.js';
+import { Editor } from './integrations/editor.js';
+import { KINDS, stateOf } from './integrations/kinds.js';
+import { Integration } from './integrations/status.js';
+
+const COLUMNS = [
+  {
+    title: 'Integration',
+    width: 180,
+    cell: ({ name }) => html`<a class="ink" href=${link('integrations', name)} data-row><b>${name}</b></a>`,
+  },
+  {
+    title: 'State',
+    width: 136,
+    kind: 'essential',
+    cell: ({ status }) => html`<${Dot} level=${stateOf(status).level} />${stateOf(status).label}`,
+  },
+  { title: 'Kind', width: 110, kind: 'soft', cell: ({ kind }) => KINDS[kind]?.label ?? kind },
+  { title: 'Topics', kind: 'mono', cell: ({ topics }) => topics.join(', ') },
+  { title: 'Runs on', width: 90, kind: 'optional', cell: ({ status }) => html`<${NodeName} id=${status.node} />` },
+  { title: 'Messages/s', width: 100, kind: 'right optional', cell: ({ status }) => html`<${Amount} value=${status.rate} />` },
+  {
+    title: 'Dead letters',
+    width: 110,
+    kind: 'right optional',
+    cell: ({ status }) => html`<${Amount} value=${status.messages.dead_letter} />`,
+  },
+  {
+    title: 'Oldest',
+    width: 110,
+    kind: 'right soft optional',
+    cell: ({ status: { lag } }) => lag.seconds >= 1 && duration(lag.seconds * 1000),
+  },
+  { title: 'Behind', width: 90, kind: 'right', cell: ({ status }) => html`<${Amount} value=${status.lag.messages} />` },
+];
+
+export default function Integrations({ item: name, query }) {
+  if (query.edit) return html`<${Editor} key=${name} name=${name} />`;
+  return name ? html`<${Integration} key=${name} name=${name} />` : html`<${All} />`;
+}
+
+function sentence(items) {
+  const failing = items.filter(({ status }) => !['running', 'paused'].includes(status.state));
+  if (failing.length) return `${failing.map(({ name }) => name).join(', ')} cannot deliver. The messages wait in the log.`;
+  const paused = items.filter((one) => one.paused).length;
+  return items.length > 0 && `${count(items.length - paused, 'is running', 'are running')}${paused ? `, ${paused} paused` : ''}.`;
+}
+
+function All() {
+  const list = useList('integrations', {}, latest.value);
+  const text =
+    'An integration sends messages to an HTTP service, to Kafka or to another broker. What cannot be sent waits in the log.';
+  return html`
+    <div class="title">
+      <${Title}>Integrations<//>
+      <p class="soft">${list.data && sentence(list.data.items)}</p>
+      <button class="primary end" ...${needs('admin')} onClick=${() => location.assign('#/integrations?edit=1')}>
+        New integration
+      </button>
+    </div>
+    <${List}
+      label="Integrations"
+      rowHeight=${34}
+      list=${list}
+      columns=${COLUMNS}
+      keyOf=${({ name }) => name}
+      empty=${html`<${State} title="There is no integration yet" text=${text} />`}
+    />
+  `;
+}

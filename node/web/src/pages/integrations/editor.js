@@ -1,0 +1,83 @@
+/** The settings of an integration. They can be tested before they are saved. */
+import { useRef, useState } from 'preact/hooks';
+import { get, path } from 'lib/api.js';
+import { html } from 'lib/html.js';
+import { useLoad } from 'lib/load.js';
+import { parseObject } from 'lib/parse.js';
+import { link } from 'lib/router.js';
+import { Choice } from 'ui/controls.js';
+import { DocumentForm, Field } from 'ui/forms.js';
+import { Allowed, Loaded } from 'ui/states.js';
+import { Title } from 'ui/title.js';
+import { KINDS } from './kinds.js';
+import { Trials } from './trials.js';
+
+/** Fields of an answer that are not edited as JSON. */
+const FIXED = ['kind', 'name', 'source', 'paused', 'version', 'changed'];
+
+/** Without a `name` it makes a new integration. */
+export function Editor({ name }) {
+  const answer = useLoad(() => (name ? get(path`integrations/${name}`) : {}), []);
+  return html`
+    <a class="crumb" href="#/integrations">Integrations</a>
+    <div class="title"><${Title}>${name || 'New integration'}<//></div>
+    <${Allowed} least="admin"><${Loaded} from=${answer}>${(stored) => html`<${Settings} stored=${stored} />`}<//><//>
+  `;
+}
+
+function Settings({ stored }) {
+  const [kind, setKind] = useState(stored.kind ?? 'http');
+  const frame = useRef();
+  const { fields, further, example } = KINDS[kind];
+  const isFurther = ([name]) => !FIXED.includes(name) && !fields.some((field) => field.name === name);
+  const initial = stored.name ? Object.fromEntries(Object.entries(stored).filter(isFurther)) : further;
+
+  function read() {
+    const values = Object.fromEntries(new FormData(frame.current.querySelector('form')));
+    const value = ({ name, isList }) => [name, isList ? values[name].split(/\s*\n/).filter(Boolean) : values[name]];
+    const own = Object.fromEntries(fields.filter(({ name }) => values[name]).map(value));
+    return {
+      name: stored.name ?? (values.name || 'new'),
+      settings: { ...parseObject(values.further, 'Further settings'), ...own, kind },
+    };
+  }
+  const request = () => ({ target: path`integrations/${read().name}`, body: read().settings });
+  const show = (name) => location.assign(link('integrations', name));
+  const field = ({ isList, ...props }) =>
+    html`<${Field}
+      key=${props.name}
+      class="mono"
+      initial=${isList ? stored[props.name]?.join('\n') : stored[props.name]}
+      ...${props}
+    />`;
+
+  return html`<div class="columns halves" ref=${frame}>
+    <${DocumentForm}
+      version=${stored.version}
+      read=${request}
+      onSaved=${(_, { name }) => show(stored.name ?? name)}
+      onCancel=${() => show(stored.name)}
+    >
+      ${!stored.name &&
+        html`<div class="fields">
+          <${Field} label="Name" name="name" required />
+          <${Choice}
+            label="Kind"
+            options=${Object.entries(KINDS).map(([name, { label }]) => [name, label])}
+            value=${kind}
+            onChange=${setKind}
+          />
+        </div>`}
+      ${fields.map(field)}
+      <${Field}
+        key=${kind}
+        label="Further settings"
+        name="further"
+        rows="12"
+        initial=${JSON.stringify(initial, null, 2)}
+        hint=${`As JSON, for example ${example}. "***" keeps a stored secret.`}
+      />
+    <//>
+    <${Trials} read=${read} />
+  </div>`;
+}

@@ -1,0 +1,140 @@
+/** One integration: does it deliver, and if not, why? */
+import { useState } from 'preact/hooks';
+import { get, may, path, send } from 'lib/api.js';
+import { bytes, capital, count, duration, number, timeOfDay } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { latest } from 'lib/live.js';
+import { useLoad } from 'lib/load.js';
+import { linkHere } from 'lib/router.js';
+import { needs } from 'ui/controls.js';
+import { Age, Facts } from 'ui/details.js';
+import { ActionError, Confirm, useAction } from 'ui/forms.js';
+import { Amount, Badge, NodeName, Time } from 'ui/marks.js';
+import { PositionForm } from 'ui/position.js';
+import { Allowed, Loaded, Notice } from 'ui/states.js';
+import { Table } from 'ui/table.js';
+import { Title } from 'ui/title.js';
+import { DeadLetters } from './dead-letters.js';
+import { KINDS, stateOf } from './kinds.js';
+import { Trials } from './trials.js';
+
+const RESULTS = { delivered: 'Delivered', dead_letter: 'Dead letters', skipped: 'Skipped', expired: 'Expired', lost: 'Lost' };
+const ERROR_COLUMNS = [
+  { title: 'Error', cell: ({ error, body }) => html`${capital(error)} <code class="soft">${body}</code>` },
+  { title: 'Times', width: 70, kind: 'right', cell: (one) => number(one.count) },
+  { title: 'First', width: 130, kind: 'right soft', cell: ({ first }) => html`<${Time} at=${first} />` },
+  { title: 'Last', width: 96, kind: 'right soft', cell: ({ last }) => html`<${Age} at=${last} />` },
+];
+
+function sentence({ state, reason, lag, rate, next_attempt: next }) {
+  const behind = lag.messages ? `It is ${count(lag.messages, 'message')} behind in the log.` : 'Nothing waits for it.';
+  if (state === 'running') return `It delivers ${number(rate)} messages/s. ${behind}`;
+  if (state === 'paused') return `It sends nothing until it is resumed. ${behind}`;
+  return html`
+    <b>${capital(reason ?? 'no node runs it now')}.</b> ${behind} ${next && `The next attempt is at ${timeOfDay(next, 8)}.`}
+  `;
+}
+
+export function Integration({ name }) {
+  const target = path`integrations/${name}`;
+  const answer = useLoad(() => Promise.all([get(target), get(`${target}/status`)]), [], latest.value);
+  const [settings, status] = answer.data ?? [];
+  const [asked, setAsked] = useState(null);
+  const { run, error } = useAction();
+  const command = (verb, body) => send('POST', `${target}/${verb}`, body).then(answer.reload);
+  const toggle = settings?.paused ? 'resume' : 'pause';
+  const editable =
+    settings?.source === 'file' ? { disabled: true, title: 'A file defines it. Change it there.' } : needs('admin');
+  const gap = ({ partition, from, to, time }) =>
+    html`<${Notice} level="bad" title="A gap.">
+      Retention deleted offsets ${number(from)} to ${number(
+        to,
+      )} of partition ${partition} before they were sent, <${Time} at=${time} />.
+    <//>`;
+  const content = () => html`
+    <p class="sentence">${sentence(status)}</p>
+    <${ActionError} error=${error} />
+    ${status.gaps.slice(-3).map(gap)}
+    ${asked &&
+      html`<${Question} key=${asked.action} ...${asked} target=${target} command=${command} onClose=${() => setAsked(null)} />`}
+    <div class="columns">
+      <div>
+        <section>
+          <h2>Last errors</h2>
+          ${status.errors.length
+            ? html`<${Table} label="Last errors" kind="wraps" columns=${ERROR_COLUMNS} items=${status.errors} />`
+            : html`<p class="soft">None.</p>`}
+        </section>
+        <${Trials} read=${() => ({ name })} />
+        <${Allowed} least="payloads"><${DeadLetters} name=${name} total=${status.messages.dead_letter} /><//>
+      </div>
+      <${Figures} settings=${settings} status=${status} onSkip=${() => setAsked({ action: 'skip', message: status.oldest })} />
+    </div>
+  `;
+  return html`
+    <a class="crumb" href="#/integrations">Integrations</a>
+    <div class="title">
+      <${Title}>${name}<//>
+      ${status &&
+        html`
+          <${Badge} level=${stateOf(status).level}>${stateOf(status).label}<//>
+          <div class="end actions">
+            <button ...${needs('operator')} onClick=${() => run(() => command(toggle))}>${capital(toggle)}</button>
+            <button ...${needs('admin')} onClick=${() => setAsked({ action: 'seek' })}>Seek</button>
+            <button ...${editable} onClick=${() => location.assign(linkHere({ edit: 1 }))}>Edit</button>
+            <button class="bad" ...${editable} onClick=${() => setAsked({ action: 'remove' })}>Remove</button>
+          </div>
+        `}
+    </div>
+    <${Loaded} from=${answer}>${content}<//>
+  `;
+}
+
+function Question({ action, message, target, command, onClose }) {
+  if (action === 'seek') {
+    return html`<div class="panel spaced">
+      <${PositionForm}
+        action="Move its position"
+        oldest="earliest"
+        onMove=${(to) => command('seek', { to }).then(onClose)}
+        onCancel=${onClose}
+      />
+    </div>`;
+  }
+  if (action === 'skip') {
+    return html`<${Confirm} kind="spaced" action="Skip it" onConfirm=${() => command('skip', message)} onClose=${onClose}>
+      The message at offset ${number(message.offset)} of partition ${message.partition} is never sent.
+    <//>`;
+  }
+  const remove = () => send('DELETE', target).then(() => location.assign('#/integrations'));
+  return html`<${Confirm} kind="spaced" action="Remove it" onConfirm=${remove} onClose=${onClose}>
+    Its settings and its position are gone. Messages that wait are never sent.
+  <//>`;
+}
+
+function Figures({ settings, status: { node, lag, oldest, messages }, onSkip }) {
+  const kind = KINDS[settings.kind];
+  const setting = ({ name, label }) => [label, settings[name] && html`<code>${[settings[name]].flat().join(', ')}</code>`];
+  const target = [
+    ['Kind', kind.label],
+    ...kind.fields.map(setting),
+    ['Events', settings.events?.join(', ')],
+    ['Runs on', node && html`<${NodeName} id=${node} />`],
+    ['Changed', html`<${Time} at=${settings.changed} />${settings.source === 'file' && ', in its file'}`],
+  ];
+  const behind = [
+    ['Messages', html`<${Amount} value=${lag.messages} />`],
+    ['Size', bytes(lag.bytes)],
+    [
+      'Oldest',
+      oldest &&
+        html`${duration(lag.seconds * 1000)} ${may('admin') && html`<button class="link" onClick=${onSkip}>Skip</button>`}`,
+    ],
+  ];
+  const results = Object.entries(RESULTS).map(([name, label]) => [label, html`<${Amount} value=${messages[name]} />`]);
+  return html`<div>
+    <section><h2>Target</h2><${Facts} apart facts=${target} /></section>
+    <section><h2>Behind</h2><${Facts} apart facts=${behind} /></section>
+    <section><h2>Since the nodes started</h2><${Facts} apart facts=${results} /></section>
+  </div>`;
+}

@@ -1,0 +1,64 @@
+/** Test and preview of an integration. Neither moves its position. */
+import { useState } from 'preact/hooks';
+import { path, send } from 'lib/api.js';
+import { capital, number } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { needs } from 'ui/controls.js';
+import { Steps } from 'ui/details.js';
+import { ActionError, useAction } from 'ui/forms.js';
+import { Loading, Notice } from 'ui/states.js';
+
+/** `read` returns the `name` of the integration, and its `settings` if they are not saved. */
+export function Trials({ read }) {
+  const [result, setResult] = useState(null);
+  const { run, error, isBusy } = useAction();
+  async function ask(trial, options) {
+    setResult(null);
+    const { name, settings } = read();
+    setResult(await send('POST', path`integrations/${name}/${trial}`, { settings, ...options }));
+  }
+  const button = (label, ...trial) =>
+    html`<button class="small" ...${needs('admin')} onClick=${() => run(() => ask(...trial))}>${label}</button>`;
+  return html`<section>
+    <h2>Does it work?</h2>
+    <div class="stack">
+      <div class="actions">
+        ${button('Test the connection', 'test')}
+        ${button('Send a test message', 'test', { send: true })}
+        ${button('Preview', 'preview')}
+      </div>
+      <${ActionError} error=${error} />
+      ${isBusy && html`<${Loading} rows=${3} />`} ${result && html`<${result.steps ? Test : Preview} ...${result} />`}
+    </div>
+  </section>`;
+}
+
+function Test({ ok, node, steps }) {
+  const shown = ({ step, seconds, error }) => ({
+    level: error ? 'bad' : 'good',
+    name: capital(step),
+    text: error ?? 'works',
+    note: `${number(seconds * 1000)} ms`,
+  });
+  return html`
+    <${Notice} level=${ok ? 'good' : 'bad'} role="status" title=${ok ? 'It works.' : 'It fails.'}>Tested from node ${node}.<//>
+    <${Steps} steps=${steps.map(shown)} />
+  `;
+}
+
+function Preview({ requests, matching: { qos0, qos1, qos2 } }) {
+  function request({ topic, error, destination, key, headers = [], body, body_base64: encoded }, at) {
+    const head = [destination, key && `key: ${key}`, ...headers.map((header) => header.join(': '))].filter(Boolean).join('\n');
+    return html`<details open=${at === 0}>
+      <summary><code>${topic}</code> ${error && html`<span class="bad">would be a dead letter</span>`}</summary>
+      <pre tabindex="0">${error ?? `${head}\n\n${body ?? (encoded ? `base64: ${encoded}` : '')}`}</pre>
+    </details>`;
+  }
+  return html`
+    <p role="status">
+      ${number(qos0 + qos1 + qos2)} messages/s match now, ${number(qos0)} of them with QoS 0.
+      ${requests.length ? ' The last ones would leave like this. Nothing was sent.' : ' No recent message matches.'}
+    </p>
+    <div>${requests.map(request)}</div>
+  `;
+}

@@ -1,0 +1,140 @@
+/** Is it well, and what needs me? */
+import { get } from 'lib/api.js';
+import { count, duration, number, percent } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { clock, cluster, health, latest, outage, rates } from 'lib/live.js';
+import { useLoad } from 'lib/load.js';
+import { link } from 'lib/router.js';
+import { Dot, Meter, NodeName, Time, nodeColor } from 'ui/marks.js';
+import { Loading } from 'ui/states.js';
+import { Chart, Timeline, axis, place, series, spanStyle } from 'ui/timeline.js';
+import { Title } from 'ui/title.js';
+
+const EVENTS_MAX = 4;
+/** The page for a kind of finding, unless it is the cluster. */
+const FINDING_PAGES = { refusals: 'access', messages_dropped: 'topics', unsafe_fsync: 'settings', certificate_ends: 'settings' };
+
+export default function Overview() {
+  const { level, sentence, detail } = health.value ?? {};
+  const points = (field) => series(rates.value, field);
+  return html`
+    <div class="headline entry">
+      <${Dot} level=${(!outage.value && level) || 'off'} />
+      <div role="status"><${Title} name="Overview">${sentence ?? 'Overview'}<//><p class="soft">${detail ?? '\xa0'}</p></div>
+    </div>
+    <div class="columns">
+      <${Timeline}>
+        <${Chart} label="Published" unit="messages/s" points=${points('published')} />
+        <${Chart} label="Delivered" unit="messages/s" points=${points('delivered')} />
+        <${Chart}
+          label="Connected clients"
+          unit=${(at) => `of ${number(rates.value[at].sessions)}`}
+          points=${points('clients')}
+        />
+        <${Chart} label="Time to acknowledge, p99" unit="ms" scaleUnit="ms" points=${points('acknowledge_p99_ms')} />
+        <${Chart} label="Dropped, QoS 0 only" unit="messages/s" color="warn" points=${points('dropped')} />
+        <${Chart} label="Refused connections" unit="/s" color="bad" points=${points('refused')} />
+        <${Events} />
+      <//>
+      <div class="summary">
+        ${health.value && html`<${Findings} ...${health.value} />`}
+        ${cluster.value ? html`<${Nodes} ...${cluster.value} />` : html`<${Loading} height=${61} />`}
+      </div>
+    </div>
+  `;
+}
+
+/** Events, the oldest first. Leader changes and starts that follow each other become one event. */
+function merge(items) {
+  const events = [];
+  for (const item of items.toReversed()) {
+    const event = { ...item, from: Date.parse(item.from), to: Date.parse(item.to) || Infinity };
+    const words = { leader_changed: 'partitions got other leaders', node_started: 'nodes started' }[item.kind];
+    const group = words && events.findLast(({ kind, to }) => kind === item.kind && event.from - to < 15_000);
+    const subjects = (group?.subjects ?? new Set()).add(item.partition ?? item.node);
+    if (!group) events.push({ ...event, subjects });
+    else if (subjects.size > 1) Object.assign(group, { to: event.to, detail: `${subjects.size} ${words}` });
+  }
+  return events;
+}
+
+function Events() {
+  const { data, error } = useLoad(() => get('cluster/events', { since: '-1h' }), [health.value?.sentence], latest.value);
+  const all = merge(data?.items ?? []).filter(({ to }) => to > axis.value.from);
+  // Where there are too many, the warnings stay.
+  const kept = all.toSorted((a, b) => /warn|bad/.test(a.level) - /warn|bad/.test(b.level)).slice(-EVENTS_MAX);
+  function lane({ from, to, level, detail }, index) {
+    const [before, after] = [place(from), 1 - place(to)];
+    const room = Math.max(before, after, 0.4);
+    const style = {
+      [before > after ? 'right' : 'left']: percent(1 - room),
+      maxWidth: percent(room),
+      top: `${10 + index * 23}px`,
+    };
+    return html`
+      <i class="span ${level}" style=${{ ...spanStyle(from, to), top: `${13 + index * 23}px` }} />
+      <span class="caption small cut" style=${style}><${Time} at=${from}>${detail.replace(/\.$/, '')}<//></span>
+    `;
+  }
+  return html`<div class="track" style=${{ height: `${14 + Math.max(kept.length, 2) * 23}px` }}>
+    <div><small>Events${error ? ', not up to date' : all.length > EVENTS_MAX && `, ${EVENTS_MAX} of ${all.length}`}</small></div>
+    <div class="plot">${all.filter((event) => kept.includes(event)).map(lane)}</div>
+  </div>`;
+}
+
+function Findings({ findings, last_finding: last }) {
+  function entry({ code, level, subject, detail, advice }) {
+    const href = code === 'client_behind' ? link('clients', subject) : link(FINDING_PAGES[code] ?? 'cluster');
+    return html`<li class="entry">
+      <${Dot} level=${level} />
+      <div><a class="ink" href=${href}><b>${detail.replace(/\.$/, '')}</b></a><small>${advice}</small></div>
+    </li>`;
+  }
+  return html`<section>
+    <h2>Needs attention</h2>
+    <ul class="lines">
+      ${findings.slice(0, 5).map(entry)}
+      ${!findings.length && html`<li class="soft">Nothing. ${last && html`Last entry: <${Time} at=${last} />.`}</li>`}
+    </ul>
+  </section>`;
+}
+
+function Nodes({ nodes, partitions }) {
+  function entry({ id, state, since, address, clients, disk_bytes: size, disk_free_bytes: free }) {
+    const name = html`<b><${NodeName} id=${id} /></b>`;
+    if (state === 'dead') {
+      return html`<li>
+        <p class="row">${name}<b class="end bad">down ${since && `for ${duration(clock.value - Date.parse(since))}`}</b></p>
+        <div class="row small soft">${address}<a class="end" href="#/cluster">What to do</a></div>
+      </li>`;
+    }
+    return html`<li>
+      <p class="row">
+        ${name}
+        ${state !== 'alive' && state}
+        ${clients != null &&
+          html`<span class="end">${number(clients)} <span class="soft">client${clients !== 1 && 's'}</span></span>`}
+      </p>
+      <p class="row small soft">
+        leads ${count(partitions.filter(({ leader }) => leader === id).length, 'partition')}
+        ${size > 0 &&
+          html`<span class="end">disk ${Math.round(100 - (100 * free) / size)} %</span><${Meter} share=${1 - free / size} />`}
+      </p>
+    </li>`;
+  }
+  const cell = ({ id, leader }) =>
+    html`<i
+      role="img"
+      title="partition ${id}: ${leader ? `node ${leader}` : 'no leader'}"
+      class=${leader ? '' : 'bad'}
+      style=${{ color: leader && nodeColor(leader) }}
+    />`;
+  return html`
+    <section><h2>Nodes</h2><ul class="lines">${nodes.map(entry)}</ul></section>
+    <section>
+      <h2>Partitions by leader</h2>
+      <div class="partitions">${partitions.map(cell)}</div>
+      <p class="row small soft">0<span class="end">${partitions.length - 1}</span></p>
+    </section>
+  `;
+}

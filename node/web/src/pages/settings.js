@@ -1,0 +1,129 @@
+/** The settings of each node with their sources. Limits can be changed for the whole cluster. */
+import { useState } from 'preact/hooks';
+import { get, send } from 'lib/api.js';
+import { count } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { useLoad } from 'lib/load.js';
+import { parseList } from 'lib/parse.js';
+import { setQuery } from 'lib/router.js';
+import { Choice, Filter, needs } from 'ui/controls.js';
+import { MissingNodes } from 'ui/details.js';
+import { ActionError, Field, Form, useAction } from 'ui/forms.js';
+import { Badge, NodeName } from 'ui/marks.js';
+import { Loaded } from 'ui/states.js';
+import { NoMatch, Table } from 'ui/table.js';
+import { Title } from 'ui/title.js';
+
+const LISTENER_LIMIT = /^listener\.(.+)\.(messages_in|bytes_in|subscribes|messages_logged|messages_out)$/;
+
+/** The path of a setting in the document of the limits, or `null` if it is no limit. */
+function limitPath(key) {
+  if (key === 'mqtt.sessions_max') return ['sessions_max'];
+  if (key.startsWith('limits.')) return key.split('.').slice(1);
+  const found = LISTENER_LIMIT.exec(key);
+  return found && ['listeners', found[1], found[2]];
+}
+
+/** Whether nodes differ in a setting that should be the same. */
+const differs = (setting) => setting.differs && !setting.per_node;
+
+const VIEWS = [
+  ['', 'All', () => true],
+  ['set', 'Not default', ({ values }) => values.some(({ source }) => source !== 'default')],
+  ['different', 'Different', differs],
+  ['limits', 'Limits', ({ key }) => limitPath(key)],
+];
+
+function sentence({ nodes, items }) {
+  const different = items.filter(differs).length;
+  if (different) return `${count(different, 'setting differs', 'settings differ')} between the nodes.`;
+  return nodes.length > 1
+    ? 'The nodes agree, apart from their own addresses and paths.'
+    : 'Each value names its source, unless it is the default.';
+}
+
+export default function Settings({ query: { key: text = '', show = '' } }) {
+  const answer = useLoad(() => get('settings'), []);
+  const [edited, setEdited] = useState(null);
+  const [, , isShown] = VIEWS.find(([name]) => name === show) ?? VIEWS[0];
+
+  function content({ nodes, items, missing_nodes: missing }) {
+    const shown = items.filter((one) => one.key.includes(text) && isShown(one));
+    const change = ({ key }) =>
+      limitPath(key) && html`<button class="link" ...${needs('admin')} onClick=${() => setEdited(key)}>Change</button>`;
+    const columns = [
+      {
+        title: 'Setting',
+        cell: (one) => html`<code>${one.key}</code> ${differs(one) && html`<${Badge} level="warn">differs<//>`}`,
+      },
+      ...nodes.map((id, at) => ({
+        title: html`<${NodeName} id=${id} />`,
+        kind: at ? '' : 'essential',
+        cell: (one) => value(one, id),
+      })),
+      { width: 64, kind: 'right', cell: change },
+    ];
+    const editor = (one) =>
+      one.key === edited && html`<${LimitForm} setting=${one} onChanged=${answer.reload} onClose=${() => setEdited(null)} />`;
+    if (!shown.length)
+      return html`<${NoMatch} title="No such setting${text && ` has "${text}" in its name`}" text="" names=${['key', 'show']} />`;
+    return html`
+      <${MissingNodes} nodes=${missing} />
+      <${Table} label="Settings" kind="wraps" columns=${columns} items=${shown} keyOf=${({ key }) => key} detail=${editor} />
+    `;
+  }
+
+  return html`
+    <div class="title">
+      <${Title}>Settings<//>
+      <p class="soft">${answer.data && sentence(answer.data)}</p>
+      <a class="end" href="#/cluster">Cluster</a>
+    </div>
+    <div class="toolbar">
+      <${Filter} name="key" label="Name contains" class="long" data-key="f" />
+      <${Choice} label="Show" options=${VIEWS} value=${show} onChange=${(chosen) => setQuery({ show: chosen })} />
+    </div>
+    <${Loaded} from=${answer}>${content}<//>
+  `;
+}
+
+function value(setting, node) {
+  const own = setting.values.find((one) => one.node === node);
+  if (!own) return null;
+  const isDefault = own.source === 'default';
+  return html`<div class="entry">
+    <code class=${differs(setting) ? 'warn' : isDefault ? 'soft' : ''}>${own.value ?? 'unset'}</code>
+    <span class="small soft fixed" title=${own.origin}>${own.source}</span>
+  </div>`;
+}
+
+function LimitForm({ setting: { key, values }, onChanged, onClose }) {
+  const reset = useAction();
+  async function store(limit) {
+    await send(
+      'PATCH',
+      'access/limits',
+      limitPath(key).reduceRight((inner, name) => ({ [name]: inner }), limit),
+    );
+    onChanged();
+    onClose();
+  }
+  const { parse, ...field } = {
+    'limits.action': { parse: String, options: ['wait', 'refuse'] },
+    'mqtt.sessions_max': { parse: Number, type: 'number', min: 0, required: true, hint: '0 is no limit.' },
+  }[key] ?? { parse: parseList, hint: 'Rates with commas between them: 100/s, 3000/m. Empty is no limit.' };
+  const isStored = values.some(({ source }) => source === 'cluster');
+  return html`<${Form}
+    kind="panel"
+    action="Set on all nodes"
+    onSubmit=${({ limit }) => store(parse(limit))}
+    onCancel=${onClose}
+    buttons=${isStored &&
+      html`<button type="button" onClick=${() => reset.run(() => store(null))}>Back to each node's setting</button>`}
+  >
+    <div class="narrow">
+      <${Field} label="New value" name="limit" class="mono" initial=${values[0].value?.replace(/["[\]]/g, '')} ...${field} />
+    </div>
+    <${ActionError} error=${reset.error} />
+  <//>`;
+}

@@ -1,0 +1,97 @@
+/** One topic: its values from the log, its retained message, and its subscribers. */
+import { useMemo, useState } from 'preact/hooks';
+import { get, may, send } from 'lib/api.js';
+import { count } from 'lib/format.js';
+import { html } from 'lib/html.js';
+import { groupBy } from 'lib/list.js';
+import { useLoad } from 'lib/load.js';
+import { fromBase64 } from 'lib/payload.js';
+import { link } from 'lib/router.js';
+import { Close, needs } from 'ui/controls.js';
+import { ClientLink, Facts, Payload, Publisher } from 'ui/details.js';
+import { Check, Confirm, Field, Form } from 'ui/forms.js';
+import { Allowed, Loaded } from 'ui/states.js';
+import { ValueChart, useValues } from './values.js';
+
+const SUBSCRIBERS_MAX = 10;
+
+export function TopicDetail({ topic, onChanged, onClose }) {
+  const [isPublishing, setPublishing] = useState(false);
+  const [published, setPublished] = useState(0);
+  async function publish(message) {
+    await send('POST', 'publish', { topic, ...message });
+    setPublishing(false);
+    setPublished(published + 1);
+    onChanged();
+  }
+  const submit = ({ payload, retain }) => publish({ payload, retain: Boolean(retain) });
+  return html`<div class="stack sticky open">
+    <div class="row"><h2 class="mono">${topic}</h2><${Close} onClick=${onClose} /></div>
+    <${Allowed} least="payloads"><${Content} key=${published} topic=${topic} onClear=${() => publish({ retain: true })} /><//>
+    <${Subscribers} topic=${topic} />
+    ${isPublishing
+      ? html`<${Form} action="Publish with QoS 1" onSubmit=${submit} onCancel=${() => setPublishing(false)}>
+          <${Field} label="Payload" name="payload" rows="3" />
+          <${Check} label="retain" name="retain" />
+        <//>`
+      : html`<div class="actions">
+          <a class="button" href=${link('messages', '', { filter: `${topic}/#` })}>Show messages</a>
+          <button ...${needs('operator')} onClick=${() => setPublishing(true)}>Publish</button>
+        </div>`}
+  </div>`;
+}
+
+function Content({ topic, onClear }) {
+  const values = useValues(topic);
+  const retained = useLoad(async () => (await get('retained', { filter: topic, limit: 1 })).items[0] ?? null, []);
+  const [isAsked, setAsked] = useState(false);
+  const last = values.data?.last;
+  const encoded = (last ?? retained.data)?.payload;
+  const payload = useMemo(() => encoded != null && fromBase64(encoded), [encoded]);
+
+  function value({ samples, isComplete }) {
+    if (samples.at(-1)?.fields.size) return html`<${ValueChart} samples=${samples} isComplete=${isComplete} />`;
+    if (payload) return html`<${Payload} bytes=${payload} />`;
+    return html`<p class="soft">
+      ${isComplete ? 'The log has no recent message to it. It does not keep QoS 0.' : 'Looking in the log.'}
+    </p>`;
+  }
+  const kept =
+    retained.data &&
+    html`<div class="row">
+      yes, ${count(atob(retained.data.payload).length, 'byte')}
+      ${may('operator') && html`<button class="link end" onClick=${() => setAsked(true)}>Clear</button>`}
+    </div>`;
+  const facts = [
+    ['Retained', retained.error?.message ?? (kept === null ? 'no' : kept)],
+    ['Published by', last && html`<${Publisher} id=${last.client_id} />`],
+    ['Kept in', last && `partition ${last.partition}`],
+  ];
+  return html`
+    <${Loaded} from=${values}>${value}<//>
+    <${Facts} facts=${facts} />
+    ${isAsked &&
+      html`<${Confirm} action="Clear retained" onConfirm=${onClear} onClose=${setAsked}>
+        Present subscribers get an empty message. New ones get nothing.
+      <//>`}
+  `;
+}
+
+function Subscribers({ topic }) {
+  const answer = useLoad(() => get('subscriptions', { topic, limit: SUBSCRIBERS_MAX }), []);
+  const entry = ([, [{ client_id: id, share, filter }]]) =>
+    html`<li class="row">
+      ${share
+        ? html`<a class="ink cut" href=${link('shared', '', { name: `$share/${share}/${filter}` })}>$share/${share}</a>`
+        : html`<${ClientLink} id=${id} class="ink cut" />`}
+      <code class="soft cut grow right">${filter}</code>
+    </li>`;
+  const content = ({ items, next_cursor: hasMore }) =>
+    html`<ul class="lines spaced">
+      ${groupBy(items, (one) => [one.share, one.share ? '' : one.client_id, one.filter].join('\0')).map(entry)}
+      ${hasMore
+        ? html`<li><a href=${link('subscriptions', '', { topic })}>All subscribers</a></li>`
+        : !items.length && html`<li class="soft">Nobody.</li>`}
+    </ul>`;
+  return html`<section><h2>Subscribed by</h2><${Loaded} from=${answer} rows=${2}>${content}<//></section>`;
+}

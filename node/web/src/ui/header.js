@@ -1,0 +1,61 @@
+/** The header of every page. */
+import { useState } from 'preact/hooks';
+import { identity } from 'lib/api.js';
+import { html } from 'lib/html.js';
+import { health, outage } from 'lib/live.js';
+import { lazy } from './lazy.js';
+import { Dot } from './marks.js';
+
+const Hits = lazy('ui/search');
+const Help = lazy('ui/help');
+
+/** Label, keys, and the pages of each entry. The entry opens the first one. */
+const ENTRIES = [
+  ['Overview', 'g o', ['overview']],
+  ['Clients', 'g c', ['clients', 'subscriptions', 'shared', 'connect']],
+  ['Messages', 'g m', ['messages']],
+  ['Topics', 'g t', ['topics']],
+  ['Access', 'g a', ['access']],
+  ['Cluster', 'g l', ['cluster', 'settings']],
+  ['Test client', null, ['test']],
+];
+const STATES = { good: 'Healthy', plain: 'Changing', warn: 'Degraded', bad: 'Failing', off: 'Unknown' };
+
+function Search() {
+  const [text, setText] = useState('');
+  const label = 'Find a client, user or topic';
+  const onLeave = (event) => event.currentTarget.contains(event.relatedTarget) || setText('');
+  const onKey = ({ key, target }) => key === 'Enter' && target.parentNode.querySelector('a')?.click();
+  return html`<div class="search" role="search" onFocusOut=${onLeave}>
+    <input
+      type="text"
+      data-key="/"
+      aria-label=${label}
+      placeholder=${label}
+      autocapitalize="off"
+      value=${text}
+      onInput=${(event) => setText(event.target.value)}
+      onKeyDown=${onKey}
+    />
+    <kbd>/</kbd>
+    ${text && html`<${Hits} text=${text} onClose=${() => setText('')} />`}
+  </div>`;
+}
+
+export function Header({ page }) {
+  const [hasHelp, setHelp] = useState(false);
+  const level = (!outage.value && health.value?.level) || 'off';
+  const entry = ([label, keys, pages]) =>
+    html`<a href="#/${pages[0]}" data-key=${keys} aria-current=${pages.includes(page) ? 'page' : null}>${label}</a>`;
+  return html`<header>
+    <div>
+      <a class="brand row" href="#/overview"><img src="icon.svg" alt="" width="18" height="18" />Holdfast</a>
+      <nav aria-label="Pages">${ENTRIES.map(entry)}</nav>
+      <${Search} />
+      <a class="row" href="#/overview"><${Dot} level=${level} />${STATES[level]}</a>
+      <a class="cut" href="#/account">${identity.value.name || 'Account'}</a>
+    </div>
+    <button hidden data-key="?" onClick=${() => setHelp(true)} />
+    ${hasHelp && html`<${Help} onClose=${() => setHelp(false)} />`}
+  </header>`;
+}

@@ -1,0 +1,37 @@
+/** The login form. It lies over the page, so what was typed there stays. */
+import { batch } from '@preact/signals';
+import { identity, needsLogin, send } from 'lib/api.js';
+import { html } from 'lib/html.js';
+import { Dialog, Field, Form } from './forms.js';
+
+async function logIn(values) {
+  const user = await send('POST', 'login', values).catch((error) => Promise.reject(new Error(error.message)));
+  // Another user must not see the data or use the test client of the last one.
+  if (identity.value?.name && identity.value.name !== user.name) return location.reload();
+  batch(() => {
+    identity.value = user;
+    needsLogin.value = false;
+  });
+}
+
+export default function Login() {
+  const name = identity.value?.name;
+  const title = name ? 'Your login has ended' : 'Log in to Holdfast';
+  return html`<${Dialog} label=${title}>
+    <${Form} action="Log in" onSubmit=${logIn}>
+      <h1>${title}</h1>
+      <p class="soft">
+        ${name ? 'Log in again. What you have typed stays.' : 'Use your account for the console, not an MQTT user.'}
+      </p>
+      <${Field} label="Name" name="name" initial=${name} autocomplete="username" required />
+      <${Field}
+        label="Password"
+        name="password"
+        type="password"
+        autocomplete="current-password"
+        required
+        autofocus=${Boolean(name)}
+      />
+    <//>
+  <//>`;
+}
