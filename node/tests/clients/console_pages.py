@@ -10,6 +10,7 @@ import sys
 
 import pytest
 from farm import ADMIN, PASSWORD, Farm, call, make_sessions, until
+from http_target import HttpTarget
 from matrix import TOOLS, node as nodejs
 from playwright.sync_api import expect
 from reverse_proxy import below_a_path
@@ -110,7 +111,7 @@ def test_pointing_at_a_moment_shows_it_in_every_row(tab, farm):
 
 def test_the_console_is_used_by_keyboard(tab):
     page = tab.open("account", "Log out").page
-    for key, title in zip("omtalc", ["Overview", "Messages", "Topics", "Refusals", "Cluster", "Clients"]):
+    for key, title in zip("omtialc", ["Overview", "Messages", "Topics", "Integrations", "Refusals", "Cluster", "Clients"]):
         tab.press("g", key)
         expect(page).to_have_title(f"{title} - Holdfast")
     tab.press("f", *"graphs")
@@ -259,6 +260,40 @@ def test_topics_mark_what_nobody_reads_and_a_retained_message_is_cleared(tab, fa
     expect(tab.row(f"{name}/depth")).to_be_visible()
     tab.click("Clear", "Clear retained")
     until(lambda: not farm.api("GET", f"retained?filter={name}/depth")["items"])
+
+
+def test_an_integration_is_tried_saved_and_operated_from_its_page(tab, farm, name):
+    def arrived(payload):
+        return target.wait(lambda: any(message["payload"] == payload for message in target.messages()))
+
+    farm.api("POST", "publish", {"topic": name, "payload": "early"})
+    with HttpTarget(lambda request: 400) as target:
+        tab.open("integrations").click("New integration")
+        tab.fill({"Name": name, "Topic filters": name, "URL": target.url})
+        tab.click("Test the connection")
+        tab.sees("It works.")
+        tab.click("Preview")
+        tab.sees('"payload":"early"')
+        assert not target.requests and not tab.violations()
+        tab.click("Save", "Pause")
+        expect(tab.page.locator(".badge")).to_have_text("paused")
+        farm.api("POST", "publish", {"topic": name, "payload": "poison"})
+        tab.click("Resume")
+        expect(tab.page.get_by_role("table", name="Last errors")).to_contain_text("400")
+        tab.row("poison").click()
+        tab.sees(f"Topic{name}")
+        target.script = lambda request: 200
+        tab.click("Send again")
+        arrived("poison")
+        tab.click("Edit")
+        tab.fill({"URL": f"{target.url}/other"})
+        tab.click("Save", "Seek", "To the oldest", "Move its position")
+        arrived("early")
+        assert target.accepted[-1].path == "/other"
+        # The page may ask for its status at this moment.
+        tab.expected = {404}
+        tab.click("Remove", "Remove it")
+        until(lambda: farm.api("GET", f"integrations/{name}") is None)
 
 
 def test_a_role_is_tested_before_it_is_saved_and_its_user_gets_in(tab, farm, name):

@@ -17,6 +17,7 @@ import raw
 from broker import holdfast
 from client import properties
 from cluster import Cluster
+from http_target import Answer, HttpTarget
 
 WAIT_SECONDS = 60
 ADMIN, PASSWORD = "mara", "a long password"
@@ -77,6 +78,8 @@ class Farm:
         self.nodes = self.cluster.nodes
         self.certs = directory / "certs"
         self.passwords, self.clients = {}, {}
+        # The target of the integrations takes only JSON.
+        self.target = HttpTarget(lambda request: 200 if request.body.startswith(b"{") else Answer(422, b"expected JSON"))
         self.stopping = threading.Event()
         self.traffic = threading.Thread(target=self._publish, daemon=True)
 
@@ -85,6 +88,7 @@ class Farm:
             self._start_nodes()
             self._add_users()
             self._add_clients()
+            self._add_integrations()
             self.traffic.start()
         except BaseException:
             self.__exit__()
@@ -98,6 +102,7 @@ class Farm:
         for client_id in list(self.clients):
             self.leave(client_id)
         self.cluster.stop()
+        self.target.stop()
 
     def api(self, method, path, body=None):
         return call(self.nodes[0], method, path, body)
@@ -137,7 +142,7 @@ class Farm:
     def _start_nodes(self):
         holdfast("cert", "server", "--out", self.certs)
         for number, node in enumerate(self.nodes, 1):
-            node.config = f'allow_anonymous = true\ntls.ca = "{self.certs}/ca.pem"\n'
+            node.config = f'allow_anonymous = true\ntls.ca = "{self.certs}/ca.pem"\nintegrations.targets_allowed = ["127.0.0.1"]\n'
             node.arguments += ["--node-id", str(number), "--mqtts", "127.0.0.1:0", "--wss", "127.0.0.1:0",
                                "--tls-cert", f"{self.certs}/server.pem", "--tls-key", f"{self.certs}/server.key"]
         self.nodes[2].config += "mqtt.connections_max = 50000\n"
@@ -167,6 +172,13 @@ class Farm:
             self.join(f"{field}-{line}-gateway", field, "kelp/plan/orders", node=number % 3)
         for number in (1, 2):
             assert not self.try_login(f"east-090{number}-gateway", "east", "old", f"127.20.4.{number}", node=number)
+
+    def _add_integrations(self):
+        self.target.start()
+        for name, topics in {"orders": ["kelp/plan/orders", "kelp/north/+/oxygen"], "weather": ["kelp/west/+/current"]}.items():
+            self.api("PUT", f"integrations/{name}", {"kind": "http", "topics": topics, "format": "raw",
+                                                     "url": f"{self.target.url}/{name}"})
+        self.api("POST", "publish", {"topic": "kelp/plan/orders", "payload": "line=417;crew=ida"})
 
     def _publish(self):
         dice = random.Random(17)

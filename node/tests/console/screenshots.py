@@ -60,6 +60,13 @@ def prepare(tab, farm, name):
     elif name in ("users", "roles"):
         tab.fill({"User": "north", "Topic": "kelp/plan/prices"})
         tab.sees("denies it")
+    elif name == "integration":
+        tab.click("Test the connection")
+        tab.sees("It works")
+        tab.row("line=417").click()
+    elif name == "integration-settings":
+        tab.click("Preview")
+        tab.sees("match now")
     elif name == "test":
         tab.connect_test_client("crew", farm.passwords["crew"])
         for topic in ("kelp/north/0417/#", "kelp/plan/orders"):
