@@ -24,7 +24,7 @@ MARKUP = '<img src=x onerror="alert(1)">'
 @pytest.fixture(scope="module")
 def farm(tmp_path_factory):
     with Farm(tmp_path_factory.mktemp("farm")) as farm:
-        until(lambda: farm.api("GET", "messages?filter=kelp/north/0417/anchor-load")["items"])
+        until(lambda: farm.api("GET", "messages?filter=kelp/north/0417/oxygen")["items"][1:])
         yield farm
 
 

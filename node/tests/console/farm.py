@@ -110,15 +110,16 @@ class Farm:
     def url(self, index=0):
         return f"http://{self.nodes[index].http}/"
 
-    def join(self, client_id, user, *filters, node=0, **options):
+    def join(self, client_id, user, *filters, node=0, seconds_per_message=0):
         """Connects a durable client from an address of its own. It comes back by itself after a failure."""
-        client = paho.Client(paho.CallbackAPIVersion.VERSION2, client_id, protocol=paho.MQTTv5, **options)
+        client = paho.Client(paho.CallbackAPIVersion.VERSION2, client_id, protocol=paho.MQTTv5)
         client.username_pw_set(user, self.passwords[user])
         if user == "planner":
             client.will_set("kelp/plan/state", "gone")
         client.reconnect_delay_set(1, 4)
         subscribed = threading.Event()
-        client.on_connect = lambda *_: client.subscribe([(topic, 1) for topic in filters])
+        client.on_connect = lambda *_: client.subscribe([(topic, 1) for topic in filters]) if filters else subscribed.set()
+        client.on_message = lambda *_: time.sleep(seconds_per_message)
         client.on_subscribe = lambda *_: subscribed.set()
         client.connect("127.0.0.1", self.nodes[node].port, bind_address=f"127.20.0.{len(self.clients) + 1}", clean_start=False,
                        properties=properties("CONNECT", {"SessionExpiryInterval": 7 * 86400, "ReceiveMaximum": 32}))
@@ -183,7 +184,9 @@ class Farm:
     def _publish(self):
         dice = random.Random(17)
         described = properties("PUBLISH", {"ContentType": "application/json", "UserProperty": ("shift", "night")})
-        for number, (sensor, (field, line)) in enumerate(itertools.cycle(itertools.product(SENSORS, self._places()))):
+        sources = list(itertools.product(SENSORS, self._places()))
+        dice.shuffle(sources)
+        for number, (sensor, (field, line)) in enumerate(itertools.cycle(sources)):
             tide = math.sin(number / self.rate / 170)
             if self.stopping.wait(dice.expovariate(self.rate * (1 + tide / 8))):
                 return

@@ -35,14 +35,13 @@ def let_time_pass(farm, minutes):
     farm.leave("harvest-planner")
     wait(0.45)
     farm.nodes[1].kill()
-    time.sleep(20)
+    wait(0.45 + 0.3 / minutes)
     farm.nodes[1].start()
     wait(0.6)
     farm.leave("east-0419-gateway")
     wait(0.7, refusals=4)
     farm.try_login("harvest-planner", "planner", "old", "127.20.1.17")
-    planner = farm.join("harvest-planner", "planner", "kelp/plan/orders")
-    planner.on_message = lambda *_: time.sleep(2.2 / farm.rate)
+    farm.join("harvest-planner", "planner", seconds_per_message=2.2 / farm.rate)
     wait(1, refusals=4)
 
 
@@ -50,8 +49,7 @@ def prepare(tab, farm, name):
     """Does on a page what a user would do."""
     if name.startswith("messages"):
         tab.row("").nth(20).wait_for()
-        tab.press("Space")
-        tab.row("celsius").first.click()
+        tab.row("celsius").nth(1).dispatch_event("click")
         tab.sees("tide-archive")
     elif name == "refusals":
         tab.row("127.20.4.0/24").first.click()

@@ -22,7 +22,7 @@ PAGES = [
     ("shared", "shared?name=$share/graphs/kelp/%2B/%2B/temp-03m", "graphs-2"),
     ("connect", "connect?language=Python&user=crew", "loop_forever"),
     ("messages", "messages?filter=kelp/%23", "/0417/"),
-    ("messages-history", "messages?filter=kelp/north/%23&from=-10m", "celsius"),
+    ("messages-history", "messages?filter=kelp/north/%23&from=-4m", "celsius"),
     ("topics", "topics/kelp/north/0417/temp-03m", "Kept in"),
     ("integrations", "integrations", "weather"),
     ("integration", "integrations/orders", "line=417"),

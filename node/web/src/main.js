@@ -14,7 +14,8 @@ import { Allowed, Failure, Notice } from 'ui/states.js';
 import { Title } from 'ui/title.js';
 import Overview from './pages/overview.js';
 
-const NAMES = 'clients subscriptions shared connect messages topics integrations access cluster settings test account admins tokens';
+const NAMES =
+  'clients subscriptions shared connect messages topics integrations access cluster settings test account admins tokens';
 const PAGES = new Map(NAMES.split(' ').map((name) => [name, lazy(`pages/${name}`)])).set('overview', Overview);
 const Client = lazy('pages/client');
 const Login = lazy('ui/login');

@@ -6,7 +6,7 @@ import { withQuery } from './router.js';
 
 const PAGE_ROWS = 100;
 /** Empty pages in a row after which the user must ask for more. A filter without matches must not read everything. */
-const EMPTY_PAGES_MAX = 20;
+const EMPTY_PAGES_MAX = 100;
 
 /**
  * Loads the first page of a list, and the next one at each call of `more`.

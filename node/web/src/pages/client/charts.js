@@ -23,10 +23,10 @@ function Period({ from, to, node, reason }) {
   const share = place(to) - place(from);
   if (node) {
     return html`<span class="span named small" title="node ${node}" style=${{ ...spanStyle(from, to), color: nodeColor(node) }}>
-      ${share > 0.08 && html`<b>node ${node}</b>`}
+      ${share > 0.02 && html`<b>${share > 0.08 && 'node '}${node}</b>`}
     </span>`;
   }
-  const text = `${reason ? `${reason}, ` : ''}away for ${duration(to - from)}`;
+  const text = `away for ${duration(to - from)}${reason ? `: ${reason}` : ''}`;
   const style = { top: '14px', left: percent(place(from)), maxWidth: `calc(${percent(share)} - 12px)` };
   return share > 0.08 && html`<span class="caption small cut" title=${text} style=${style}>${text}</span>`;
 }
@@ -35,7 +35,7 @@ export function ClientCharts({ client, rates, events }) {
   const { steps: past = [], counted_since: since, behind, waiting, delivered_per_second: delivered } = rates ?? {};
   const steps = rates ? [...past, { time: new Date(now()).toISOString(), behind, waiting, delivered }] : [];
   // The node counts matching messages only while somebody looks. Without them the row shows all that lie behind the cursor.
-  const isCounted = steps.every((step) => step.waiting != null) && !rates?.waiting_is_more;
+  const isCounted = steps.filter((step) => step.waiting != null).length >= 0.9 * steps.length && !rates?.waiting_is_more;
   const from = Date.parse(since) > axis.value.from ? `, from ${timeOfDay(since)}` : '';
   return html`<${Timeline}>
     <div class="track" style=${{ height: '44px' }}>

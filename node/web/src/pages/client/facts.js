@@ -8,7 +8,7 @@ import { Dot, Meter, NodeName, Time } from 'ui/marks.js';
 import { Loaded } from 'ui/states.js';
 
 const TRANSPORTS = { mqtt: 'TCP', mqtts: 'TLS', ws: 'WebSocket', wss: 'WebSocket, TLS' };
-const EVENTS_SHOWN = 5;
+const EVENTS_SHOWN = 4;
 
 /** A value, and its maximum if that is known. */
 function ofMaximum(value, maximum, format = number) {

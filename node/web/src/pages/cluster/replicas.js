@@ -7,6 +7,8 @@ import { nodeColor } from 'ui/marks.js';
 const NUMBERED_MAX = 32;
 /** With more partitions, counts replace the cells. */
 const CELLS_MAX = 128;
+/** Entries that a replica may lack without being behind. Some are always on their way. */
+const UNDER_WAY_MAX = 50;
 const WORDS = { leads: 'leads', follows: 'has a copy', behind: 'is behind', absent: 'has no copy' };
 
 /** The Raft groups by their kind. */
@@ -19,7 +21,7 @@ const kinds = (view) => [
 function roleOf(node, group) {
   const replica = group.replicas.find((one) => one.node === node.id);
   if (!replica) return 'absent';
-  if (node.state === 'dead' || replica.behind > 0) return 'behind';
+  if (node.state === 'dead' || replica.behind > UNDER_WAY_MAX) return 'behind';
   return group.leader === node.id ? 'leads' : 'follows';
 }
 
@@ -58,12 +60,12 @@ export function replicaColumn(view) {
 /** Explains the cells, and names the replica that is furthest behind. */
 export function Legend({ view }) {
   const all = kinds(view).flatMap(({ name, groups }) =>
-    groups.flatMap(({ id, replicas }) => replicas.map((one) => ({ ...one, name, id }))),
+    groups.flatMap(({ id, replicas }) => replicas.map((one) => ({ ...one, name: `${name} ${id}`.trim() }))),
   );
-  const [worst, ...others] = all.filter(({ behind }) => behind > 0).sort((one, other) => other.behind - one.behind);
+  const [worst, ...others] = all.filter(({ behind }) => behind > UNDER_WAY_MAX).sort((one, other) => other.behind - one.behind);
   return html`<p class="legend actions small soft">
     <i class="replica leads" />leads<i class="replica" />has a copy<i class="replica behind" />
-    behind${worst && `: node ${worst.node}, ${worst.name} ${worst.id}, by ${count(worst.behind, 'entry', 'entries')}`}
+    behind${worst && `: node ${worst.node}, ${worst.name}, by ${count(worst.behind, 'entry', 'entries')}`}
     ${others.length > 0 && `, and ${count(others.length, 'other')}`}
   </p>`;
 }

@@ -49,12 +49,10 @@ function Content({ topic, onClear }) {
   const encoded = (last ?? retained.data)?.payload;
   const payload = useMemo(() => encoded != null && fromBase64(encoded), [encoded]);
 
-  function value({ samples, isComplete }) {
-    if (samples.at(-1)?.fields.size) return html`<${ValueChart} samples=${samples} isComplete=${isComplete} />`;
+  function value({ samples, isSampled }) {
+    if (samples.at(-1)?.fields.size) return html`<${ValueChart} samples=${samples} isSampled=${isSampled} />`;
     if (payload) return html`<${Payload} bytes=${payload} />`;
-    return html`<p class="soft">
-      ${isComplete ? 'The log has no recent message to it. It does not keep QoS 0.' : 'Looking in the log.'}
-    </p>`;
+    return html`<p class="soft">No recent message to it was found in the log, which does not keep QoS 0.</p>`;
   }
   const kept =
     retained.data &&

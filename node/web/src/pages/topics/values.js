@@ -1,5 +1,5 @@
 /** The numbers in the JSON payloads of one topic, read from the log and drawn. */
-import { useRef, useState } from 'preact/hooks';
+import { useMemo, useState } from 'preact/hooks';
 import { get } from 'lib/api.js';
 import { HOUR, short, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
@@ -10,32 +10,64 @@ import { Choice } from 'ui/controls.js';
 import { Age } from 'ui/details.js';
 import { Plot, axis } from 'ui/timeline.js';
 
-/** Pages of the log that are read in ten seconds. */
-const PAGES_MAX = 4;
+/** Pages of the log that are read at a time. A topic that needs more is sampled. */
+const PAGES_MAX = 8;
+const SAMPLES = 60;
 const FIELDS_MAX = 8;
 
-/**
- * Reads the last hour of a topic, and then what is new. Of each second it keeps the last message.
- * @returns The result of `useLoad`, with the data `{samples: {time, fields}[], last, isComplete}`.
- */
-export function useValues(topic) {
-  const state = useRef({ seconds: new Map() }).current;
-  async function read() {
-    for (let pages = 0; pages < PAGES_MAX; pages++) {
-      const from = state.last?.position ?? '-1h';
-      const page = await get('messages', { filter: topic, from, cursor: state.cursor, limit: 1000 });
-      for (const message of page.items) {
-        const time = Date.parse(message.time);
-        state.seconds.set(Math.floor(time / 1000), { time, fields: numericFields(fromBase64(message.payload)) });
-        state.last = message;
-      }
-      state.cursor = page.next_cursor;
-      if (!state.cursor) break;
-    }
-    state.seconds.forEach(({ time }, second) => time < axis.value.to - HOUR && state.seconds.delete(second));
-    return { samples: [...state.seconds.values()], last: state.last, isComplete: !state.cursor };
+/** The values of one topic in the last hour, at most one for each second. */
+class Values {
+  #seconds = new Map();
+  #topic;
+  #last;
+  #isSampled = false;
+
+  constructor(topic) {
+    this.#topic = topic;
   }
-  return useLoad(read, [], latest.value);
+
+  /** Reads what is new. Returns `{samples: {time, fields}[], last, isSampled}`. */
+  async update() {
+    if (!this.#isSampled && !(await this.#readAll())) await this.#sampleAxis();
+    if (this.#isSampled) await this.#readPage({ from: '-10s', limit: 1 });
+    this.#seconds.forEach(({ time }, second) => time < axis.value.to - HOUR && this.#seconds.delete(second));
+    return { samples: [...this.#seconds.values()], last: this.#last, isSampled: this.#isSampled };
+  }
+
+  /** Returns whether it has reached the end of the log. */
+  async #readAll() {
+    const from = this.#last?.position ?? '-1h';
+    for (let pages = 0, cursor; pages < PAGES_MAX; pages++) {
+      cursor = await this.#readPage({ from, cursor, limit: 1000 });
+      if (!cursor) return true;
+    }
+    return false;
+  }
+
+  async #sampleAxis() {
+    const { from, length } = axis.value;
+    this.#seconds.clear();
+    for (let at = 0; at < SAMPLES; at++) {
+      await this.#readPage({ from: new Date(from + (length * at) / SAMPLES).toISOString(), limit: 1 });
+    }
+    this.#isSampled = true;
+  }
+
+  async #readPage(query) {
+    const page = await get('messages', { filter: this.#topic, ...query });
+    for (const message of page.items) {
+      const time = Date.parse(message.time);
+      this.#seconds.set(Math.floor(time / 1000), { time, fields: numericFields(fromBase64(message.payload)) });
+      this.#last = message;
+    }
+    return page.next_cursor;
+  }
+}
+
+/** Keeps the values of a topic current. Returns the result of `useLoad`. */
+export function useValues(topic) {
+  const values = useMemo(() => new Values(topic), [topic]);
+  return useLoad(() => values.update(), [values], latest.value);
 }
 
 /** Round numbers below and above all values. */
@@ -48,7 +80,7 @@ function bounds(values) {
   );
 }
 
-export function ValueChart({ samples, isComplete }) {
+export function ValueChart({ samples, isSampled }) {
   const last = samples.at(-1);
   const names = [...last.fields.keys()].slice(0, FIELDS_MAX);
   const [chosen, setChosen] = useState(null);
@@ -58,7 +90,7 @@ export function ValueChart({ samples, isComplete }) {
     .filter(({ time, fields }) => time >= from && fields.has(name))
     .map(({ time, fields }) => [time, fields.get(name)]);
   const [low, high] = bounds([last.fields.get(name), ...points.map(([, value]) => value)]);
-  // A pause of five usual intervals is a gap.
+  // A pause of ten usual intervals is a gap.
   const intervals = points
     .slice(1)
     .map(([time], at) => time - points[at][0])
@@ -69,7 +101,7 @@ export function ValueChart({ samples, isComplete }) {
       <b class="figure">${last.fields.get(name)}</b> <span class="soft">${name}, <${Age} at=${last.time} suffix=" ago" /></span>
     </p>
     <div class="chart">
-      <${Plot} label=${name} points=${points} low=${low} high=${high} gapMs=${5 * intervals[intervals.length >> 1]} />
+      <${Plot} label=${name} points=${points} low=${low} high=${high} gapMs=${10 * intervals[intervals.length >> 1]} />
       <div class="axis">${[high, low].map(bound)}</div>
     </div>
     <div class="axis row">${[from, (from + to) / 2, to].map((time) => html`<div>${timeOfDay(time)}</div>`)}</div>
@@ -78,6 +110,6 @@ export function ValueChart({ samples, isComplete }) {
         <span class="small soft fixed">Field</span>
         <${Choice} label="Field" options=${names} value=${name} onChange=${setChosen} />
       </div>`}
-    ${!isComplete && html`<small>Newer messages are still being read.</small>`}
+    ${isSampled && html`<small>There is too much to read, so these are samples.</small>`}
   </div>`;
 }
