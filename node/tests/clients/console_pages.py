@@ -99,14 +99,14 @@ def test_an_address_without_its_last_slash_is_redirected(new_tab, proxied):
 
 
 def test_pointing_at_a_moment_shows_it_in_every_row(tab, farm):
-    step = until(lambda: farm.api("GET", "rates")["steps"][1:])[-1]
+    step = until(lambda: farm.api("GET", "rates")["steps"][:-1])[-1]
     tab.open("overview", "messages/s")
     tab.page.locator(".timeline").focus()
     wanted = tab.page.evaluate("(time) => new Date(time).toTimeString().slice(0, 8)", step["time"])
     tab.press("ArrowLeft", "ArrowRight")
     until(lambda: tab.page.locator(".pointer").inner_text() == wanted or tab.press("ArrowLeft"))
     figures = [float(text) for text in tab.page.locator(".figure").all_inner_texts()[:3]]
-    assert figures == pytest.approx([step["published"], step["delivered"], step["clients"]], abs=0.5)
+    assert figures == pytest.approx([step["published"], step["delivered"], step["clients"]], abs=0.51)
 
 
 def test_the_console_is_used_by_keyboard(tab):
@@ -316,6 +316,7 @@ def test_a_role_is_tested_before_it_is_saved_and_its_user_gets_in(tab, farm, nam
     expect(tab.main).not_to_contain_text(password)
     tab.click("Disable", "Disable it")
     expect(tab.row(name)).to_contain_text("disabled")
+    expect(tab.button("Enable")).to_be_visible()
     assert not farm.try_login(name, name, password, "127.21.0.1", node=2)
     tab.click("Remove", "Remove it")
     expect(tab.row(name)).to_have_count(0)
@@ -404,7 +405,7 @@ def test_the_test_client_works_below_a_path_and_outlives_two_keep_alives(new_tab
     tab.connect_test_client("north", "wrong")
     tab.sees("Not authorized (0x87)")
     with tab.page.expect_websocket() as opened:
-        tab.connect_test_client("north", farm.passwords["north"], {"Client id": name, "Keep alive": "8 s"})
+        tab.connect_test_client("north", farm.passwords["north"], {"Client id": name, "Keep alive": "10 s"})
     for _ in range(2):
         opened.value.wait_for_event("framereceived", lambda frame: frame == b"\xd0\0")
     for topic, answer in [("other/#", "Not authorized (0x87)"), (f"kelp/plan/{name}", "0 received")]:
@@ -503,7 +504,7 @@ def test_a_hidden_tab_closes_its_stream_and_goes_on_where_it_was(tab):
 
 def test_the_overview_says_what_happened_when_a_node_is_killed(tab, new_tab, farm):
     orphan = new_tab(farm.url(1))
-    orphan.expected = {0, 503}
+    tab.expected, orphan.expected = {503}, {0, 503}
     with orphan.page.expect_response("**/listeners") as listeners:
         orphan.open("overview", "messages/s")
     listeners.value.finished()

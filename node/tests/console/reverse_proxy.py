@@ -20,8 +20,8 @@ def below_a_path(node, folder):
         listener.setblocking(False)
         address = "127.0.0.1:%d" % listener.getsockname()[1]
         (folder / "nginx.conf").write_text(f"""
-            daemon off; master_process off; pid nginx.pid; events {{}}
-            http {{ access_log off; {temporary}
+            daemon off; pid nginx.pid; events {{}}
+            http {{ access_log off; proxy_max_temp_file_size 0; {temporary}
                 server {{ listen {address}; root .; {location} location = /x/y {{ proxy_pass http://{node.http}/; }} }} }}""")
         # nginx takes over the sockets that this variable names.
         process = subprocess.Popen([shutil.which("nginx") or "/usr/sbin/nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"],
@@ -29,5 +29,5 @@ def below_a_path(node, folder):
     try:
         yield f"http://{address}/x/y/"
     finally:
-        process.kill()
+        process.terminate()
         process.wait()

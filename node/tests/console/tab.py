@@ -82,7 +82,13 @@ class Tab:
             self.faults.append(f"{status} {url}")
 
     def open(self, route, text=None):
-        self.page.goto(f"{self.base}#/{route}")
+        url = f"{self.base}#/{route}"
+        if self.page.url == "about:blank":
+            self.page.goto(url)
+        elif self.page.url != url:
+            # The last page is gone when the console has handled this event.
+            self.page.evaluate("(url) => new Promise((done) => { onhashchange = () => done(); location = url })", url)
+        self.page.locator("h1").wait_for()
         if text:
             self.sees(text)
         expect(self.page.locator("[aria-busy]")).to_have_count(0)

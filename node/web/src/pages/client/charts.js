@@ -23,7 +23,7 @@ function Period({ from, to, node, reason }) {
   const share = place(to) - place(from);
   if (node) {
     return html`<span class="span named small" title="node ${node}" style=${{ ...spanStyle(from, to), color: nodeColor(node) }}>
-      ${share > 0.02 && html`<b>${share > 0.08 && 'node '}${node}</b>`}
+      ${share > 0.02 && html`<b>${share > 0.1 && 'node '}${node}</b>`}
     </span>`;
   }
   const text = `away for ${duration(to - from)}${reason ? `: ${reason}` : ''}`;

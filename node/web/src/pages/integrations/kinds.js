@@ -31,7 +31,7 @@ export const KINDS = {
     label: 'MQTT bridge',
     fields: [
       { name: 'server', label: 'Server', placeholder: 'mqtts://hub.example:8883', required: true },
-      { name: 'client_id', label: 'Client id there' },
+      { name: 'client_id', label: 'Client id there', required: true },
     ],
     further: { out: [{ filter: 'kelp/#', qos_max: 1 }], in: [] },
     example: '"auth": {"kind": "basic", "user": "site7", "password_file": "hub"}',

@@ -1,5 +1,5 @@
 /** Messages as they come. */
-import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 import { withQuery } from 'lib/router.js';
 import { follow } from 'lib/stream.js';
 
@@ -21,7 +21,7 @@ export function useLiveMessages(filters, isHeld) {
     setData(undefined);
     setError(null);
   }, [target]);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (!target || isHeld) return;
     const arrived = [];
     let counted = { shown: 0, skipped: 0 };

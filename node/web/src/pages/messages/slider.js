@@ -14,7 +14,7 @@ function ticks(from, to) {
   const least = (to - from) / TICKS_MAX;
   const step = TICK_STEPS.find((ms) => ms >= least) ?? Math.ceil(least / DAY) * DAY;
   const found = [];
-  for (let time = new Date(from).setHours(0, 0, 0, 0); time < to - least / 3; time += step) {
+  for (let time = new Date(from).setHours(0, 0, 0, 0); time < to - least / 2; time += step) {
     // A day of 23 or 25 hours must not move the midnights after it.
     const date = new Date(step < DAY ? time : new Date(time + 2 * HOUR).setHours(0));
     const name = day(date) === 'today' ? 'Today' : `${date.toDateString().slice(0, 3)} ${date.getDate()}`;
