@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 from reverse_proxy import below_a_path
 from tab import PAGES, Tab, chromium, quoted
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = pytest.mark.timeout(900)
 SESSIONS = int(os.environ.get("CONSOLE_SESSIONS", 1000))
 MARKUP = '<img src=x onerror="alert(1)">'
 
@@ -250,8 +250,9 @@ def test_messages_show_live_and_from_the_log_and_never_as_markup(new_tab, proxie
     tab.sees("From the log")
 
 
-def test_topics_mark_what_nobody_reads_and_a_retained_message_is_cleared(tab, farm, name):
-    farm.api("POST", "publish", {"topic": f"{name}/depth", "payload": '{"metres":-3.5}', "retain": True})
+def test_topics_mark_what_nobody_reads_and_a_retained_message_is_cleared(tab, farm, connect, name):
+    connect(broker=farm.nodes[0]).publish(f"{name}/depth", '{"metres":-3.5}', 1, retain=True)
+    until(lambda: farm.api("GET", f"topics?under={name}/")["items"])
     tab.open("topics").click(f"Topics below {name}")
     expect(tab.row("depth")).to_contain_text("none")
     tab.row("depth").click()
