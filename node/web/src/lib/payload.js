@@ -5,10 +5,15 @@ const TOKENS = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 const TOKENS_MAX = 20_000;
 /** Levels of JSON that are indented. */
 const DEPTH_MAX = 16;
+/** Numeric fields of one payload that can be drawn. */
+const FIELDS_MAX = 16;
 const HEX_LINE_BYTES = 8;
 
 /** The bytes of base64. */
 export const fromBase64 = (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+
+/** The number of bytes that base64 stands for. */
+export const base64Size = (text) => (text.length / 4) * 3 - text.slice(-2).replace(/[^=]/g, '').length;
 
 /** Bytes as UTF-8. Invalid bytes become U+FFFD; a character that is cut at the end is left out. */
 export const toText = (bytes) => new TextDecoder().decode(bytes, { stream: true });
@@ -73,5 +78,5 @@ export function numericFields(bytes) {
     if (typeof value !== 'object' || !value || names.length === 3) return [];
     return Object.entries(value).flatMap(([name, inner]) => collect(inner, [...names, name]));
   }
-  return new Map(collect(parse(toText(bytes)), []));
+  return new Map(collect(parse(toText(bytes)), []).slice(0, FIELDS_MAX));
 }

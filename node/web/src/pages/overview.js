@@ -32,7 +32,7 @@ export default function Overview() {
           points=${points('clients')}
         />
         <${Chart} label="Time to acknowledge, p99" unit="ms" scaleUnit="ms" points=${points('acknowledge_p99_ms')} />
-        <${Chart} label="Dropped, QoS 0 only" unit="messages/s" color="warn" points=${points('dropped')} />
+        <${Chart} label="Dropped" unit="messages/s" color="warn" points=${points('dropped')} />
         <${Chart} label="Refused connections" unit="/s" color="bad" points=${points('refused')} />
         <${Events} />
       <//>

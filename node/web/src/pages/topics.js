@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { bytes } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { fromBase64, preview } from 'lib/payload.js';
+import { base64Size, fromBase64, preview } from 'lib/payload.js';
 import { link, setQuery } from 'lib/router.js';
 import { Choice, LITERAL } from 'ui/controls.js';
 import { Check } from 'ui/forms.js';
@@ -76,7 +76,7 @@ function Retained({ selected, query }) {
     },
     { title: 'Retained value', kind: 'mono', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
     { title: 'Published', width: 130, kind: 'soft', cell: ({ published }) => html`<${Time} at=${published} />` },
-    { title: 'Size', width: 80, kind: 'right soft', cell: ({ payload }) => bytes(atob(payload).length) },
+    { title: 'Size', width: 80, kind: 'right soft', cell: ({ payload }) => bytes(base64Size(payload)) },
   ];
   return html`<${List}
     label="Retained messages"

@@ -5,7 +5,7 @@ import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { groupBy } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
-import { fromBase64 } from 'lib/payload.js';
+import { base64Size, fromBase64 } from 'lib/payload.js';
 import { link } from 'lib/router.js';
 import { Close, needs } from 'ui/controls.js';
 import { ClientLink, Facts, Payload, Publisher } from 'ui/details.js';
@@ -57,7 +57,7 @@ function Content({ topic, onClear }) {
   const kept =
     retained.data &&
     html`<div class="row">
-      yes, ${count(atob(retained.data.payload).length, 'byte')}
+      yes, ${count(base64Size(retained.data.payload), 'byte')}
       ${may('operator') && html`<button class="link end" onClick=${() => setAsked(true)}>Clear</button>`}
     </div>`;
   const facts = [

@@ -13,7 +13,6 @@ import { Plot, axis } from 'ui/timeline.js';
 /** Pages of the log that are read at a time. A topic that needs more is sampled. */
 const PAGES_MAX = 8;
 const SAMPLES = 60;
-const FIELDS_MAX = 8;
 
 /** The values of one topic in the last hour, at most one for each second. */
 class Values {
@@ -82,7 +81,7 @@ function bounds(values) {
 
 export function ValueChart({ samples, isSampled }) {
   const last = samples.at(-1);
-  const names = [...last.fields.keys()].slice(0, FIELDS_MAX);
+  const names = [...last.fields.keys()];
   const [chosen, setChosen] = useState(null);
   const name = names.includes(chosen) ? chosen : names[0];
   const { from, to } = axis.value;
