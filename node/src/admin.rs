@@ -123,7 +123,7 @@ pub(crate) use status::columns;
 pub use status::{ready, status};
 pub use status_query::{
     Connection, ConnectionStatus, CursorQuestion, CursorSubscription, LeaderChange, NodeSample,
-    SessionCursor, SessionStatus, StatusQuery,
+    SessionCursor, SessionStatus, SlowConsumerSearch, StatusQuery,
 };
 pub use subscription_query::{SubscriptionReply, SubscriptionRequest};
 

@@ -184,7 +184,7 @@ pub struct Reason {
 }
 
 /// One session.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Client {
     /// Client Identifier.
     pub client_id: String,

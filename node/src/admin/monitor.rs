@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::answer::Cluster;
+use super::answer::{Client, Cluster};
 use super::findings::Health;
 use super::status_query::NodeSample;
 use crate::config::Config;
@@ -79,6 +79,8 @@ pub(super) struct MonitorState {
     pub(super) rates: ClusterRates,
     pub(super) events: ClusterEvents,
     pub(super) clients: ClientRates,
+    /// Slow consumers that only their nodes know, by node.
+    pub(super) slow: BTreeMap<u64, Vec<Client>>,
     /// By node.
     pub(super) certificates: BTreeMap<u64, Option<CertificateEnd>>,
     /// Time at which something needed attention last, ms since 1970.
@@ -94,6 +96,7 @@ pub(super) struct MonitorReport {
     time: u64,
     steps: Vec<NodeStep>,
     events: Vec<ClusterEvent>,
+    slow: Vec<Client>,
     certificate: Option<CertificateEnd>,
     last_finding: Option<u64>,
 }
@@ -107,6 +110,7 @@ impl MonitorState {
             time: self.sample.time,
             steps: self.rates.of_nodes(since).cloned().collect(),
             events: self.events.since(since).cloned().collect(),
+            slow: self.slow.get(&own).cloned().unwrap_or_default(),
             certificate: self.certificates.get(&own).cloned().flatten(),
             last_finding: self.last_finding,
         }
@@ -115,6 +119,10 @@ impl MonitorState {
     /// Merges the report of a node.
     pub(super) fn merge(&mut self, node: u64, report: MonitorReport) {
         self.reported.insert(node, report.time);
+        if node == self.sample.cluster.node_id {
+            return;
+        }
+        self.slow.insert(node, report.slow);
         report.steps.into_iter().for_each(|step| self.rates.add(step));
         report.events.into_iter().for_each(|event| self.events.add(event));
         self.certificates.insert(node, report.certificate);

@@ -15,6 +15,7 @@ use super::publish_outcome::PublishOutcome;
 use super::requester::Requester;
 use super::rights::OPERATOR;
 use super::routes::Routes;
+use crate::config::Config;
 use crate::history::POSITION;
 use crate::state::access::AuditedAction;
 use crate::topic::is_wildcard;
@@ -70,6 +71,7 @@ async fn publish(
     body: Body<Message>,
 ) -> Result<StatusCode, Problem> {
     let message = message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
+    check_limits(&message, &setup.node.get()?.config).map_err(Problem::bad_request)?;
     setup.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
     match setup.ask(|reply| Query::Publish { message: Box::new(message), reply }).await? {
         PublishOutcome::Stored => Ok(StatusCode::NO_CONTENT),
@@ -79,6 +81,21 @@ async fn publish(
         }
         PublishOutcome::NotServing => Err(Problem::unavailable("this node does not serve; ask another one")),
     }
+}
+
+/// Checks a message against the settings that limit the messages of clients.
+fn check_limits(message: &PublishedMessage, Config { mqtt, .. }: &Config) -> Result<(), String> {
+    if message.retain && !mqtt.retained_available {
+        return Err("retained messages are switched off (mqtt.retained_available)".to_owned());
+    }
+    if message.topic.split('/').count() > mqtt.topic_levels_max {
+        return Err(format!("a topic has at most {} levels (mqtt.topic_levels_max)", mqtt.topic_levels_max));
+    }
+    if message.topic.len() + message.properties.len() + message.payload.len() > mqtt.packet_bytes_max as usize
+    {
+        return Err(format!("a message has at most {} bytes (mqtt.packet_bytes_max)", mqtt.packet_bytes_max));
+    }
+    Ok(())
 }
 
 /// Checks a message as the broker checks those of clients.

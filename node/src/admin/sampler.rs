@@ -7,15 +7,20 @@ use std::time::Duration;
 
 use x509_parser::pem::Pem;
 
+use super::answer::{Client, NodeState};
 use super::broker::{Query, Setup};
 use super::findings::Level;
 use super::monitor::{CertificateEnd, STEP};
 use super::page::PageQuery;
 use super::problem::Problem;
-use super::status_query::{NodeSample, StatusQuery};
+use super::status_query::{NodeSample, SlowConsumerSearch, StatusQuery};
 
 /// Interval between two samples. Unit: ms.
 const INTERVAL: u64 = 1_000;
+/// Connections that a worker looks at in one turn.
+const SEARCHED_MAX: u32 = 4_096;
+/// Slow consumers that a node reports.
+const SLOW_MAX: usize = 16;
 
 /// Samples this node. It never returns.
 pub(super) async fn run(setup: Arc<Setup>) {
@@ -32,7 +37,11 @@ pub(super) async fn run(setup: Arc<Setup>) {
 
 /// Takes one sample, and returns its time.
 async fn sample(setup: &Arc<Setup>) -> Result<u64, Problem> {
-    let sample = Arc::new(setup.ask(|reply| Query::Status(StatusQuery::Sample { reply })).await?);
+    let mut sample = setup.ask(|reply| Query::Status(StatusQuery::Sample { reply })).await?;
+    for node in sample.cluster.nodes.iter().filter(|node| node.state == NodeState::Alive) {
+        sample.slow.extend(setup.monitor.state().slow.get(&node.id).into_iter().flatten().cloned());
+    }
+    let sample = Arc::new(sample);
     let is_due = {
         let mut state = setup.monitor.state();
         let before = std::mem::replace(&mut state.sample, Arc::clone(&sample));
@@ -74,7 +83,29 @@ fn certificate_end(path: &Path) -> Option<CertificateEnd> {
     Some(CertificateEnd { time: seconds * 1_000, file: path.file_name()?.to_string_lossy().into_owned() })
 }
 
+/// Slow consumers of this node whose sessions end with their connections.
+async fn slow_consumers(setup: &Setup) -> Result<Vec<Client>, Problem> {
+    let (mut client_ids, mut first, mut has_more) = (Vec::new(), 0, true);
+    while has_more && client_ids.len() < SLOW_MAX {
+        let (found, mut parts) = tokio::sync::mpsc::unbounded_channel();
+        let search = SlowConsumerSearch { slots: first..first + SEARCHED_MAX, found };
+        (setup.broker.send)(Query::Status(StatusQuery::SlowConsumers(search)));
+        (first, has_more) = (first + SEARCHED_MAX, false);
+        while let Ok(Some(part)) = tokio::time::timeout(setup.answer_max, parts.recv()).await {
+            client_ids.extend(part);
+            has_more = true;
+        }
+    }
+    client_ids.truncate(SLOW_MAX);
+    let sessions = setup.recorded_sessions(client_ids, None).await?;
+    let mut clients: Vec<Client> = sessions.into_iter().map(|session| session.client).collect();
+    setup.complete_clients(&mut clients).await?;
+    Ok(clients)
+}
+
 async fn sample_clients(setup: Arc<Setup>, sample: Arc<NodeSample>) -> Result<(), Problem> {
+    let slow = slow_consumers(&setup).await?;
+    setup.monitor.state().slow.insert(sample.cluster.node_id, slow);
     let page = PageQuery { limit: 1_000, after: None };
     let behind = setup.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?;
     let mut found = [behind.unwrap_or_default().items, sample.slow.clone()].concat();

@@ -43,6 +43,8 @@ pub enum StatusQuery {
         /// Receives those that are connected here. It is closed after the last one.
         found: mpsc::UnboundedSender<ConnectionStatus>,
     },
+    /// Slow consumers of this node whose sessions end with their connections.
+    SlowConsumers(SlowConsumerSearch),
     /// State of a message in a shared subscription.
     Share {
         /// `$share/name/filter`.
@@ -52,6 +54,15 @@ pub enum StatusQuery {
         /// Channel for the reply, with the next offset in the partition; `None` if there is no such subscription.
         reply: oneshot::Sender<Option<(DeliveryState, u64)>>,
     },
+}
+
+/// One step of a search among the connections of each worker.
+#[derive(Clone, Debug)]
+pub struct SlowConsumerSearch {
+    /// Slots of the connections.
+    pub slots: std::ops::Range<u32>,
+    /// Receives the client ids from each worker that has such slots. It is closed after the last one.
+    pub found: mpsc::UnboundedSender<Vec<String>>,
 }
 
 /// The state of this node and of the cluster at one moment.
@@ -67,7 +78,7 @@ pub struct NodeSample {
     pub activity: Activity,
     /// Changes of the last minute.
     pub leader_changes: Vec<LeaderChange>,
-    /// Slow consumers with durable sessions, on all nodes.
+    /// Slow consumers of all nodes. The hub knows those with durable sessions.
     pub slow: Vec<Client>,
 }
 

@@ -172,7 +172,7 @@ fn answer_status(query: StatusQuery) {
     let subscriptions = vec![CursorSubscription { filter: "x".into(), ..CursorSubscription::default() }];
     let cursor = SessionCursor { subscriptions, ..SessionCursor::default() };
     match query {
-        StatusQuery::Sample { .. } | StatusQuery::Share { .. } => {}
+        StatusQuery::Sample { .. } | StatusQuery::SlowConsumers(_) | StatusQuery::Share { .. } => {}
         StatusQuery::ClientLog { reply } => drop(reply.send(Arc::default())),
         StatusQuery::Sessions { client_ids, reply, .. } => {
             let session = |id: &String| SessionStatus {

@@ -12,6 +12,7 @@ use super::{
     ShareReset,
 };
 use crate::access::{FoundCredential, ProviderAnswer};
+use crate::admin::SlowConsumerSearch;
 use crate::admin::SubscriptionRequest;
 use crate::history::{HistoryPage, HistoryQuery, Watch};
 use crate::routing::Partition;
@@ -207,6 +208,8 @@ pub enum Event {
     CountSubscribers(CountSubscribers),
     /// The admin API asks for the status of connections.
     Connections(Box<ReadConnections>),
+    /// The admin API looks for slow consumers.
+    SlowConsumers(SlowConsumerSearch),
     /// A reader of the admin API that sees messages as they come.
     Watch(Box<Watch>),
     /// A request of the integration thread.

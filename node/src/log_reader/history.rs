@@ -30,6 +30,8 @@ const STEPS: [u64; 8] = [1_000, 10_000, 30_000, 60_000, HOUR / 12, HOUR / 4, HOU
 const FITTING_MAX: u64 = 200;
 /// Bytes of the log after which a count ends.
 const COUNT_BYTES: u64 = 8 << 20;
+/// Bytes of the log after which a density is only estimated.
+const DENSITY_BYTES: u64 = 2 << 20;
 /// Steps of a density, at most.
 const STEPS_MAX: u64 = 24 * 366;
 /// Bytes after which the search for the last message to a topic ends.
@@ -162,11 +164,13 @@ impl HistoryReader {
         let step = step.or_else(fitting).unwrap_or(24 * HOUR);
         let last = now / step;
         let first = (oldest / step).clamp(last.saturating_sub(STEPS_MAX), last);
-        let stored =
-            |time: u64| -> u64 { all().map(|partition| self.partitions.offset_about(partition, time)).sum() };
         // The last step has all the rest: group time may be ahead of the clock of this node.
-        let bounds: Vec<u64> =
-            (first..=last).map(|at| (at * step).saturating_sub(1)).chain([u64::MAX]).map(stored).collect();
+        let times: Vec<u64> = (first..=last).map(|at| at * step).chain([u64::MAX]).collect();
+        let (mut bounds, mut budget) = (vec![0; times.len()], DENSITY_BYTES);
+        for partition in all() {
+            let offsets = self.partitions.offsets_at(partition, &times, step, &mut budget);
+            bounds.iter_mut().zip(offsets).for_each(|(sum, offset)| *sum += offset);
+        }
         let counts = bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
         HistoryDensity { first: first * step, step, counts, complete_since }
     }

@@ -296,8 +296,49 @@ impl PartitionReader {
         around.map_or(0, |[_, (offset, _)]| offset.get())
     }
 
+    /// The first offset at or after each of these rising times, which are `step` ms apart. A quiet partition has many steps
+    /// between two marks, so its entries are read, the newest first, until `budget` bytes are used. The rest is estimated.
+    pub(super) fn offsets_at(
+        &self,
+        partition: Partition,
+        times: &[u64],
+        step: u64,
+        budget: &mut u64,
+    ) -> Vec<u64> {
+        let marks = |time: &u64| self.reader.marks_around(partition.group(), Stamp::new(*time));
+        let mut offsets = Vec::with_capacity(times.len());
+        for between in times.chunk_by(|one, other| marks(one) == marks(other)).rev() {
+            let wide =
+                marks(&between[0]).filter(|[from, to]| *budget > 0 && to.1.get() > from.1.get() + step / 4);
+            let exact = wide.and_then(|[(from, _), (to, _)]| Some((self.entries(partition, from, to)?, to)));
+            *budget = budget.saturating_sub(
+                exact.iter().flat_map(|(entries, _)| entries).map(|entry| entry.bytes()).sum(),
+            );
+            offsets.extend(between.iter().rev().map(|time| match &exact {
+                Some((entries, end)) => {
+                    let at = entries.partition_point(|entry| entry.stamp.get() < *time);
+                    entries.get(at).map_or(*end, |entry| entry.base).get()
+                }
+                None => self.offset_about(partition, time.saturating_sub(1)),
+            }));
+        }
+        offsets.reverse();
+        offsets
+    }
+
+    /// The entries between two offsets; `None` if they cannot be read.
+    fn entries(&self, partition: Partition, mut from: Offset, to: Offset) -> Option<Vec<Arc<Entry>>> {
+        let mut all = Vec::new();
+        while from < to {
+            let entries = self.reader.read(partition.group(), from, READ_BYTES).ok()?;
+            from = entries.last()?.end();
+            all.extend(entries);
+        }
+        Some(all)
+    }
+
     /// The offset at a time, estimated between two marks.
-    pub(super) fn offset_about(&self, partition: Partition, time: u64) -> u64 {
+    fn offset_about(&self, partition: Partition, time: u64) -> u64 {
         let around = self.reader.marks_around(partition.group(), Stamp::new(time));
         let Some([(from, began), (to, ended)]) = around else { return 0 };
         let (from, to, began, ended) = (from.get(), to.get(), began.get(), ended.get());
@@ -317,12 +358,92 @@ impl PartitionReader {
     /// Time of the first message that is kept; `None` if there is none.
     pub(super) fn first_time(&self, partition: Partition) -> Option<u64> {
         let (first, next) = self.bounds(partition);
-        (first < next).then(|| self.time_before(partition, first))
+        // The first mark may be much older than the first message.
+        let entries = self.entries(partition, Offset::new(first), Offset::new(next.min(first + 1)))?;
+        entries.first().map(|entry| entry.stamp.get())
     }
 
     /// Time since which the partition has all messages, if older ones are deleted.
     pub(super) fn cut_at(&self, partition: Partition) -> Option<u64> {
         let (first, _) = self.bounds(partition);
         (first > 0).then(|| self.time_before(partition, first))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_log::{
+        Body, BootEpoch, Config, Effects, GroupSpec, MemoryStore, NodeId, Proposal, ReplicaId, Sequence,
+        Startup,
+    };
+
+    use super::*;
+    use crate::message::{EntryFlags, assemble};
+    use crate::sys_topics::Value;
+
+    /// A log with an entry for each time. Its first message goes to `a/rare`, and `count - 1` others go to `a/b`.
+    fn log(times: impl Iterator<Item = u64>, count: u32) -> PartitionReader {
+        let (group, replica, node) = (Partition::new(0).group(), ReplicaId::new(1), NodeId::new(1));
+        let spec = GroupSpec { id: group, history: true, replica, voters: vec![(replica, node)] };
+        let mut startup =
+            Startup::new(Arc::new(MemoryStore::new()), Config::default(), 1, vec![spec]).unwrap();
+        startup.state(group, &mut |_, _| {}).unwrap();
+        while startup.replay(group, 1_000).unwrap().is_some() {}
+        let (mut engine, mut records) = (startup.start(std::time::Duration::ZERO).unwrap(), Vec::new());
+        for topic in (0..count).map(|at| if at == 0 { "a/rare" } else { "a/b" }) {
+            Value { topic: topic.to_owned(), text: String::new(), fixed: false }
+                .record()
+                .encode(&mut records);
+        }
+        for (seq, time) in (1..).zip(times.map(Some).chain([None])) {
+            while engine.is_busy() {
+                let mut effects = Effects::default();
+                engine.collect(&mut effects).unwrap();
+                engine.commit(&mut effects).unwrap();
+            }
+            let Some(stamp) = time.map(Stamp::new) else { break };
+            let body = Body::Records { count, bytes: assemble(EntryFlags::default(), &[], &records).into() };
+            engine
+                .propose(Proposal {
+                    group,
+                    node,
+                    boot: BootEpoch::new(1),
+                    seq: Sequence::new(seq),
+                    body,
+                    stamp,
+                })
+                .unwrap();
+        }
+        PartitionReader::new(engine.reader(), 1)
+    }
+
+    #[test]
+    fn a_read_scans_the_index_of_one_segment_and_the_next_read_does_not_scan_it_again() {
+        let (mut reader, partition) = (log(1..=256, 512), Partition::new(0));
+        (0..2).for_each(|_| reader.index.build_next(partition).unwrap());
+        let mut read = |topics, from| {
+            let (filter, after) = (&HistoryFilter::topics(topics), HistoryPosition::default());
+            let question = PartitionQuestion {
+                partition,
+                from,
+                below: first_of(2),
+                after,
+                filter,
+                messages_max: 1,
+                bytes_max: 1,
+            };
+            let answer = reader.read(&question).unwrap();
+            (answer.next, answer.bytes / SCAN_BYTES)
+        };
+        assert_eq!([read("+/rare", 0), read("+/rare", 1)], [(1, 1), (513, 0)]);
+        assert_eq!(read("+/none", 0), (first_of(1), 1));
+    }
+
+    #[test]
+    fn the_messages_of_a_quiet_partition_count_in_the_steps_in_which_they_came() {
+        let reader = log([1_000, 1_001, 1_002, 4_000].into_iter(), 2);
+        let times = [1_000, 2_000, 3_000, 4_000, u64::MAX];
+        assert_eq!(reader.offsets_at(Partition::new(0), &times, 1_000, &mut 9_000), [0, 6, 6, 6, 8]);
+        assert_eq!(reader.first_time(Partition::new(0)), Some(1_000));
     }
 }

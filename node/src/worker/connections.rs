@@ -88,6 +88,11 @@ impl Connections {
         self.slots.iter().map(|(slot, conn)| (conn.key(u32::try_from(slot).expect("inserted as u32")), conn))
     }
 
+    /// A number above all slots in use.
+    pub(super) fn slot_bound(&self) -> usize {
+        self.slots.capacity()
+    }
+
     /// The connection with this key, if it still exists.
     #[inline]
     pub(super) fn get(&mut self, key: ConnectionKey) -> Option<&mut Conn> {

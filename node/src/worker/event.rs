@@ -64,6 +64,7 @@ impl Worker {
             }
             Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
             Event::Connections(question) => status::read_connections(conns, tails, &question),
+            Event::SlowConsumers(search) => status::find_slow_consumers(conns, tails, &search),
             Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
             Event::ChangeSubscription(key, change) => {
                 change_subscription(conns, delivery, &mut self.requests, key, *change)

@@ -6,9 +6,12 @@ use super::connections::Connections;
 use super::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
 use super::watchers;
-use crate::admin::{Connection, ConnectionStatus, CursorSubscription, SessionCursor, Subscription};
+use crate::admin::{
+    Connection, ConnectionStatus, CursorSubscription, SessionCursor, SlowConsumerSearch, Subscription,
+};
 use crate::channel::{ConnectionKey, CountSubscribers, ReadConnections, ReadSubscriptions};
 use crate::session::Session;
+use crate::state::session::SLOW_BEHIND;
 use crate::topic_rates::UNCOUNTED;
 
 /// Subscriptions that are read for one answer to the admin API. Those of the last session are completed.
@@ -60,6 +63,25 @@ pub(super) fn read_connections(conns: &mut Connections, tails: &Tails, question:
     }
 }
 
+/// Finds slow consumers whose sessions end with their connections. No session group knows their cursors.
+pub(super) fn find_slow_consumers(conns: &mut Connections, tails: &Tails, search: &SlowConsumerSearch) {
+    if search.slots.start as usize >= conns.slot_bound() {
+        return;
+    }
+    let slow = search.slots.clone().filter_map(|slot| {
+        let session = conns.session_at(slot)?;
+        (session.lifetime.expiry == 0 && behind(session, tails) > SLOW_BEHIND)
+            .then(|| session.client_id.to_string())
+    });
+    // The receiver may have given up.
+    let _ = search.found.send(slow.collect());
+}
+
+/// Messages after the cursor of a session, whether they match or not.
+fn behind(session: &Session, tails: &Tails) -> u64 {
+    session.outbound.lags.iter().map(|lag| tails.next(lag.partition).saturating_sub(lag.next)).sum()
+}
+
 fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<ConnectionStatus> {
     let (settings, limits) = (Arc::clone(&conns.env.settings), conns.env.context.shared.limits().get());
     let conn = conns.get(key)?;
@@ -74,7 +96,7 @@ fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<
         delivered,
         subscriptions: session.subscriptions.iter().flatten().count() as u64,
         inflight: outbound.in_flight() as u64,
-        behind: outbound.lags.iter().map(|lag| tails.next(lag.partition).saturating_sub(lag.next)).sum(),
+        behind: behind(session, tails),
         cursor: None,
         connection: Connection {
             listener: listener.cloned(),

@@ -220,10 +220,10 @@ def test_every_node_knows_the_window_the_events_and_the_backlog_of_a_client(node
     def falls_behind(node):
         publisher.publish("kelp/a")
         found = [one["subject"] for one in ask(node, "health")["findings"] if one["code"] == "client_behind"]
-        return "diver" in found, ask(node, "clients/diver/rates")["sentence"].endswith("so it falls further behind.")
+        return sorted(found), ask(node, "clients/diver/rates")["sentence"].endswith("so it falls further behind.")
 
     for node in left:
-        becomes(lambda: falls_behind(node), (True, True))
+        becomes(lambda: falls_behind(node), (["clean", "diver"], True))
 
 
 def test_a_trace_knows_replays_shared_subscriptions_rights_and_clean_sessions(nodes, client):
@@ -295,6 +295,22 @@ def test_nobody_can_invent_a_position(own, client):
         assert reader.message().properties == [kept, (0x26, (POSITION, position.encode()))]
 
 
+def test_a_publish_through_the_api_has_the_limits_of_a_client(tmp_path):
+    node = Broker(tmp_path, config='[mqtt]\nretained_available = false\ntopic_levels_max = 3\npacket_bytes_max = "4KiB"\nconnect_bytes_max = "4KiB"\n')
+    node.start()
+    try:
+        for wrong in [{"retain": True}, {"topic": "a/b/c/d"}, {"payload": "x" * 5_000}, {"response_topic": "#"}]:
+            assert call(node, "publish", {"topic": "t", **wrong})[0] == 400, wrong
+        properties = {"is_text": True, "response_topic": "back", "correlation_data": "AAE="}
+        assert call(node, "publish", {"topic": "a/b/c", **properties})[0] == 204
+        (place,) = rows("partition", "offset")(ask(node, "messages"))
+        assert properties.items() <= ask(node, "messages/%d/%d" % place)["properties"].items()
+        density = ask(node, "messages/density?step=auto")
+        assert density["step_seconds"] <= 10 and sum(step["messages"] for step in density["items"]) == 1
+    finally:
+        node.stop()
+
+
 def test_a_replay_gets_on_although_the_first_entries_are_more_than_a_page_may_read(own, client):
     publisher = client(own, "publisher")
     for number in range(48):
@@ -324,7 +340,7 @@ def test_a_certificate_that_ends_soon_needs_attention(tmp_path):
     cert, key = tmp_path / "short.pem", tmp_path / "short.key"
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "6", "-subj", "/CN=x", "-addext",
                     "subjectAltName=DNS:x", "-out", cert, "-keyout", key], check=True, capture_output=True)
-    node = Broker(tmp_path, config=f'listeners.mqtts = "127.0.0.1:0"\ntls.cert = "{cert}"\ntls.key = "{key}"\n')
+    node = Broker(tmp_path, config=f'listeners.mqtts = "127.0.0.1:0"\ntls.cert = ["{cert}"]\ntls.key = ["{key}"]\n')
     node.start()
     try:
         becomes(lambda: "The certificate short.pem of node 1 ends in 5 days." in holdfast("status", "--http", node.http), True)

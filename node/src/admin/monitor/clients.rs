@@ -77,6 +77,10 @@ impl ClientRates {
     pub(crate) fn sample(&mut self, now: u64, client: &Client, local: Option<&ConnectionStatus>) {
         let series = self.clients.entry(client.client_id.clone()).or_default();
         let number = narrow(now / STEP);
+        if series.steps.back().is_some_and(|last| last.number >= number) {
+            // A later sample has overtaken this one.
+            return;
+        }
         let continues = series.steps.back().is_some_and(|last| last.number + 1 == number);
         let before = std::mem::replace(&mut series.delivered, local.map(|one| (one.epoch, one.delivered)));
         let delivered = match local {

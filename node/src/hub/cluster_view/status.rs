@@ -35,6 +35,13 @@ impl ClusterView<'_> {
             StatusQuery::Share { share, message, reply } => {
                 let _ = reply.send(trace::share(self.groups, &share, message));
             }
+            StatusQuery::SlowConsumers(search) => {
+                if self.groups.leaders.shared().totals().unrecorded_subscriptions() > 0 {
+                    workers
+                        .numbers()
+                        .for_each(|worker| workers.send_now(worker, Event::SlowConsumers(search.clone())));
+                }
+            }
             StatusQuery::Connections { client_ids, cursor, found } => {
                 let owners = client_ids.iter().filter_map(|client_id| record(client_id)?.core.owner);
                 let mut asked: BTreeMap<u32, Vec<ConnectionKey>> = BTreeMap::new();

@@ -125,3 +125,15 @@ fn the_table_comes_back_from_its_rows_and_the_audit_names_no_secrets() {
     assert!(!format!("{:?}", again.audit).contains("secret"));
     assert!(!AccessTable::default().load(&[ROW, 99, b'a'], &[]), "a kind of a later version");
 }
+
+#[test]
+fn records_of_actions_push_out_no_records_of_changes() {
+    let mut table = AccessTable::default();
+    for version in 1..=AUDIT_MAX as u64 + 9 {
+        let actions = Vec::from_iter((version > 1).then(|| AuditedAction::new("publish", "t", None)));
+        let op = AccessOp { actions, ..op(Vec::new()) };
+        table.apply(OperationTime { version, stamp: version }, &op, &mut Changes::default());
+    }
+    let oldest: Vec<u64> = table.audit(11).map(|(version, _)| version).collect();
+    assert_eq!(oldest, [10, 1]);
+}
