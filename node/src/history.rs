@@ -281,6 +281,8 @@ impl LoggedMessage {
 pub struct HistoryPage {
     /// The messages.
     pub messages: Vec<LoggedMessage>,
+    /// Messages after the cursor that retention had removed, whether they match or not.
+    pub removed: u64,
     /// Where the next page begins; `None`: there are no more messages.
     pub next: Option<HistoryCursor>,
     /// All messages before this time were looked at, ms since 1970. `None`: all messages.

@@ -6,6 +6,7 @@ use std::ops::Bound;
 
 use foldhash::fast::RandomState;
 use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
 
 use crate::topic::matches_filter;
 
@@ -19,6 +20,10 @@ const NAMES_MAX: usize = 16 << 20;
 const IDLE_MAX: u32 = 360;
 /// Levels of an answer that is ordered by rate.
 const RANKED_MAX: usize = 1_000;
+/// Bytes of names after which such an answer has no more levels than its page.
+const RANKED_BYTES: usize = 64 << 10;
+/// Hashes of a level. Up to so many topics are counted exactly over several nodes.
+const HASHES_MAX: usize = 64;
 
 /// Stands for a number of subscribers that would take too long to count. A sum with it is larger.
 pub const UNCOUNTED: u64 = 1 << 48;
@@ -128,6 +133,8 @@ pub struct TopicLevel {
     pub bytes: u64,
     /// Number of topics.
     pub topics: u64,
+    /// The lowest hashes of their names in rising order (a bottom-k sketch). They show how far the topics of two nodes overlap.
+    pub hashes: Vec<u32>,
     /// Group time of the last message, ms since 1970.
     pub time: u64,
     /// Beginning of the last payload to this very topic. `None`: there are only topics below.
@@ -139,12 +146,29 @@ impl TopicLevel {
     pub fn add(&mut self, other: Self) {
         self.messages += other.messages;
         self.bytes += other.bytes;
-        self.topics = self.topics.max(other.topics);
+        let mut all = [&self.hashes[..], &other.hashes].concat();
+        keep_lowest(&mut all);
+        let common =
+            all.iter().filter(|hash| self.hashes.contains(hash) && other.hashes.contains(hash)).count();
+        // The size of the union is the sum of both sizes, divided by 1 plus their Jaccard index.
+        let union = (self.topics + other.topics) * all.len() as u64 / (all.len() + common).max(1) as u64;
+        (self.topics, self.hashes) = (union.max(self.topics).max(other.topics), all);
         if other.time > self.time || self.value.is_none() {
             self.value = other.value.or(self.value.take());
         }
         self.time = self.time.max(other.time);
     }
+}
+
+fn keep_lowest(hashes: &mut Vec<u32>) {
+    hashes.sort_unstable();
+    hashes.dedup();
+    hashes.truncate(HASHES_MAX);
+}
+
+/// Hash of a topic, which is the same on every node.
+fn hash(topic: &str) -> u32 {
+    (SipHasher13::new().hash(topic.as_bytes()) >> 32) as u32
 }
 
 /// Puts levels in an order.
@@ -175,6 +199,7 @@ struct TopicRate {
     current: TopicCount,
     /// Complete intervals without a message.
     idle: u32,
+    hash: u32,
 }
 
 impl TopicRate {
@@ -228,9 +253,17 @@ impl<'a> LevelSum<'a> {
         is_same
     }
 
-    fn level(&self) -> TopicLevel {
+    fn level(&self, hashes: Vec<u32>) -> TopicLevel {
         let Self { name, messages, bytes, topics, time, value } = *self;
-        TopicLevel { name: name.to_owned(), messages, bytes, topics, time, value: value.map(<[u8]>::to_vec) }
+        TopicLevel {
+            name: name.to_owned(),
+            hashes,
+            messages,
+            bytes,
+            topics,
+            time,
+            value: value.map(<[u8]>::to_vec),
+        }
     }
 }
 
@@ -250,7 +283,8 @@ impl TopicRates {
                 self.others.add(count);
             } else {
                 self.names += topic.len();
-                self.topics.entry(topic).or_default().add(count);
+                let new = TopicRate { hash: hash(&topic), ..TopicRate::default() };
+                self.topics.entry(topic).or_insert(new).add(count);
             }
         }
     }
@@ -303,10 +337,15 @@ impl TopicRates {
             TopicOrder::Bytes => levels.sort_by_key(|level| std::cmp::Reverse(level.bytes)),
         }
         let limit = if question.order == TopicOrder::Name { question.limit } else { RANKED_MAX };
+        let mut bytes = 0;
+        let shown = levels.iter().take(limit).enumerate().take_while(|(at, level)| {
+            bytes += level.name.len();
+            *at < question.limit || bytes < RANKED_BYTES
+        });
         TopicsAnswer {
             count: levels.len(),
-            levels: levels.iter().take(limit).map(LevelSum::level).collect(),
-            others: LevelSum::of("", &self.others, false).level(),
+            levels: shown.map(|(_, sum)| sum.level(self.hashes(&format!("{above}{}", sum.name)))).collect(),
+            others: LevelSum::of("", &self.others, false).level(Vec::new()),
         }
     }
 
@@ -325,6 +364,15 @@ impl TopicRates {
             })
         };
         filters.iter().map(count).collect()
+    }
+
+    /// The lowest hashes of the topics at and below a level.
+    fn hashes(&self, level: &str) -> Vec<u32> {
+        let below = format!("{level}/");
+        let rates = self.with_prefix(&below).map(|(_, rate)| rate).chain(self.topics.get(level));
+        let mut hashes = rates.map(|rate| rate.hash).collect();
+        keep_lowest(&mut hashes);
+        hashes
     }
 
     fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a TopicRate)> {

@@ -127,7 +127,7 @@ fn a_full_file_system_is_refused_before_it_is_full_and_recovers_without_a_restar
     let home = Home::new();
     let Some(disk) = SmallDisk::mount(&home.data()) else { return };
     // What the store needs to write its memory out, and to begin the next write-ahead log, must fit the reserve.
-    home.configure("[storage]\nreserve_bytes = \"160MiB\"\n");
+    home.configure("[storage]\nreserve_bytes = \"160MiB\"\n[retention]\nnode_bytes = \"1GiB\"\n");
     let mut node = home.start();
     let ballast = disk.0.join("ballast");
     std::fs::write(&ballast, vec![1; 504 * 1024 * 1024]).expect("there is room");

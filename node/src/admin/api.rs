@@ -223,7 +223,8 @@ struct RetainedQuery {
 async fn retained(State(setup): Shared, url: Url<RetainedQuery>) -> Answer<PageAnswer<Retained>> {
     let RetainedQuery { limit, cursor, filter } = checked(url)?;
     let page = PageQuery::new(limit, cursor.as_deref())?;
-    paged(setup.page(page, |page, reply| Query::Retained { filter: filter.clone(), page, reply }).await?)
+    let query = |page, reply| Query::Retained { filter: filter.clone(), page, reply };
+    paged(setup.page_of_large_items(page, |one: &Retained| one.payload.0.len(), query).await?)
 }
 
 async fn openapi() -> Response {

@@ -11,6 +11,8 @@ use super::problem::Problem;
 /// Maximum number of answers for one page. A filter that matches little leads to a page with few or no items, and a
 /// cursor.
 const ANSWERS_MAX: usize = 16;
+/// Bytes of large items after which a page asks no more.
+const BYTES_MAX: usize = 1 << 20;
 
 impl Setup {
     /// Sends queries until the page is full, the list ends, or half of the time limit has passed. `None` if the
@@ -20,7 +22,17 @@ impl Setup {
     /// [`Problem`] with status 503 if the broker is stopping or does not answer in time.
     pub(super) async fn page<T, R: Into<Option<Page<T>>>>(
         &self,
+        wanted: PageQuery,
+        query: impl Fn(PageQuery, oneshot::Sender<R>) -> Query,
+    ) -> Result<Option<Page<T>>, Problem> {
+        self.page_of_large_items(wanted, |_| 0, query).await
+    }
+
+    /// Like [`Setup::page`]; the page also ends when the `bytes` of its items add up to a megabyte.
+    pub(super) async fn page_of_large_items<T, R: Into<Option<Page<T>>>>(
+        &self,
         mut wanted: PageQuery,
+        bytes: fn(&T) -> usize,
         query: impl Fn(PageQuery, oneshot::Sender<R>) -> Query,
     ) -> Result<Option<Page<T>>, Problem> {
         let began = Instant::now();
@@ -31,7 +43,8 @@ impl Setup {
             wanted.limit -= page.items.len().min(wanted.limit);
             items.extend(page.items);
             wanted.after = page.next;
-            if wanted.after.is_none() || wanted.limit == 0 || began.elapsed() > self.answer_max / 2 {
+            let is_full = wanted.limit == 0 || items.iter().map(bytes).sum::<usize>() >= BYTES_MAX;
+            if wanted.after.is_none() || is_full || began.elapsed() > self.answer_max / 2 {
                 break;
             }
         }

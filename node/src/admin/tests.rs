@@ -247,6 +247,7 @@ fn read(request: HistoryRequest) {
         HistoryRequest::Page(_, reply) => reply(Ok(HistoryPage {
             messages: vec![message],
             next: Some(HistoryPosition::default().into()),
+            removed: 0,
             looked_until: Some(1),
             complete_since: Some(1),
         })),

@@ -123,7 +123,8 @@ impl DiskSpace {
 
 /// A tenth of the disk, and at most half of the space that the store can get: history must not make the node refuse messages.
 fn default_retention_bytes(usage: DiskUsage, limits: &StorageLimits) -> u64 {
-    let on_disk = usage.used.saturating_add(usage.free).saturating_sub(limits.reserve_bytes);
+    // If even an empty store leaves less than the reserve, removing history does not help.
+    let on_disk = usage.used.saturating_add(usage.free).checked_sub(limits.reserve_bytes).unwrap_or(u64::MAX);
     let room = if limits.store_bytes_max > 0 { on_disk.min(limits.store_bytes_max) } else { on_disk };
     (usage.total / 10).min(room / 2).max(RETENTION_BYTES_MIN)
 }

@@ -400,8 +400,8 @@ mod tests {
             matches!(decode(status.clone()), Ok(AppFrame::Message(PeerMessageKind::NodeStatus(status))) if status.wall == 300)
         );
         assert!(matches!(decode(status.slice(..status.len() - 1)), Err(AppFrameError::Message)));
-        // Field 31 of a message, and an unknown kind of frame.
-        assert!(matches!(decode(Bytes::from_static(&[MESSAGE, 0xfa, 0x01, 0x00])), Ok(AppFrame::Unknown)));
+        // Field 2047 of a message, and an unknown kind of frame.
+        assert!(matches!(decode(Bytes::from_static(&[MESSAGE, 0xfa, 0x7f, 0x00])), Ok(AppFrame::Unknown)));
         assert!(matches!(decode(Bytes::from_static(&[0x7f, 1, 2])), Ok(AppFrame::Unknown)));
         assert!(matches!(decode(Bytes::new()), Err(AppFrameError::Message)));
     }

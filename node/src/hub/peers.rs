@@ -195,7 +195,9 @@ impl Peers {
     /// [`SendError`] if the node is not connected or its queue is full. Most callers ignore it: their timeouts cover
     /// lost messages.
     pub(super) fn send(&mut self, to: NodeId, message: PeerMessageKind) -> Result<(), SendError> {
-        self.net.send(to, Lane::Rpc, &Frame::App(message.into_bytes()))
+        // Documents of the admin API may be large, and proposals must not wait behind them.
+        let is_document = matches!(message, PeerMessageKind::Question(_) | PeerMessageKind::Answer(_));
+        self.net.send(to, if is_document { Lane::Feed } else { Lane::Rpc }, &Frame::App(message.into_bytes()))
     }
 
     /// Sends a frame on the lane of proposals and answers.

@@ -25,6 +25,12 @@ pub(super) struct Merge {
     partitions: Vec<PartitionHead>,
     /// Position of the next message of each partition, or a position before it if that is not read yet.
     order: BinaryHeap<Reverse<(HistoryPosition, usize)>>,
+    draft: PageDraft,
+}
+
+/// The page so far, and what it has cost.
+#[derive(Default)]
+struct PageDraft {
     page: HistoryPage,
     message_bytes: usize,
     read_bytes: u64,
@@ -32,6 +38,15 @@ pub(super) struct Merge {
     began: Duration,
     /// Whether the next page would begin behind this one. Until then no bound ends it, or its reader would never get on.
     has_advanced: bool,
+}
+
+impl PageDraft {
+    /// Whether a bound of the query ends the page. `must_read`: the next message is not read yet.
+    fn is_complete(&self, query: &HistoryQuery, must_read: bool, now: Duration) -> bool {
+        let is_full = self.page.messages.len() >= query.messages_max || self.message_bytes >= query.bytes_max;
+        let is_late = self.read_bytes >= READ_MIN && now - self.began >= query.time_max;
+        is_full || must_read && self.has_advanced && (is_late || self.read_bytes >= query.read_max)
+    }
 }
 
 /// The next messages of a partition.
@@ -97,16 +112,10 @@ impl Merge {
         let order = partitions.iter().enumerate();
         let order = order.filter_map(|(at, head)| Some(Reverse((head.position()?, at)))).collect();
         let complete_since = route.all_partitions().filter_map(|partition| reader.cut_at(partition)).max();
-        Ok(Self {
-            partitions,
-            order,
-            page: HistoryPage { complete_since, ..HistoryPage::default() },
-            message_bytes: 0,
-            read_bytes: 0,
-            began: now,
-            has_advanced: false,
-            query,
-        })
+        let asked = partitions.iter().zip(&query.from.next);
+        let removed = asked.map(|(head, asked)| head.next.min(head.below).saturating_sub(*asked)).sum();
+        let page = HistoryPage { complete_since, removed, ..HistoryPage::default() };
+        Ok(Self { partitions, order, draft: PageDraft { page, began: now, ..PageDraft::default() }, query })
     }
 
     /// Takes the messages that are read, and reads once more. Returns the page when it is complete.
@@ -119,17 +128,11 @@ impl Merge {
         now: Duration,
     ) -> Result<Option<HistoryPage>, ReadError> {
         while let Some(Reverse((position, at))) = self.order.pop() {
-            self.page.looked_until = Some(position.time);
+            self.draft.page.looked_until = Some(position.time);
             if position.time > self.query.until {
                 continue;
             }
-            let is_full = self.page.messages.len() >= self.query.messages_max
-                || self.message_bytes >= self.query.bytes_max;
-            let is_late = self.read_bytes >= READ_MIN && now - self.began >= self.query.time_max;
-            let must_read = self.partitions[at].messages.is_empty();
-            if is_full
-                || must_read && self.has_advanced && (is_late || self.read_bytes >= self.query.read_max)
-            {
+            if self.draft.is_complete(&self.query, self.partitions[at].messages.is_empty(), now) {
                 return Ok(Some(self.finish(true)));
             }
             let head = &mut self.partitions[at];
@@ -138,11 +141,11 @@ impl Merge {
                 return Ok(None);
             };
             self.order.extend(head.position().map(|next| Reverse((next, at))));
-            self.message_bytes += message.record.len();
-            self.page.messages.push(message);
-            self.has_advanced = true;
+            self.draft.message_bytes += message.record.len();
+            self.draft.page.messages.push(message);
+            self.draft.has_advanced = true;
         }
-        self.page.looked_until = None;
+        self.draft.page.looked_until = None;
         Ok(Some(self.finish(false)))
     }
 
@@ -159,18 +162,19 @@ impl Merge {
             below: head.below,
             after: self.query.from.after,
             filter: &self.query.filter,
-            messages_max: self.query.messages_max - self.page.messages.len(),
+            messages_max: self.query.messages_max - self.draft.page.messages.len(),
             bytes_max: head.bytes,
         })?;
         head.missed = if answer.next > head.next { 0 } else { head.missed + 1 };
         if head.missed > MISSED_MAX {
             (head.below, head.missed) = (head.next, 0);
         }
-        self.has_advanced |= answer.messages.is_empty() && answer.next > head.next;
+        self.draft.has_advanced |= answer.messages.is_empty() && answer.next > head.next;
         head.bytes = (head.bytes * 4).min(NEXT_BYTES_MAX);
         (head.next, head.time) = (answer.next, answer.time);
+        self.draft.page.removed += answer.removed;
         head.messages = answer.messages.into();
-        self.read_bytes += answer.bytes;
+        self.draft.read_bytes += answer.bytes;
         self.order.extend(head.position().map(|next| Reverse((next, at))));
         Ok(())
     }
@@ -179,7 +183,7 @@ impl Merge {
     fn finish(&mut self, continues: bool) -> HistoryPage {
         let next = self.partitions.iter().map(PartitionHead::resume_at).collect();
         let after = self.query.from.after;
-        self.page.next = continues.then_some(HistoryCursor { after, next });
-        std::mem::take(&mut self.page)
+        self.draft.page.next = continues.then_some(HistoryCursor { after, next });
+        std::mem::take(&mut self.draft.page)
     }
 }

@@ -64,6 +64,8 @@ pub(super) struct PartitionAnswer {
     pub(super) next: u64,
     /// No message from `next` on is older than this time, ms since 1970.
     pub(super) time: u64,
+    /// Messages that retention had removed.
+    pub(super) removed: u64,
     /// Bytes that were read.
     pub(super) bytes: u64,
 }
@@ -196,8 +198,13 @@ impl PartitionReader {
                 }
                 Ok(!entries.is_empty())
             }
-            // These messages are deleted or lost.
-            Err(ReadError::Truncated { first: next } | ReadError::Lost { next }) => {
+            Err(ReadError::Truncated { first }) => {
+                answer.removed += first.get().min(question.below).saturating_sub(answer.next);
+                answer.next = first.get();
+                Ok(true)
+            }
+            // No replica can read these messages.
+            Err(ReadError::Lost { next }) => {
                 answer.next = next.get();
                 Ok(true)
             }

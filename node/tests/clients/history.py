@@ -1,5 +1,6 @@
 """What was sent, who is behind and why: asked of three nodes, of which one is killed in between."""
 
+import contextlib
 import json
 import pathlib
 import re
@@ -282,6 +283,42 @@ def test_a_trace_knows_replays_shared_subscriptions_rights_and_clean_sessions(no
                [("reset", "$share/idle/kelp/a"), ("publish", "kelp/live")])
 
 
+def test_a_topic_counts_once_on_however_many_nodes_it_is_published(nodes, client):
+    for number, node in enumerate(nodes):
+        few = [f"kelp/few/{at}" for at in range(5 * number, 5 * number + 10)]
+        store(client(node, f"publisher {number}"), few + [f"kelp/{level}/{at}" for level in (f"own/{number}", "same") for at in range(300)])
+    everywhere(nodes, "topics?under=kelp/", rows("name", "topics"), [("few", 20), ("own", 900), ("same", 300)])
+
+
+def test_retention_waits_for_the_replay_of_a_lasting_session_and_ends_that_of_a_clean_one(tmp_path, client):
+    node = Broker(tmp_path, config='partitions = 2\nretention.node_bytes = "1MiB"\n')
+    node.start()
+    try:
+        publisher = client(node, "publisher")
+        store(publisher, [f"t/{number}" for number in range(20)])
+        topics = dict(rows("partition", "topic")(ask(node, "messages")))
+        # This session holds the log until both replays have begun.
+        client(node, "holder", clean=False).subscribe("#", 1).close()
+        for number in range(100):
+            publisher.publish(topics[number % 2], bytes(40_000))
+        first = pair("holdfast-from", "first")
+        lasting = client(node, "lasting", clean=False, props=mqtt.HOUR + TWO_AT_A_TIME).subscribe(topics[0], 1, props=first)
+        clean = client(node, "clean", props=TWO_AT_A_TIME).subscribe(topics[1], 1, props=first)
+        lasting.close()
+        received = clean.receive()
+        client(node, "holder")
+        everywhere([node], "cluster", lambda view: [one["first_offset"] > 30 for one in view["partitions"]], [False, True])
+        while received[0] == mqtt.PUBLISH:
+            with contextlib.suppress(ConnectionError):
+                clean.acknowledge(mqtt.PUBACK, mqtt.message(*received[1:], 5).packet_id)
+            received = clean.receive()
+        assert (received[0], received[2][0]) == (mqtt.DISCONNECT, 0x97)
+        lasting = client(node, "lasting", clean=False)
+        assert [len(lasting.message().payload) for _ in range(51)] == [1] + [40_000] * 50
+    finally:
+        node.stop()
+
+
 def test_nobody_can_invent_a_position(own, client):
     forged = pair(POSITION, "1.2.3") + pair(POSITION + b"s", "stays")
     kept = (0x26, (POSITION + b"s", b"stays"))
@@ -314,8 +351,9 @@ def test_a_publish_through_the_api_has_the_limits_of_a_client(tmp_path):
 def test_a_replay_gets_on_although_the_first_entries_are_more_than_a_page_may_read(own, client):
     publisher = client(own, "publisher")
     for number in range(48):
-        publisher.publish(f"large/{number}", bytes(900_000))
-    reader = client(own, "reader").subscribe("large/+", props=pair("holdfast-from", "first"))
+        publisher.publish(f"large/{number}", bytes(900_000), retain=True)
+    assert len(ask(own, "retained")["items"]) == 2
+    reader = client(own, "reader").subscribe("large/+", 0x20, props=pair("holdfast-from", "first"))
     assert len({reader.message().topic for _ in range(48)}) == 48
     publisher.publish("small", b"needle")
     assert "needle" in holdfast("messages", "--contains", "needle", "--http", own.http)

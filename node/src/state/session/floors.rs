@@ -58,6 +58,13 @@ fn lower_for_session(group: &Sessions, record: &SessionRecord, route: Routing, f
     for flight in record.window.flights.iter().filter(|flight| flight.retained.is_none()) {
         lower_one(floors, flight.partition, flight.offset);
     }
+    // The position of a replay is a time and no offset, so its partitions stay whole until it ends.
+    for replay in record.window.retained_replays.iter().filter(|replay| !replay.log.is_empty()) {
+        let covers = route.covers(&replay.filter);
+        for partition in route.all_partitions().filter(|partition| covers.contains(*partition)) {
+            lower_one(floors, partition.get().into(), 0);
+        }
+    }
     // A shared subscription has a window of its own.
     for subscription in record.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
         let covers = route.covers(&subscription.filter);

@@ -70,7 +70,8 @@ pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
 /// A page of the log has arrived.
 ///
 /// # Errors
-/// The reason to close the connection if the log cannot be read here now. The client can ask again.
+/// The reason to close the connection if the log cannot be read here now, or retention has overtaken the replay.
+/// The client can ask again.
 pub(in crate::worker) fn log_page(conns: &mut Connections, answer: ReplayPage) -> Result<(), Close> {
     let ReplayPage { connection, tag, page } = answer;
     let Some(session) = conns.session(connection) else { return Ok(()) };
@@ -83,6 +84,12 @@ pub(in crate::worker) fn log_page(conns: &mut Connections, answer: ReplayPage) -
     match (page.next, &mut replay.log) {
         (Some(next), Some(log)) => log.next = next,
         _ => replay.next = None,
+    }
+    let is_durable = session.durable();
+    conns.env.counters.lost_to_retention(page.removed);
+    if page.removed > 0 && !is_durable {
+        // As for a session that lags: the client notices the gap, because its session ends.
+        return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
     }
     conns.schedule_catch_up(connection.slot);
     Ok(())
