@@ -3,6 +3,7 @@
 import argparse
 import pathlib
 import random
+import re
 import tempfile
 import time
 
@@ -62,6 +63,7 @@ def prepare(tab, farm, name):
         tab.click("Test the connection")
         tab.sees("It works")
         tab.row("line=417").click()
+        tab.sees("Attempts")
     elif name == "integration-settings":
         tab.click("Preview")
         tab.sees("match now")
@@ -97,7 +99,7 @@ def take_pictures(browser, farm, folder):
     tab.page.mouse.move(0, 0)
     tab.page.emulate_media(color_scheme="light")
     farm.nodes[1].kill()
-    tab.sees("down for 45 s")
+    tab.sees(re.compile(r"down for ([3-5]\d s|\d min)"))
     take("overview-node-lost")
     tab.page.set_viewport_size({"width": 390, "height": 844})
     take("phone")
@@ -107,9 +109,10 @@ def take_pictures(browser, farm, folder):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=60, help="of traffic before the pictures")
+    parser.add_argument("--rate", type=float, default=40, help="messages a second")
     parser.add_argument("--out", type=pathlib.Path, default=ROOT / "docs/console")
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, Farm(pathlib.Path(folder), lines=5, rate=40) as farm:
+    with tempfile.TemporaryDirectory() as folder, Farm(pathlib.Path(folder), lines=5, rate=args.rate) as farm:
         let_time_pass(farm, args.minutes)
         with chromium() as browser:
             take_pictures(browser, farm, args.out)

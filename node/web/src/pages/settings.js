@@ -37,9 +37,7 @@ const VIEWS = [
 function sentence({ nodes, items }) {
   const different = items.filter(differs).length;
   if (different) return `${count(different, 'setting differs', 'settings differ')} between the nodes.`;
-  return nodes.length > 1
-    ? 'The nodes agree, apart from their own addresses and paths.'
-    : 'Each value names its source, unless it is the default.';
+  return nodes.length > 1 ? 'The nodes agree, apart from their own addresses and paths.' : 'Each value names its source.';
 }
 
 export default function Settings({ query: { key: text = '', show = '' } }) {

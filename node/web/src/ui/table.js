@@ -55,7 +55,7 @@ export function Table({ label, columns: all, items, keyOf, isSelected, detail, r
   const columns = all.filter(Boolean);
   const body = useRef();
   const [first, end] = useWindow(body, rowHeight, Boolean(rowHeight)).map((index) => Math.min(index, items.length));
-  const isNearEnd = (items.length - end) * rowHeight < AHEAD_PX;
+  const isNearEnd = rowHeight ? (items.length - end) * rowHeight < AHEAD_PX : items.length < SPARE_ROWS;
   useEffect(() => void (isNearEnd && onNearEnd?.()), [isNearEnd, items]);
 
   const head = ({ title, width, kind }) =>
@@ -103,7 +103,12 @@ export function List({ list, empty, only, progress, keys, ...table }) {
     const items = only ? all.filter(only) : all;
     if (!items.length && !hasMore) return empty;
     return html`
-      <${Table} rowHeight=${table.detail ? undefined : 32} ...${table} items=${items} onNearEnd=${byButton ? null : list.more} />
+      <${Table}
+        rowHeight=${table.detail ? undefined : 32}
+        ...${table}
+        items=${items}
+        onNearEnd=${list.isPaused ? null : list.more}
+      />
       ${(hasMore || keys) &&
         html`<div class="foot row small soft">
           ${hasMore && (progress ?? (!byButton && 'More load as you scroll.'))}

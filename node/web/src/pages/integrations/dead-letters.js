@@ -4,6 +4,7 @@ import { get, path, send } from 'lib/api.js';
 import { capital, count, moment } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
+import { latest } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { fromBase64, preview } from 'lib/payload.js';
 import { needs } from 'ui/controls.js';
@@ -12,9 +13,8 @@ import { ActionError, Confirm, useAction } from 'ui/forms.js';
 import { Loaded, Notice } from 'ui/states.js';
 import { List } from 'ui/table.js';
 
-/** It loads again when `total`, the number of dead letters, changes. */
-export function DeadLetters({ name, total }) {
-  const list = useList('messages', { filter: `$dead_letter/${name}`, from: 'first' }, total);
+export function DeadLetters({ name }) {
+  const list = useList('messages', { filter: `$dead_letter/${name}`, from: 'first' }, latest.value);
   const [opened, setOpened] = useState(null);
   const [isAsked, setAsked] = useState(false);
   const [result, setResult] = useState(null);

@@ -28,7 +28,7 @@ const ERROR_COLUMNS = [
 
 function sentence({ state, reason, lag, rate, next_attempt: next }) {
   const behind = lag.messages ? `It is ${count(lag.messages, 'message')} behind in the log.` : 'Nothing waits for it.';
-  if (state === 'running') return `It delivers ${number(rate)} messages/s. ${behind}`;
+  if (state === 'running') return `It delivers ${count(rate, 'message')} a second. ${behind}`;
   if (state === 'paused') return `It sends nothing until it is resumed. ${behind}`;
   return html`
     <b>${capital(reason ?? 'no node runs it now')}.</b> ${behind} ${next && `The next attempt is at ${timeOfDay(next, 8)}.`}
@@ -66,7 +66,7 @@ export function Integration({ name }) {
             : html`<p class="soft">None.</p>`}
         </section>
         <${Trials} read=${() => ({ name })} />
-        <${Allowed} least="payloads"><${DeadLetters} name=${name} total=${status.messages.dead_letter} /><//>
+        <${Allowed} least="payloads"><${DeadLetters} name=${name} /><//>
       </div>
       <${Figures} settings=${settings} status=${status} onSkip=${() => setAsked({ action: 'skip', message: status.oldest })} />
     </div>

@@ -57,7 +57,7 @@ function Preview({ requests, matching: { qos0, qos1, qos2 } }) {
   return html`
     <p role="status">
       ${number(qos0 + qos1 + qos2)} messages/s match now, ${number(qos0)} of them with QoS 0.
-      ${requests.length ? ' The last ones would leave like this. Nothing was sent.' : ' No recent message matches.'}
+      ${requests.length ? ' The last ones would leave like this:' : ' No recent message matches.'}
     </p>
     <div>${requests.map(request)}</div>
   `;
