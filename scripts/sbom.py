@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Lists what the program consists of: a CycloneDX file of its components, and the texts of their licences.
 
-Only crates that are linked into the program count, and the C and C++ libraries inside some of them.
+Only crates that are linked into the program count, the C and C++ libraries inside some of them, and the
+JavaScript packages of the console.
 """
 import argparse
 import datetime
@@ -9,6 +10,7 @@ import json
 import pathlib
 import subprocess
 import tomllib
+import urllib.parse
 import uuid
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
@@ -18,7 +20,9 @@ BUNDLED = [
     ("libmimalloc-sys", "mimalloc", "MIT"),
     ("librocksdb-sys", "RocksDB", "Apache-2.0"),
     ("lz4-sys", "LZ4", "BSD-2-Clause"),
+    ("zstd-sys", "Zstandard", "BSD-3-Clause"),
 ]
+VENDOR = ROOT / "node/web/vendor"
 LICENSE_FILES = ("license*", "licence*", "copying*", "notice*", "copyright*")
 
 
@@ -56,6 +60,17 @@ def component(package, checksums):
     return entry | ({"components": inside} if inside else {})
 
 
+def console_packages():
+    """The JavaScript packages of the console. A package may have several files."""
+    return {file["name"]: file for file in json.loads((VENDOR / "manifest.json").read_text())}.values()
+
+
+def console_component(package):
+    purl = f"pkg:npm/{urllib.parse.quote(package['name'])}@{package['version']}"
+    return {"type": "library", "bom-ref": purl, "name": package["name"], "version": package["version"],
+            "licenses": [{"expression": package["license"]}], "purl": purl}
+
+
 def licence_texts(packages):
     """The licence files of all packages. Packages with the same text share it."""
     texts = {}
@@ -63,10 +78,13 @@ def licence_texts(packages):
         folder = pathlib.Path(package["manifest_path"]).parent
         files = [file for file in folder.rglob("*") if file.is_file() and "test" not in str(file.relative_to(folder))
                  and any(file.match(pattern) for pattern in LICENSE_FILES + tuple(map(str.upper, LICENSE_FILES)))
-                 and file.suffix.lower() in ("", ".md", ".txt", ".rst", ".lz4") and file.stat().st_size < 200_000]
+                 and file.suffix.lower() in ("", ".md", ".txt", ".rst", ".lz4", ".apache", ".leveldb") and file.stat().st_size < 200_000]
         for file in sorted(files):
             text = file.read_text(errors="replace").strip()
             texts.setdefault(text, []).append(f"{package['name']} {package['version']}")
+    for package in console_packages():
+        text = (VENDOR / package["license_file"]).read_text().strip()
+        texts.setdefault(text, []).append(f"{package['name']} {package['version']}")
     parts = []
     for text, names in sorted(texts.items(), key=lambda item: item[1]):
         parts.append("=" * 80 + "\n" + ", ".join(dict.fromkeys(names)) + "\n" + "=" * 80 + f"\n\n{text}\n")
@@ -90,7 +108,7 @@ def main():
         "serialNumber": f"urn:uuid:{uuid.uuid5(uuid.NAMESPACE_URL, f'holdfast {args.version} {args.target}')}",
         "version": 1,
         "metadata": {"timestamp": time.strftime("%Y-%m-%dT%H:%M:%SZ"), "component": own},
-        "components": [component(package, checksums) for package in packages],
+        "components": [component(package, checksums) for package in packages] + [*map(console_component, console_packages())],
     }
     pathlib.Path(args.sbom).write_text(json.dumps(sbom, indent=1) + "\n")
     others = [package for package in packages if package["source"]]
