@@ -47,11 +47,12 @@ fn root() -> PathBuf {
 
 /// Reads all text files below a directory, except build output and downloads.
 fn files(below: &Path, found: &mut Vec<Source>) {
-    const SKIPPED: [&str; 6] = ["target", ".git", ".venv", ".tools", "__pycache__", "node_modules"];
+    const SKIPPED: [&str; 5] = [".git", ".venv", ".tools", "__pycache__", "node_modules"];
     for entry in fs::read_dir(below).into_iter().flatten().flatten() {
         let path = entry.path();
         let name = entry.file_name().to_string_lossy().into_owned();
-        if SKIPPED.contains(&name.as_str()) || path.is_symlink() {
+        let is_build_output = name == "target" && below.join("Cargo.toml").exists();
+        if is_build_output || SKIPPED.contains(&name.as_str()) || path.is_symlink() {
             continue;
         }
         if path.is_dir() {

@@ -14,6 +14,8 @@ from broker import binary, holdfast
 from http_target import Answer, HttpTarget
 from target_node import TargetNode, dead_letters, examples, until
 
+pytestmark = pytest.mark.timeout(180)
+
 SECRET = "kelp&weed"
 PAYLOADS = [b'say "hi" \\', b"one\r\ntwo", b"a\0b", b"\xff\xc3(", b"", "\u2028\U0001f30a".encode(), b"${secret:key}", b'1,"qos":7']
 

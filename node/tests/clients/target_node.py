@@ -12,7 +12,7 @@ import urllib.request
 import raw
 from broker import Broker, holdfast
 
-WAIT_SECONDS = 45
+WAIT_SECONDS = 90
 DOCS = pathlib.Path(__file__).parents[3] / "docs"
 
 

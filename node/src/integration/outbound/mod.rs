@@ -23,7 +23,7 @@ use crate::shared_state::SharedState;
 use tls::TlsFiles;
 
 pub use addresses::AddressRules;
-pub use secret::{SecretName, SecretSource, SecretValue};
+pub use secret::{SecretName, SecretValue};
 pub use tls::{TlsSettings, connection_failure};
 
 /// Host and port of a target.
@@ -104,17 +104,6 @@ impl Outbound {
             .get(name)
             .map(|bytes| SecretValue(bytes.into()))
             .ok_or_else(|| Failure::misconfigured(missing()))
-    }
-
-    /// The present value of a secret.
-    ///
-    /// # Errors
-    /// As [`Outbound::secret`].
-    pub fn secret_from(&self, source: &SecretSource) -> Result<SecretValue, Failure> {
-        match source {
-            SecretSource::Inline(value) => Ok(value.clone()),
-            SecretSource::File(name) => self.secret(name),
-        }
     }
 
     /// A connector with TLS, or without it if `tls` is `None`. `timeout` limits each step of a connection.

@@ -1,12 +1,10 @@
-//! Secrets of integrations: files in `access.secrets_dir`, or texts in the settings.
+//! Secrets of integrations: files in `access.secrets_dir`, or sealed texts in the settings.
 
 use std::fmt;
 
-use serde::de::Error;
 use serde::{Deserialize, Serialize};
 
 use crate::access::check_secret_name;
-use crate::integration::failure::InvalidSetting;
 use crate::integration::sealing::SEALED_PREFIX;
 
 /// The name of a file in `access.secrets_dir`, or a sealed secret. It cannot lead out of that directory.
@@ -48,41 +46,5 @@ impl SecretValue {
 impl fmt::Debug for SecretValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("***")
-    }
-}
-
-impl<'de> Deserialize<'de> for SecretValue {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // The usual error would repeat the value.
-        let text =
-            String::deserialize(deserializer).map_err(|_| D::Error::custom("a secret must be a text"))?;
-        Ok(Self(text.into_bytes().into()))
-    }
-}
-
-/// The place of a secret: a setting such as `password`, or the file that `password_file` names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SecretSource {
-    /// The setting itself.
-    Inline(SecretValue),
-    /// A file.
-    File(SecretName),
-}
-
-impl SecretSource {
-    /// The one of the settings `field` and `field_file` that is set.
-    ///
-    /// # Errors
-    /// [`InvalidSetting`] if both are set, or neither.
-    pub fn one_of(
-        field: &str,
-        inline: &Option<SecretValue>,
-        file: &Option<SecretName>,
-    ) -> Result<Self, InvalidSetting> {
-        match (inline, file) {
-            (Some(value), None) => Ok(Self::Inline(value.clone())),
-            (None, Some(name)) => Ok(Self::File(name.clone())),
-            _ => Err(InvalidSetting::new(field, format!("set either it or `{field}_file`"))),
-        }
     }
 }

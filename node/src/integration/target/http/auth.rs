@@ -14,7 +14,7 @@ use super::pool::Pool;
 use super::status::failure_of;
 use super::url::{UrlTemplate, form_encoded, percent_encoded};
 use crate::integration::failure::{Failure, FailureKind, InvalidSetting};
-use crate::integration::outbound::{Outbound, SecretName, SecretSource, SecretValue, TlsSettings};
+use crate::integration::outbound::{Outbound, SecretName, SecretValue, TlsSettings};
 use crate::integration::target::batch::MaySend;
 
 /// Size of an answer with a token, at most.
@@ -24,8 +24,8 @@ const TOKEN_BYTES_MAX: usize = 64 * 1024;
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum AuthSettings {
-    Basic { user: String, password: Option<SecretValue>, password_file: Option<SecretName> },
-    Bearer { token: Option<SecretValue>, token_file: Option<SecretName> },
+    Basic { user: String, password_file: SecretName },
+    Bearer { token_file: SecretName },
     Oauth2(Box<OauthSettings>),
 }
 
@@ -35,8 +35,7 @@ pub(super) enum AuthSettings {
 pub(super) struct OauthSettings {
     token_url: String,
     client_id: String,
-    client_secret: Option<SecretValue>,
-    client_secret_file: Option<SecretName>,
+    client_secret_file: SecretName,
     scope: Option<String>,
     audience: Option<String>,
     /// Whether id and secret are in the body of the request instead of its header (RFC 6749, 2.3.1).
@@ -61,20 +60,14 @@ impl OauthSettings {
 }
 
 impl AuthSettings {
-    /// Checks the settings, and returns the place of their secret.
-    pub(super) fn check(&self) -> Result<SecretSource, InvalidSetting> {
+    /// Checks the settings, and returns the name of their secret.
+    pub(super) fn check(&self) -> Result<SecretName, InvalidSetting> {
         match self {
             Self::Basic { user, .. } if user.contains(':') => {
                 Err(InvalidSetting::new("auth.user", "it cannot contain a colon"))
             }
-            Self::Basic { password, password_file, .. } => {
-                SecretSource::one_of("auth.password", password, password_file)
-            }
-            Self::Bearer { token, token_file } => SecretSource::one_of("auth.token", token, token_file),
-            Self::Oauth2(own) => {
-                own.url()?;
-                SecretSource::one_of("auth.client_secret", &own.client_secret, &own.client_secret_file)
-            }
+            Self::Basic { password_file: name, .. } | Self::Bearer { token_file: name } => Ok(name.clone()),
+            Self::Oauth2(own) => own.url().map(|_| own.client_secret_file.clone()),
         }
     }
 }
@@ -88,7 +81,7 @@ enum Scheme {
 /// Makes the header `Authorization` of each request.
 pub(super) struct Authorizer {
     scheme: Scheme,
-    secret: SecretSource,
+    secret: SecretName,
     outbound: Outbound,
 }
 
@@ -121,7 +114,7 @@ impl Authorizer {
     }
 
     pub(super) fn secret(&self) -> Result<SecretValue, Failure> {
-        self.outbound.secret_from(&self.secret)
+        self.outbound.secret(&self.secret)
     }
 
     /// The value of the header.

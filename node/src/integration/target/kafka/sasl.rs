@@ -14,7 +14,7 @@ use super::connection::Connection;
 use super::errors::check_code;
 use crate::access::Mechanism;
 use crate::integration::failure::{Failure, InvalidSetting};
-use crate::integration::outbound::{Outbound, SecretName, SecretSource, SecretValue};
+use crate::integration::outbound::{Outbound, SecretName};
 
 /// The iteration counts that Kafka allows. Fewer weaken the proof, and more would hold up other integrations.
 const ITERATIONS: RangeInclusive<u32> = 4_096..=16_384;
@@ -25,8 +25,7 @@ const ITERATIONS: RangeInclusive<u32> = 4_096..=16_384;
 pub(super) struct SaslSettings {
     mechanism: String,
     user: String,
-    password: Option<SecretValue>,
-    password_file: Option<SecretName>,
+    password_file: SecretName,
 }
 
 /// Logs in on new connections.
@@ -34,7 +33,7 @@ pub(super) struct SaslLogin {
     /// `None`: PLAIN.
     scram: Option<Mechanism>,
     user: String,
-    password: SecretSource,
+    password: SecretName,
 }
 
 impl SaslLogin {
@@ -51,8 +50,7 @@ impl SaslLogin {
         if settings.user.is_empty() || settings.user.contains(char::is_control) {
             return Err(InvalidSetting::new("sasl.user", "it is empty or has a control character"));
         }
-        let password = SecretSource::one_of("sasl.password", &settings.password, &settings.password_file)?;
-        Ok(Self { scram, user: settings.user.clone(), password })
+        Ok(Self { scram, user: settings.user.clone(), password: settings.password_file.clone() })
     }
 
     pub(super) async fn log_in(
@@ -61,7 +59,7 @@ impl SaslLogin {
         outbound: &Outbound,
     ) -> Result<(), Failure> {
         let (password, name) =
-            (outbound.secret_from(&self.password)?, self.scram.map_or("PLAIN", Mechanism::name));
+            (outbound.secret(&self.password)?, self.scram.map_or("PLAIN", Mechanism::name));
         let answer = connection.call(&SaslHandshakeRequest::default().with_mechanism(name.into())).await?;
         check_code(answer.error_code, name)?;
         let Some(mechanism) = self.scram else {
