@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_codec::Limits;
+use holdfast_codec::{Limits, Side, Version, Violation, decode};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::ConnectionKey;
@@ -56,6 +56,13 @@ pub struct OpenedFeed {
     pub retain_available: bool,
     /// Subscriptions of a bridge at its target, as far as they are known.
     pub target: TargetSession,
+}
+
+impl OpenedFeed {
+    /// The reason why the session would close its connection for this packet; `None`: it accepts it.
+    pub fn violation(&self, packet: &[u8]) -> Option<Violation> {
+        decode(packet, Version::V5, Side::Server, &self.limits).err()
+    }
 }
 
 /// An unfinished message of an integration.

@@ -7,10 +7,10 @@ import socket
 import threading
 
 from broker import Broker
-from raw import Raw, block, packet
+from raw import SUBSCRIBE, Raw, block, packet
 
 WAIT_SECONDS = 45
-CONNECT, SUBSCRIBE, UNSUBSCRIBE, PINGREQ = 1, 8, 10, 12
+CONNECT, PINGREQ = 1, 12
 
 
 class Mosquitto(Broker):

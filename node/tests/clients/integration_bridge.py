@@ -8,11 +8,11 @@ import tomllib
 
 import pytest
 import raw as wire
-from bridge_target import PINGREQ, SUBSCRIBE, UNSUBSCRIBE, WAIT_SECONDS, Accepted, CuttingProxy, Mosquitto, StallingProxy
+from bridge_target import PINGREQ, WAIT_SECONDS, Accepted, CuttingProxy, Mosquitto, StallingProxy
 from broker import holdfast
 from cluster import Cluster
 from paho.mqtt.subscribeoptions import SubscribeOptions
-from raw import DISCONNECT, PUBACK, PUBCOMP, PUBREC, PUBREL, publish, string
+from raw import DISCONNECT, PUBACK, PUBCOMP, PUBREC, PUBREL, SUBSCRIBE, UNSUBSCRIBE, publish, string
 from target_node import TargetNode, dead_letters, examples, until
 
 ROUNDS = int(os.environ.get("BRIDGE_FAULTS", 4))
@@ -199,7 +199,7 @@ def test_a_quota_is_waited_for_and_a_refused_message_is_a_dead_letter(node, list
     target = Accepted(listener)
     for reason in [0x87, 0x90, 0x95, 0x99]:
         here.publish(name, str(reason), qos)
-        for answer in [0x97, 0x80, 0x80, reason] if reason == 0x87 else [reason]:
+        for answer in [0x97, 0x97, 0x97, 0x80, reason] if reason == 0x87 else [reason]:
             message = target.message()
             assert (message.payload.decode(), message.dup) == (str(reason), False)
             target.refuse(ack, message.packet_id, answer)
@@ -219,6 +219,18 @@ def test_messages_that_are_refused_for_no_clear_reason_stop_nothing(node, listen
         taken += [] if message.payload == b"bad" else [message.payload]
         target.refuse(PUBACK, message.packet_id, 0x80 if message.payload == b"bad" else 0)
     assert taken == [b"0", b"1"] and [letter()[0] for _ in range(3)] == [b"bad"] * 3
+
+
+def test_a_target_that_refuses_everything_for_a_while_costs_three_dead_letters_and_no_order(node, listener, name):
+    save(node, name, document(listener, [name], attempts_max=2, inflight_max=1))
+    target = Accepted(listener)
+    node.publish_all([(name, b"%d" % number) for number in range(8)])
+    for _ in range(15):
+        target.refuse(PUBACK, target.message().packet_id, 0x80)
+    for number in range(3, 8):
+        message = target.message()
+        assert int(message.payload) == number
+        target.acknowledge(PUBACK, message.packet_id)
 
 
 def test_a_target_that_answers_only_pings_is_left(node, listener, name):

@@ -6,6 +6,7 @@ import struct
 
 WAIT_SECONDS = 10
 CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP, SUBACK, UNSUBACK = 2, 3, 4, 5, 6, 7, 9, 11
+SUBSCRIBE, UNSUBSCRIBE = 8, 10
 PINGRESP, DISCONNECT, AUTH = 13, 14, 15
 HOUR = b"\x11\0\0\x0e\x10"  # Session Expiry Interval of 5.0
 
@@ -59,7 +60,7 @@ def unsubscribe(topic, packet_id=2, version=4):
 
 
 def acknowledge(kind, packet_id):
-    return packet(kind << 4 | (2 if kind == PUBREL else 0), struct.pack(">H", packet_id))
+    return packet(kind << 4 | (2 if kind in (PUBREL, SUBSCRIBE, UNSUBSCRIBE) else 0), struct.pack(">H", packet_id))
 
 
 PING = b"\xc0\0"

@@ -29,6 +29,13 @@ pub struct TargetLimits {
     pub keep_alive: u16,
 }
 
+impl TargetLimits {
+    /// The highest QoS up to `wanted` that the target accepts [MQTT-3.2.2-11].
+    pub fn limit_qos(&self, wanted: Qos) -> Qos {
+        wanted.min(self.qos_max)
+    }
+}
+
 /// An open connection to a target.
 pub struct TargetConnection<'a> {
     settings: &'a BridgeSettings,

@@ -2,7 +2,7 @@
 //! and the target gets the acknowledgement of that session: when the message is committed.
 
 use holdfast_codec::{
-    Ack, AckKind, PacketId, Publish, PublishHead, Qos, ReasonCode, Side, Version, decode, encode_publish,
+    Ack, AckKind, PacketId, Publish, PublishHead, Qos, ReasonCode, Version, encode_publish,
 };
 
 use super::effects::Effects;
@@ -63,9 +63,7 @@ impl<'a> Incoming<'a> {
                 let start = effects.to_session.len();
                 encode_publish(&mut effects.to_session, Version::V5, head, publish.payload);
                 // A packet beyond the limits of this node would close the session, again after each reconnect.
-                let Some(violation) =
-                    decode(&effects.to_session[start..], Version::V5, Side::Server, &self.local.limits).err()
-                else {
+                let Some(violation) = self.local.violation(&effects.to_session[start..]) else {
                     self.unacknowledged += usize::from(qos > Qos::AtMostOnce);
                     effects.delivered += u64::from(qos == Qos::AtMostOnce);
                     return;

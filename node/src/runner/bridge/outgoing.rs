@@ -153,14 +153,12 @@ impl<'a> Outgoing<'a> {
         self.pause.take_if(|pause| matches!(pause, Pause::Until(at, _) if *at <= now));
         while self.pause.is_none() && effects.to_target.len() < UNWRITTEN_MAX {
             if !std::mem::replace(&mut self.is_sorted, true) {
-                let place = |one: &Unacknowledged| {
-                    (self.retries.rank(one.position, one.message.record().topic), one.number)
-                };
+                let place =
+                    |one: &Unacknowledged| (self.retries.rank(one.message.record().topic), one.number);
                 self.queue.make_contiguous().sort_by_cached_key(place);
             }
             let Some(next) = self.queue.front() else { return };
-            let is_doubtful =
-                next.was_refused || self.retries.is_suspect(next.position) || self.retries.is_undecided();
+            let is_doubtful = next.was_refused || self.retries.is_suspect(next.position);
             let is_probe = is_doubtful || next.is_repeat && self.retries.isolated > 0;
             let room = if is_probe || self.is_probing { 1 } else { self.limits.inflight_max };
             if self.sent.len() >= room {
@@ -199,7 +197,7 @@ impl<'a> Outgoing<'a> {
             }
         };
         // An exchange at QoS 2 that may have begun is completed, also if `qos_max` is lower now.
-        let qos = if flight.needs_release { one.qos } else { head.qos.min(one.qos).min(self.limits.qos_max) };
+        let qos = if flight.needs_release { one.qos } else { self.limits.limit_qos(head.qos.min(one.qos)) };
         (head.qos, head.packet_id) = (qos, Some(one.packet_id));
         head.dup = one.is_repeat && self.limits.session_present && qos > Qos::AtMostOnce;
         head.retain &= self.limits.retain_available;
@@ -218,7 +216,7 @@ impl<'a> Outgoing<'a> {
     }
 
     fn unsent(&self, one: &Unacknowledged) -> UnsentFlight {
-        let is_qos2 = one.qos.min(self.limits.qos_max) == Qos::ExactlyOnce;
+        let is_qos2 = self.limits.limit_qos(one.qos) == Qos::ExactlyOnce;
         UnsentFlight { packet_id: one.packet_id, needs_release: is_qos2 && one.is_repeat }
     }
 
@@ -237,7 +235,7 @@ impl<'a> Outgoing<'a> {
                 effects,
             );
         }
-        self.is_sorted &= !self.retries.is_undecided();
+
         self.retries.delivered(one.position);
         effects.delivered += 1;
         if qos == Qos::ExactlyOnce {

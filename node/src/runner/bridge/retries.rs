@@ -1,9 +1,9 @@
 //! Delays after failures of a bridge, and messages that may be the cause of failures.
 //!
 //! A failure is unclear if the target refuses a message with a general code, closes the connection after it, or does
-//! not answer it. Other topics then go first. After `attempts_max` failures a later message of any topic goes first.
-//! If the target takes that one and fails on the suspect again, the suspect is a dead letter. So an outage does not
-//! empty the queue into the dead letters.
+//! not answer it. Other topics then go first. After `attempts_max` failures the message is a dead letter, if the target
+//! has taken another one since the failure before. Without that proof only a few are, so an outage does not empty the
+//! queue into the dead letters.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,7 +12,10 @@ use crate::integration::failure::Failure;
 use crate::integration::row::MessagePosition;
 use crate::integration::settings::ScheduleSettings;
 
-/// Time for each dead letter while the target takes no message at all.
+/// Messages that are given up without delay while the target takes none.
+const UNPROVEN_MAX: u32 = 3;
+
+/// Time between further ones.
 const GIVE_UP_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// State of a bridge that outlives its connections.
@@ -28,8 +31,9 @@ pub(super) struct Retries {
     topics: HashMap<String, u32>,
     /// Messages that the target has acknowledged.
     acknowledged: u64,
-    /// Time since which a suspect has used up its attempts and the target has taken no message.
-    undecided_since: Option<Duration>,
+    /// Messages that were given up since the last of them, and the time of the last one.
+    unproven: u32,
+    given_up_at: Duration,
 }
 
 /// A message with unclear failures.
@@ -42,20 +46,19 @@ struct Suspect {
     final_failure: Option<Failure>,
 }
 
-/// Place of a message in the queue. Messages of one rank keep their order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
-    Normal,
-    /// Its topic has a suspect.
-    SuspectTopic,
-    /// It has used up its attempts, and waits until the target has taken another message.
-    Undecided,
-}
-
 impl Retries {
     pub(super) fn new(settings: ScheduleSettings) -> Self {
         let (suspects, topics) = Default::default();
-        Self { settings, failures: 0, isolated: 0, suspects, topics, acknowledged: 0, undecided_since: None }
+        Self {
+            settings,
+            failures: 0,
+            isolated: 0,
+            suspects,
+            topics,
+            acknowledged: 0,
+            unproven: 0,
+            given_up_at: Duration::ZERO,
+        }
     }
 
     /// Counts a failure. Returns the time of the next attempt.
@@ -71,15 +74,18 @@ impl Retries {
 
     /// The target has acknowledged a message.
     pub(super) fn delivered(&mut self, position: MessagePosition) {
-        (self.failures, self.undecided_since) = (0, None);
+        (self.failures, self.unproven) = (0, 0);
         self.acknowledged += 1;
         self.forget(position);
+        if !self.has_suspects() && !self.topics.is_empty() {
+            self.topics.clear();
+        }
     }
 
     /// A message is finished.
     pub(super) fn forget(&mut self, position: MessagePosition) {
-        if self.has_suspects() && self.suspects.remove(&position).is_some() && self.suspects.is_empty() {
-            self.topics.clear();
+        if self.has_suspects() {
+            self.suspects.remove(&position);
         }
     }
 
@@ -89,11 +95,6 @@ impl Retries {
 
     pub(super) fn is_suspect(&self, position: MessagePosition) -> bool {
         self.has_suspects() && self.suspects.contains_key(&position)
-    }
-
-    /// Whether the next answer of the target may decide about a suspect.
-    pub(super) fn is_undecided(&self) -> bool {
-        self.undecided_since.is_some()
     }
 
     /// Counts an unclear failure of a message.
@@ -110,11 +111,11 @@ impl Retries {
         suspect.attempts += 1;
         *most = suspect.attempts.max(*most);
         let took_another = std::mem::replace(&mut suspect.acknowledged, acknowledged) < acknowledged;
-        if suspect.attempts >= self.settings.attempts_max
-            && (took_another || now >= *self.undecided_since.get_or_insert(now) + GIVE_UP_INTERVAL)
-        {
+        let may_give_up =
+            took_another || self.unproven < UNPROVEN_MAX || now >= self.given_up_at + GIVE_UP_INTERVAL;
+        if may_give_up && suspect.attempts >= self.settings.attempts_max {
             suspect.final_failure = Some(failure.clone());
-            self.undecided_since = self.undecided_since.map(|_| now);
+            (self.unproven, self.given_up_at) = (self.unproven + 1, now);
             self.failures = 0;
         }
     }
@@ -125,17 +126,8 @@ impl Retries {
         Some((suspect.final_failure.clone()?, suspect.attempts))
     }
 
-    pub(super) fn rank(&self, position: MessagePosition, topic: &str) -> Rank {
-        match self.suspects.get(&position) {
-            Some(one) if one.final_failure.is_some() => Rank::Normal,
-            Some(one)
-                if one.attempts >= self.settings.attempts_max && one.acknowledged == self.acknowledged =>
-            {
-                Rank::Undecided
-            }
-            // One failure changes no order: any connection may break.
-            _ if self.topics.get(topic).is_some_and(|attempts| *attempts > 1) => Rank::SuspectTopic,
-            _ => Rank::Normal,
-        }
+    /// Topics of a lower rank are sent first. One failure changes no rank: any connection may break.
+    pub(super) fn rank(&self, topic: &str) -> u32 {
+        self.topics.get(topic).map_or(0, |attempts| attempts - 1)
     }
 }
