@@ -27,7 +27,6 @@ quick: rocksdb
 # Run all tests with new seeds, more cases and fuzzing, before a release: `./just test-long seed=17` tries seed 17 again
 test-long seed=`date +%s`: build
     @scripts/tools.sh test
-    @scripts/tools.sh browser
     @scripts/tools.sh fuzz
     {{env}} scripts/test-long.sh {{trim_start_match(seed, "seed=")}}
 

@@ -159,10 +159,7 @@ need_browser() {
 
 # Playwright drives the system's Chromium, axe checks accessibility, and nginx puts the console below a path.
 need_console_tools() {
-    if ! have chromium; then
-        can_apt || refuse chromium
-        apt_install chromium
-    fi
+    need_browser
     if ! have nginx && [ ! -x /usr/sbin/nginx ]; then
         can_apt || refuse nginx
         apt_install nginx

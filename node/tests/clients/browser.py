@@ -1,7 +1,4 @@
-"""MQTT.js in Chromium, by the lines of the README, over WebSocket and secure WebSocket.
-
-`./just test-long` installs the browser; without it the tests are skipped.
-"""
+"""MQTT.js in Chromium, by the lines of the README, over WebSocket and secure WebSocket."""
 
 import functools
 import http.server
@@ -19,7 +16,6 @@ import pytest
 from broker import Broker
 from matrix import TOOLS, open_listeners
 
-pytestmark = pytest.mark.skipif(not shutil.which("chromedriver"), reason="there is no chromedriver")
 WAIT_SECONDS = 30
 README = pathlib.Path(__file__).parents[3] / "README.md"
 # What a page of the README takes from elsewhere, and where it finds the node.
@@ -34,8 +30,9 @@ class Browser:
                                        env={**os.environ, "HOME": str(home)})
         started = next(line for line in self.driver.stdout if "successfully on port" in line)
         self.address = "http://127.0.0.1:" + re.search(r"port (\d+)", started)[1]
-        # The pages are our own, and a container may forbid the sandbox.
-        options = {"binary": shutil.which("chromium"), "args": ["--headless", "--no-sandbox", "--disable-dev-shm-usage"]}
+        flags = ["--headless", "--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update"]
+        # Chromium has no sandbox for root.
+        options = {"binary": shutil.which("chromium"), "args": flags + ["--no-sandbox"] * (os.geteuid() == 0)}
         found = self.call("POST", "/session", capabilities={"alwaysMatch": {"goog:chromeOptions": options}})
         self.address += "/session/" + found["sessionId"]
 
