@@ -297,6 +297,15 @@ def test_an_integration_is_tried_saved_and_operated_from_its_page(tab, farm, nam
         until(lambda: farm.api("GET", f"integrations/{name}") is None)
 
 
+def test_the_overview_names_an_integration_that_cannot_deliver(tab, farm, name):
+    with HttpTarget(lambda request: 401) as target:
+        farm.api("PUT", f"integrations/{name}", {"kind": "http", "topics": ["kelp/#"], "url": target.url})
+        tab.open("overview").page.get_by_text(f"Integration {name} cannot deliver").click()
+        expect(tab.page.locator(".badge")).to_have_text("misconfigured")
+        tab.page.close()
+        farm.api("DELETE", f"integrations/{name}")
+
+
 def test_a_role_is_tested_before_it_is_saved_and_its_user_gets_in(tab, farm, name):
     tab.open("access/roles").click("New role")
     tab.fill({"Name": name, "Rule 1: topic": "pumps/${user}/#", "User": "ida", "Topic": "pumps/tor/a"})

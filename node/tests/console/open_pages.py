@@ -4,6 +4,7 @@ The browser gets the lowest priority, because it runs on other machines in real 
 """
 
 import argparse
+import contextlib
 import itertools
 import json
 import os
@@ -44,11 +45,13 @@ def load_with_pages(nodes, args):
 
 
 def lower_priority(pid):
+    # With autogroups, Linux shares the processor between sessions first. The browser has a session of its own.
+    with contextlib.suppress(OSError):
+        if os.getsid(pid) == pid:
+            pathlib.Path(f"/proc/{pid}/autogroup").write_text("19")
     for thread in pathlib.Path(f"/proc/{pid}/task").glob("*"):
-        try:
+        with contextlib.suppress(ProcessLookupError):
             os.sched_setscheduler(int(thread.name), os.SCHED_IDLE, os.sched_param(0))
-        except ProcessLookupError:
-            continue
 
 
 def main():

@@ -5,6 +5,7 @@ import pathlib
 import random
 import re
 import tempfile
+import threading
 import time
 
 from farm import PASSWORD, Farm
@@ -16,17 +17,28 @@ FONTS = """addEventListener('DOMContentLoaded', () => {
 })"""
 
 
+def repeat(farm, action):
+    """Runs `action` every two seconds until the farm stops."""
+    def run():
+        while not farm.stopping.wait(2):
+            action()
+
+    threading.Thread(target=run, daemon=True).start()
+
+
 def let_time_pass(farm, minutes):
     """Fills the time axis with something to see."""
     began, dice = time.monotonic(), random.Random(17)
 
-    def wait(share, refusals=0):
-        while time.monotonic() < began + share * minutes * 60:
-            farm.api("GET", "clients/harvest-planner/rates")
-            for number in dice.sample(range(1, 210), dice.randint(refusals // 2, refusals)):
-                farm.try_login(f"east-{number:04}-buoy", "east", "old", f"127.20.4.{number}")
-            time.sleep(2)
+    def wait(share):
+        time.sleep(max(0, began + share * minutes * 60 - time.monotonic()))
 
+    def refuse_buoys():
+        for number in dice.sample(range(1, 210), dice.randint(2, 4)):
+            farm.try_login(f"east-{number:04}-buoy", "east", "old", f"127.20.4.{number}")
+
+    # The nodes count what waits for a client only while somebody looks.
+    repeat(farm, lambda: farm.api("GET", "clients/harvest-planner/rates"))
     farm.api("PUT", "admins/ida", {"role": "operator", "payloads": True, "password": PASSWORD})
     farm.api("PUT", "admins/tor", {"role": "viewer", "password": PASSWORD})
     farm.api("PUT", "access/blocks/address/203.0.113.0%2F24", {"reason": "guesses passwords"})
@@ -40,10 +52,11 @@ def let_time_pass(farm, minutes):
     farm.nodes[1].start()
     wait(0.6)
     farm.leave("east-0419-gateway")
-    wait(0.7, refusals=4)
+    repeat(farm, refuse_buoys)
+    wait(0.7)
     farm.try_login("harvest-planner", "planner", "old", "127.20.1.17")
     farm.join("harvest-planner", "planner", seconds_per_message=2.2 / farm.rate)
-    wait(1, refusals=4)
+    wait(1)
 
 
 def prepare(tab, farm, name):

@@ -90,7 +90,7 @@ function Browser({ query: { from, filter, contains, client_id }, density }) {
             listed=${selected}
             onClose=${() => setSelected(null)}
           />`
-        : html`<p class="hint">Select a message to see its payload, its properties, and who got it.</p>`}
+        : html`<p class="hint">Select a message to see its payload and who got it.</p>`}
     </div>
   `;
 }

@@ -14,8 +14,25 @@ const EVENTS_MAX = 4;
 /** The page for a kind of finding, unless it is the cluster. */
 const FINDING_PAGES = { refusals: 'access', messages_dropped: 'topics', unsafe_fsync: 'settings', certificate_ends: 'settings' };
 
+/** The health of the cluster, with a finding for each integration that cannot deliver. */
+function useHealth() {
+  const { data } = useLoad(() => get('integrations'), [], latest.value);
+  const failing = data?.items.filter(({ status }) => ['retrying', 'misconfigured'].includes(status.state)) ?? [];
+  if (!health.value || !failing.length) return health.value;
+  const added = failing.map(({ name, status }) => ({
+    code: 'integration',
+    level: 'warn',
+    subject: name,
+    detail: `Integration ${name} cannot deliver`,
+    advice: status.reason,
+  }));
+  const { sentence, findings } = health.value;
+  return { ...health.value, sentence: findings.length ? sentence : 'Every node serves.', findings: [...findings, ...added] };
+}
+
 export default function Overview() {
-  const { level, sentence, detail } = health.value ?? {};
+  const state = useHealth();
+  const { level, sentence, detail } = state ?? {};
   const points = (field) => series(rates.value, field);
   return html`
     <div class="headline entry">
@@ -37,7 +54,7 @@ export default function Overview() {
         <${Events} />
       <//>
       <div class="summary">
-        ${health.value && html`<${Findings} ...${health.value} />`}
+        ${state && html`<${Findings} ...${state} />`}
         ${cluster.value ? html`<${Nodes} ...${cluster.value} />` : html`<${Loading} height=${61} />`}
       </div>
     </div>
@@ -84,7 +101,8 @@ function Events() {
 
 function Findings({ findings, last_finding: last }) {
   function entry({ code, level, subject, detail, advice }) {
-    const href = code === 'client_behind' ? link('clients', subject) : link(FINDING_PAGES[code] ?? 'cluster');
+    const own = { client_behind: 'clients', integration: 'integrations' }[code];
+    const href = own ? link(own, subject) : link(FINDING_PAGES[code] ?? 'cluster');
     return html`<li class="entry">
       <${Dot} level=${level} />
       <div><a class="ink" href=${href}><b>${detail.replace(/\.$/, '')}</b></a><small>${advice}</small></div>
