@@ -282,7 +282,7 @@ def test_an_integration_is_tried_saved_and_operated_from_its_page(tab, farm, nam
         tab.click("Resume")
         expect(tab.page.get_by_role("table", name="Last errors")).to_contain_text("400")
         tab.row("poison").click()
-        tab.sees(f"Topic{name}")
+        tab.sees(f"topic{name}")
         target.script = lambda request: 200
         tab.click("Send again")
         arrived("poison")

@@ -76,7 +76,7 @@ def prepare(tab, farm, name):
         tab.click("Test the connection")
         tab.sees("It works")
         tab.row("line=417").click()
-        tab.sees("Attempts")
+        tab.sees("attempts")
     elif name == "integration-settings":
         tab.click("Preview")
         tab.sees("match now")

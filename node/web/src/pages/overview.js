@@ -14,6 +14,8 @@ const EVENTS_MAX = 4;
 /** The page for a kind of finding, unless it is the cluster. */
 const FINDING_PAGES = { refusals: 'access', messages_dropped: 'topics', unsafe_fsync: 'settings', certificate_ends: 'settings' };
 
+const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
+
 /** The health of the cluster, with a finding for each integration that cannot deliver. */
 function useHealth() {
   const { data } = useLoad(() => get('integrations'), [], latest.value);
@@ -48,7 +50,7 @@ export default function Overview() {
           unit=${(at) => `of ${number(rates.value[at].sessions)}`}
           points=${points('clients')}
         />
-        <${Chart} label="Time to acknowledge, p99" unit="ms" scaleUnit="ms" points=${points('acknowledge_p99_ms')} />
+        <${Chart} label="Time to acknowledge, p99" unit="ms" scale=${latency} points=${points('acknowledge_p99_ms')} />
         <${Chart} label="Dropped" unit="messages/s" color="warn" points=${points('dropped')} />
         <${Chart} label="Refused connections" unit="/s" color="bad" points=${points('refused')} />
         <${Events} />
@@ -105,7 +107,7 @@ function Findings({ findings, last_finding: last }) {
     const href = own ? link(own, subject) : link(FINDING_PAGES[code] ?? 'cluster');
     return html`<li class="entry">
       <${Dot} level=${level} />
-      <div><a class="ink" href=${href}><b>${detail.replace(/\.$/, '')}</b></a><small>${advice}</small></div>
+      <div><a class="ink" href=${href}><b>${detail.replace(/\.( The others .*)?$/, '')}</b></a><small>${advice}</small></div>
     </li>`;
   }
   return html`<section>

@@ -12,7 +12,7 @@ const pointed = signal(null);
 export const axis = computed(() => {
   const to = Date.parse(latest.value?.time) || clock.value;
   const known = to - Date.parse(rates.value[0]?.time) || 0;
-  const length = [6 * MINUTE, 12 * MINUTE, 30 * MINUTE].find((ms) => ms * 1.2 >= known) ?? HOUR;
+  const length = [6 * MINUTE, 12 * MINUTE, 30 * MINUTE].find((ms) => ms * 1.5 >= known) ?? HOUR;
   return { from: to - length, to, length };
 });
 
@@ -95,7 +95,7 @@ export function Plot({ label, points, low, high, color = 'node-1', gapMs = 2.5 *
 }
 
 /** One row: the present figure, a plot, and its scale. `unit` may be a function of the index of the point. */
-export function Chart({ label, unit, points, color, scaleUnit, height = 92 }) {
+export function Chart({ label, unit, points, color, scale = short, height = 92 }) {
   const shown = points.filter(([time, value]) => value != null && time >= axis.value.from);
   const high = useScale(Math.max(0, ...shown.map(([, value]) => value)));
   const index = points.findLastIndex(([time]) => !pointed.value || Math.abs(time - pointed.value) <= STEP_MS / 2);
@@ -106,6 +106,6 @@ export function Chart({ label, unit, points, color, scaleUnit, height = 92 }) {
       ${value != null && html`<p><b class="figure">${number(value)}</b> <small>${unit.call ? unit(index) : unit}</small></p>`}
     </div>
     <${Plot} label=${label} points=${shown} high=${high} color=${color} />
-    <div>${short(high)} ${scaleUnit}</div>
+    <div>${scale(high)}</div>
   </div>`;
 }

@@ -22,7 +22,7 @@ const ACTIONS = {
 function describe({ changes: [change, ...others] }) {
   if (!change) return '';
   const { kind, name, client_id: id, before, after } = change;
-  const verb = after ? (before ? 'changed' : 'added') : before ? 'removed' : '';
+  const verb = after ? (before ? 'changed' : 'added') : before ? 'removed' : 'called';
   const text = ACTIONS[kind]?.(change) ?? `${verb} ${NOUNS[kind] ?? kind} ${name}${id ? ` for client id ${id}` : ''}`;
   return others.length ? `${text}, and ${count(others.length, 'other change')}` : text;
 }

@@ -1,7 +1,7 @@
 /** Messages that the target has refused. They stay in the log, also after they were sent again. */
 import { useState } from 'preact/hooks';
 import { get, path, send } from 'lib/api.js';
-import { capital, count, moment } from 'lib/format.js';
+import { count, moment } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { latest } from 'lib/live.js';
@@ -67,7 +67,7 @@ function Letter({ partition, offset }) {
   const answer = useLoad(() => get(`messages/${partition}/${offset}`), []);
   const content = ({ properties, payload }) =>
     html`<div class="columns halves">
-      <${Facts} facts=${properties.user_properties.map(({ name, value }) => [capital(name), value])} />
+      <${Facts} facts=${properties.user_properties.map(({ name, value }) => [name, value])} />
       <${Payload} bytes=${fromBase64(payload)} />
     </div>`;
   return html`<${Loaded} from=${answer} rows=${3}>${content}<//>`;
