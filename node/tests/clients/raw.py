@@ -60,7 +60,7 @@ def unsubscribe(topic, packet_id=2, version=4):
 
 
 def acknowledge(kind, packet_id):
-    return packet(kind << 4 | (2 if kind in (PUBREL, SUBSCRIBE, UNSUBSCRIBE) else 0), struct.pack(">H", packet_id))
+    return packet(kind << 4 | (2 if kind == PUBREL else 0), struct.pack(">H", packet_id))
 
 
 PING = b"\xc0\0"
@@ -141,7 +141,7 @@ class Raw:
             shift += 7
             if digit < 0x80:
                 kind, flags = first[0] >> 4, first[0] & 15
-                assert kind == PUBLISH or flags == (2 if kind == PUBREL else 0), "[MQTT-2.1.3-1]"
+                assert kind == PUBLISH or flags == (2 if kind in (PUBREL, SUBSCRIBE, UNSUBSCRIBE) else 0), "[MQTT-2.1.3-1]"
                 return kind, flags, self._take(length)
 
     def expect(self, kind, packet_id=None):
