@@ -32,7 +32,7 @@ class Mosquitto(Broker):
     def _mosquitto(self):
         command = super()._mosquitto()
         with open(command[-1], "a") as file:
-            file.write("max_queued_messages 0\nset_tcp_nodelay true\n" + self.config)
+            file.write("max_queued_messages 0\nmax_inflight_messages 100\nset_tcp_nodelay true\n" + self.config)
         return command
 
 
@@ -81,14 +81,19 @@ class StallingProxy(_Proxy):
 
     def __init__(self, broker):
         self.listener = socket.create_server(("127.0.0.1", 0))
-        self.broker, self.port = broker, self.listener.getsockname()[1]
+        self.broker, self.port, self.lock = broker, self.listener.getsockname()[1], threading.Lock()
         self.sockets, self.new, self.first, self.budget = {self.listener: None}, set(), [], math.inf
+
+    def allow(self, budget):
+        """Sets the budget. No byte passes under the old one afterwards."""
+        with self.lock:
+            self.budget = budget
 
     def step(self):
         for one in select.select(list(self.sockets) if self.budget > 0 else [], [], [], 0.02)[0]:
             if one is self.listener:
                 self._accept()
-            elif one in self.sockets and self.budget > 0 and not self._forward(one):
+            elif one in self.sockets and not self._forward(one):
                 other = self.sockets.pop(one)
                 self.sockets.pop(other).close()
                 other.close()
@@ -102,7 +107,9 @@ class StallingProxy(_Proxy):
         self.new.add(near)
 
     def _forward(self, one):
-        with contextlib.suppress(OSError):
+        with self.lock, contextlib.suppress(OSError):
+            if self.budget <= 0:
+                return True
             data = one.recv(min(self.budget, 65536))
             if one in self.new:
                 self.new.remove(one)

@@ -2,6 +2,7 @@
 
 import math
 import os
+import queue
 import socket
 import subprocess
 import tomllib
@@ -15,7 +16,7 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 from raw import DISCONNECT, PUBACK, PUBCOMP, PUBREC, PUBREL, SUBSCRIBE, UNSUBSCRIBE, publish, string
 from target_node import TargetNode, dead_letters, examples, until
 
-ROUNDS = int(os.environ.get("BRIDGE_FAULTS", 4))
+ROUNDS = int(os.environ.get("BRIDGE_FAULTS", 6))
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(120 + 15 * ROUNDS)]
 
 
@@ -326,10 +327,15 @@ def test_a_silent_target_is_pinged_and_then_left(node, listener, name):
     Accepted(listener).close()
 
 
-def fill(speak, sides, count):
-    """Publishes numbers at QoS 2 on both sides, for a durable session on the other side that is away."""
-    for broker, sent, received in sides:
+def add_readers(speak, sides):
+    """Leaves a durable session on each side."""
+    for broker, _, received in sides:
         speak(4, "reader", broker, clean=False).subscribe(received, 2).send(b"\xe0\0").end()
+
+
+def fill(speak, sides, count):
+    """Publishes numbers at QoS 2 on both sides."""
+    for broker, sent, _ in sides:
         client = speak(4, broker=broker)
         for start in range(0, count, 20):
             client.send(b"".join(publish(sent, b"%d" % (start + n), 2, n + 1) for n in range(20)))
@@ -338,17 +344,31 @@ def fill(speak, sides, count):
                 client.expect(PUBCOMP)
 
 
+def take(reader):
+    """The next payload. A node closes its clients if an election outlasts its lease; the session then continues."""
+    while True:
+        try:
+            return reader.inbox.get(timeout=0.5).payload
+        except queue.Empty:
+            if reader.closed.is_set():
+                reader.paho.loop_stop()
+                reader.connect()
+
+
 def check_exactly_once(connect, sides, count):
     readers = [connect("reader", broker, session=True) for broker, _, _ in sides]
     for reader in readers:
-        assert [int(reader.inbox.get(timeout=WAIT_SECONDS).payload) for _ in range(count)] == list(range(count))
+        assert [int(take(reader)) for _ in range(count)] == list(range(count))
     for reader, (_, sent, _) in zip(readers, sides):
-        reader.publish(sent, "end", 2)
-    assert [reader.payload() for reader in readers] == ["end", "end"]
+        reader.paho.publish(sent, "end", 2)
+    for reader in readers:
+        assert take(reader) == b"end"
+    for reader in readers:
+        reader.close()
 
 
 def pass_some(proxy, size):
-    proxy.budget = size
+    proxy.allow(size)
     until(lambda: proxy.budget <= 0)
 
 
@@ -356,16 +376,18 @@ def pass_some(proxy, size):
 def test_qos_2_arrives_exactly_once_both_ways_over_restarts_of_both_sides(tmp_path, hub, connect, speak, version):
     with TargetNode(tmp_path) as node, StallingProxy(hub) as proxy:
         run(node, "hub", document(proxy, ["up"], ["down"], mqtt_version=version))
-        sides, count = [(node, "up", "down"), (hub, "down", "up")], 200 * ROUNDS
-        node.api("POST", "hub/pause")
-        fill(speak, sides, count)
-        proxy.budget = 0
-        node.api("POST", "hub/resume")
+        sides = [(node, "up", "down"), (hub, "down", "up")]
+        add_readers(speak, sides)
+        # Bytes of the exchanges of one round. With many more messages under way, mosquitto 2.0.11 sends a PUBLISH again
+        # after its PUBREL when it is restarted, against [MQTT-4.3.3-6].
+        size = 880 if version == 4 else 2000
         for fault in range(ROUNDS):
-            pass_some(proxy, 7001 + 13 * fault)
+            proxy.allow(0)
+            fill(speak, sides, 20)
+            pass_some(proxy, size - 1 - fault // 2 * 211 % 800)
             (hub if fault % 2 else node).restart()
-        proxy.budget = math.inf
-        check_exactly_once(connect, sides, count)
+            proxy.allow(math.inf)
+            check_exactly_once(connect, sides, 20)
 
 
 def test_a_runner_that_is_cut_off_never_connects_again_and_nothing_arrives_twice(tmp_path, hub, connect, speak):
@@ -379,19 +401,22 @@ def test_a_runner_that_is_cut_off_never_connects_again_and_nothing_arrives_twice
             cluster.start()
             first = cluster.nodes[0]
             until(lambda: first.get("/api/v1/cluster")[2]["feature_level"] >= 3)
-            run(first, "hub", document(proxy, ["up"], ["down"], auth={"kind": "basic", "user": "site7", "password_file": "hub"}))
+            run(first, "hub", document(proxy, ["up"], ["down"], inflight_max=10,
+                                       auth={"kind": "basic", "user": "site7", "password_file": "hub"}))
             first.api("POST", "hub/pause")
-            fill(speak, [(first, "up", "down"), (hub, "down", "up")], 400)
-            proxy.budget = 0
+            sides = [(first, "up", "down"), (hub, "down", "up")]
+            add_readers(speak, sides)
+            fill(speak, sides, 80)
+            proxy.allow(0)
             first.api("POST", "hub/resume")
-            pass_some(proxy, 14_000)
+            pass_some(proxy, 4_000)
             runner = next(node for data in reversed(proxy.first) for node in cluster.nodes if string(node.cluster) in data)
             network.cut, before = runner, len(proxy.first)
-            proxy.budget = math.inf
+            proxy.allow(math.inf)
             until(lambda: runner.get("/readyz")[0] == 503)
             other = next(node for node in cluster.nodes if node is not runner)
             until(lambda: other.get("/readyz")[0] == 200)
-            check_exactly_once(connect, [(other, "up", "down"), (hub, "down", "up")], 400)
+            check_exactly_once(connect, [(other, "up", "down"), (hub, "down", "up")], 80)
             assert proxy.first[before:] and not any(string(runner.cluster) in data for data in proxy.first[before:])
         finally:
             for node in cluster.nodes:
