@@ -89,6 +89,7 @@ fn tls_and_websocket_lose_nothing() {
 #[test]
 fn the_benchmarks_of_integrations_complete() {
     let bench = BenchArgs {
+        baseline: None,
         holdfast: Some(binary::holdfast()),
         mosquitto: None,
         tansu: None,
