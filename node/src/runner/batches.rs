@@ -247,9 +247,16 @@ impl BatchSender {
 
     fn failed(&mut self, request: Request<Unfinished>, failure: Failure) {
         self.run.record_failure(&failure);
+        let repeated =
+            request.items.first().filter(|item| item.attempts() > 0).map(|item| item.message.position);
         let Some(item) = self.scheduler.failed(request, &failure, self.run.now()) else {
             if !self.is_held && failure.kind != FailureKind::Refused {
-                self.run.set_waiting(&failure, self.scheduler.retry_at());
+                let mut shown = failure;
+                if let Some(MessageId { partition, offset }) = repeated {
+                    shown.reason +=
+                        &format!("; the message at partition {partition}, offset {offset} can be skipped");
+                }
+                self.run.set_waiting(&shown, self.scheduler.retry_at());
             }
             return;
         };

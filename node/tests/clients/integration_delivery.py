@@ -187,3 +187,12 @@ def test_bad_messages_whose_topics_fill_the_window_stop_nothing(node, target):
     publish(node, range(300), topics=3)
     assert_arrive(target, range(2, 300))
     out.wait_counts(dead_letter=2)
+
+
+def test_the_status_names_a_message_that_always_gets_502(node, target):
+    target.script = lambda request: 502 if numbers(request) == [0] else 200
+    out = Integration(node).to_http(target)
+    with load(node) as sent:
+        found = until(lambda: re.search(r"partition (\d+), offset (\d+) can be skipped", out.status()["reason"] or ""))
+    out.post("skip", partition=int(found[1]), offset=int(found[2]))
+    assert_arrive(target, sent[1:])
