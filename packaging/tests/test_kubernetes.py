@@ -83,7 +83,8 @@ class Pods:
 
     def nodes(self, through=0):
         """State and votes of each node."""
-        lines = self.running[through].run("status").split("\n\n")[1].splitlines()[1:]
+        parts = self.running[through].run("status").split("\n\n")
+        lines = next(part for part in parts if part.split()[:2] == ["node", "address"]).splitlines()[1:]
         rows = [line.split() for line in lines]
         return {int(row[0]): (row[2], int(row[4])) for row in rows if row}
 
