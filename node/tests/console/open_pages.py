@@ -12,6 +12,7 @@ import pathlib
 import statistics
 import subprocess
 import tempfile
+import time
 
 from broker import binary
 from cluster import Cluster
@@ -20,14 +21,18 @@ from tab import Tab, chromium
 
 ROUTES = ["overview", "clients", "clients/buoy-000001", "messages", "topics", "overview", "cluster", "access/refusals", "shared",
           "clients?order=backlog"]
-FIGURES = ["messages_per_second", "messages_per_broker_cpu_second", "latency_p50_us", "latency_p99_us", "lost_deliveries"]
+FIGURES = ["messages_per_second", "messages_per_broker_cpu_second", "latency_p50_us", "latency_p99_us", "lost_deliveries",
+           "requests_of_pages"]
+COUNT_REQUESTS = """([from, to]) => performance.getEntriesByType('resource')
+    .map((entry) => performance.timeOrigin + entry.startTime).filter((time) => time >= from && time <= to).length"""
 
 
 def load(nodes, args):
     """Runs the load once. Returns its figures."""
     command = [pathlib.Path(binary()).with_name("holdfast-chaos"), "load", "p2p", "--qos", 1, "--port", nodes[0].port,
                "--rate", args.rate, "--duration", args.seconds, "--pid", ",".join(str(node.process.pid) for node in nodes)]
-    return json.loads(subprocess.run(list(map(str, command)), check=True, capture_output=True).stdout)
+    result = subprocess.run(list(map(str, command)), check=True, capture_output=True)
+    return {**json.loads(result.stdout), "requests_of_pages": 0}
 
 
 def load_with_pages(nodes, args):
@@ -39,7 +44,11 @@ def load_with_pages(nodes, args):
             tab.page.locator("header").get_by_text("Healthy").wait_for()
         for process in browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")["processInfo"]:
             lower_priority(process["id"])
+        # A browser that gets no processor time asks nothing, and the measurement would be empty.
+        began = time.time() * 1000
         figures = load(nodes, args)
+        period = [began, time.time() * 1000]
+        figures["requests_of_pages"] = sum(tab.page.evaluate(COUNT_REQUESTS, period) for tab in tabs)
         assert all(tab.page.evaluate("!document.hidden") and not tab.faults for tab in tabs), [tab.faults for tab in tabs]
         return figures
 
