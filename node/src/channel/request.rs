@@ -71,6 +71,9 @@ pub enum Request {
     /// Answered by `BarrierPassed` when everything that any node acknowledged before is applied here, or by
     /// `BarrierFailed` if a partition has no leader.
     Barrier(ReplyTo, Cover),
+    /// A barrier over all partitions for a session that reads only the log. It does not wait until the other nodes know
+    /// its filters, which takes seconds after one of them has died.
+    LogBarrier(ReplyTo),
     /// Requests the retained messages for a subscription.
     Retained(Box<RetainedScan>),
     /// The previous owner of a session has released it.
@@ -133,6 +136,7 @@ impl Request {
             | Self::Reconnect { .. }
             | Self::UnansweredSessionOp { .. }
             | Self::Barrier(..)
+            | Self::LogBarrier(_)
             | Self::Retained(_)
             | Self::Released(_)
             | Self::InputDrained { .. }

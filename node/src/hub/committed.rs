@@ -20,7 +20,7 @@ use super::subscription_changes;
 use crate::admin::{AccessAnswer, AccessError};
 use crate::channel::{Event, MembersRequest, ReplyTo, ShareMessageKind};
 use crate::message::fenced_ordinals;
-use crate::routing::{META, Partition};
+use crate::routing::{Cover, META, Partition};
 use crate::state::access::{AccessOp, AccessOutcome};
 use crate::state::meta::{MetaKind, MetaOutcome, Renew};
 use crate::state::session::Outcome;
@@ -375,6 +375,17 @@ impl Hub {
     fn boot_closed(&mut self, group: GroupId, node: NodeId, boot: BootEpoch) {
         self.lease.cluster.closed_in_group(group, node, boot);
         self.remove_share_members(node, boot.get());
+    }
+
+    /// Asks for the ends of the partitions that `cover` includes; `None`: of all, for a session that reads only the log.
+    pub(super) fn start_barrier(&mut self, from: ReplyTo, cover: Option<Cover>) {
+        // The worker gets all entries from now on, so it misses none after the offsets of the answer.
+        self.workers.start_entries(from.worker, &self.groups.machines.next_offsets);
+        let Some(serving) = &mut self.serving else { return };
+        match cover {
+            Some(cover) => serving.reads.request(from, cover),
+            None => serving.reads.start_without_interest(from, self.clock.monotonic(), &mut self.groups),
+        }
     }
 
     /// Ends read rounds: subscriptions start or fail, and retention continues.

@@ -113,6 +113,12 @@ impl Reads {
         self.rounds.push(ReadRound::start(Purpose::OperatorSubscribe(request), read, 0, now, groups));
     }
 
+    /// Starts a round over all partitions that does not wait until the other nodes know the interest of this one.
+    pub(super) fn start_without_interest(&mut self, from: ReplyTo, now: Duration, groups: &mut Groups) {
+        let read = groups.route.all_partitions().map(Partition::group).collect();
+        self.rounds.push(ReadRound::start(Purpose::Subscribe(vec![from]), read, 0, now, groups));
+    }
+
     /// Starts a round over all session groups for retention, unless there is one.
     pub(super) fn start_retention(&mut self, now: Duration, groups: &mut Groups) {
         if self.rounds.iter().all(|round| !matches!(round.purpose, Purpose::Retention)) {

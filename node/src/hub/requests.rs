@@ -67,13 +67,8 @@ impl Hub {
                     serving.propose_share_window(*flush, &self.groups);
                 }
             }
-            Request::Barrier(from, cover) => {
-                // The worker gets all entries from now on, so it misses none after the offsets of the answer.
-                self.workers.start_entries(from.worker, &self.groups.machines.next_offsets);
-                if let Some(serving) = &mut self.serving {
-                    serving.reads.request(from, cover);
-                }
-            }
+            Request::Barrier(from, cover) => self.start_barrier(from, Some(cover)),
+            Request::LogBarrier(from) => self.start_barrier(from, None),
             Request::Retained(scan) => self.scan_retained(&scan),
             Request::Released(released) => self.local_owner_released(*released),
             Request::InputDrained { by, open } => self.local_input_drained(by, open),

@@ -39,7 +39,12 @@ pub(in crate::worker) fn begin_restore(
     session.requests.restoring = Some(Box::new(RestoringSession { subscriptions, positions }));
     delivery.subscriptions.send_filter_changes(&mut conns.env);
     let from = conns.env.reply_to(key, tags::RESTORE);
-    conns.env.out.requests.push(Request::Barrier(from, Cover::All));
+    let has_feed = conns.open_session(key).client.feed().is_some();
+    conns.env.out.requests.push(if has_feed {
+        Request::LogBarrier(from)
+    } else {
+        Request::Barrier(from, Cover::All)
+    });
 }
 
 /// The subscriptions of a session's record.
