@@ -49,6 +49,7 @@ services:
     <<: *node
     environment:
       <<: *settings
+      HOLDFAST_CLUSTER_ADVERTISE: node-1:7883
       HOLDFAST_CLUSTER_TLS_CERT: /etc/holdfast/node-1.pem
       HOLDFAST_CLUSTER_TLS_KEY: /etc/holdfast/node-1.key
     volumes: ["data-1:/var/lib/holdfast", "certificate-1:/etc/holdfast:ro"]
@@ -59,6 +60,7 @@ services:
     <<: *node
     environment:
       <<: *settings
+      HOLDFAST_CLUSTER_ADVERTISE: node-2:7883
       HOLDFAST_CLUSTER_TLS_CERT: /etc/holdfast/node-2.pem
       HOLDFAST_CLUSTER_TLS_KEY: /etc/holdfast/node-2.key
     volumes: ["data-2:/var/lib/holdfast", "certificate-2:/etc/holdfast:ro"]
@@ -69,6 +71,7 @@ services:
     <<: *node
     environment:
       <<: *settings
+      HOLDFAST_CLUSTER_ADVERTISE: node-3:7883
       HOLDFAST_CLUSTER_TLS_CERT: /etc/holdfast/node-3.pem
       HOLDFAST_CLUSTER_TLS_KEY: /etc/holdfast/node-3.key
     volumes: ["data-3:/var/lib/holdfast", "certificate-3:/etc/holdfast:ro"]
