@@ -159,7 +159,7 @@ def test_connected_and_disconnected_alternate_while_a_client_moves_and_its_node_
     cluster = Cluster(tmp_path)
     try:
         for node in cluster.nodes:
-            node.config = settings(["connected", "disconnected"])
+            node.config = 'limits.connects.client_id = ["10000/s"]\n' + settings(["connected", "disconnected"])
         cluster.start()
         for node in cluster.nodes:
             wait_for_level(node)
