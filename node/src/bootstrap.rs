@@ -124,6 +124,9 @@ pub enum NodeError {
     /// The cluster of the seeds refuses this node.
     #[error(transparent)]
     Join(#[from] JoinError),
+    /// A node that joins binds all addresses, and has no name for the others.
+    #[error("the other nodes cannot reach this one at {0}; name its address in cluster.advertise")]
+    NoAdvertise(SocketAddr),
     /// Only nodes of another cluster can be reached.
     #[error(
         "this directory belongs to cluster {cluster_id}, and {through} to another one; put back the directory of that \

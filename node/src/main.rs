@@ -202,6 +202,7 @@ fn start(config: &Config) -> u8 {
                     | NodeError::Identity(_)
                     | NodeError::Alone { .. }
                     | NodeError::Join(_)
+                    | NodeError::NoAdvertise(_)
                     | NodeError::OtherCluster { .. }
                     | NodeError::Certificate { .. }
                     | NodeError::ListenerCertificate { .. }

@@ -248,6 +248,9 @@ impl FormationContext<'_> {
             None => match self.wait_for_founding(&mut driver, &link)? {
                 FoundingOutcome::Founded(record) => record,
                 FoundingOutcome::Joining { through, cluster_id, uuid } => {
+                    if config.cluster.advertise.is_none() && config.listeners.cluster.ip().is_unspecified() {
+                        return Err(NodeError::NoAdvertise(config.listeners.cluster));
+                    }
                     let own = config.cluster.advertise.clone().unwrap_or_else(|| address.clone());
                     let request = JoinRequest::new(uuid, number_wanted, own);
                     let record = self.wait_to_join(&link, (cluster_id, &through), request)?;
