@@ -82,7 +82,7 @@ impl Outbound {
         self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Sets the HTTP and cluster addresses of this node. They are never called. An unspecified address stands for all
+    /// Sets the HTTP and cluster addresses of all nodes. They are never called. An unspecified address stands for all
     /// addresses of this machine.
     pub fn set_own_addresses(&self, addresses: Vec<SocketAddr>) {
         *self.own_addresses.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
