@@ -1,6 +1,6 @@
 //! Pages of lists, which are collected from several answers of the broker.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
@@ -11,11 +11,15 @@ use super::problem::Problem;
 /// Maximum number of answers for one page. A filter that matches little leads to a page with few or no items, and a
 /// cursor.
 const ANSWERS_MAX: usize = 16;
+/// Answers that a page asks for even on a slow machine, so that a short list is always one page.
+const ANSWERS_MIN: usize = 4;
+/// Time after which a page with [`ANSWERS_MIN`] answers asks no more.
+const SEARCH_TIME: Duration = Duration::from_millis(15);
 /// Bytes of large items after which a page asks no more.
 const BYTES_MAX: usize = 1 << 20;
 
 impl Setup {
-    /// Sends queries until the page is full, the list ends, or half of the time limit has passed. `None` if the
+    /// Sends queries until the page is full, the list ends, or its time has passed. `None` if the
     /// object of the list does not exist.
     ///
     /// # Errors
@@ -37,14 +41,15 @@ impl Setup {
     ) -> Result<Option<Page<T>>, Problem> {
         let began = Instant::now();
         let mut items = Vec::new();
-        for _ in 0..ANSWERS_MAX {
+        for answers in 1..=ANSWERS_MAX {
             let answer = self.ask(|reply| query(wanted.clone(), reply)).await?;
             let Some(page) = answer.into() else { return Ok(None) };
             wanted.limit -= page.items.len().min(wanted.limit);
             items.extend(page.items);
             wanted.after = page.next;
             let is_full = wanted.limit == 0 || items.iter().map(bytes).sum::<usize>() >= BYTES_MAX;
-            if wanted.after.is_none() || is_full || began.elapsed() > self.answer_max / 2 {
+            let time_max = if answers < ANSWERS_MIN { self.answer_max / 2 } else { SEARCH_TIME };
+            if wanted.after.is_none() || is_full || began.elapsed() > time_max {
                 break;
             }
         }
