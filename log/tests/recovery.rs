@@ -163,6 +163,8 @@ fn damage_that_no_peer_can_repair_is_refused_and_named() {
     }
     let index = node.status().last;
     drop(node);
+    // The state is lost, so the start needs the entry.
+    store.crash(0);
     let key = [&[1][..], &GROUP.get().to_be_bytes(), &index.get().to_be_bytes()].concat();
     assert!(store.rot(store::Space::Entry, &key));
     let error = Node::open(store, &[spec(GROUP, true)], 2).err().expect("it is refused");
