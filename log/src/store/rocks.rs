@@ -24,6 +24,8 @@ pub struct RocksStore {
     state: DB,
     sync: bool,
     stopped: AtomicBool,
+    /// Whether compactions collect the garbage of blob files.
+    blob_gc: AtomicBool,
 }
 
 impl RocksStore {
@@ -51,7 +53,14 @@ impl RocksStore {
         )
         .map_err(|error| store_error(&state_path, &error))?;
         let path = path.to_owned();
-        Ok(Self { path, log, state, sync: config.sync, stopped: AtomicBool::new(false) })
+        Ok(Self {
+            path,
+            log,
+            state,
+            sync: config.sync,
+            stopped: AtomicBool::new(false),
+            blob_gc: AtomicBool::new(false),
+        })
     }
 
     /// The store as it is now, whatever is written later. Both halves are of the same moment only if nobody writes
@@ -86,6 +95,21 @@ impl RocksStore {
     fn fatal(&self, error: &rocksdb::Error) -> StoreError {
         self.stopped.store(true, Ordering::Release);
         store_error(&self.path, error)
+    }
+
+    /// Turns the garbage collection of blob files on while more than a third of their bytes is deleted. With it, each compaction
+    /// rewrites the older half of the files, also those without garbage.
+    fn adjust_blob_gc(&self) -> Result<(), StoreError> {
+        let bytes = |name| sum(self, [Space::Entry, Space::Meta], name);
+        let wanted =
+            bytes(c"rocksdb.live-blob-file-garbage-size")? > bytes(c"rocksdb.live-blob-file-size")? / 3;
+        let (db, cf) = self.db(Space::Entry);
+        let option = [("enable_blob_garbage_collection", if wanted { "true" } else { "false" })];
+        // A change writes a file, which fails on a full disk. The next truncation tries again.
+        if wanted != self.blob_gc.load(Ordering::Relaxed) && db.set_options_cf(cf, &option).is_ok() {
+            self.blob_gc.store(wanted, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn read_error(&self, error: &rocksdb::Error) -> StoreError {
@@ -196,7 +220,8 @@ impl Store for RocksStore {
         let (db, cf) = self.db(range.space);
         // Files that are inside the range are deleted at once. Other files shrink when RocksDB compacts them
         // next.
-        db.delete_file_in_range_cf(cf, range.from, range.to).map_err(|error| self.fatal(&error))
+        db.delete_file_in_range_cf(cf, range.from, range.to).map_err(|error| self.fatal(&error))?;
+        self.adjust_blob_gc()
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {
@@ -292,4 +317,32 @@ fn io_error(path: &Path, error: &std::io::Error) -> StoreError {
         return StoreError::Full { path, detail };
     }
     StoreError::Io { path, detail }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blob_files_are_rewritten_only_while_much_of_them_is_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
+        let (db, cf) = store.db(Space::Entry);
+        // Each of four files has entries of four groups.
+        for index in 0..4 {
+            (0..4).for_each(|group| db.put_cf(cf, [group, index], [7; 10_000]).unwrap());
+            db.flush_cf(cf).unwrap();
+        }
+        let mut options = rocksdb::CompactOptions::default();
+        options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
+        let garbage_after_deleting = |groups: u8| {
+            db.delete_range_cf(cf, [0], [groups]).unwrap();
+            store.reclaim(Range { space: Space::Entry, from: &[0], to: &[groups] }).unwrap();
+            db.compact_range_cf_opt(cf, None::<&[u8]>, None::<&[u8]>, &options);
+            sum(&store, [Space::Entry, Space::Meta], c"rocksdb.live-blob-file-garbage-size").unwrap() / 10_000
+        };
+        assert_eq!([1, 1, 3].map(garbage_after_deleting), [4, 4, 12]);
+        assert_eq!([3; 6].map(garbage_after_deleting)[5], 0);
+        assert!(!store.blob_gc.load(Ordering::Relaxed));
+    }
 }

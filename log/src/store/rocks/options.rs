@@ -97,8 +97,7 @@ pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamil
     entry.set_min_blob_size(config.blob_bytes_min);
     entry.set_blob_file_size(config.log_memtable_bytes as u64);
     // A blob file has entries of all groups. If one group keeps its log for an absent client, its entries are moved out of files
-    // of which half is deleted.
-    entry.set_enable_blob_gc(true);
+    // of which half is deleted. The store turns this garbage collection on when it is needed.
     entry.set_blob_gc_age_cutoff(0.5);
     entry.set_blob_gc_force_threshold(0.5);
     // Appends must not wait for a compaction: keys rise within a group, so level 0 reads stay cheap.
