@@ -6,11 +6,10 @@ import re
 import ssl
 import subprocess
 import time
-import urllib.error
-import urllib.request
 
 import raw
 from broker import Broker, holdfast
+from integration_api import call
 
 WAIT_SECONDS = 90
 DOCS = pathlib.Path(__file__).parents[3] / "docs"
@@ -54,15 +53,7 @@ class TargetNode(Broker):
 
     def api(self, method, path, body=None):
         """Status and JSON of a request below /api/v1/integrations."""
-        request = urllib.request.Request(f"http://{self.http}/api/v1/integrations/{path}", method=method,
-                                         data=None if body is None else json.dumps(body).encode(),
-                                         headers={"Content-Type": "application/json"})
-        try:
-            answer = urllib.request.urlopen(request, timeout=WAIT_SECONDS)
-        except urllib.error.HTTPError as error:
-            answer = error
-        with answer:
-            return answer.status, json.loads(answer.read() or "null")
+        return call(self, method, f"integrations/{path}", body)
 
     def save(self, name, **settings):
         """Saves an integration for the topics `NAME/#`, with short delays, and waits until it runs."""

@@ -53,6 +53,10 @@ def call(node, method, path, body=None):
             return json.loads(answer.read() or "null")
     except urllib.error.HTTPError as error:
         with error:
+            if error.code == 429:
+                # The node takes no more changes in this second.
+                time.sleep(0.1)
+                return call(node, method, path, body)
             assert error.code == 404 and method == "GET", (path, error.read())
 
 
