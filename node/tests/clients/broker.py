@@ -1,5 +1,7 @@
 """Starts the broker under test: holdfast, or mosquitto (BROKER=mosquitto) to try the tests themselves."""
 
+import contextlib
+import http.client
 import json
 import os
 import pathlib
@@ -7,10 +9,10 @@ import re
 import socket
 import subprocess
 import threading
-import urllib.error
-import urllib.request
+import time
 
 READY_SECONDS = 30
+WAIT_SECONDS = 600 if os.environ.get("INTEGRATIONS_FULL_SIZE") else 90
 MOSQUITTO = "/usr/sbin/mosquitto"
 ANSI = re.compile(r"\x1b\[[0-9;]*m")
 
@@ -24,6 +26,27 @@ def binary():
 def holdfast(*arguments):
     """Runs the program under test to its end; returns what it prints."""
     return subprocess.run([binary(), *map(str, arguments)], check=True, capture_output=True, text=True).stdout
+
+
+def until(ask, is_good=bool, seconds=WAIT_SECONDS):
+    """Asks until the answer is good, and returns it."""
+    deadline = time.monotonic() + seconds
+    while not is_good(answer := ask()):
+        assert time.monotonic() < deadline, answer
+        time.sleep(0.05)
+    return answer
+
+
+def call(node, method, path, body=None, headers=None):
+    """Status and body of a request; None for an empty body. A path without a slash at its start is below /api/v1.
+
+    It repeats the request after 429, because a node takes only some changes in a second.
+    """
+    path = path if path.startswith("/") else f"/api/v1/{path}"
+    data = None if body is None else json.dumps(body).encode()
+    headers = {"Content-Type": "application/json", **(headers or {})}
+    status, _, answer = until(lambda: node.get(path, method, data, headers), lambda found: found[0] != 429)
+    return status, None if answer == "" else answer
 
 
 class Broker:
@@ -40,6 +63,8 @@ class Broker:
         self.http = self.cluster = "127.0.0.1:0"
         self.listeners = {}
         self.lines = []
+        # The SSLContext of a client, if the HTTP port has TLS.
+        self.tls = None
 
     def start(self):
         self._ready = threading.Event()
@@ -115,14 +140,12 @@ class Broker:
         self.http = found.get("http", self.http)
         self.cluster = found.get("cluster", self.cluster)
 
-    def get(self, path, method="GET"):
-        """Status, content type and body (parsed where it is JSON) of an HTTP request."""
-        request = urllib.request.Request(f"http://{self.http}{path}", method=method)
-        try:
-            answer = urllib.request.urlopen(request, timeout=10)
-        except urllib.error.HTTPError as error:
-            answer = error
-        with answer:
-            kind = answer.headers.get("content-type", "")
-            body = answer.read()
+    def get(self, path, method="GET", data=None, headers=None):
+        """Status, content type and body (parsed where it is JSON) of one HTTP request."""
+        connection = (http.client.HTTPSConnection(self.http, timeout=WAIT_SECONDS, context=self.tls) if self.tls
+                      else http.client.HTTPConnection(self.http, timeout=WAIT_SECONDS))
+        with contextlib.closing(connection):
+            connection.request(method, path, data, headers or {})
+            answer = connection.getresponse()
+            kind, body = answer.headers.get("content-type", ""), answer.read()
             return answer.status, kind, json.loads(body) if "json" in kind else body.decode()

@@ -9,7 +9,8 @@ import subprocess
 import sys
 
 import pytest
-from farm import ADMIN, PASSWORD, Farm, call, make_sessions, until
+from broker import until
+from farm import ADMIN, PASSWORD, Farm, make_sessions
 from http_target import HttpTarget
 from matrix import TOOLS, node as nodejs
 from playwright.sync_api import expect
@@ -384,7 +385,7 @@ def test_settings_mark_differences_and_a_limit_changes_on_all_nodes(tab, farm):
     tab.fill({"New value": "500/s, 9000/m"})
     tab.click("Set on all nodes")
     expect(tab.row("limits").get_by_text("cluster")).to_have_count(3)
-    assert call(farm.nodes[2], "GET", "access/limits")["client"]["subscribes"] == ["500/s", "9000/m"]
+    assert farm.api("GET", "access/limits", node=2)["client"]["subscribes"] == ["500/s", "9000/m"]
     tab.click("Change", "Back to each node's setting")
     expect(tab.row("limits").get_by_text("default")).to_have_count(3)
 

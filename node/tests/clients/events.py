@@ -5,7 +5,7 @@ import os
 import time
 
 import pytest
-from broker import Broker, holdfast
+from broker import Broker, holdfast, until
 from cluster import Cluster
 from raw import CONNACK, PUBACK, SUBACK, UNSUBACK, Will, packet, publish, string, subscribe, unsubscribe
 from raw import connect as connect_packet
@@ -23,8 +23,7 @@ def settings(kinds):
 
 def wait_for_level(node):
     """A new cluster raises its feature level when all nodes have started."""
-    while node.get("/api/v1/cluster")[2]["feature_level"] < 3:
-        time.sleep(0.02)
+    until(lambda: node.get("/api/v1/cluster")[2]["feature_level"] >= 3)
 
 
 @pytest.fixture

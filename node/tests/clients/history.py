@@ -6,13 +6,11 @@ import pathlib
 import re
 import subprocess
 import sys
-import time
-import urllib.error
 import urllib.request
 
 import pytest
 import raw as mqtt
-from broker import Broker, binary, holdfast
+from broker import Broker, binary, call, holdfast, until
 from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
@@ -41,20 +39,9 @@ def check(schema, value, place):
             check(schema["items"], item, place)
 
 
-def call(node, path, body=None, token=None):
-    headers = {"content-type": "application/json", **({"authorization": f"Bearer {token}"} if token else {})}
-    request = urllib.request.Request(f"http://{node.http}/api/v1/{path}", body and json.dumps(body).encode(), headers)
-    try:
-        answer = urllib.request.urlopen(request, timeout=60)
-    except urllib.error.HTTPError as error:
-        answer = error
-    with answer:
-        return answer.status, json.loads(answer.read() or "null")
-
-
 def ask(node, path, token=None):
     """The answer to a GET request, which must succeed and be described."""
-    status, body = call(node, path, token=token)
+    status, body = call(node, "GET", path, headers=token and {"Authorization": f"Bearer {token}"})
     assert status == 200, (path, body)
     route = next(one for one in API["paths"] if re.fullmatch(re.sub("{.*?}", "[^/]+", one), "/api/v1/" + path.split("?")[0]))
     check(API["paths"][route]["get"]["responses"]["200"]["content"]["application/json"]["schema"], body, path)
@@ -62,15 +49,13 @@ def ask(node, path, token=None):
 
 
 def becomes(read, expected):
-    until = time.monotonic() + 90
-    while True:
+    def attempt():
         try:
-            assert read() == expected
-            return
-        except (AssertionError, LookupError):
-            if time.monotonic() > until:
-                raise
-        time.sleep(0.2)
+            return read()
+        except (AssertionError, LookupError) as error:
+            return error
+
+    until(attempt, lambda found: found == expected)
 
 
 def everywhere(nodes, path, pick, expected):
@@ -273,11 +258,11 @@ def test_a_trace_knows_replays_shared_subscriptions_rights_and_clean_sessions(no
         assert before.properties[0][1][0] == POSITION
         assert again.message() == before._replace(dup=True)
 
-    assert call(left[0], "publish", {"topic": "kelp/live", "payload": "needle of the API"})[0] == 204
+    assert call(left[0], "POST", "publish", {"topic": "kelp/live", "payload": "needle of the API"})[0] == 204
     publisher.publish("kelp/live", b"hay").publish("kelp/live", b"a needle")
     with live:
         assert json.loads(next(line for line in live if line.startswith(b"data: "))[6:])["payload_bytes"] == 8
-    assert call(left[1], "shared_subscriptions/%24share%2Fidle%2Fkelp%2Fa/reset", {"to": "now"})[0] == 202
+    assert call(left[1], "POST", "shared_subscriptions/%24share%2Fidle%2Fkelp%2Fa/reset", {"to": "now"})[0] == 202
     everywhere(left, "clients/absent/trace?topic=kelp/a", lambda trace: trace["steps"][-1]["passed"], None)
     everywhere(left, "audit", lambda page: [fields("kind", "name")(one["changes"][0]) for one in page["items"]],
                [("reset", "$share/idle/kelp/a"), ("publish", "kelp/live")])
@@ -325,7 +310,7 @@ def test_nobody_can_invent_a_position(own, client):
     reader = client(own, "reader").subscribe("t")
     client(own, "forger", will=mqtt.Will("t", qos=1, properties=forged)).publish("t", props=forged).close()
     properties = [{"name": "holdfast-position", "value": "1.2.3"}, {"name": "holdfast-positions", "value": "stays"}]
-    assert call(own, "publish", {"topic": "t", "user_properties": properties})[0] == 204
+    assert call(own, "POST", "publish", {"topic": "t", "user_properties": properties})[0] == 204
     assert [reader.message().properties for _ in range(3)] == [[kept]] * 3
     reader.subscribe("t", props=pair("holdfast-from", "first"))
     for (position,) in rows("position")(ask(own, "messages")):
@@ -337,9 +322,9 @@ def test_a_publish_through_the_api_has_the_limits_of_a_client(tmp_path):
     node.start()
     try:
         for wrong in [{"retain": True}, {"topic": "a/b/c/d"}, {"payload": "x" * 5_000}, {"response_topic": "#"}]:
-            assert call(node, "publish", {"topic": "t", **wrong})[0] == 400, wrong
+            assert call(node, "POST", "publish", {"topic": "t", **wrong})[0] == 400, wrong
         properties = {"is_text": True, "response_topic": "back", "correlation_data": "AAE="}
-        assert call(node, "publish", {"topic": "a/b/c", **properties})[0] == 204
+        assert call(node, "POST", "publish", {"topic": "a/b/c", **properties})[0] == 204
         (place,) = rows("partition", "offset")(ask(node, "messages"))
         assert properties.items() <= ask(node, "messages/%d/%d" % place)["properties"].items()
         density = ask(node, "messages/density?step=auto")

@@ -2,54 +2,25 @@
 
 import collections
 import contextlib
-import json
+import itertools
 import os
 import threading
-import time
-import urllib.error
-import urllib.request
 
 import pytest
 import raw as mqtt
-from broker import Broker
+from broker import WAIT_SECONDS, Broker, call, until
 from cluster import Cluster
 from http_target import HttpTarget
 
 FULL_SIZE = bool(os.environ.get("INTEGRATIONS_FULL_SIZE"))
-WAIT_SECONDS = 600 if FULL_SIZE else 90
 TIME_LIMIT = pytest.mark.timeout(4 * WAIT_SECONDS)
 LOOPBACK = 'integrations.targets_allowed = ["127.0.0.1"]\n'
 QUICK_RETRY = {"delay": "10ms", "delay_max": "50ms"}
+PUBACKS = b"".join(mqtt.acknowledge(mqtt.PUBACK, at) for at in range(1, 501))
 
 
 def sized(small, full):
     return full if FULL_SIZE else small
-
-
-def until(condition, describe=lambda: ""):
-    """Returns the first true result of `condition`."""
-    end = time.monotonic() + WAIT_SECONDS
-    while not (result := condition()):
-        assert time.monotonic() < end, describe()
-        time.sleep(0.05)
-    return result
-
-
-def call(node, method, path, body=None, headers=None):
-    """Status and JSON body of a request below /api/v1. It waits while the node takes no more changes in this second."""
-    data = None if body is None else json.dumps(body).encode()
-    headers = {"Content-Type": "application/json", **(headers or {})}
-    request = urllib.request.Request(f"http://{node.http}/api/v1/{path}", data, headers, method=method)
-
-    def attempt():
-        try:
-            answer = urllib.request.urlopen(request, timeout=WAIT_SECONDS)
-        except urllib.error.HTTPError as error:
-            answer = error
-        with answer:
-            return answer.status != 429 and (answer.status, json.loads(answer.read() or "null"))
-
-    return until(attempt)
 
 
 class Integration:
@@ -78,7 +49,7 @@ class Integration:
 
     def wait(self, condition):
         """Returns the first status for which `condition` holds."""
-        return until(lambda: condition(status := self.status()) and status, self.status)
+        return until(self.status, condition)
 
     def wait_state(self, state):
         return self.wait(lambda status: status["state"] == state)
@@ -123,17 +94,20 @@ def target():
         yield server
 
 
-def publish(node, numbers, topics=8, size=0):
-    """Publishes each number at QoS 1 to one of the topics t/0, t/1, ... and waits for the acknowledgements."""
-    numbers = list(numbers)
-    with contextlib.closing(mqtt.Raw(node)) as client:
+def publish_all(node, messages):
+    """Publishes topics and payloads at QoS 1, 500 at a time, and waits for the acknowledgements."""
+    messages = iter(messages)
+    with contextlib.closing(mqtt.Raw(node)) as client, client.socket.makefile("rb") as answers:
         client.socket.settimeout(WAIT_SECONDS)
         client.send(mqtt.connect("")).expect(mqtt.CONNACK)
-        for start in range(0, len(numbers), 500):
-            part = list(enumerate(numbers[start:start + 500], 1))
-            client.send(b"".join(mqtt.publish(f"t/{n % topics}", str(n).ljust(size).encode(), 1, at) for at, n in part))
-            for at, _ in part:
-                client.expect(mqtt.PUBACK, at)
+        while part := list(itertools.islice(messages, 500)):
+            client.send(b"".join(mqtt.publish(*message, 1, at) for at, message in enumerate(part, 1)))
+            assert answers.read(4 * len(part)) == PUBACKS[:4 * len(part)]
+
+
+def publish(node, numbers, topics=8, size=0):
+    """Publishes each number at QoS 1 to one of the topics t/0, t/1, ... and waits for the acknowledgements."""
+    publish_all(node, ((f"t/{n % topics}", (b"%d" % n).ljust(size)) for n in numbers))
 
 
 def numbers(source):
@@ -143,9 +117,16 @@ def numbers(source):
 
 def assert_arrive(target, expected):
     """Exactly these numbers arrive. First deliveries keep the order of their topic, and a repeat has the same id."""
+    def some_missing():
+        nonlocal seen
+        new = target.messages()[seen:]
+        seen += len(new)
+        missing.difference_update(int(message["payload"]) for message in new)
+        return list(itertools.islice(missing, 20))
+
     expected = set(expected)
-    until(lambda: len(target.messages()) >= len(expected) and expected <= set(numbers(target)),
-          lambda: f"missing: {sorted(expected - set(numbers(target)))[:20]}")
+    missing, seen = set(expected), 0
+    until(some_missing, lambda some: not some)
     ids, last = {}, collections.defaultdict(lambda: -1)
     for message in list(target.messages()):
         number, topic = int(message["payload"]), message["topic"]

@@ -10,11 +10,11 @@ import tomllib
 import pytest
 import raw as wire
 from bridge_target import PINGREQ, WAIT_SECONDS, Accepted, CuttingProxy, Mosquitto, StallingProxy
-from broker import holdfast
+from broker import holdfast, until
 from cluster import Cluster
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from raw import DISCONNECT, PUBACK, PUBCOMP, PUBREC, PUBREL, SUBSCRIBE, UNSUBSCRIBE, publish, string
-from target_node import TargetNode, dead_letters, examples, until
+from target_node import TargetNode, dead_letters, examples
 
 ROUNDS = int(os.environ.get("BRIDGE_FAULTS", 6))
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(120 + 15 * ROUNDS)]

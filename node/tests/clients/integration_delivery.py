@@ -5,9 +5,10 @@ import re
 import threading
 import time
 
+import pytest
+from broker import WAIT_SECONDS, call, until
 from http_target import Answer, HttpTarget
-from integration_api import (FULL_SIZE, TIME_LIMIT, WAIT_SECONDS, Integration, assert_arrive, call, load, node, numbers,
-                             publish, running, sized, target, until)
+from integration_api import FULL_SIZE, TIME_LIMIT, Integration, assert_arrive, load, node, numbers, publish, running, sized, target
 
 pytestmark = TIME_LIMIT
 
@@ -124,7 +125,8 @@ def test_retention_cuts_a_backlog_above_its_limit_and_the_gap_is_counted(tmp_pat
         # A worker may still have the removed messages in memory.
         node.restart()
         lost = first()
-        assert (count - lost) * size > limit - (1 << 20)
+        # The limit also counts the headers of records and entries.
+        assert (count - lost) * (size + 128) > limit - (1 << 20)
         out.post("resume")
         gaps = out.wait_counts(lost=lost, delivered=count - lost)["gaps"]
         assert [(gap["partition"], gap["from"], gap["to"]) for gap in gaps] == [(0, 0, lost)]

@@ -4,8 +4,8 @@ import signal
 import threading
 import time
 
-from integration_api import (FULL_SIZE, TIME_LIMIT, WAIT_SECONDS, Integration, assert_arrive, call, node, numbers, publish,
-                             running_cluster, sized, target, until)
+from broker import WAIT_SECONDS, call, until
+from integration_api import FULL_SIZE, TIME_LIMIT, Integration, assert_arrive, node, numbers, publish, running_cluster, sized, target
 
 pytestmark = TIME_LIMIT
 

@@ -10,9 +10,9 @@ import urllib.parse
 
 import pytest
 
-from broker import binary, holdfast
+from broker import binary, holdfast, until
 from http_target import Answer, HttpTarget
-from target_node import TargetNode, dead_letters, examples, until
+from target_node import TargetNode, dead_letters, examples
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -14,10 +14,10 @@ import time
 
 import pytest
 
-from broker import holdfast
+from broker import WAIT_SECONDS, holdfast
 from kafka_target import (INIT_PRODUCER_ID, METADATA, PARTITIONS, PRODUCE, SASL_AUTHENTICATE, MockCluster, Tansu,
                           partitions_by_librdkafka, read_topic)
-from target_node import WAIT_SECONDS, TargetNode, dead_letters, examples, until
+from target_node import TargetNode, dead_letters, examples
 
 MESSAGES = int(os.environ.get("KAFKA_MESSAGES", 10_000))
 OUTAGE_SECONDS = float(os.environ.get("KAFKA_OUTAGE_SECONDS", 0))
@@ -97,7 +97,8 @@ def test_kafka_has_each_message_once_and_in_order_over_leader_changes_and_errors
 
 
 def test_kafka_keys_are_in_the_partitions_of_the_java_client(node, tansu, name):
-    save(node, name, tansu)
+    # Full batches keep the work of Tansu and of its proxy small.
+    save(node, name, tansu, batch={"wait": "500ms"})
     messages = numbered(name, MESSAGES)
     node.publish_all(messages)
     node.wait_delivered(name, MESSAGES, SECONDS)
@@ -134,7 +135,7 @@ def test_a_node_that_is_killed_while_it_writes_to_kafka_loses_nothing(holdfast_o
         node.kill()
         killed.set()
         node.start()
-        until(lambda: len({record.value() for record in read_topic(tansu.servers, name, SECONDS)}) == len(messages), seconds=SECONDS)
+        node.status(name, lambda status: status["epoch"] and status["messages"]["delivered"] and not status["lag"]["messages"], SECONDS)
     records, first = read_topic(tansu.servers, name, SECONDS), {}
     for record in records:
         assert first.setdefault(dict(record.headers())["mqtt.id"], record).value() == record.value()

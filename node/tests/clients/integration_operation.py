@@ -5,8 +5,9 @@ import json
 import signal
 
 import raw as mqtt
+from broker import call, until
 from http_target import Answer, HttpTarget
-from integration_api import TIME_LIMIT, Integration, assert_arrive, call, load, node, numbers, publish, running, target, until
+from integration_api import TIME_LIMIT, Integration, assert_arrive, load, node, numbers, publish, running, target
 
 pytestmark = TIME_LIMIT
 
@@ -17,7 +18,7 @@ def test_no_request_starts_after_pause_and_resume_goes_on_at_the_cursor(node, ta
         Integration(node, "witness").to_http(witness)
         for status in (200, 503):
             target.script = lambda request: status
-            target.wait(lambda: sum(request.status == status for request in target.requests) > 20)
+            until(lambda: sum(request.status == status for request in target.requests) > 20)
             out.post("pause")
             # The target may still read a request that had left before.
             witness.wait_accepted(len(witness.accepted) + 50)

@@ -1,17 +1,15 @@
 """What an operator does with clients over three nodes, what the nodes say about themselves, and MQTT on the HTTP port."""
 
 import concurrent.futures
-import http.client
 import json
 import socket
 import ssl
-import time
 import types
 import urllib.parse
 
 import pytest
 
-from broker import Broker, holdfast
+from broker import Broker, call, holdfast, until
 from client import V311, Client
 from cluster import Cluster
 
@@ -22,43 +20,26 @@ HANDSHAKE = {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Ver
 SMALL = "workers = 2\npartitions = 4\nsession_groups = 2\nmqtt.subscriptions_max = 3\n"
 
 
-def request(node, method, path, body=None, headers=None):
-    """Status and body. A path without a slash at its start is one of the API."""
-    tls = getattr(node, "tls", None)
-    connection = http.client.HTTPSConnection(node.http, context=tls) if tls else http.client.HTTPConnection(node.http)
-    connection.request(method, urllib.parse.urljoin("/api/v1/", path), None if body is None else json.dumps(body),
-                       {"Content-Type": "application/json"} | (headers or {}))
-    answer = connection.getresponse()
-    text = answer.read().decode()
-    connection.close()
-    return answer.status, json.loads(text) if "json" in answer.headers.get("content-type", "") else text
-
-
-def until(is_true):
-    while not is_true():
-        time.sleep(0.05)
-
-
 def subscribe(node, client_id, topic_filter, **options):
     """The code of the problem, or else the status."""
     body = {"filter": topic_filter, "qos": 1} | options
-    status, answer = request(node, "POST", f"clients/{client_id}/subscriptions", body)
+    status, answer = call(node, "POST", f"clients/{client_id}/subscriptions", body)
     return answer["code"] if status == 409 else status
 
 
 def unsubscribe(node, client_id, topic_filter):
-    return request(node, "DELETE", f"clients/{client_id}/subscriptions?filter={urllib.parse.quote(topic_filter)}")[0]
+    return call(node, "DELETE", f"clients/{client_id}/subscriptions?filter={urllib.parse.quote(topic_filter)}")[0]
 
 
 def audited(node, name):
     """The audited actions on objects with this word in their name, the oldest first."""
-    records = reversed(request(node, "GET", "audit")[1]["items"])
+    records = reversed(call(node, "GET", "audit")[1]["items"])
     return [(one["kind"], one["name"]) for record in records for one in record["changes"] if name in one["name"]]
 
 
 def leave(client, client_id):
     client.disconnect()
-    until(lambda: request(client.broker, "GET", f"clients/{client_id}")[1]["state"] != "connected")
+    until(lambda: call(client.broker, "GET", f"clients/{client_id}")[1]["state"] != "connected")
 
 
 def over_http(node, client_id, login=None, headers=None, **options):
@@ -67,7 +48,7 @@ def over_http(node, client_id, login=None, headers=None, **options):
     client = Client(types.SimpleNamespace(host=host, port=int(port)), client_id, **options)
     client.paho.transport = "websockets"
     client.paho.ws_set_options("/mqtt", headers)
-    if hasattr(node, "tls"):
+    if node.tls:
         client.paho.tls_set_context(node.tls)
     if login:
         client.paho.username_pw_set(*login)
@@ -119,7 +100,7 @@ def test_an_absent_client_gets_the_messages_from_the_change_on(nodes, connect, n
     assert subscribe(nodes[1], name, f"$share/divers/{name}/shared") == 204
     assert subscribe(nodes[1], name, f"secret/{name}") == 204
     for topic in (f"secret/{name}", f"{name}/old", f"{name}/new", f"{name}/shared"):
-        assert request(nodes[2], "POST", "publish", {"topic": topic, "payload": topic})[0] == 204
+        assert call(nodes[2], "POST", "publish", {"topic": topic, "payload": topic})[0] == 204
     assert audited(nodes[2], f"{name}/")[-1] == ("publish", f"{name}/shared")
     client = connect(name, nodes[2], session=True)
     messages = {message.payload.decode(): message for message in (client.message() for _ in range(3))}
@@ -128,7 +109,7 @@ def test_an_absent_client_gets_the_messages_from_the_change_on(nodes, connect, n
     client.nothing_before(f"{name}/new", publisher.publish)
     leave(client, name)
     assert unsubscribe(nodes[0], name, f"$share/divers/{name}/shared") == 204
-    until(lambda: name not in json.dumps(request(nodes[0], "GET", "shared_subscriptions")[1]))
+    until(lambda: name not in json.dumps(call(nodes[0], "GET", "shared_subscriptions")[1]))
 
 
 def test_a_change_follows_a_client_that_moves_between_nodes(nodes, connect, name):
@@ -160,25 +141,23 @@ def test_a_subscription_keeps_the_rules_and_limits_of_the_client(nodes, connect,
 def test_several_clients_are_disconnected_at_once(nodes, connect, name, forget):
     ids = [f"{name}-{number}" for number in range(3)]
     clients = [connect(client_id, node, session=True) for client_id, node in zip(ids, nodes)]
-    until(lambda: len(request(nodes[0], "GET", f"clients?prefix={name}-")[1]["items"]) == 3)
-    answer = request(nodes[0], "POST", "disconnect", {"client_ids": ids + ["nobody"], "forget": forget})
+    until(lambda: len(call(nodes[0], "GET", f"clients?prefix={name}-")[1]["items"]) == 3)
+    answer = call(nodes[0], "POST", "disconnect", {"client_ids": ids + ["nobody"], "forget": forget})
     assert answer == (200, {"done": ids, "unknown": ["nobody"], "failed": []})
     for client in clients:
         client.wait_closed()
     assert [connect(one, nodes[1], session=True).session_present for one in ids] == [not forget] * 3
     assert audited(nodes[0], f"{name}-") == [("forget" if forget else "disconnect", one) for one in ids]
-    assert request(nodes[0], "POST", "disconnect", {"client_ids": [str(one) for one in range(1001)]})[0] == 400
+    assert call(nodes[0], "POST", "disconnect", {"client_ids": [str(one) for one in range(1001)]})[0] == 400
 
 
 def of_all_nodes(node, path):
-    while (answer := request(node, "GET", path)[1])["missing_nodes"]:
-        time.sleep(0.05)
-    return answer
+    return until(lambda: call(node, "GET", path)[1], lambda found: not found["missing_nodes"])
 
 
 def test_any_node_shows_the_settings_of_all_with_their_sources(nodes):
     limits = {"client": {"subscribes": ["1000/s"]}, "sessions_max": 5000}
-    assert request(nodes[1], "PATCH", "access/limits", limits)[0] in (200, 202)
+    assert call(nodes[1], "PATCH", "access/limits", limits)[0] in (200, 202)
     items = {item["key"]: item for item in of_all_nodes(nodes[1], "settings")["items"]}
 
     def values(key):
@@ -195,7 +174,7 @@ def test_any_node_shows_the_listeners_of_all(nodes):
     found = {node["http_url"]: {one["kind"]: [one["port"]] for one in node["listeners"]}
              for node in of_all_nodes(nodes[0], "listeners")["nodes"]}
     assert found == {f"http://{node.http}/": node.addresses for node in nodes}
-    assert request(nodes[0], "GET", "listeners/ca.pem")[0] == 404
+    assert call(nodes[0], "GET", "listeners/ca.pem")[0] == 404
 
 
 def test_a_client_of_the_http_port_is_a_client_as_any_other(nodes, connect, name):
@@ -206,18 +185,18 @@ def test_a_client_of_the_http_port_is_a_client_as_any_other(nodes, connect, name
     for publisher in (client, other):
         publisher.publish(name, "kelp" * 50_000, 2)
         assert client.payload() == "kelp" * 50_000
-    assert "%s:%d" % client.paho.socket()._socket.getsockname() in request(nodes[0], "GET", f"clients/{name}")[1].values()
+    assert "%s:%d" % client.paho.socket()._socket.getsockname() in call(nodes[0], "GET", f"clients/{name}")[1].values()
     client.drop()
     assert other.payload() == "gone"
 
 
 def test_the_http_port_refuses_other_sites_bad_handshakes_and_the_101st_client(own):
     def status(changed):
-        return request(own, "GET", "/mqtt", headers=HANDSHAKE | changed)[0]
+        return call(own, "GET", "/mqtt", headers=HANDSHAKE | changed)[0]
     assert status({"Origin": "http://evil.example"}) == status({"Origin": "http://127.0.0.1:1"}) == 403
     assert status({"Host": "evil.example", "Origin": "http://evil.example"}) == 403
     assert status({"Sec-WebSocket-Protocol": "chat"}) == 400
-    assert request(own, "GET", "/mqtt")[0] == 426
+    assert call(own, "GET", "/mqtt")[0] == 426
     head = "GET /mqtt HTTP/1.1\r\nHost: localhost\r\n" + "".join(f"{key}: {text}\r\n" for key, text in HANDSHAKE.items())
     # One masked frame with a CONNECT, in the same segment as the head.
     frame = b"\x82\x8e\0\0\0\0" + b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0"
@@ -240,7 +219,7 @@ def test_a_viewer_cannot_connect_as_an_anonymous_client(own):
 
     def status(*rights):
         token = holdfast("token", "new", "page", "--role", *rights, *api).strip()
-        return request(own, "GET", "/mqtt", headers=HANDSHAKE | {"Authorization": f"Bearer {token}"})[0]
+        return call(own, "GET", "/mqtt", headers=HANDSHAKE | {"Authorization": f"Bearer {token}"})[0]
     assert [status("viewer", "--payloads"), status("operator"), status("operator", "--payloads")] == [403, 403, 101]
     holdfast("user", "add", "ann", *api)
     assert status("viewer") == 101
@@ -255,17 +234,17 @@ def test_over_https_a_login_opens_the_websocket_and_gives_no_rights_in_mqtt(tmp_
     node.tls = ssl.create_default_context(cadata=authority)
     node.start()
     try:
-        assert request(node, "GET", "listeners/ca.pem") == (200, authority), "the key stays on the node"
+        assert call(node, "GET", "listeners/ca.pem") == (200, authority), "the key stays on the node"
         api = ["--http", f"https://{node.http}", "--ca", tmp_path / "ca.pem", "--data-dir", tmp_path / "data"]
         holdfast("role", "set", "app", "--allow", "kelp", *api)
-        password = request(node, "PUT", "access/users/ann", {"roles": ["app"]})[1]["password"]
+        password = call(node, "PUT", "access/users/ann", {"roles": ["app"]})[1]["password"]
         admin = ("eve", holdfast("admin", "add", "eve", *api).strip())
         token = {"Authorization": "Bearer " + holdfast("token", "new", "page", "--role", "admin", *api).strip()}
-        assert request(node, "GET", "/mqtt", headers=HANDSHAKE)[0] == 401
+        assert call(node, "GET", "/mqtt", headers=HANDSHAKE)[0] == 401
         for login in (None, admin):
             assert over_http(node, "stranger", login, token).reason.is_failure
         limits = {"action": "refuse", "listeners": {"http": {"subscribes": ["2/h"]}}}
-        assert request(node, "PATCH", "access/limits", limits, token)[0] == 200
+        assert call(node, "PATCH", "access/limits", limits, token)[0] == 200
         client = over_http(node, "page", ("ann", password), token)
         assert [client.subscribe(topic, 1) for topic in ("kelp", "reef", "kelp")] == [1, 0x87, 0x97]
         client.publish("kelp", "deep", 1)
@@ -282,7 +261,7 @@ def test_the_other_nodes_answer_for_one_that_is_lost(tmp_path, connect):
         node.config = SMALL + "allow_anonymous = true\n"
     try:
         cluster.start()
-        assert request(first, "PUT", "access/users/ann", {})[0] == 200
+        assert call(first, "PUT", "access/users/ann", {})[0] == 200
         stranger = Client(last, "stranger")
         stranger.paho.username_pw_set("ann", "wrong")
         assert stranger.connect().reason.is_failure
@@ -291,7 +270,7 @@ def test_the_other_nodes_answer_for_one_that_is_lost(tmp_path, connect):
         connect("diver", last, session=True)
         last.kill()
         for path in ("settings", "listeners", "access/refusals"):
-            until(lambda: request(first, "GET", path)[1]["missing_nodes"] == [refusal["node"]])
+            until(lambda: call(first, "GET", path)[1]["missing_nodes"] == [refusal["node"]])
         until(lambda: subscribe(first, "diver", "kelp") == 204)
         connect("", first).publish("kelp", "deep", 1)
         assert connect("diver", first, session=True).payload() == "deep"

@@ -7,21 +7,10 @@ import ssl
 import subprocess
 import time
 
-import raw
-from broker import Broker, holdfast
-from integration_api import call
+from broker import WAIT_SECONDS, Broker, call, holdfast, until
+from integration_api import publish_all
 
-WAIT_SECONDS = 90
 DOCS = pathlib.Path(__file__).parents[3] / "docs"
-
-
-def until(ask, is_good=bool, seconds=WAIT_SECONDS):
-    """Asks until the answer is good, and returns it."""
-    deadline = time.monotonic() + seconds
-    while not is_good(answer := ask()):
-        assert time.monotonic() < deadline, answer
-        time.sleep(0.05)
-    return answer
 
 
 def examples(page, language):
@@ -109,15 +98,7 @@ class TargetNode(Broker):
         return self.server_tls(folder)
 
     def publish_all(self, messages):
-        """Publishes a list of topics and payloads at QoS 1, a hundred at a time."""
-        client = raw.Raw(self)
-        client.send(raw.connect("")).expect(raw.CONNACK)
-        for start in range(0, len(messages), 100):
-            part = messages[start:start + 100]
-            client.send(b"".join(raw.publish(*message, 1, number) for number, message in enumerate(part, 1)))
-            for _ in part:
-                client.expect(raw.PUBACK)
-        client.close()
+        publish_all(self, messages)
 
 
 def dead_letters(client, name):

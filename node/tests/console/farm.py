@@ -9,12 +9,10 @@ import socket
 import struct
 import threading
 import time
-import urllib.error
-import urllib.request
 
 import paho.mqtt.client as paho
 import raw
-from broker import holdfast
+from broker import call, holdfast
 from client import properties
 from cluster import Cluster
 from http_target import Answer, HttpTarget
@@ -32,32 +30,6 @@ USERS = {"north": ["sensor"], "east": ["sensor"], "south": ["sensor"], "west": [
 # The last level of a topic, and the usual values of its payload.
 SENSORS = {"temp-03m": {"celsius": 8.9, "battery": 3.7}, "oxygen": {"mg_per_l": 9.3}, "salinity": {"psu": 33.4},
            "current": {"knots": 0.9, "degrees": 212}, "anchor-load": {"kn": 5.2}}
-
-
-def until(condition):
-    """Waits until `condition` returns something true, and returns that."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "it did not happen"
-        time.sleep(0.1)
-    return result
-
-
-def call(node, method, path, body=None):
-    """Calls the API of a node with its operator key. Returns the JSON of the answer; None if there is none, or for 404."""
-    key = (node.directory / "data/operator.key").read_text().strip()
-    request = urllib.request.Request(f"http://{node.http}/api/v1/{path}", None if body is None else json.dumps(body).encode(),
-                                     {"Content-Type": "application/json", "Authorization": f"Bearer {key}"}, method=method)
-    try:
-        with urllib.request.urlopen(request, timeout=WAIT_SECONDS) as answer:
-            return json.loads(answer.read() or "null")
-    except urllib.error.HTTPError as error:
-        with error:
-            if error.code == 429:
-                # The node takes no more changes in this second.
-                time.sleep(0.1)
-                return call(node, method, path, body)
-            assert error.code == 404 and method == "GET", (path, error.read())
 
 
 def make_sessions(node, client_ids):
@@ -108,8 +80,12 @@ class Farm:
         self.cluster.stop()
         self.target.stop()
 
-    def api(self, method, path, body=None):
-        return call(self.nodes[0], method, path, body)
+    def api(self, method, path, body=None, node=0):
+        """Calls the API of a node with its operator key. Returns the JSON of the answer; None if there is none, or for 404."""
+        key = (self.nodes[node].directory / "data/operator.key").read_text().strip()
+        status, answer = call(self.nodes[node], method, path, body, {"Authorization": f"Bearer {key}"})
+        assert status < 300 or (status, method) == (404, "GET"), (path, answer)
+        return None if status == 404 else answer
 
     def url(self, index=0):
         return f"http://{self.nodes[index].http}/"
