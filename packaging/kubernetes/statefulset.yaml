@@ -49,8 +49,8 @@ spec:
             - {name: HOLDFAST_CLUSTER_ADVERTISE, value: "$(POD_NAME).holdfast-nodes:7883"}
             - {name: HOLDFAST_LISTENERS_CLUSTER, value: "0.0.0.0:7883"}
             - {name: HOLDFAST_CLUSTER_TLS_CA, value: /etc/holdfast/cluster/ca.pem}
-            - {name: HOLDFAST_CLUSTER_TLS_CERT, value: /etc/holdfast/cluster/$(POD_NAME).pem}
-            - {name: HOLDFAST_CLUSTER_TLS_KEY, value: /etc/holdfast/cluster/$(POD_NAME).key}
+            - {name: HOLDFAST_CLUSTER_TLS_CERT, value: /etc/holdfast/cluster/node.pem}
+            - {name: HOLDFAST_CLUSTER_TLS_KEY, value: /etc/holdfast/cluster/node.key}
             - {name: HOLDFAST_LISTENERS_MQTT, value: "off"}
             - {name: HOLDFAST_LISTENERS_MQTTS, value: "0.0.0.0:8883"}
             - {name: HOLDFAST_TLS_CA, value: /etc/holdfast/server/ca.crt}
@@ -85,7 +85,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/holdfast}
-            - {name: cluster, mountPath: /etc/holdfast/cluster, readOnly: true}
+            # A pod gets only its own key. Kubernetes updates single files only at a restart.
+            - {name: cluster, mountPath: /etc/holdfast/cluster/ca.pem, subPath: ca.pem, readOnly: true}
+            - {name: cluster, mountPath: /etc/holdfast/cluster/node.pem, subPathExpr: $(POD_NAME).pem, readOnly: true}
+            - {name: cluster, mountPath: /etc/holdfast/cluster/node.key, subPathExpr: $(POD_NAME).key, readOnly: true}
             - {name: server, mountPath: /etc/holdfast/server, readOnly: true}
       volumes:
         - name: cluster

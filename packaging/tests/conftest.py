@@ -27,13 +27,14 @@ def network(tmp_path):
 
 @pytest.fixture
 def make(image, network, tmp_path):
-    """Makes a container whose volumes are folders of these names."""
+    """Makes a container whose volumes are folders, or existing files, of these names."""
     made = []
 
     def make(environment=None, volumes=None, command=None):
         folders = {place: tmp_path / name for place, name in (volumes or {}).items()}
         for folder in folders.values():
-            folder.mkdir(exist_ok=True)
+            if not folder.exists():
+                folder.mkdir()
         made.append(Container(image, network, environment, folders, command))
         return made[-1]
 

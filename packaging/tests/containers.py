@@ -90,7 +90,7 @@ class Network:
 
 
 class Container:
-    """A container. `volumes` are folders by their place in it."""
+    """A container. `volumes` are folders or files by their place in it."""
 
     def __init__(self, image, network, environment=None, volumes=None, command=None):
         self.image, self.network = image, network
@@ -108,7 +108,12 @@ class Container:
         owner = int(self.image.settings["User"].split(":")[0])
         mounts = {place.strip("/"): folder for place, folder in self.volumes.items()}
         for place, folder in mounts.items():
-            (self.image.root / place).mkdir(parents=True, exist_ok=True)
+            target = self.image.root / place
+            target.parent.mkdir(parents=True, exist_ok=True)
+            if os.path.isdir(folder):
+                target.mkdir(exist_ok=True)
+            else:
+                target.touch()
             if os.stat(folder).st_uid == 0:
                 os.chown(folder, owner, owner)
         mounts["etc/hosts"] = self.network.hosts

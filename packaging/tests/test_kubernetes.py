@@ -60,12 +60,18 @@ class Pods:
         """Starts a pod with a new address. Its name may follow later."""
         name = f"holdfast-{number}"
         environment = {}
+
+        def expand(text):
+            return re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], text)
+
         for variable in self.container["env"]:
-            value = variable.get("value", name)
-            environment[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], value)
+            environment[variable["name"]] = expand(variable.get("value", name))
         sources = {"data": f"data-{number}"}
         sources |= {volume["name"]: volume["secret"]["secretName"] for volume in self.spec["template"]["spec"]["volumes"]}
-        volumes = {mount["mountPath"]: sources[mount["name"]] for mount in self.container["volumeMounts"]}
+        volumes = {}
+        for mount in self.container["volumeMounts"]:
+            part = mount.get("subPath") or expand(mount.get("subPathExpr", ""))
+            volumes[mount["mountPath"]] = pathlib.Path(sources[mount["name"]], part)
         self.running[number] = self.make(environment, volumes).start()
         if named:
             self.name(number)
@@ -100,6 +106,11 @@ def test_pods_start_in_any_order_change_their_addresses_and_are_scaled(make, net
     for pod in pods.running.values():
         pod.wait_ready()
     assert pods.nodes() == {1: ("alive", 25), 2: ("alive", 25), 3: ("alive", 25)}
+
+    # Each pod has the key of its own node, and no other.
+    for number, pod in pods.running.items():
+        keys = pathlib.Path(f"/proc/{pod.process.pid}/root/etc/holdfast/cluster").glob("*.key")
+        assert [key.read_text() for key in keys] == [(tmp_path / f"certificates-cluster/node-{number + 1}.key").read_text()]
 
     # Each pod gets another address, one after the other.
     for number in range(3):
