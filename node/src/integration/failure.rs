@@ -7,7 +7,7 @@ use serde::Serialize;
 /// The class of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The target cannot be reached or is overloaded. All messages wait, and none is given up.
+    /// The target cannot be reached or is overloaded. All messages wait.
     Unavailable,
     /// The target refuses this integration, or this node refuses the target. All messages wait for an operator.
     Misconfigured,
@@ -29,6 +29,8 @@ pub struct Failure {
     pub status: Option<u16>,
     /// The delay that the target asks for. The caller limits it.
     pub retry_after: Option<Duration>,
+    /// The class blames the target, but one message can cause this failure too: a timeout, or 403 of a firewall.
+    pub may_be_poison: bool,
     /// The first 200 bytes of the answer. They may repeat the payload: show them only with the right `payloads`.
     pub body: Option<String>,
 }
@@ -36,7 +38,14 @@ pub struct Failure {
 impl Failure {
     /// A failure without an answer of the target.
     pub fn new(kind: FailureKind, reason: impl Into<String>) -> Self {
-        Self { kind, reason: reason.into(), status: None, retry_after: None, body: None }
+        Self {
+            kind,
+            reason: reason.into(),
+            status: None,
+            retry_after: None,
+            may_be_poison: false,
+            body: None,
+        }
     }
 
     /// A failure of the class [`FailureKind::Unavailable`].

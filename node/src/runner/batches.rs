@@ -1,5 +1,6 @@
 //! The run of an integration whose target takes batches. It connects the feed of a worker, the scheduler and the target.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,6 +79,7 @@ pub(super) async fn run(run: &Arc<Run>, settings: &TargetSettings) {
         finished: Vec::new(),
         reported_at: Duration::ZERO,
         is_held: false,
+        suspects: BTreeMap::new(),
     };
     sender.send_until_stopped(&mut feed).await;
     // Requests that take longer are dropped, and their messages are sent again.
@@ -106,6 +108,9 @@ struct BatchSender {
     reported_at: Duration,
     /// A dead letter holds the integration.
     is_held: bool,
+    /// With [`OrderBy::None`]: topic and key of messages that wait for a poison check. The next message of the topic gets
+    /// this key, so that the check can send it.
+    suspects: BTreeMap<String, u64>,
 }
 
 impl BatchSender {
@@ -189,7 +194,8 @@ impl BatchSender {
                 OrderBy::Topic => hash(message.record().topic.as_bytes()),
                 OrderBy::Client => message.record().publisher,
                 OrderBy::Partition => u64::from(message.partition.get()),
-                OrderBy::None => u64::from(packet_id),
+                OrderBy::None if self.suspects.is_empty() => packet_id.into(),
+                OrderBy::None => self.suspects.remove(message.record().topic).unwrap_or(packet_id.into()),
             };
             let bytes = message.record.len();
             let mut item = Item::new(Unfinished { packet_id, position, message }, key, bytes, now);
@@ -204,7 +210,7 @@ impl BatchSender {
 
     fn request_ended(&mut self, (request, outcome): (Request<Unfinished>, Outcome)) {
         match outcome {
-            Ok(reply) => self.delivered(&request, reply),
+            Ok(reply) => self.delivered(request, reply),
             // The end of the run has cancelled it.
             Err(failure) if failure.kind == FailureKind::Unavailable && !self.run.may_send() => {}
             Err(failure) => self.failed(request, failure),
@@ -214,8 +220,11 @@ impl BatchSender {
         }
     }
 
-    fn delivered(&mut self, request: &Request<Unfinished>, reply: Option<Reply>) {
-        self.scheduler.succeeded(request);
+    fn delivered(&mut self, request: Request<Unfinished>, reply: Option<Reply>) {
+        self.scheduler.succeeded(&request);
+        for (item, failure) in request.overtaken.into_iter().flatten() {
+            self.give_up(item, failure);
+        }
         self.run.assignment.status.count(MessageResult::Delivered, request.items.len() as u64);
         let packet_ids = request.items.iter().map(|item| item.message.packet_id);
         let Some(record) = reply.and_then(|reply| self.encode_reply(reply)) else {
@@ -247,9 +256,25 @@ impl BatchSender {
 
     fn failed(&mut self, request: Request<Unfinished>, failure: Failure) {
         self.run.record_failure(&failure);
-        let repeated =
-            request.items.first().filter(|item| item.attempts() > 0).map(|item| item.message.position);
-        let Some(item) = self.scheduler.failed(request, &failure, self.run.now()) else {
+        let first = &request.items[0];
+        // In a poison check the first message of the key holds the others.
+        let first = request.overtaken.iter().flatten().next().map_or(first, |(suspect, _)| suspect);
+        let repeated = (first.attempts() > 0).then_some(first.message.position);
+        let settings = &self.run.assignment.settings;
+        if failure.may_be_poison
+            && settings.order_by == OrderBy::None
+            && first.attempts() >= settings.schedule.attempts_max
+        {
+            if self.suspects.len() >= usize::from(settings.window) {
+                // Some are finished. The others come back with their next failure.
+                self.suspects.clear();
+            }
+            self.suspects.insert(first.message.message.record().topic.to_owned(), first.key);
+        }
+        let same_destination = |one: &Unfinished, other: &Unfinished| {
+            self.target.same_destination(&for_target(&one.message), &for_target(&other.message))
+        };
+        let Some(item) = self.scheduler.failed(request, &failure, self.run.now(), same_destination) else {
             if !self.is_held && failure.kind != FailureKind::Refused {
                 let mut shown = failure;
                 if let Some(MessageId { partition, offset }) = repeated {
@@ -260,6 +285,10 @@ impl BatchSender {
             }
             return;
         };
+        self.give_up(item, failure);
+    }
+
+    fn give_up(&mut self, item: Item<Unfinished>, failure: Failure) {
         let (attempts, Unfinished { packet_id, position, message }) = (item.attempts(), item.message);
         if self.run.assignment.settings.schedule.dead_letter == DeadLetterAction::Stop {
             self.is_held = true;

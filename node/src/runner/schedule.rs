@@ -2,6 +2,7 @@
 //! come out. Times are those of the monotonic clock.
 //!
 //! Invariant: an ordering key is in one request, or delayed, or ready; its messages leave in the order of their arrival.
+//! Only a poison check sends a message before an earlier one, which is a dead letter if that succeeds.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
@@ -10,7 +11,9 @@ use foldhash::fast::RandomState;
 
 use crate::integration::failure::{Failure, FailureKind};
 use crate::integration::settings::{DeadLetterAction, ScheduleSettings, WINDOW_BYTES_MAX};
+use poison::{PoisonChecks, Suspicion};
 
+mod poison;
 #[cfg(test)]
 mod tests;
 
@@ -26,15 +29,16 @@ const TRIALS_MAX: u32 = 8;
 pub(super) struct Item<T> {
     pub(super) message: T,
     /// Hash of its ordering key. Keys with the same hash share their order, which does no harm.
-    key: u64,
+    pub(super) key: u64,
     bytes: usize,
     arrived: Duration,
     pub(super) expires_at: Option<Duration>,
     /// Size of the largest batch that it may join. A failure halves it.
     batch_max: usize,
-    /// Requests that had succeeded or were under way when this message first failed alone.
+    /// Requests that had succeeded or were under way when this message first failed alone, or as possible poison.
     successes_before: Option<u64>,
     attempts: Option<Box<Attempts>>,
+    suspicion: Suspicion,
 }
 
 /// Failed requests that had only one message.
@@ -59,12 +63,13 @@ impl<T> Item<T> {
             batch_max: usize::MAX,
             successes_before: None,
             attempts: None,
+            suspicion: Suspicion::default(),
         }
     }
 
     /// Failed requests that had only this message.
     pub(super) fn attempts(&self) -> u32 {
-        self.attempts.as_ref().map_or(0, |attempts| attempts.all)
+        self.attempts.as_ref().map_or(0, |attempts| attempts.all).max(self.suspicion.failures)
     }
 }
 
@@ -75,6 +80,8 @@ pub(super) struct Request<T> {
     pub(super) items: Vec<Item<T>>,
     /// Whether it tries a target that has failed.
     is_probe: bool,
+    /// The messages that have failed in this poison check, the suspect first. `None`: it is no check.
+    pub(super) overtaken: Option<Vec<(Item<T>, Failure)>>,
 }
 
 /// A failure of the target as a whole.
@@ -101,6 +108,9 @@ pub(super) struct Scheduler<T> {
     given_up: u32,
     given_up_at: Duration,
     outage: Option<Outage>,
+    checks: PoisonChecks,
+    /// The next request of the running poison check. It counts as under way.
+    check_request: Option<Request<T>>,
     /// A dead letter holds the integration.
     is_stopped: bool,
     /// State of the jitter.
@@ -122,6 +132,8 @@ impl<T> Scheduler<T> {
             given_up: 0,
             given_up_at: Duration::ZERO,
             outage: None,
+            checks: PoisonChecks::default(),
+            check_request: None,
             is_stopped: false,
             random: seed,
             expired: Vec::new(),
@@ -139,6 +151,9 @@ impl<T> Scheduler<T> {
 
     /// The next request that may start now.
     pub(super) fn next_request(&mut self, now: Duration) -> Option<Request<T>> {
+        if self.check_request.is_some() {
+            return self.check_request.take();
+        }
         while self.delayed.first().is_some_and(|(due, _)| *due <= now) {
             self.ready.push_front(self.delayed.pop_first()?.1);
         }
@@ -148,11 +163,18 @@ impl<T> Scheduler<T> {
         if let Some(outage) = &mut self.outage {
             outage.is_probing = true;
         }
-        Some(Request { items, is_probe: self.outage.is_some() })
+        let Item { key, suspicion, .. } = items[0];
+        let is_check = suspicion.failures > 0
+            && !self.queues[&key].is_empty()
+            && self.checks.try_begin(suspicion, &self.settings, now);
+        Some(Request { items, is_probe: self.outage.is_some(), overtaken: is_check.then(Vec::new) })
     }
 
     /// Time at which [`Scheduler::next_request`] is due, unless a message or a result comes before.
     pub(super) fn wake_at(&self) -> Option<Duration> {
+        if self.check_request.is_some() {
+            return Some(Duration::ZERO);
+        }
         self.delayed.first().map(|(due, _)| *due).into_iter().chain(self.ready_at()).min()
     }
 
@@ -211,11 +233,12 @@ impl<T> Scheduler<T> {
         items
     }
 
-    /// The target has taken the messages of a request.
+    /// The target has taken the messages of a request. Those that it has overtaken are dead letters now.
     pub(super) fn succeeded(&mut self, request: &Request<T>) {
         self.under_way -= 1;
         self.successes += 1;
         self.given_up = 0;
+        self.checks.succeeded(request.items[0].suspicion, request.overtaken.is_some());
         self.outage.take_if(|_| request.is_probe);
         for same in request.items.chunk_by(|one, other| one.key == other.key) {
             self.release(same[0].key);
@@ -223,25 +246,56 @@ impl<T> Scheduler<T> {
     }
 
     /// A request has failed. Returns its message if that is a dead letter now.
+    ///
+    /// `same_destination` says whether two messages go to the same URL.
     pub(super) fn failed(
         &mut self,
-        request: Request<T>,
+        mut request: Request<T>,
         failure: &Failure,
         now: Duration,
+        same_destination: impl Fn(&T, &T) -> bool,
     ) -> Option<Item<T>> {
-        let Request { mut items, is_probe } = request;
+        if let [item] = &mut request.items[..] {
+            item.suspicion.count(failure);
+        }
+        let Some(mut failed) = request.overtaken.take() else { return self.retry(request, failure, now) };
+        failed.push((request.items.pop()?, failure.clone()));
+        let (suspect, first) = &failed[0];
+        let queue = self.queues.get_mut(&suspect.key).expect("a key in a request has a queue");
+        let expired = queue.iter().take_while(|item| item.expires_at.is_some_and(|at| at <= now)).count();
+        self.expired.extend(queue.drain(..expired).map(|item| item.message));
+        if first.may_be_poison
+            && (failure.may_be_poison || failure.kind == FailureKind::Refused)
+            && failed.len() <= suspect.suspicion.successors_max()
+            && queue.front().is_some_and(|next| same_destination(&suspect.message, &next.message))
+        {
+            request.items.push(Item { batch_max: 1, ..queue.pop_front()? });
+            self.check_request = Some(Request { overtaken: Some(failed), ..request });
+            return None;
+        }
+        let (mut suspect, first) = failed.remove(0);
+        self.put_back(failed.into_iter().map(|(item, _)| item).collect());
+        self.checks.failed(&mut suspect.suspicion, &self.settings, now);
+        request.items.push(suspect);
+        self.retry(request, &Failure { retry_after: failure.retry_after, ..first }, now)
+    }
+
+    /// Schedules the messages of a failed request again. Returns its message if that is a dead letter instead.
+    fn retry(&mut self, request: Request<T>, failure: &Failure, now: Duration) -> Option<Item<T>> {
+        let Request { mut items, is_probe, .. } = request;
         self.under_way -= 1;
         let half = items.len().div_ceil(2);
         items.iter_mut().for_each(|item| item.batch_max = half);
         // Requests that were under way with its first failure say nothing about the time after it.
-        let others_pass = match &mut items[..] {
-            [item] => {
-                self.successes > *item.successes_before.get_or_insert(self.successes + self.under_way as u64)
-            }
-            _ => false,
-        };
+        let before = self.successes + self.under_way as u64;
+        if items.len() == 1 || failure.may_be_poison {
+            items.iter_mut().for_each(|item| item.successes_before = item.successes_before.or(Some(before)));
+        }
+        let others_pass = matches!(&items[..], [item] if item.successes_before < Some(self.successes));
+        // Without another key, no probe could end the outage that a poisoned message has begun.
+        let is_outage = is_probe && !(failure.may_be_poison && self.queues.len() == self.delayed.len() + 1);
         let is_of_target = matches!(failure.kind, FailureKind::Unavailable | FailureKind::Misconfigured);
-        if is_of_target && (is_probe || !others_pass || failure.retry_after.is_some()) {
+        if is_of_target && (is_outage || !others_pass || failure.retry_after.is_some()) {
             self.target_failed(is_probe, failure, now);
             // Other keys make the next probe, in case a message causes the failure.
             let keys = self.put_back(items);
@@ -276,7 +330,8 @@ impl<T> Scheduler<T> {
         now: Duration,
     ) -> Option<Item<T>> {
         let is_unclear = failure.kind == FailureKind::Unclear;
-        let all_wait = is_unclear && self.delayed.len() + 1 == self.queues.len();
+        let all_wait =
+            (is_unclear || item.suspicion.has_new_check()) && self.delayed.len() + 1 == self.queues.len();
         // No other message can come in, so none can show that the target works.
         let blocks_window =
             all_wait && (others_pass || !self.queues[&item.key].is_empty()) && self.is_full(&item);

@@ -133,6 +133,41 @@ def test_retention_cuts_a_backlog_above_its_limit_and_the_gap_is_counted(tmp_pat
         assert sorted(int(one["id"].rsplit("-", 1)[1]) for one in target.messages()) == list(range(lost, count))
 
 
+def test_retention_cuts_a_backlog_only_when_it_is_older_than_its_limit(tmp_path, target, holdfast_only):
+    with running(tmp_path, 'partitions = 1\nretention.bytes = "1MiB"\n') as node:
+        old = Integration(node, "old").to_http(target, backlog_age="1s", fields=["id"])
+        old.post("pause")
+        publish(node, range(48), size=1 << 16)
+        young = Integration(node, "young").to_http(target, backlog_age="1h", fields=["id"])
+        young.post("pause")
+        publish(node, range(48), size=1 << 16)
+        until(lambda: call(node, "GET", "cluster")[1]["partitions"][0]["first_offset"])
+        # A worker may still have the removed messages in memory.
+        node.restart()
+        old.post("resume")
+        counts = old.wait(lambda status: sum(status["messages"].values()) == 96)["messages"]
+        assert 0 < counts["lost"] <= 48
+        young.post("resume")
+        young.wait_counts(delivered=48, lost=0)
+
+
+@pytest.mark.parametrize("order_by, at_once", [("topic", {0, 1, 2}), ("client", {0, 3}), ("partition", {0}), ("none", set(range(6)))])
+def test_only_the_first_message_of_each_ordering_key_is_under_way(tmp_path, target, connect, holdfast_only, order_by, at_once):
+    answer = threading.Event()
+    target.script = lambda request: answer.wait(WAIT_SECONDS) and 200
+    with running(tmp_path, "partitions = 1\n") as node:
+        out = Integration(node).to_http(target, order_by=order_by, timeout="5m")
+        clients = [connect(client_id, node) for client_id in "ab"]
+        for number in range(6):
+            clients[number // 3].publish(f"t/{number % 3}", str(number), 1)
+        until(lambda: call(node, "GET", "clients/$integration%2Fout")[1]["inflight"] == 6 and len(target.requests) >= len(at_once))
+        assert {numbers(request)[0] for request in target.requests} == at_once
+        answer.set()
+        out.wait_counts(delivered=6)
+    key = {"topic": lambda n: n % 3, "client": lambda n: n // 3, "partition": lambda n: 0, "none": lambda n: n}[order_by]
+    assert sorted(numbers(target), key=key) == sorted(range(6), key=key)
+
+
 def test_a_dead_letter_can_hold_the_integration_until_it_is_skipped(node, target):
     target.script = lambda request: 422 if numbers(request) == [2] else 200
     out = Integration(node).to_http(target, dead_letter="stop")
@@ -191,8 +226,44 @@ def test_bad_messages_whose_topics_fill_the_window_stop_nothing(node, target):
     out.wait_counts(dead_letter=2)
 
 
-def test_the_status_names_a_message_that_always_gets_502(node, target):
-    target.script = lambda request: 502 if numbers(request) == [0] else 200
+@pytest.mark.parametrize("failure, order_by", [(502, "topic"), (403, "none"), ("reset", "partition"), ("timeout", "topic")])
+def test_a_message_that_looks_like_an_outage_is_a_dead_letter_and_stops_nothing(node, target, connect, failure, order_by):
+    def script(request):
+        if numbers(request) != [0]:
+            return 200
+        if failure == "timeout":
+            done.wait(WAIT_SECONDS)
+        return failure if isinstance(failure, int) else None
+
+    target.script, done, reader = script, threading.Event(), connect(broker=node)
+    reader.subscribe("$dead_letter/out", 1)
+    settings = {"timeout": "2s", "attempts_max": 2} if failure == "timeout" else {}
+    out = Integration(node).to_http(target, window=10, order_by=order_by, **settings)
+    with load(node) as sent:
+        assert reader.inbox.get(timeout=WAIT_SECONDS).payload == b"0"
+    done.set()
+    out.wait_counts(delivered=len(sent) - 1, dead_letter=1)
+    if order_by != "none":
+        assert_arrive(target, sent[1:])
+
+
+@pytest.mark.parametrize("order_by", ["topic", "client"])
+def test_a_url_that_is_down_costs_no_message_while_another_one_works(node, target, connect, order_by):
+    target.script = lambda request: 502 if request.path == "/0" else 200
+    out = Integration(node).to_http(target, url=target.url + "/${topic.2}", attempts_max=2, order_by=order_by)
+    client = connect(broker=node)
+    for number in range(20):
+        client.publish(f"t/{number % 2}", str(number), 1)
+    until(lambda: sum(request.status == 502 for request in target.requests) > 40)
+    out.post("pause")
+    target.script = lambda request: 200
+    out.post("resume")
+    assert_arrive(target, range(20))
+    out.wait_counts(dead_letter=0)
+
+
+def test_the_status_names_a_message_that_always_gets_503(node, target):
+    target.script = lambda request: 503 if numbers(request) == [0] else 200
     out = Integration(node).to_http(target)
     with load(node) as sent:
         found = until(lambda: re.search(r"partition (\d+), offset (\d+) can be skipped", out.status()["reason"] or ""))

@@ -108,6 +108,11 @@ impl Target {
         }
     }
 
+    /// Whether two messages are known to go to the same URL. Kafka needs no answer: its error codes name a bad message.
+    pub fn same_destination(&self, one: &Message<'_>, other: &Message<'_>) -> bool {
+        matches!(self, Self::Http(target) if target.same_url(one, other))
+    }
+
     /// Resolves, connects and logs in, and then sends `message` if there is one. The steps end at the first failure.
     pub async fn test(&self, message: Option<Message<'_>>) -> Vec<Step> {
         let mut steps = Steps::default();

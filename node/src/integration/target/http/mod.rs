@@ -120,6 +120,12 @@ impl HttpTarget {
         })
     }
 
+    pub(super) fn same_url(&self, one: &Message<'_>, other: &Message<'_>) -> bool {
+        let url =
+            |message: &Message<'_>| self.format.url.render(&Values::new(message, &self.context), None).ok();
+        url(one) == url(other)
+    }
+
     fn arrived(&self) -> MutexGuard<'_, ArrivedMessages> {
         self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -130,7 +136,11 @@ impl HttpTarget {
         let mut may_renew = true;
         loop {
             if let Some(authorizer) = &self.authorizer {
-                request.headers_mut().insert(AUTHORIZATION, authorizer.header(may_send).await?);
+                // The issuer of tokens does not see the message.
+                let of_issuer = |failure| Failure { may_be_poison: false, ..failure };
+                request
+                    .headers_mut()
+                    .insert(AUTHORIZATION, authorizer.header(may_send).await.map_err(of_issuer)?);
             }
             let answer = self.pool.send(&request, body_max, may_send).await?;
             if answer.status.is_success() {

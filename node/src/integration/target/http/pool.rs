@@ -178,14 +178,19 @@ impl Pool {
                 }
                 // A server may close an idle connection at any time (RFC 9112, 9.5).
                 (None, Ok(Err(error))) if is_kept && !error.is_parse() => {}
-                (None, Ok(Err(error))) => return Err(self.failure(&error)),
+                (None, Ok(Err(error))) => {
+                    let failure = self.failure(&error);
+                    return Err(Failure {
+                        may_be_poison: failure.kind == FailureKind::Unavailable,
+                        ..failure
+                    });
+                }
                 (None, _) => {
                     // The other connections may be dead as well, and each would cost another timeout.
                     self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
                     let Self { server, timeout, .. } = self;
-                    return Err(Failure::unavailable(format!(
-                        "timeout: {server} did not answer in {timeout:?}"
-                    )));
+                    let reason = format!("timeout: {server} did not answer in {timeout:?}");
+                    return Err(Failure { may_be_poison: true, ..Failure::unavailable(reason) });
                 }
             }
         }
