@@ -27,6 +27,7 @@ pub(super) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
     let mut findings = Vec::from_iter(missing_copies(cluster));
     findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
+    findings.extend(integrations(cluster, state));
     findings.extend(minutes.first().into_iter().flat_map(refusals));
     findings.extend(dropped(&minutes));
     findings.extend(slow.into_iter().filter_map(|client| slow_consumer(client, state)).take(CLIENTS_MAX));
@@ -72,6 +73,18 @@ fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
     let detail = format!("The certificate {} of node {node} {ends}.", end.file);
     let advice = "Replace the file; the node reads it without a restart.";
     Some(Finding { level, ..warning("certificate_ends", &node.to_string(), detail, advice) })
+}
+
+/// Integrations that cannot deliver. The last report of a node that is down does not count: another node runs them now.
+fn integrations(cluster: &Cluster, state: &MonitorState) -> Vec<Finding> {
+    let runners =
+        cluster.nodes.iter().filter(|node| matches!(node.state, NodeState::Alive | NodeState::Draining));
+    let reported = runners.filter_map(|node| state.integrations.get(&node.id)).flatten();
+    let failing: BTreeMap<_, _> = reported.filter(|(_, one)| one.needs_attention).collect();
+    let findings = failing.into_iter().map(|(name, one)| {
+        warning("integration_failing", name, format!("Integration {name} cannot deliver."), &one.reason)
+    });
+    findings.collect()
 }
 
 fn refusals(minute: &Activity) -> impl Iterator<Item = Finding> {

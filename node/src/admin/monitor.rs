@@ -69,6 +69,15 @@ pub(super) struct CertificateEnd {
     pub(super) file: String,
 }
 
+/// An integration whose messages waited for its target at the end of a step.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct FailingIntegration {
+    /// The reason in its status.
+    pub(super) reason: String,
+    /// Whether it is misconfigured, or has failed at the step before too.
+    pub(super) needs_attention: bool,
+}
+
 /// The state of the monitor.
 #[derive(Debug, Default)]
 pub(super) struct MonitorState {
@@ -83,6 +92,8 @@ pub(super) struct MonitorState {
     pub(super) slow: BTreeMap<u64, Vec<Client>>,
     /// By node.
     pub(super) certificates: BTreeMap<u64, Option<CertificateEnd>>,
+    /// By runner and name.
+    pub(super) integrations: BTreeMap<u64, BTreeMap<String, FailingIntegration>>,
     /// Time at which something needed attention last, ms since 1970.
     pub(super) last_finding: Option<u64>,
     /// Time of the last report of each node.
@@ -98,6 +109,7 @@ pub(super) struct MonitorReport {
     events: Vec<ClusterEvent>,
     slow: Vec<Client>,
     certificate: Option<CertificateEnd>,
+    integrations: BTreeMap<String, FailingIntegration>,
     last_finding: Option<u64>,
 }
 
@@ -112,6 +124,7 @@ impl MonitorState {
             events: self.events.since(since).cloned().collect(),
             slow: self.slow.get(&own).cloned().unwrap_or_default(),
             certificate: self.certificates.get(&own).cloned().flatten(),
+            integrations: self.integrations.get(&own).cloned().unwrap_or_default(),
             last_finding: self.last_finding,
         }
     }
@@ -126,6 +139,7 @@ impl MonitorState {
         report.steps.into_iter().for_each(|step| self.rates.add(step));
         report.events.into_iter().for_each(|event| self.events.add(event));
         self.certificates.insert(node, report.certificate);
+        self.integrations.insert(node, report.integrations);
         self.last_finding = self.last_finding.max(report.last_finding);
     }
 }

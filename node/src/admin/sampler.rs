@@ -10,10 +10,12 @@ use x509_parser::pem::Pem;
 use super::answer::{Client, NodeState};
 use super::broker::{Query, Setup};
 use super::findings::Level;
-use super::monitor::{CertificateEnd, STEP};
+use super::integration_query::IntegrationQuery;
+use super::monitor::{CertificateEnd, FailingIntegration, STEP};
 use super::page::PageQuery;
 use super::problem::Problem;
 use super::status_query::{NodeSample, SlowConsumerSearch, StatusQuery};
+use crate::metrics::IntegrationState;
 
 /// Interval between two samples. Unit: ms.
 const INTERVAL: u64 = 1_000;
@@ -48,6 +50,7 @@ async fn sample(setup: &Arc<Setup>) -> Result<u64, Problem> {
         state.events.sample(&sample);
         let has_ended = state.rates.sample(&sample);
         if has_ended {
+            tokio::spawn(sample_integrations(Arc::clone(setup), sample.cluster.node_id));
             tokio::spawn(sample_clients(Arc::clone(setup), Arc::clone(&sample)));
         }
         has_ended || sample.is_serving && !before.is_serving
@@ -72,6 +75,24 @@ async fn complete_step(setup: Arc<Setup>, sample: Arc<NodeSample>) -> Result<(),
     setup.fetch_reports().await?;
     let rates = &mut setup.monitor.state().rates;
     rates.complete = rates.complete.max(sample.time / STEP * STEP);
+    Ok(())
+}
+
+/// Records the failing integrations that this node runs.
+async fn sample_integrations(setup: Arc<Setup>, node: u64) -> Result<(), Problem> {
+    let statuses =
+        setup.ask(|reply| Query::Integration(IntegrationQuery::Status { name: None, reply })).await?;
+    let mut state = setup.monitor.state();
+    let before = state.integrations.remove(&node).unwrap_or_default();
+    let failing = statuses.into_iter().filter_map(|(name, status)| {
+        let needs_attention = match status.progress?.state {
+            IntegrationState::Misconfigured => true,
+            IntegrationState::Retrying => before.contains_key(&name),
+            _ => return None,
+        };
+        Some((name, FailingIntegration { reason: status.waiting?.reason, needs_attention }))
+    });
+    state.integrations.insert(node, failing.collect());
     Ok(())
 }
 

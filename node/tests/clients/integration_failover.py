@@ -4,7 +4,7 @@ import signal
 import threading
 import time
 
-from broker import WAIT_SECONDS, call, until
+from broker import WAIT_SECONDS, call, holdfast, until
 from integration_api import FULL_SIZE, TIME_LIMIT, Integration, assert_arrive, node, numbers, publish, running_cluster, sized, target
 
 pytestmark = TIME_LIMIT
@@ -112,3 +112,20 @@ def test_a_file_that_one_node_lacks_is_reported_and_deletes_nothing(tmp_path, ta
         until(lambda: "belongs to this cluster" in str(Integration(nodes[3]).post("test", settings=settings)))
         (nodes[3].directory / "in/out.toml").unlink()
         until(lambda: after_reload("integrations/out")[0] == 404)
+
+
+def test_the_health_of_each_node_names_the_integrations_that_cannot_deliver(tmp_path, target, holdfast_only):
+    def failing(one):
+        findings = call(one, "GET", "health")[1]["findings"]
+        return [found["subject"] for found in findings if found["code"] == "integration_failing" and found["subject"] in found["advice"]]
+
+    target.script = lambda request: int(request.path[1:])
+    with running_cluster(tmp_path) as nodes:
+        for status in ("200", "401", "503"):
+            Integration(nodes[1], status).to_http(target, url=f"{target.url}/{status}")
+        publish(nodes[1], [0])
+        until(lambda: [failing(one) for one in nodes.values()], lambda found: found == [["401", "503"]] * 3)
+        until(lambda: "Integration 401 cannot deliver." in holdfast("status", "--http", nodes[2].http))
+        Integration(nodes[1], "401").post("pause")
+        target.script = lambda request: 200
+        until(lambda: not any(map(failing, nodes.values())))

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import signal
 
 import raw as mqtt
@@ -114,6 +115,13 @@ def test_wrong_settings_and_the_client_ids_of_integrations_are_refused(node, tar
     schemas, (item,) = call(node, "GET", "openapi.json")[1]["components"]["schemas"], call(node, "GET", "integrations")[1]["items"]
     assert set(item) == set(schemas["IntegrationSummary"]["properties"])
     assert set(item["status"]) == set(schemas["IntegrationStatus"]["properties"])
+
+
+def test_the_description_of_the_api_has_the_fields_of_each_kind(node):
+    described = call(node, "GET", "openapi.json")[1]["components"]["schemas"]["Integration"]["properties"]
+    for kind in ("http", "kafka", "mqtt"):
+        detail = call(node, "PUT", "integrations/out", {"kind": kind, "colour": 1})[1]["detail"]
+        assert {"tls"} < set(re.findall(r"`(\w+)`", detail.split("expected")[1])) <= set(described)
 
 
 def test_a_file_creates_changes_and_deletes_an_integration(tmp_path, target, holdfast_only):

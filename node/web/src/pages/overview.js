@@ -16,24 +16,8 @@ const FINDING_PAGES = { refusals: 'access', messages_dropped: 'topics', unsafe_f
 
 const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
 
-/** The health of the cluster, with a finding for each integration that cannot deliver. */
-function useHealth() {
-  const { data } = useLoad(() => get('integrations'), [], latest.value);
-  const failing = data?.items.filter(({ status }) => ['retrying', 'misconfigured'].includes(status.state)) ?? [];
-  if (!health.value || !failing.length) return health.value;
-  const added = failing.map(({ name, status }) => ({
-    code: 'integration',
-    level: 'warn',
-    subject: name,
-    detail: `Integration ${name} cannot deliver`,
-    advice: status.reason,
-  }));
-  const { sentence, findings } = health.value;
-  return { ...health.value, sentence: findings.length ? sentence : 'Every node serves.', findings: [...findings, ...added] };
-}
-
 export default function Overview() {
-  const state = useHealth();
+  const state = health.value;
   const { level, sentence, detail } = state ?? {};
   const points = (field) => series(rates.value, field);
   return html`
@@ -103,7 +87,7 @@ function Events() {
 
 function Findings({ findings, last_finding: last }) {
   function entry({ code, level, subject, detail, advice }) {
-    const own = { client_behind: 'clients', integration: 'integrations' }[code];
+    const own = { client_behind: 'clients', integration_failing: 'integrations' }[code];
     const href = own ? link(own, subject) : link(FINDING_PAGES[code] ?? 'cluster');
     return html`<li class="entry">
       <${Dot} level=${level} />
