@@ -14,7 +14,7 @@ import time
 
 import pytest
 
-from broker import WAIT_SECONDS, holdfast
+from broker import WAIT_SECONDS, holdfast, until
 from kafka_target import (INIT_PRODUCER_ID, METADATA, PARTITIONS, PRODUCE, SASL_AUTHENTICATE, MockCluster, Tansu,
                           partitions_by_librdkafka, read_topic)
 from target_node import TargetNode, dead_letters, examples
@@ -136,7 +136,9 @@ def test_a_node_that_is_killed_while_it_writes_to_kafka_loses_nothing(holdfast_o
         killed.set()
         node.start()
         node.status(name, lambda status: status["epoch"] and status["messages"]["delivered"] and not status["lag"]["messages"], SECONDS)
-    records, first = read_topic(tansu.servers, name, SECONDS), {}
+        records = until(lambda: read_topic(tansu.servers, name, SECONDS),
+                        lambda found: len({record.value() for record in found}) == len(messages), SECONDS)
+    first = {}
     for record in records:
         assert first.setdefault(dict(record.headers())["mqtt.id"], record).value() == record.value()
     assert len(records) > len(messages)
