@@ -16,12 +16,14 @@ TYPES = {
     "StatefulSet": "V1StatefulSet",
     "PodDisruptionBudget": "V1PodDisruptionBudget",
     "NetworkPolicy": "V1NetworkPolicy",
+    "PersistentVolumeClaim": "V1PersistentVolumeClaim",
+    "Pod": "V1Pod",
 }
 
 
 def documents():
-    """Everything that kustomize applies, but for secrets."""
-    for name in yaml.safe_load((FOLDER / "kustomization.yaml").read_text())["resources"]:
+    """Everything that kustomize applies, but for secrets, and what restores a backup."""
+    for name in yaml.safe_load((FOLDER / "kustomization.yaml").read_text())["resources"] + ["restore.yaml"]:
         yield from yaml.safe_load_all((FOLDER / name).read_text())
 
 
@@ -34,6 +36,14 @@ def test_every_field_is_one_of_the_published_types():
         assert client.sanitize_for_serialization(typed) == document
         found.add(document["kind"])
     assert found == set(TYPES)
+
+
+def test_a_backup_is_restored_to_the_claim_of_pod_0():
+    kinds = {document["kind"]: document for document in documents()}
+    pods, claim = kinds["StatefulSet"], kinds["PersistentVolumeClaim"]
+    template, = pods["spec"]["volumeClaimTemplates"]
+    assert claim["metadata"]["name"] == f"{template['metadata']['name']}-{pods['metadata']['name']}-0"
+    assert claim["spec"] == template["spec"]
 
 
 class Pods:
