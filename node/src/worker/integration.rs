@@ -153,10 +153,6 @@ fn finish(conns: &mut Connections, key: ConnectionKey, packet_ids: &[u16]) {
         outbound.finish(*packet_id, now);
     }
     outbound.compact();
-    // The first partition gets the room, so they take turns.
-    if !outbound.lags.is_empty() {
-        outbound.lags.rotate_left(1);
-    }
     conns.window_changed(key.slot);
     conns.schedule_catch_up(key.slot);
 }

@@ -2,6 +2,7 @@
 
 import struct
 
+import pytest
 import raw as mqtt
 
 RECEIVE_MAXIMUM_2 = b"\x21\0\2"
@@ -31,3 +32,17 @@ def test_mqtt_3_3_4_9_the_broker_stops_at_the_receive_maximum(connect, raw, name
             under_way.append(identifier(socket.expect(mqtt.PUBLISH)))
             seen += 1
     socket.send(mqtt.PING).expect(mqtt.PINGRESP)
+
+
+@pytest.mark.usefixtures("holdfast_only")
+@pytest.mark.parametrize("share", ["", "$share/crew/"])
+def test_a_busy_topic_does_not_hold_up_those_of_other_partitions(own, speak, share):
+    reader = speak(broker=own, props=RECEIVE_MAXIMUM_2).subscribe(share + "#", 1)
+    publisher = speak(broker=own)
+    for topic in ["a/b"] * 400 + ["site/17/temperature"]:
+        publisher.publish(topic)
+    before = 0
+    while (message := reader.message()).topic == "a/b":
+        reader.acknowledge(mqtt.PUBACK, message.packet_id)
+        before += 1
+    assert 2 <= before < 200

@@ -80,10 +80,14 @@ impl CatchUp {
                     request_log_read(conns, slot, lag.partition, next);
                     at += 1;
                 }
-                Stop::Full => return conns.window_changed(slot),
-                Stop::TurnOver => {
+                Stop::Full | Stop::TurnOver => {
+                    // The next partition is first then, so that a busy one does not hold up the others.
+                    lags.rotate_left(at + usize::from(next > lag.next));
                     conns.window_changed(slot);
-                    return conns.schedule_catch_up(slot);
+                    if matches!(stop, Stop::TurnOver) {
+                        conns.schedule_catch_up(slot);
+                    }
+                    return;
                 }
             }
         }

@@ -51,7 +51,8 @@ impl SharedSubscription {
                 let Progress { next, full } = self.assign_entry(env, from);
                 self.cursor.lags[at].next = next;
                 if full {
-                    return;
+                    // The next partition is first then, so that a busy one does not hold up the others.
+                    return self.cursor.lags.rotate_left(at + usize::from(next > lag.next));
                 }
             } else {
                 self.cursor.lags[at].reading = true;
