@@ -1,7 +1,9 @@
 //! Messages and bytes of each topic. Workers count what their clients publish, in intervals; one thread of the node adds that up,
 //! and nodes ask each other when somebody wants to know.
 
-use std::collections::{BTreeMap, HashMap};
+use std::cmp::Reverse;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashMap, VecDeque, hash_map};
 use std::ops::Bound;
 
 use foldhash::fast::RandomState;
@@ -17,7 +19,13 @@ const TOPICS_MAX: usize = 100_000;
 /// Bytes of their names.
 const NAMES_MAX: usize = 16 << 20;
 /// Intervals without a message after which a topic is forgotten: an hour. If there is no room for others, one interval is enough.
-const IDLE_MAX: u32 = 360;
+const IDLE_MAX: u64 = 360;
+/// Topics of one step of work. The thread answers questions between two steps.
+const STEP_TOPICS: usize = 1_024;
+/// Counts of topics that may wait for such steps.
+const PENDING_MAX: usize = 2 * TOPICS_MAX;
+/// Bytes of a payload that are kept.
+const VALUE_BYTES: usize = 128;
 /// Levels of an answer that is ordered by rate.
 const RANKED_MAX: usize = 1_000;
 /// Bytes of names after which such an answer has no more levels than its page.
@@ -36,15 +44,15 @@ pub fn per_second(count: u64) -> f64 {
 
 /// What came to a topic in an interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TopicCount {
+struct TopicCount {
     /// Messages.
-    pub messages: u64,
+    messages: u64,
     /// Bytes of their payloads.
-    pub bytes: u64,
+    bytes: u64,
     /// Group time of the last one, ms since 1970.
-    pub time: u64,
+    time: u64,
     /// The beginning of its payload.
-    pub value: Vec<u8>,
+    value: Vec<u8>,
 }
 
 /// What came to all topics of a worker in a second.
@@ -70,16 +78,22 @@ impl TopicBatch {
         time / 1_000 > self.second
     }
 
-    /// The count of a topic, to be changed.
-    pub fn count_of(&mut self, topic: &str) -> &mut TopicCount {
-        if !self.topics.contains_key(topic) {
-            if self.topics.len() >= TOPICS_MAX || self.names >= NAMES_MAX {
-                return &mut self.others;
+    /// Counts a message as `weight` messages. `time` is group time in ms.
+    pub fn add(&mut self, topic: &str, payload: &[u8], time: u64, weight: u64) {
+        let is_full = self.topics.len() >= TOPICS_MAX || self.names >= NAMES_MAX;
+        let count = match self.topics.get_mut(topic) {
+            Some(count) => count,
+            None if is_full => &mut self.others,
+            None => {
+                self.names += topic.len();
+                self.topics.entry(topic.into()).or_default()
             }
-            self.names += topic.len();
-            self.topics.insert(topic.into(), TopicCount::default());
-        }
-        self.topics.get_mut(topic).expect("it is there or was inserted")
+        };
+        count.messages += weight;
+        count.bytes += weight * payload.len() as u64;
+        count.time = time;
+        count.value.clear();
+        count.value.extend_from_slice(&payload[..payload.len().min(VALUE_BYTES)]);
     }
 }
 
@@ -161,6 +175,11 @@ impl TopicLevel {
 }
 
 fn keep_lowest(hashes: &mut Vec<u32>) {
+    // Of two merged lists a hash may be there twice.
+    if hashes.len() > 2 * HASHES_MAX {
+        hashes.select_nth_unstable(2 * HASHES_MAX);
+        hashes.truncate(2 * HASHES_MAX);
+    }
     hashes.sort_unstable();
     hashes.dedup();
     hashes.truncate(HASHES_MAX);
@@ -175,8 +194,8 @@ fn hash(topic: &str) -> u32 {
 pub fn sort(levels: &mut [TopicLevel], order: TopicOrder) {
     match order {
         TopicOrder::Name => levels.sort_unstable_by(|one, other| one.name.cmp(&other.name)),
-        TopicOrder::Messages => levels.sort_by_key(|one| std::cmp::Reverse(one.messages)),
-        TopicOrder::Bytes => levels.sort_by_key(|one| std::cmp::Reverse(one.bytes)),
+        TopicOrder::Messages => levels.sort_by_key(|one| Reverse(one.messages)),
+        TopicOrder::Bytes => levels.sort_by_key(|one| Reverse(one.bytes)),
     }
 }
 
@@ -190,35 +209,52 @@ pub struct TopicRates {
     others: TopicRate,
     /// Number of the interval that is being added up.
     interval: u64,
+    /// Counts of workers that are not added yet, with the numbers of their intervals.
+    pending: VecDeque<(u64, hash_map::IntoIter<Box<str>, TopicCount>)>,
+    sweep: Option<Sweep>,
+}
+
+/// A walk over all topics that removes those without messages.
+#[derive(Debug)]
+struct Sweep {
+    /// The next topic.
+    from: Box<str>,
+    /// A topic stays if its last message came in this interval or later.
+    interval_min: u64,
 }
 
 #[derive(Debug, Default)]
 struct TopicRate {
-    /// The last complete interval.
-    last: TopicCount,
-    current: TopicCount,
-    /// Complete intervals without a message.
-    idle: u32,
+    /// The interval with the last message, and its number.
+    newest: TopicCount,
+    interval: u64,
+    /// Messages and bytes of the interval before it.
+    previous: (u64, u64),
     hash: u32,
 }
 
 impl TopicRate {
-    fn add(&mut self, count: TopicCount) {
-        self.current.messages += count.messages;
-        self.current.bytes += count.bytes;
-        if count.time >= self.current.time {
-            (self.current.time, self.current.value) = (count.time, count.value);
+    fn add(&mut self, count: TopicCount, interval: u64) {
+        let newest = &mut self.newest;
+        if interval > self.interval {
+            let ended = (std::mem::take(&mut newest.messages), std::mem::take(&mut newest.bytes));
+            self.previous = if interval == self.interval + 1 { ended } else { (0, 0) };
+            (self.interval, newest.time) = (interval, 0);
+        }
+        newest.messages += count.messages;
+        newest.bytes += count.bytes;
+        if count.time >= newest.time {
+            (newest.time, newest.value) = (count.time, count.value);
         }
     }
 
-    /// The last complete interval. A topic that had no message in it shows what has come since.
-    fn shown(&self) -> &TopicCount {
-        if self.last.messages > 0 { &self.last } else { &self.current }
-    }
-
-    /// The interval with the last message.
-    fn newest(&self) -> &TopicCount {
-        if self.current.messages > 0 { &self.current } else { &self.last }
+    /// Messages and bytes of the interval before `current`. A topic that had no message in it shows what has come since.
+    fn shown(&self, current: u64) -> (u64, u64) {
+        match current - self.interval {
+            0 if self.previous.0 > 0 => self.previous,
+            0 | 1 => (self.newest.messages, self.newest.bytes),
+            _ => (0, 0),
+        }
     }
 }
 
@@ -234,10 +270,20 @@ struct LevelSum<'a> {
 }
 
 impl<'a> LevelSum<'a> {
-    fn of(name: &'a str, rate: &'a TopicRate, is_topic: bool) -> Self {
-        let (shown, newest) = (rate.shown(), rate.newest());
-        let value = is_topic.then_some(&*newest.value);
-        Self { name, messages: shown.messages, bytes: shown.bytes, topics: 1, time: newest.time, value }
+    fn of(name: &'a str, rate: &'a TopicRate, interval: u64, is_topic: bool) -> Self {
+        let (messages, bytes) = rate.shown(interval);
+        let value = is_topic.then_some(&*rate.newest.value);
+        Self { name, messages, bytes, topics: 1, time: rate.newest.time, value }
+    }
+
+    /// Key by which levels are sorted.
+    fn rank(&self, order: TopicOrder) -> (Reverse<u64>, &'a str) {
+        let rate = match order {
+            TopicOrder::Name => 0,
+            TopicOrder::Messages => self.messages,
+            TopicOrder::Bytes => self.bytes,
+        };
+        (Reverse(rate), self.name)
     }
 
     /// Adds another sum if it is of the same level. Returns whether it is.
@@ -267,24 +313,78 @@ impl<'a> LevelSum<'a> {
     }
 }
 
+/// The first levels in an order, out of many more.
+struct FirstLevels<'a> {
+    order: TopicOrder,
+    limit: usize,
+    /// Number of all levels.
+    count: usize,
+    /// The first `limit` levels are among these.
+    levels: Vec<LevelSum<'a>>,
+}
+
+impl<'a> FirstLevels<'a> {
+    fn add(&mut self, level: LevelSum<'a>) {
+        // After the first truncation the list begins with `limit` levels in order.
+        let last = self.levels.get(self.limit.saturating_sub(1)).filter(|_| self.count > self.levels.len());
+        self.count += 1;
+        if last.is_none_or(|last| level.rank(self.order) < last.rank(self.order)) {
+            self.levels.push(level);
+        }
+        if self.levels.len() > 2 * self.limit {
+            self.truncate();
+        }
+    }
+
+    fn truncate(&mut self) {
+        self.levels.sort_by_key(|level| level.rank(self.order));
+        self.levels.truncate(self.limit);
+    }
+}
+
 impl TopicRates {
-    /// Adds the counts of a worker. Each worker sends them once a second, also if nothing came.
+    /// Takes the counts of a worker. Each worker sends them once a second, also if nothing came. The counts of many topics
+    /// are added by later calls of [`TopicRates::work`].
     pub fn add(&mut self, batch: TopicBatch) {
         let interval = batch.second * 1_000 / INTERVAL;
         if interval > self.interval {
             self.interval = interval;
-            self.end_interval();
+            let idle_max = if self.is_full() { 1 } else { IDLE_MAX };
+            self.sweep =
+                Some(Sweep { from: Box::default(), interval_min: interval.saturating_sub(idle_max) });
         }
-        self.others.add(batch.others);
-        for (topic, count) in batch.topics {
-            if let Some(rate) = self.topics.get_mut(&topic) {
-                rate.add(count);
-            } else if self.is_full() {
-                self.others.add(count);
-            } else {
-                self.names += topic.len();
-                let new = TopicRate { hash: hash(&topic), ..TopicRate::default() };
-                self.topics.entry(topic).or_insert(new).add(count);
+        self.others.add(batch.others, self.interval);
+        self.pending.push_back((self.interval, batch.topics.into_iter()));
+        while self.work() && self.pending.iter().map(|(_, counts)| counts.len()).sum::<usize>() > PENDING_MAX
+        {
+        }
+    }
+
+    /// Removes idle topics and adds counts, for about a millisecond. Returns whether work is left.
+    pub fn work(&mut self) -> bool {
+        self.sweep = self.sweep.take().and_then(|sweep| self.remove_idle(sweep));
+        if self.sweep.is_none()
+            && let Some((interval, mut counts)) = self.pending.pop_front()
+        {
+            for (topic, count) in counts.by_ref().take(STEP_TOPICS) {
+                self.rate_of(topic).add(count, interval);
+            }
+            if counts.len() > 0 {
+                self.pending.push_front((interval, counts));
+            }
+        }
+        self.sweep.is_some() || !self.pending.is_empty()
+    }
+
+    fn rate_of(&mut self, topic: Box<str>) -> &mut TopicRate {
+        let is_full = self.is_full();
+        match self.topics.entry(topic) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(_) if is_full => &mut self.others,
+            Entry::Vacant(new) => {
+                self.names += new.key().len();
+                let hash = hash(new.key());
+                new.insert(TopicRate { hash, ..TopicRate::default() })
             }
         }
     }
@@ -293,59 +393,50 @@ impl TopicRates {
         self.topics.len() >= TOPICS_MAX || self.names >= NAMES_MAX
     }
 
-    /// Begins the next interval, and forgets topics without messages.
-    fn end_interval(&mut self) {
-        let (is_full, mut names) = (self.is_full(), 0);
-        let idle_max = if is_full { 1 } else { IDLE_MAX };
-        self.topics.retain(|topic, rate| {
-            let current = std::mem::take(&mut rate.current);
-            rate.idle = if current.messages > 0 { 0 } else { rate.idle + 1 };
-            if current.messages > 0 {
-                rate.last = current;
-            } else {
-                (rate.last.messages, rate.last.bytes) = (0, 0);
-            }
-            let stays = rate.idle < idle_max;
-            names += if stays { topic.len() } else { 0 };
-            stays
-        });
-        self.names = names;
-        self.others.last = std::mem::take(&mut self.others.current);
+    /// Makes one step of a sweep. Returns the rest of it.
+    fn remove_idle(&mut self, Sweep { from, interval_min }: Sweep) -> Option<Sweep> {
+        let next = self.topics.range(from.clone()..).nth(STEP_TOPICS).map(|(topic, _)| topic.clone());
+        let range = (Bound::Included(from), next.clone().map_or(Bound::Unbounded, Bound::Excluded));
+        let removed = self.topics.extract_if(range, |_, rate| rate.interval < interval_min);
+        self.names -= removed.map(|(topic, _)| topic.len()).sum::<usize>();
+        next.map(|from| Sweep { from, interval_min })
     }
 
     /// The levels below a topic, with the messages of the last complete interval.
     pub fn levels(&self, question: &TopicsQuestion) -> TopicsAnswer {
         let above = &question.under;
-        let (prefix, after) = (format!("{above}{}", question.prefix), question.after.as_deref());
-        let mut levels: Vec<LevelSum<'_>> = Vec::new();
-        for (topic, rate) in self.with_prefix(&prefix) {
+        let limit = if question.order == TopicOrder::Name { question.limit } else { RANKED_MAX };
+        let mut first = FirstLevels { order: question.order, limit, count: 0, levels: Vec::new() };
+        // The topics of a level are not always neighbours: `a-b` lies between `a` and `a/b`. So a level is open as long as
+        // names begin with its name.
+        let mut open: Vec<LevelSum<'_>> = Vec::new();
+        for (topic, rate) in self.with_prefix(&format!("{above}{}", question.prefix)) {
             let rest = &topic[above.len()..];
-            let (name, is_topic) = rest.split_once('/').map_or((rest, true), |(name, _)| (name, false));
-            let one = LevelSum::of(name, rate, is_topic);
-            if after.is_none_or(|after| name > after)
-                && !levels.last_mut().is_some_and(|last| last.merge(&one))
-            {
-                levels.push(one);
+            let slash = rest.bytes().position(|byte| byte == b'/');
+            let name = &rest[..slash.unwrap_or(rest.len())];
+            if question.after.as_deref().is_some_and(|after| name <= after) {
+                continue;
+            }
+            while let Some(complete) = open.pop_if(|last| !name.starts_with(last.name)) {
+                first.add(complete);
+            }
+            let one = LevelSum::of(name, rate, self.interval, slash.is_none());
+            if !open.last_mut().is_some_and(|last| last.merge(&one)) {
+                open.push(one);
             }
         }
-        // The topics of a level are not always neighbours: `a-b` lies between `a` and `a/b`.
-        levels.sort_by_key(|level| level.name);
-        levels.dedup_by(|later, first| first.merge(later));
-        match question.order {
-            TopicOrder::Name => {}
-            TopicOrder::Messages => levels.sort_by_key(|level| std::cmp::Reverse(level.messages)),
-            TopicOrder::Bytes => levels.sort_by_key(|level| std::cmp::Reverse(level.bytes)),
-        }
-        let limit = if question.order == TopicOrder::Name { question.limit } else { RANKED_MAX };
+        open.into_iter().for_each(|level| first.add(level));
+        first.truncate();
+        let FirstLevels { count, levels, .. } = first;
         let mut bytes = 0;
-        let shown = levels.iter().take(limit).enumerate().take_while(|(at, level)| {
+        let shown = levels.iter().enumerate().take_while(|(at, level)| {
             bytes += level.name.len();
             *at < question.limit || bytes < RANKED_BYTES
         });
         TopicsAnswer {
-            count: levels.len(),
+            count,
             levels: shown.map(|(_, sum)| sum.level(self.hashes(&format!("{above}{}", sum.name)))).collect(),
-            others: LevelSum::of("", &self.others, false).level(Vec::new()),
+            others: LevelSum::of("", &self.others, self.interval, false).level(Vec::new()),
         }
     }
 
@@ -354,12 +445,14 @@ impl TopicRates {
         let mut budget = TOPICS_MAX + filters.len();
         let count = |filter: &String| {
             let Some(wildcard) = filter.find(['+', '#']) else {
-                return Some(self.topics.get(filter.as_str()).map_or(0, |rate| rate.shown().messages));
+                return Some(self.topics.get(filter.as_str()).map_or(0, |rate| rate.shown(self.interval).0));
             };
             // `a/#` matches `a` too.
-            self.with_prefix(&filter[..wildcard.saturating_sub(1)]).try_fold(0, |sum, (topic, rate)| {
+            let parent = self.topics.get_key_value(&filter[..wildcard.saturating_sub(1)]);
+            let parent = parent.map(|(topic, rate)| (&**topic, rate));
+            self.with_prefix(&filter[..wildcard]).chain(parent).try_fold(0, |sum, (topic, rate)| {
                 budget = budget.checked_sub(1)?;
-                let messages = rate.shown().messages;
+                let messages = rate.shown(self.interval).0;
                 Some(if messages > 0 && matches_filter(filter, topic) { sum + messages } else { sum })
             })
         };
@@ -375,65 +468,15 @@ impl TopicRates {
         hashes
     }
 
-    fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a TopicRate)> {
-        let from = self.topics.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        from.map(|(topic, rate)| (&**topic, rate)).take_while(move |(topic, _)| topic.starts_with(prefix))
+    fn with_prefix<'a>(&'a self, prefix: &str) -> impl Iterator<Item = (&'a str, &'a TopicRate)> + use<'a> {
+        // With an upper bound no name has to be compared.
+        let mut end = prefix.trim_end_matches(char::MAX).to_owned();
+        let next = end.pop().and_then(|last| (last..=char::MAX).nth(1));
+        end.extend(next);
+        let end = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end.as_str()) };
+        self.topics.range::<str, _>((Bound::Included(prefix), end)).map(|(topic, rate)| (&**topic, rate))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn batch(interval: u64, counts: &[(&str, u64)]) -> TopicBatch {
-        let mut batch = TopicBatch::new(interval * INTERVAL);
-        for (topic, messages) in counts {
-            *batch.count_of(topic) =
-                TopicCount { messages: *messages, bytes: 2 * messages, time: *messages, value: vec![7] };
-        }
-        batch
-    }
-
-    fn names(rates: &TopicRates, question: &TopicsQuestion) -> Vec<(String, u64, u64, bool)> {
-        let levels = rates.levels(question).levels.into_iter();
-        levels.map(|level| (level.name, level.messages, level.topics, level.value.is_some())).collect()
-    }
-
-    #[test]
-    fn a_new_topic_shows_at_once_and_those_beyond_the_limit_count_as_others() {
-        let mut rates = TopicRates::default();
-        let question = TopicsQuestion { limit: 9, prefix: "a".into(), ..TopicsQuestion::default() };
-        rates.add(batch(1, &[("a", 1), ("a-b", 2), ("a/b", 4)]));
-        assert_eq!(names(&rates, &question), [("a".to_owned(), 5, 2, true), ("a-b".to_owned(), 2, 1, true)]);
-        let many: Vec<String> = (0..TOPICS_MAX).map(|number| number.to_string()).collect();
-        rates.add(batch(1, &many.iter().map(|topic| (topic.as_str(), 1)).collect::<Vec<_>>()));
-        assert_eq!((rates.topics.len(), rates.levels(&question).others.messages), (TOPICS_MAX, 3));
-    }
-
-    #[test]
-    fn levels_add_up_what_is_below_them() {
-        let mut rates = TopicRates::default();
-        rates.add(batch(1, &[("a", 1), ("a/b", 2), ("a/c/d", 4), ("b/x", 3)]));
-        rates.add(batch(1, &[("a/c/d", 3), ("a/c/e", 5)]));
-        rates.add(batch(2, &[]));
-        let question = |under: &str, order: TopicOrder| TopicsQuestion {
-            under: under.into(),
-            order,
-            limit: 10,
-            ..TopicsQuestion::default()
-        };
-        let first = question("", TopicOrder::Name);
-        let all = [("a".to_owned(), 15, 4, true), ("b".to_owned(), 3, 1, false)];
-        assert_eq!(names(&rates, &first), all);
-        let ranked = question("a/", TopicOrder::Messages);
-        assert_eq!(names(&rates, &ranked), [("c".to_owned(), 12, 2, false), ("b".to_owned(), 2, 1, true)]);
-        let after = TopicsQuestion { after: Some("a".into()), ..first };
-        assert_eq!(names(&rates, &after), all[1..]);
-        assert!(names(&rates, &question("a/b/", TopicOrder::Name)).is_empty());
-        // Without new messages the rate falls to zero, and an hour later the topic is forgotten.
-        rates.add(batch(3, &[]));
-        assert_eq!(names(&rates, &ranked)[0].1, 0);
-        (4..=u64::from(IDLE_MAX) + 4).for_each(|interval| rates.add(batch(interval, &[])));
-        assert!(rates.topics.is_empty());
-    }
-}
+mod tests;

@@ -30,6 +30,9 @@ const STEPS: [u64; 8] = [1_000, 10_000, 30_000, 60_000, HOUR / 12, HOUR / 4, HOU
 const FITTING_MAX: u64 = 200;
 /// Bytes of the log after which a count ends.
 const COUNT_BYTES: u64 = 8 << 20;
+/// Time after which a count ends that has read [`COUNT_BYTES_MIN`]. So a short count does not depend on the load.
+const COUNT_TIME: Duration = Duration::from_millis(10);
+const COUNT_BYTES_MIN: u64 = 2 << 20;
 /// Bytes of the log after which a density is only estimated.
 const DENSITY_BYTES: u64 = 2 << 20;
 /// Steps of a density, at most.
@@ -71,7 +74,9 @@ impl HistoryReader {
         }
         let mut requests = Vec::new();
         while !stop.load(Ordering::Acquire) {
-            let idle = if self.pages.is_empty() {
+            let idle = if self.topics.work() {
+                Duration::ZERO
+            } else if self.pages.is_empty() {
                 IDLE
             } else if self.pages.iter().all(|(merge, _)| merge.waits()) {
                 MISSED
@@ -116,11 +121,6 @@ impl HistoryReader {
             Ok(Some(page)) => reply(Ok(page)),
             Err(error) => reply(Err(error)),
         }
-    }
-
-    /// Whether no page is being read.
-    pub fn is_idle(&self) -> bool {
-        self.pages.is_empty()
     }
 
     /// The last message to a topic up to a time, if a bounded search finds it, and whether all were looked at.
@@ -175,9 +175,11 @@ impl HistoryReader {
         HistoryDensity { first: first * step, step, counts, complete_since }
     }
 
-    /// Counts matching messages, until [`COUNT_BYTES`] are read.
+    /// Counts matching messages, until [`COUNT_BYTES`] are read or [`COUNT_TIME`] is over.
     fn count(&mut self, ranges: Vec<MatchRange>) -> Result<MatchCount, ReadError> {
         let (mut count, mut found, mut read) = (MatchCount::default(), Vec::new(), 0);
+        let deadline = self.clock.monotonic() + COUNT_TIME;
+        let bound = || if self.clock.monotonic() < deadline { COUNT_BYTES } else { COUNT_BYTES_MIN };
         for MatchRange { filter: topics, offsets } in ranges {
             let (filter, covers, before) =
                 (HistoryFilter::topics(&topics), self.route.covers(&topics), found.len());
@@ -194,7 +196,7 @@ impl HistoryReader {
                     messages_max: usize::MAX,
                     bytes_max: COUNT_BYTES / 32,
                 };
-                while question.from < question.below && read < COUNT_BYTES {
+                while question.from < question.below && read < bound() {
                     let answer = self.partitions.read(&question)?;
                     found.extend(answer.messages.iter().map(|message| (partition, message.offset)));
                     read += answer.bytes.max(1_024);

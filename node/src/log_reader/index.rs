@@ -59,8 +59,8 @@ impl Index {
         for filter in filters.iter().map(String::as_str).chain([LOST]) {
             if is_wildcard(filter) {
                 self.wildcard(partition, segment, filter, &mut offsets)?;
-            } else if let Some(row) = self.reader.side_get(&key(partition, segment, filter))? {
-                decode(&row, &mut offsets);
+            } else {
+                self.exact(partition, segment, filter, &mut offsets)?;
             }
         }
         if offsets.len() * DENSE > usize::try_from(SEGMENT).unwrap_or(usize::MAX) {
@@ -80,6 +80,19 @@ impl Index {
         Ok(self.reader.side_get(&marker(partition, segment))?.is_some())
     }
 
+    fn exact(
+        &self,
+        partition: Partition,
+        segment: u64,
+        topic: &str,
+        offsets: &mut Vec<u64>,
+    ) -> Result<(), ReadError> {
+        if let Some(row) = self.reader.side_get(&key(partition, segment, topic))? {
+            decode(&row, offsets);
+        }
+        Ok(())
+    }
+
     fn wildcard(
         &self,
         partition: Partition,
@@ -89,7 +102,9 @@ impl Index {
     ) -> Result<(), ReadError> {
         // Every topic that matches begins with the levels before the first wildcard. `a/#` matches `a` too.
         let literal = &filter[..filter.find(['+', '#']).unwrap_or(filter.len())];
-        let literal = literal.strip_suffix('/').filter(|_| filter.ends_with('#')).unwrap_or(literal);
+        if let Some(parent) = filter.strip_suffix("/#").filter(|parent| parent.len() < literal.len()) {
+            self.exact(partition, segment, parent, offsets)?;
+        }
         let (all, prefix) = (key(partition, segment, ""), key(partition, segment, literal));
         let mut from = Vec::new();
         loop {

@@ -10,10 +10,12 @@ pub fn matches_filter(filter: &str, topic: &str) -> bool {
     }
     let (body, tail) = split_tail(filter);
     let Some(body) = body else { return true };
-    let mut names = topic.split('/');
-    for level in body.split('/') {
+    // Levels are short, so a look at each byte is cheaper than the search of `str::split`.
+    let is_separator = |byte: &u8| *byte == b'/';
+    let mut names = topic.as_bytes().split(is_separator);
+    for level in body.as_bytes().split(is_separator) {
         match names.next() {
-            Some(name) if level == "+" || level == name => {}
+            Some(name) if level == b"+" || level == name => {}
             _ => return false,
         }
     }

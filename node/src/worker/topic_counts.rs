@@ -7,8 +7,6 @@ use crate::topic_rates::{INTERVAL, TopicBatch};
 /// nothing that could be noticed.
 const EXACT_MAX: u64 = 10_000;
 const SAMPLED: u64 = 16;
-/// Bytes of a payload that are kept.
-const VALUE_BYTES: usize = 128;
 
 /// The counts of the current second.
 #[derive(Debug, Default)]
@@ -25,20 +23,11 @@ impl TopicCounts {
     pub(super) fn count(&mut self, record: &Record<'_>, time: u64) {
         self.messages += 1;
         if self.messages <= EXACT_MAX {
-            self.add(record, time, 1);
+            self.batch.add(record.topic, record.payload, time, 1);
         } else if self.messages.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 60 == 0 {
             // The choice has no period, because publishers may go round their topics.
-            self.add(record, time, SAMPLED);
+            self.batch.add(record.topic, record.payload, time, SAMPLED);
         }
-    }
-
-    fn add(&mut self, record: &Record<'_>, time: u64, weight: u64) {
-        let count = self.batch.count_of(record.topic);
-        count.messages += weight;
-        count.bytes += weight * record.payload.len() as u64;
-        count.time = time;
-        count.value.clear();
-        count.value.extend_from_slice(&record.payload[..record.payload.len().min(VALUE_BYTES)]);
     }
 
     /// Takes the counts if their second is over.
