@@ -50,6 +50,7 @@ mod first_admin;
 mod routes;
 mod changes;
 mod requester;
+mod topic_rules;
 mod input;
 mod nodes;
 

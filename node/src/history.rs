@@ -18,6 +18,7 @@ use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::access::{SecurityContext, authorize};
 use crate::clock::parse_rfc_3339;
 use crate::config::duration;
 use crate::message::Record;
@@ -29,6 +30,7 @@ use crate::topic_rates::{TopicBatch, TopicsAnswer, TopicsQuestion};
 pub const POSITION: &str = "holdfast-position";
 
 /// The encoded properties of a message that a client publishes, without a [`POSITION`] that it may have invented.
+#[inline]
 pub fn without_position(properties: &[u8]) -> Cow<'_, [u8]> {
     let name = POSITION.as_bytes();
     if !properties.windows(name.len()).any(|part| part == name) {
@@ -183,6 +185,8 @@ pub struct HistoryFilter {
     pub contains: Option<Regex>,
     /// Only messages of this publisher, by its hash.
     pub publisher: Option<u64>,
+    /// Only messages that this reader may receive.
+    pub reader: Option<Arc<SecurityContext>>,
     /// Selects every record instead, also those that `#` does not match: topics with `$`, and QoS 0 copies.
     pub selects_all: bool,
 }
@@ -195,7 +199,7 @@ impl HistoryFilter {
 
     /// All messages that a Topic Filter matches.
     pub fn topics(filter: &str) -> Self {
-        Self { topics: filter.to_owned(), contains: None, publisher: None, selects_all: false }
+        Self { topics: filter.to_owned(), contains: None, publisher: None, reader: None, selects_all: false }
     }
 
     /// Whether the filter selects a message.
@@ -206,6 +210,7 @@ impl HistoryFilter {
     /// Whether it selects a message whose topic matches.
     pub fn selects_content(&self, record: &Record<'_>) -> bool {
         self.publisher.is_none_or(|publisher| publisher == record.publisher)
+            && authorize(self.reader.as_deref(), record.topic).is_some()
             && self.contains.as_ref().is_none_or(|text| text.is_match(record.payload))
     }
 }
@@ -283,6 +288,8 @@ pub struct HistoryPage {
     pub messages: Vec<LoggedMessage>,
     /// Messages after the cursor that retention had removed, whether they match or not.
     pub removed: u64,
+    /// Messages that no replica can read, whether they match or not.
+    pub lost: u64,
     /// Where the next page begins; `None`: there are no more messages.
     pub next: Option<HistoryCursor>,
     /// All messages before this time were looked at, ms since 1970. `None`: all messages.

@@ -69,6 +69,9 @@ pub enum TokenCommand {
         /// The program may also read the payloads of retained messages; `admin` includes it
         #[arg(long)]
         payloads: bool,
+        /// The program may only read and publish messages, as an MQTT client with this role may; can be repeated
+        #[arg(long = "topic-role", value_name = "ROLE")]
+        topic_roles: Vec<String>,
         /// Time after which the token is invalid, such as 90d [default: never]
         #[arg(long = "for", value_name = "TIME", value_parser = time)]
         valid_for: Option<Duration>,
@@ -95,6 +98,8 @@ struct Account {
     name: String,
     role: AdminRole,
     payloads: bool,
+    #[serde(default)]
+    topic_roles: Vec<String>,
     expires: Option<String>,
 }
 
@@ -174,12 +179,16 @@ impl TokenCommand {
     pub fn run(self, api: &ApiClient) -> Result<String, CallError> {
         match self {
             Self::New { out: Some(path), .. } if path.exists() => Ok(String::new()),
-            Self::New { name, role, payloads, valid_for, out } => {
+            Self::New { name, role, payloads, topic_roles, valid_for, out } => {
                 // First, so that no token is made that nobody gets.
                 let file = out.map(TokenFile::create).transpose()?;
                 let expires_in = valid_for.map(|time| time.as_secs());
-                let body =
+                let mut body =
                     json!({ "name": name, "role": role, "payloads": payloads, "expires_in": expires_in });
+                // An older node refuses the field.
+                if !topic_roles.is_empty() {
+                    body["topic_roles"] = topic_roles.into();
+                }
                 let answer = api.send(Method::POST, "/api/v1/tokens", Some(&body))?;
                 let token = answer["token"].as_str().unwrap_or_default();
                 match file {
@@ -213,7 +222,8 @@ impl TokenCommand {
 impl Account {
     fn rights(&self) -> String {
         let more = if self.payloads && self.role != AdminRole::Admin { " + payloads" } else { "" };
-        format!("{}{more}", self.role.name())
+        let topics = if self.topic_roles.is_empty() { "" } else { ", topics of " };
+        format!("{}{more}{topics}{}", self.role.name(), self.topic_roles.join(" and "))
     }
 }
 

@@ -148,7 +148,7 @@ async fn change_password(
     let name = &requester.author.name;
     let row = match requester.proof {
         Proof::Login(_) => setup.row(AccessKind::Administrator, name).await?,
-        Proof::None | Proof::Token => None,
+        Proof::None | Proof::Token | Proof::TopicToken(_) => None,
     };
     let Some((version, found)) = row.and_then(|row| Some((row.version, document(&row)?))) else {
         let detail = "only an administrator who is logged in has a password";

@@ -24,6 +24,7 @@ use super::readers::LiveReaders;
 use super::secret::SecretDigest;
 use super::status_query::StatusQuery;
 use super::subscription_query::SubscriptionRequest;
+use crate::access::Policy;
 use crate::history::{HistoryReply, HistoryRequest, Watch};
 use crate::limits::Limits;
 use crate::logins::Refusal;
@@ -34,6 +35,7 @@ use crate::state::access::{
     AccessKind, AccessOp, AccessOutcome, AuditRecord, AuditedAction, AuditedChange, Author,
 };
 use crate::state::session::record::Position;
+use crate::topic_rates::TopicBatch;
 
 /// An operator's action on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -239,6 +241,11 @@ pub enum Query {
         client_id: String,
         /// Channel for the reply.
         reply: oneshot::Sender<u64>,
+    },
+    /// The users and rules in force.
+    Policy {
+        /// Channel for the reply; `None`: there are none.
+        reply: oneshot::Sender<Option<Arc<Policy>>>,
     },
     /// The rate limits in force on this node.
     Limits {
@@ -447,6 +454,11 @@ impl Setup {
             Ok(Err(_)) => Err(Problem::unavailable("the node is stopping")),
             Err(_) => Err(Problem::unavailable("the log was not read in time")),
         }
+    }
+
+    /// Adds messages to the rates of their topics.
+    pub(super) fn count_topics(&self, batch: TopicBatch) {
+        (self.broker.read)(HistoryRequest::Counted(batch));
     }
 
     /// Sends a query to the broker and waits for the answer.

@@ -20,9 +20,11 @@ use super::messages::Message;
 use super::peer::Peer;
 use super::problem::Problem;
 use super::readers::READERS_MAX;
-use super::requester::Shown;
+use super::requester::{Requester, Shown};
 use super::rights::Least;
 use super::routes::Routes;
+use super::topic_rules::TopicRoles;
+use crate::access::Action;
 use crate::history::{Watch, WatchedMessage};
 use crate::message::Record;
 
@@ -62,17 +64,20 @@ struct Reader {
     /// Secret of its request.
     shown: Option<Shown>,
     peer: Peer,
+    topic_roles: Option<TopicRoles>,
     named_at: Option<Instant>,
 }
 
 async fn live(
     State(setup): Shared,
     Extension(peer): Extension<Peer>,
+    Extension(requester): Extension<Requester>,
     headers: HeaderMap,
     url: Url<LiveQuery>,
 ) -> Result<Response, Problem> {
     let LiveQuery { filter, contains, client_id } = checked(url)?;
-    let filter = setup.history_filter(filter, contains, client_id).await?;
+    let rules = setup.topic_rules(requester.topic_roles()).await?;
+    let filter = setup.history_filter(filter, contains, client_id, rules).await?;
     let Some(permit) = setup.live.admit() else {
         let detail = format!("{READERS_MAX} others read live messages on this node; ask another one");
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
@@ -82,7 +87,8 @@ async fn live(
     let counted = Arc::clone(&skipped);
     setup.ask(|reply| Query::Watch(Watch { filter, feed, skipped: counted, started: Some(reply) })).await?;
     let (events, response) = Events::new();
-    let reader = Reader { setup, events, shown: Shown::find(&headers), peer, named_at: None };
+    let topic_roles = requester.topic_roles().cloned();
+    let reader = Reader { setup, events, shown: Shown::find(&headers), peer, topic_roles, named_at: None };
     tokio::spawn(async move {
         // The stream ends, and the reader connects again.
         let _ = reader.follow(messages, &skipped).await;
@@ -129,6 +135,9 @@ impl Reader {
             if now >= checked_at + CHECK_INTERVAL {
                 checked_at = now;
                 let requester = self.setup.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
+                if requester.may_be_withdrawn() {
+                    self.setup.check_lease().await.map_err(|_| Gone)?;
+                }
                 if !Least::Payloads.is_met_by(requester.rights) {
                     return Ok(());
                 }
@@ -139,6 +148,11 @@ impl Reader {
     async fn send(&mut self, batch: &[WatchedMessage], now: Instant) -> Result<(), Gone> {
         let records = batch.iter().filter_map(|message| Some((message, Record::decode(&message.record)?.0)));
         let records: Vec<_> = records.collect();
+        // The worker has the rules with which the stream began. If a right is withdrawn, the reader has to connect again.
+        let rules = self.setup.topic_rules(self.topic_roles.as_ref()).await.map_err(|_| Gone)?;
+        if !records.iter().all(|(_, record)| rules.allow(Action::Subscribe, record.topic)) {
+            return Err(Gone);
+        }
         let hashes: BTreeSet<u64> = records.iter().map(|(_, record)| record.publisher).collect();
         // A search looks at all sessions, so there is one in a second at most.
         let may_search = self.named_at.is_none_or(|at| now >= at + SECOND);

@@ -3,11 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use bytes::Bytes;
 use holdfast_codec::{Property, RawProperties};
 use regex::bytes::Regex;
@@ -18,10 +18,12 @@ use super::broker::{Query, Setup};
 use super::input::{Shared, Url, checked};
 use super::page::{PageQuery, cursor};
 use super::problem::Problem;
-use super::requester::now_ms;
+use super::requester::{Requester, now_ms};
 use super::rights::{Least, VIEWER};
 use super::routes::Routes;
+use super::topic_rules::TopicRules;
 use super::trace::{Receiver, trace};
+use crate::access::Action;
 use crate::history::{
     HistoryCursor, HistoryFilter, HistoryPosition, HistoryQuery, HistoryRequest, LoggedMessage,
     WatchedMessage, parse_time,
@@ -167,14 +169,19 @@ struct DensityStep {
     messages: u64,
 }
 
-async fn messages(State(setup): Shared, url: Url<MessagesQuery>) -> Result<Json<MessagePage>, Problem> {
+async fn messages(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    url: Url<MessagesQuery>,
+) -> Result<Json<MessagePage>, Problem> {
     let url = checked(url)?;
+    let rules = setup.topic_rules(requester.topic_roles()).await?;
     let page = PageQuery::new(url.limit, url.cursor.as_deref())?;
     let now = now_ms();
     let from = match (page.after, url.partition, url.offset) {
         (Some(cursor), ..) => cursor.parse::<HistoryCursor>().ok(),
         (None, Some(partition), Some(offset)) if url.from.is_none() => {
-            let first = setup.message(Ok(Path((partition, offset)))).await?;
+            let first = setup.message(Ok(Path((partition, offset))), &rules).await?;
             Some(first.position().previous().into())
         }
         (None, Some(_), _) | (None, _, Some(_)) => {
@@ -194,7 +201,7 @@ async fn messages(State(setup): Shared, url: Url<MessagesQuery>) -> Result<Json<
         return Err(Problem::bad_request(detail.to_owned()));
     };
     let query = HistoryQuery {
-        filter: setup.history_filter(url.filter, url.contains, url.client_id).await?,
+        filter: setup.history_filter(url.filter, url.contains, url.client_id, rules).await?,
         from,
         until,
         below: Vec::new(),
@@ -238,17 +245,31 @@ async fn density(State(setup): Shared, url: Url<DensityQuery>) -> Result<Json<De
     }))
 }
 
-async fn message(State(setup): Shared, place: Place) -> Result<Json<WholeMessage>, Problem> {
-    let found = setup.message(place).await?;
+async fn message(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    place: Place,
+) -> Result<Json<WholeMessage>, Problem> {
+    let rules = setup.topic_rules(requester.topic_roles()).await?;
+    let found = setup.message(place, &rules).await?;
     let names = setup.publisher_names([found.record().publisher].into()).await?;
     let properties = Properties::of(&found.record());
-    let (receivers, more_receivers) = setup.receivers(&found, names.values().next()).await?;
+    let (receivers, more_receivers) = match requester.topic_roles() {
+        // No rule lets a client see the subscriptions of others.
+        Some(_) => (Vec::new(), true),
+        None => setup.receivers(&found, names.values().next()).await?,
+    };
     let message = Message::of(&found, &names, SHOWN_BYTES);
     Ok(Json(WholeMessage { message, properties, receivers, more_receivers }))
 }
 
-async fn payload(State(setup): Shared, place: Place) -> Result<Response, Problem> {
-    let found = setup.message(place).await?;
+async fn payload(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    place: Place,
+) -> Result<Response, Problem> {
+    let rules = setup.topic_rules(requester.topic_roles()).await?;
+    let found = setup.message(place, &rules).await?;
     // A browser saves it: a payload that is a web page must not run as one of this node.
     let head = [
         (header::CONTENT_TYPE, "application/octet-stream"),
@@ -265,7 +286,10 @@ impl Setup {
         topics: Option<String>,
         contains: Option<String>,
         client_id: Option<String>,
+        rules: TopicRules,
     ) -> Result<HistoryFilter, Problem> {
+        let topics = checked_filter(topics)?;
+        rules.check_filter(&topics)?;
         let publisher = match client_id {
             Some(client_id) => Some(self.ask(|reply| Query::PublisherHash { client_id, reply }).await?),
             None => None,
@@ -273,7 +297,7 @@ impl Setup {
         let contains = contains.map(|text| Regex::new(&regex::escape(&text)));
         let contains =
             contains.transpose().map_err(|_| Problem::bad_request("`contains` is too long".to_owned()))?;
-        Ok(HistoryFilter { topics: checked_filter(topics)?, contains, publisher, selects_all: false })
+        Ok(HistoryFilter { topics, contains, publisher, reader: rules.0, selects_all: false })
     }
 
     fn kept(&self) -> Kept {
@@ -281,13 +305,13 @@ impl Setup {
         Kept { age_seconds: self.monitor.retention_age.as_secs(), holds }
     }
 
-    /// The message with this partition and offset.
-    async fn message(&self, place: Place) -> Result<LoggedMessage, Problem> {
+    /// The message with this partition and offset. One that the rules forbid is not found.
+    async fn message(&self, place: Place, rules: &TopicRules) -> Result<LoggedMessage, Problem> {
         let Path((partition, offset)) =
             place.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
         let partition = Partition::new(partition);
         let found = self.read(|reply| HistoryRequest::Message(partition, offset, reply)).await?;
-        found.ok_or_else(|| {
+        found.filter(|found| rules.allow(Action::Subscribe, found.record().topic)).ok_or_else(|| {
             let detail =
                 "the log has no such message; it may have been deleted, see `retention` in the settings";
             Problem::new(StatusCode::NOT_FOUND, detail)

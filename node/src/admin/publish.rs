@@ -12,13 +12,14 @@ use super::broker::{PublishedMessage, Query};
 use super::input::{Body, Shared, checked_body};
 use super::problem::Problem;
 use super::publish_outcome::PublishOutcome;
-use super::requester::Requester;
+use super::requester::{Requester, now_ms};
 use super::rights::OPERATOR;
 use super::routes::Routes;
 use crate::config::Config;
 use crate::history::POSITION;
 use crate::state::access::AuditedAction;
 use crate::topic::is_wildcard;
+use crate::topic_rates::TopicBatch;
 
 /// Bytes of a topic, as for clients.
 const TOPIC_BYTES_MAX: usize = 4_096;
@@ -72,9 +73,15 @@ async fn publish(
 ) -> Result<StatusCode, Problem> {
     let message = message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
     check_limits(&message, &setup.node.get()?.config).map_err(Problem::bad_request)?;
+    setup.topic_rules(requester.topic_roles()).await?.check_publish(&message.topic)?;
+    let mut counted = TopicBatch::default();
+    counted.add(&message.topic, &message.payload, now_ms(), 1);
     setup.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
     match setup.ask(|reply| Query::Publish { message: Box::new(message), reply }).await? {
-        PublishOutcome::Stored => Ok(StatusCode::NO_CONTENT),
+        PublishOutcome::Stored => {
+            setup.count_topics(counted);
+            Ok(StatusCode::NO_CONTENT)
+        }
         PublishOutcome::Full => {
             let detail = "the disk of a node is full: new messages are refused";
             Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))

@@ -14,6 +14,7 @@ use super::peer::Peer;
 use super::problem::Problem;
 use super::rights::{AdminRole, Rights};
 use super::secret::SecretDigest;
+use super::topic_rules::TopicRoles;
 use crate::state::access::{AccessKind, Author};
 
 /// Name of the setting that exists from the first administrator on.
@@ -22,6 +23,8 @@ pub(super) const ADMINISTERED: &str = "administered";
 pub(super) const COOKIE: &str = "holdfast_login";
 /// Hexadecimal digits of a token's digest that are its id.
 const TOKEN_ID_DIGITS: usize = 16;
+/// Prefix of the stored digest of a token with topic roles. A version that would ignore the roles does not recognize the token.
+pub(super) const TOPIC_TOKEN_PREFIX: &str = "topics:";
 /// Author of requests with `operator.key`. No administrator can have this name.
 const OPERATOR_KEY: &str = "key:operator";
 
@@ -38,8 +41,10 @@ pub(super) struct Requester {
 pub(super) enum Proof {
     /// Not at all: there is no administrator yet.
     None,
-    /// By the key of the operator, or by a token.
+    /// By the key of the operator, or by a token for all topics.
     Token,
+    /// By a token with topic roles.
+    TopicToken(TopicRoles),
     /// By the cookie of a login with this digest.
     Login(SecretDigest),
 }
@@ -59,7 +64,10 @@ pub(super) struct TokenDocument {
     pub(super) name: String,
     pub(super) role: AdminRole,
     pub(super) payloads: bool,
-    /// Digest of the token.
+    /// MQTT roles whose rules apply to it. Empty: it may use all topics.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) topic_roles: Vec<Box<str>>,
+    /// Digest of the token. With topic roles it begins with [`TOPIC_TOKEN_PREFIX`].
     pub(super) sha256: String,
     /// Time from which it is invalid, ms since 1970.
     pub(super) expires: Option<u64>,
@@ -83,6 +91,14 @@ pub(super) enum Shown {
 }
 
 impl Requester {
+    /// The MQTT roles whose rules apply; `None`: all topics may be used.
+    pub(super) fn topic_roles(&self) -> Option<&TopicRoles> {
+        match &self.proof {
+            Proof::TopicToken(roles) => Some(roles),
+            Proof::None | Proof::Token | Proof::Login(_) => None,
+        }
+    }
+
     /// Whether the others may have withdrawn the proof while this node is cut off. The key of the operator is on its own disk.
     pub(super) fn may_be_withdrawn(&self) -> bool {
         !matches!(self.proof, Proof::None) && self.author.name != OPERATOR_KEY
@@ -159,11 +175,14 @@ impl Setup {
         }
         let token: Option<TokenDocument> = self.document(AccessKind::Token, &token_id(digest)).await?;
         let token = token.filter(|token| {
-            digest.is(&token.sha256) && token.expires.is_none_or(|expires| expires > now_ms())
+            digest.is(token.sha256.trim_start_matches(TOPIC_TOKEN_PREFIX))
+                && token.expires.is_none_or(|expires| expires > now_ms())
         });
         Ok(token.map(|token| {
             let rights = Rights { role: token.role, payloads: token.payloads };
-            (format!("token:{}", token.name), rights, Proof::Token)
+            let roles = TopicRoles { token: token.name.as_str().into(), roles: token.topic_roles.into() };
+            let proof = if roles.roles.is_empty() { Proof::Token } else { Proof::TopicToken(roles) };
+            (format!("token:{}", token.name), rights, proof)
         }))
     }
 

@@ -18,6 +18,14 @@ use super::rights::{Least, METRICS};
 
 /// Path that also answers holders of tokens while the node is cut off, because operators need it then.
 const OVERVIEW: &str = "/api/v1/cluster";
+/// Routes whose handlers apply topic roles. A token with topic roles may use no others.
+const WITH_TOPIC_RULES: [&str; 5] = [
+    "/api/v1/messages",
+    "/api/v1/messages/live",
+    "/api/v1/messages/{partition}/{offset}",
+    "/api/v1/messages/{partition}/{offset}/payload",
+    "/api/v1/publish",
+];
 
 /// Routes, and the rights that they need.
 pub(super) struct Routes {
@@ -32,6 +40,7 @@ pub(super) struct Routes {
 struct Guard {
     setup: Arc<Setup>,
     least: Least,
+    path: &'static str,
 }
 
 impl Routes {
@@ -49,7 +58,7 @@ impl Routes {
         handler: impl Handler<T, Arc<Setup>>,
     ) -> Self {
         let filter = MethodFilter::try_from(method.clone()).expect("a standard method");
-        let guard = Guard { setup: Arc::clone(&self.setup), least };
+        let guard = Guard { setup: Arc::clone(&self.setup), least, path };
         self.router = self.router.route(path, on(filter, handler).layer(from_fn_with_state(guard, check)));
         self.declared.push((method, path, least));
         self
@@ -80,8 +89,7 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
         return Problem::new(StatusCode::FORBIDDEN, "the address of the client is not known").into_response();
     };
     let shown = Shown::find(request.headers());
-    let is_overview = request.uri().path() == OVERVIEW;
-    match guard.admit(shown, peer, is_overview).await {
+    match guard.admit(shown, peer).await {
         Ok(requester) => {
             request.extensions_mut().insert(requester.author.clone());
             request.extensions_mut().insert(requester);
@@ -100,11 +108,15 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
 }
 
 impl Guard {
-    async fn admit(&self, shown: Option<Shown>, peer: Peer, is_overview: bool) -> Result<Requester, Problem> {
+    async fn admit(&self, shown: Option<Shown>, peer: Peer) -> Result<Requester, Problem> {
         let may_be_open = self.least == METRICS && self.setup.access.open_metrics;
         let requester = self.setup.requester(shown, peer, may_be_open).await?;
-        if self.least != METRICS && !is_overview && requester.may_be_withdrawn() {
+        if self.least != METRICS && self.path != OVERVIEW && requester.may_be_withdrawn() {
             self.setup.check_lease().await?;
+        }
+        if requester.topic_roles().is_some() && !WITH_TOPIC_RULES.contains(&self.path) {
+            let detail = "a token with topic roles may only read and publish messages";
+            return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
         }
         if self.least.is_met_by(requester.rights) {
             return Ok(requester);

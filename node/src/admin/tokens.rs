@@ -6,18 +6,21 @@ use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 
 use super::answer::Time;
-use super::broker::{AccessAnswer, AccessDocument, Query};
+use super::broker::{AccessAnswer, AccessDocument, Query, Setup};
 use super::changes::document_change;
 use super::input::{
     Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_name, checked_page,
 };
 use super::page::{Page, PageAnswer};
 use super::problem::Problem;
-use super::requester::{ADMINISTERED, TokenDocument, now_ms, token_id};
+use super::requester::{ADMINISTERED, TOPIC_TOKEN_PREFIX, TokenDocument, now_ms, token_id};
 use super::rights::{ADMIN, AdminRole};
 use super::routes::Routes;
 use super::secret::{SecretDigest, generate_secret};
 use crate::state::access::{AccessChange, AccessKind, Author};
+
+/// Topic roles of one token, at most.
+const TOPIC_ROLES_MAX: usize = 32;
 
 /// Adds the routes of tokens.
 pub(super) fn add(routes: Routes) -> Routes {
@@ -35,6 +38,7 @@ struct Token {
     name: String,
     role: AdminRole,
     payloads: bool,
+    topic_roles: Vec<Box<str>>,
     expires: Option<Time>,
     /// The secret, only in the answer to its creation.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,13 +53,16 @@ struct TokenBody {
     role: AdminRole,
     #[serde(default)]
     payloads: bool,
+    #[serde(default)]
+    topic_roles: Vec<Box<str>>,
     /// Seconds until it is invalid; `None`: it never is.
     expires_in: Option<u64>,
 }
 
 fn shown(row: AccessDocument) -> Option<Token> {
-    let TokenDocument { name, role, payloads, expires, .. } = serde_json::from_str(&row.document).ok()?;
-    Some(Token { id: row.name, name, role, payloads, expires: expires.map(Time), token: None })
+    let TokenDocument { name, role, payloads, topic_roles, expires, .. } =
+        serde_json::from_str(&row.document).ok()?;
+    Some(Token { id: row.name, name, role, payloads, topic_roles, expires: expires.map(Time), token: None })
 }
 
 async fn list(State(setup): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Token>>, Problem> {
@@ -76,21 +83,44 @@ async fn create(
     Extension(author): Extension<Author>,
     body: Body<TokenBody>,
 ) -> Result<(StatusCode, Json<Token>), Problem> {
-    let TokenBody { name, role, payloads, expires_in } = checked_body(body)?;
+    let TokenBody { name, role, payloads, topic_roles, expires_in } = checked_body(body)?;
     let name = checked_name(name)?;
     if setup.row(AccessKind::Setting, ADMINISTERED).await?.is_none() {
         let detail = "create an administrator first: until there is one, nobody needs a token";
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("no_administrator"));
     }
+    check_topic_roles(&setup, &topic_roles).await?;
     let secret = generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))?;
     let digest = SecretDigest::of(&secret);
     let expires = expires_in.map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
     let id = token_id(digest);
-    let stored = TokenDocument { name: name.clone(), role, payloads, sha256: digest.to_hex(), expires };
+    let prefix = if topic_roles.is_empty() { "" } else { TOPIC_TOKEN_PREFIX };
+    let sha256 = format!("{prefix}{}", digest.to_hex());
+    let stored = TokenDocument {
+        name: name.clone(),
+        role,
+        payloads,
+        topic_roles: topic_roles.clone(),
+        sha256,
+        expires,
+    };
     let change = document_change(AccessKind::Token, &id, &stored).expecting(Some(0));
     setup.change(Some(&author), vec![change]).await?;
-    let token = Token { id, name, role, payloads, expires: expires.map(Time), token: Some(secret) };
+    let token =
+        Token { id, name, role, payloads, topic_roles, expires: expires.map(Time), token: Some(secret) };
     Ok((StatusCode::CREATED, Json(token)))
+}
+
+async fn check_topic_roles(setup: &Setup, roles: &[Box<str>]) -> Result<(), Problem> {
+    if roles.len() > TOPIC_ROLES_MAX {
+        return Err(Problem::bad_request(format!("a token has at most {TOPIC_ROLES_MAX} topic roles")));
+    }
+    for role in roles {
+        if setup.row(AccessKind::Role, role).await?.is_none() {
+            return Err(Problem::bad_request(format!("there is no role \"{role}\"")));
+        }
+    }
+    Ok(())
 }
 
 async fn remove(

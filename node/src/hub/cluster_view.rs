@@ -49,6 +49,7 @@ impl ClusterView<'_> {
                 drop(reply.send(record.map(|record| self.client(record))));
             }
             Query::FurthestBehind { page, reply } => drop(reply.send(self.furthest_behind(&page))),
+            Query::Policy { reply } => drop(reply.send(self.groups.leaders.shared().policy())),
             Query::PublisherHash { client_id, reply } => {
                 let _ = reply.send(self.groups.meta().publisher(&client_id));
             }

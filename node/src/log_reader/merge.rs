@@ -173,6 +173,7 @@ impl Merge {
         head.bytes = (head.bytes * 4).min(NEXT_BYTES_MAX);
         (head.next, head.time) = (answer.next, answer.time);
         self.draft.page.removed += answer.removed;
+        self.draft.page.lost += answer.lost;
         head.messages = answer.messages.into();
         self.draft.read_bytes += answer.bytes;
         self.order.extend(head.position().map(|next| Reverse((next, at))));

@@ -66,6 +66,8 @@ pub(super) struct PartitionAnswer {
     pub(super) time: u64,
     /// Messages that retention had removed.
     pub(super) removed: u64,
+    /// Messages that no replica can read.
+    pub(super) lost: u64,
     /// Bytes that were read.
     pub(super) bytes: u64,
 }
@@ -203,8 +205,8 @@ impl PartitionReader {
                 answer.next = first.get();
                 Ok(true)
             }
-            // No replica can read these messages.
             Err(ReadError::Lost { next }) => {
+                answer.lost += next.get().min(question.below).saturating_sub(answer.next);
                 answer.next = next.get();
                 Ok(true)
             }

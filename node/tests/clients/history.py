@@ -393,3 +393,46 @@ def test_the_examples_of_the_documentation_work_as_written(own, client):
                 assert "kelp/forest" in first if language == "python" else any("kelp/new" in line for line in process.stdout)
             finally:
                 process.kill()
+
+
+def test_a_token_with_topic_roles_reads_and_publishes_what_a_client_may(nodes, client):
+    def send(node, token, method, path, body=None):
+        return call(node, method, path, body, {"Authorization": f"Bearer {token}"})[0]
+
+    def set_role(*denied):
+        rules = [{"allow": "both", "topic": "${user}/#"}, *({"deny": "both", "topic": topic} for topic in denied)]
+        assert send(nodes[0], admin, "PUT", "access/roles/own", {"rules": rules}) in (200, 201)
+
+    api = "--http", nodes[0].http, "--data-dir", nodes[0].directory / "data"
+    holdfast("admin", "add", "eve", *api)
+    admin = holdfast("token", "new", "all", "--role", "admin", *api).strip()
+    assert send(nodes[0], admin, "POST", "tokens", {"name": "kelp", "role": "viewer", "topic_roles": ["own"]}) == 400
+    set_role("kelp/private")
+    token = holdfast("token", "new", "kelp", "--role", "admin", "--topic-role", "own", *api).strip()
+    assert "admin, topics of own" in holdfast("token", "list", *api)
+    assert [send(nodes[2], token, "POST", "publish", {"topic": one}) for one in ["kelp/a", "kelp/private", "other"]] == [204, 403, 403]
+    becomes(lambda: rows("name")(ask(nodes[1], "topics?under=kelp", admin)), [("a",)])
+    publisher = client(nodes[1], "buoy").publish("kelp/private", b"x").publish("other", b"x")
+    nodes[2].kill()
+    for node in nodes[:2]:
+        becomes(lambda: ask(node, "health", admin)["sentence"], "Node 3 is down. The others serve everything.")
+        becomes(lambda: len(ask(node, "messages", admin)["items"]), 3)
+        assert rows("topic")(ask(node, "messages?filter=kelp/%23", token)) == [("kelp/a",)]
+        assert [send(node, token, "GET", path + "?filter=other") for path in ["messages", "messages/live"]] == [403, 403]
+        for topic, *place in rows("topic", "partition", "offset")(ask(node, "messages", admin)):
+            for path in ["messages/{}/{}", "messages/{}/{}/payload", "messages?filter=kelp/a&partition={}&offset={}"]:
+                assert send(node, token, "GET", path.format(*place)) == (200 if topic == "kelp/a" else 404)
+    others = [(method.upper(), re.sub("{.*?}", "1", path)) for path, methods in API["paths"].items()
+              for method, operation in methods.items() if method != "parameters" and operation.get("security")
+              and not re.search("/(publish|messages|live|{offset}|payload)$", path)]
+    assert len(others) > 50 and [one for one in others if send(nodes[0], token, *one) != 403] == []
+
+    request = urllib.request.Request(f"http://{nodes[1].http}/api/v1/messages/live?filter=kelp/%23", None, {"Authorization": f"Bearer {token}"})
+    with urllib.request.urlopen(request, timeout=60) as live:
+        topics = (json.loads(line[6:])["topic"] for line in live if line.startswith(b"data: "))
+        publisher.publish("kelp/private").publish("kelp/a")
+        assert next(topics) == "kelp/a"
+        set_role("kelp/a")
+        publisher.publish("kelp/a")
+        assert list(topics) == []
+    assert set(rows("topic")(ask(nodes[1], "messages?filter=kelp/%23", token))) == {("kelp/private",)}

@@ -86,7 +86,7 @@ pub(in crate::worker) fn log_page(conns: &mut Connections, answer: ReplayPage) -
         _ => replay.next = None,
     }
     let is_durable = session.durable();
-    conns.env.counters.lost_to_retention(page.removed);
+    conns.env.counters.lost_to_retention(page.removed + page.lost);
     if page.removed > 0 && !is_durable {
         // As for a session that lags: the client notices the gap, because its session ends.
         return Err(Close::ByBroker(ReasonCode::QuotaExceeded));

@@ -31,6 +31,7 @@ function Tokens() {
   const columns = [
     { title: 'Token', cell: ({ name }) => html`<b>${name}</b>` },
     ...RIGHTS_COLUMNS,
+    { title: 'Topics', kind: 'soft', cell: ({ topic_roles }) => (topic_roles.length ? `of ${topic_roles.join(', ')}` : 'all') },
     { title: 'Expires', kind: 'soft', cell: expiry },
     { width: 72, kind: 'right', cell: ({ id }) => html`<button class="link" onClick=${() => setAsked(id)}>Revoke</button>` },
   ];
