@@ -171,7 +171,9 @@ impl Hub {
     pub fn run(mut self) -> Result<(), HubError> {
         let mut requests = Vec::new();
         while self.stop != StopPhase::Stopping {
-            self.workers.wait(TICK, &mut requests);
+            let due = self.serving.as_ref().and_then(|serving| serving.outbox.events_due_at());
+            self.workers
+                .wait(due.map_or(TICK, |due| due.saturating_sub(self.clock.monotonic())), &mut requests);
             self.turn(&mut requests)?;
         }
         self.hand_over_leaders()?;
@@ -198,6 +200,7 @@ impl Hub {
         if let Some(serving) = &mut self.serving {
             let interest = self.qos0.local.version();
             serving.reads.start_requested(self.clock.monotonic(), interest, &mut self.groups);
+            serving.outbox.start_events(start, &self.groups, &mut serving.proposals);
         }
         self.groups.engine.tick(self.clock.monotonic());
         self.advance_lease();
@@ -237,7 +240,7 @@ impl Hub {
 
     /// Proposes, writes and applies until nothing is left that needs no other node.
     fn run_until_idle(&mut self) -> Result<(), HubError> {
-        for _ in 0..ROUNDS_MAX {
+        for round in 0..ROUNDS_MAX {
             let new = match self.propose() {
                 Err(Refusal::Closed) => {
                     self.stop_serving("its boot is closed");
@@ -245,10 +248,10 @@ impl Hub {
                 }
                 other => other.map_err(HubError::Refused)?,
             };
-            let applied = self.commit_and_apply()?;
-            if !new && !applied && !self.groups.engine.is_busy() {
+            if round > 0 && !new && !self.groups.engine.is_busy() {
                 return Ok(());
             }
+            self.commit_and_apply()?;
         }
         // The next turn begins at once and does the rest.
         self.workers.wake_hub();
@@ -263,8 +266,8 @@ impl Hub {
         Ok(new || fences)
     }
 
-    /// Writes the log and applies committed entries. Returns whether any were applied, which may lead to new proposals.
-    fn commit_and_apply(&mut self) -> Result<bool, HubError> {
+    /// Writes the log and applies committed entries. They may lead to new proposals.
+    fn commit_and_apply(&mut self) -> Result<(), HubError> {
         let mut effects = std::mem::take(&mut self.groups.effects);
         let start = self.clock.monotonic();
         self.groups.engine.collect(&mut effects)?;
@@ -302,7 +305,7 @@ impl Hub {
         }
         effects.clear();
         self.groups.effects = effects;
-        Ok(any)
+        Ok(())
     }
 
     /// Requests, renews and checks leases.

@@ -2,6 +2,7 @@
 //! ended sessions. The leader of a session group carries out the entries of its outbox.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use holdfast_codec::Qos;
 use holdfast_log::GroupId;
@@ -22,57 +23,96 @@ use crate::routing::{Partition, Routing};
 use crate::state::partition::{Boot, Ended};
 use crate::state::session::event::{Connected, ConnectionEvent, TAKEN_OVER};
 use crate::state::session::op::{Kind, OutboxDone, ShareLeave};
-use crate::state::session::outbox::{Entry, ForgetTokens, Task};
+use crate::state::session::outbox::{ForgetTokens, Task};
 use crate::state::session::record::Will;
 
 /// Sessions in one command to a partition, at most.
 pub(super) const FORGOTTEN_MAX: usize = 2_048;
+/// Shortest time between two starts of lifecycle events. Each start costs two syncs, and an entry in each group that it concerns.
+const EVENTS_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Outbox entries that this node has started as leader.
 #[derive(Debug)]
 pub(super) struct OutboxProgress {
     /// Highest started number of each session group; 0 if there is none.
     started: Vec<u64>,
+    /// Session groups whose new entries are all lifecycle events, with the number of the last one.
+    deferred: BTreeMap<GroupId, u64>,
+    /// Monotonic time from which they may be started.
+    events_at: Duration,
 }
 
 impl OutboxProgress {
     pub(super) fn new(route: Routing) -> Self {
-        Self { started: vec![0; usize::from(route.session_groups())] }
+        Self {
+            started: vec![0; usize::from(route.session_groups())],
+            deferred: BTreeMap::new(),
+            events_at: Duration::ZERO,
+        }
     }
 
     /// Starts all entries of a group again: it is unknown how many the last leader completed.
     pub(super) fn restart(&mut self, group: GroupId) {
         self.started[StateMachines::session_index(group)] = 0;
+        self.deferred.remove(&group);
     }
 
-    /// Starts the new entries in the outbox of `group`, if it is a session group that this node leads.
+    /// Starts the new entries in the outbox of `group`, if it is a session group that this node leads. Lifecycle events alone
+    /// wait for [`OutboxProgress::start_events`], so that no CONNACK waits for their sync.
     pub(super) fn start_new(&mut self, group: GroupId, groups: &Groups, proposals: &mut ProposalQueue) {
         if !groups.leads(group) || Partition::of_group(group).is_some() {
             return;
         }
         let at = StateMachines::session_index(group);
+        let seen = self.deferred.remove(&group).unwrap_or(self.started[at]);
+        let mut new = groups.machines.sessions[at].outbox().entries_after(seen);
+        match new
+            .try_fold(seen, |_, (number, entry)| matches!(entry.task, Some(Task::Event(_))).then_some(number))
+        {
+            Some(last) if last > self.started[at] => drop(self.deferred.insert(group, last)),
+            Some(_) => {}
+            None => self.start_all(group, groups, proposals),
+        }
+    }
+
+    /// Monotonic time at which [`OutboxProgress::start_events`] is due; `None`: no event waits.
+    pub(super) fn events_due_at(&self) -> Option<Duration> {
+        (!self.deferred.is_empty()).then_some(self.events_at)
+    }
+
+    /// Starts the lifecycle events that wait, if they are due.
+    pub(super) fn start_events(&mut self, now: Duration, groups: &Groups, proposals: &mut ProposalQueue) {
+        if self.events_due_at().is_some_and(|due| due <= now) {
+            self.events_at = now + EVENTS_INTERVAL;
+            for group in std::mem::take(&mut self.deferred).into_keys().filter(|group| groups.leads(*group)) {
+                self.start_all(group, groups, proposals);
+            }
+        }
+    }
+
+    /// Starts all new entries of a session group, in the order of their numbers.
+    fn start_all(&mut self, group: GroupId, groups: &Groups, proposals: &mut ProposalQueue) {
+        let at = StateMachines::session_index(group);
         let outbox = groups.machines.sessions[at].outbox();
         let Some(lowest_open) = outbox.lowest_open() else { return };
-        let new: Vec<(u64, Entry)> =
-            outbox.entries_after(self.started[at]).map(|(number, entry)| (number, entry.clone())).collect();
         let mut forgets: BTreeMap<u32, Vec<(u64, Ended)>> = BTreeMap::new();
-        for (number, entry) in new {
+        for (number, entry) in outbox.entries_after(self.started[at]) {
             self.started[at] = number;
-            match entry.task {
+            match &entry.task {
                 Some(Task::Will(_)) if Fault::DropWill.is_in(groups.fault) && number % 3 == 0 => {
                     proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
                 }
-                Some(Task::Will(will)) if !is_will_allowed(&entry.client_id, &will, groups) => {
+                Some(Task::Will(will)) if !is_will_allowed(&entry.client_id, will, groups) => {
                     Dropped::NotAuthorized.add(1);
                     proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
                 }
                 Some(Task::Will(will)) => {
                     let token =
                         Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open };
-                    let record = will_record(&will, groups.meta().publisher(&entry.client_id), token);
+                    let record = will_record(will, groups.meta().publisher(&entry.client_id), token);
                     let mut block = Vec::new();
                     let record = Record {
-                        extension: will_names(&entry.client_id, &will, groups, &mut block),
+                        extension: will_names(&entry.client_id, will, groups, &mut block),
                         ..record
                     };
                     let partition = groups.route.partition_of_slot(record.slot);
@@ -82,7 +122,7 @@ impl OutboxProgress {
                         proposals.push_from_outbox(partition, &repeated, (group, number));
                     }
                 }
-                Some(Task::Event(event)) => event_message(&entry.client_id, &event).write(|record| {
+                Some(Task::Event(event)) => event_message(&entry.client_id, event).write(|record| {
                     // Every leader proposes the open entries in order, so the partition has all lower ones before this one.
                     let token = Token {
                         incarnation: u64::from(group.get()) << 48,
@@ -98,11 +138,15 @@ impl OutboxProgress {
                 }),
                 Some(Task::LeaveShare(leave)) => {
                     let to = groups.route.session_group(&leave.share);
-                    let op = ShareLeave { share: leave.share, client_id: entry.client_id, at: leave.at };
+                    let op = ShareLeave {
+                        share: leave.share.clone(),
+                        client_id: entry.client_id.clone(),
+                        at: leave.at,
+                    };
                     proposals.push_op(to, Kind::ShareLeave(op), OnApplied::Outbox { group, number });
                 }
                 Some(Task::ForgetTokens(task)) => {
-                    let ended = ended_session(group, &entry.client_id, &task, groups);
+                    let ended = ended_session(group, &entry.client_id, task, groups);
                     forgets.entry(task.partition).or_default().push((number, ended));
                 }
                 None => unreachable!("an entry of a future version stops the replica at decode"),
