@@ -170,10 +170,13 @@ pub fn hash(bytes: &[u8]) -> u64 {
         state = (state ^ word).wrapping_mul(MIX);
         state ^= state >> 29;
     }
-    let mut tail = [0u8; 8];
+    // The remaining bytes as a little-endian number. A copy of a variable length would cost more than the hash.
     let rest = chunks.remainder();
-    tail[..rest.len()].copy_from_slice(rest);
-    state = (state ^ u64::from_le_bytes(tail)).wrapping_mul(MIX);
+    let tail = match bytes.last_chunk::<8>() {
+        Some(last) => u64::from_le_bytes(*last) >> 8 >> (56 - 8 * rest.len()),
+        None => rest.iter().rfold(0, |tail, byte| tail << 8 | u64::from(*byte)),
+    };
+    state = (state ^ tail).wrapping_mul(MIX);
     state ^= state >> 32;
     state = state.wrapping_mul(0xd6e8_feb8_6659_fd93);
     state ^ (state >> 32)

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicUsize;
 use common::wire::{Connect, Message};
 use holdfast_node::channel::{ConnectionKey, Event, PublishBatch, Qos0Batch, Refused, Request, RetainedPage};
 use holdfast_node::codec::Qos;
-use holdfast_node::message::{Fence, Records};
+use holdfast_node::message::{Fence, PackedRecords};
 use holdfast_node::metrics::Counters;
 use holdfast_node::routing::{Partition, Routing};
 use holdfast_node::shared_state::{LeaderView, SharedState};
@@ -130,10 +130,10 @@ impl Fixture {
         self.publish(topic, qos, id);
         let batches = self.answer(&[]);
         let [batch] = &batches[..] else { panic!("{batches:?}") };
-        let records: Vec<_> = Records::bare(&batch.bytes).collect();
+        let records: Vec<_> = batch.records.records().collect();
         let [record] = &records[..] else { panic!("{records:?}") };
         assert_eq!(record.topic, topic);
-        assert!(record.fences.is_empty() || batch.flags.stateful());
+        assert!(record.fences.is_empty() || batch.records.flags().stateful());
         record.fences.iter().collect()
     }
 
@@ -144,9 +144,11 @@ impl Fixture {
     }
 
     /// Delivers a QoS 0 record that was routed at `stamp`. Returns whether the client receives it.
-    fn receives_qos0(&mut self, bytes: &[u8], stamp: u64) -> bool {
+    fn receives_qos0(&mut self, records: &PackedRecords, stamp: u64) -> bool {
+        let mut bytes = Vec::new();
+        records.records().for_each(|record| record.encode(&mut bytes));
         self.shared.add_qos0_bytes(0, bytes.len());
-        let (partition, bytes) = (Partition::new(0), bytes.to_vec().into());
+        let (partition, bytes) = (Partition::new(0), bytes.into());
         let terms = Arc::default();
         self.worker.event(Event::Qos0(Qos0Batch {
             partition,
@@ -223,7 +225,7 @@ fn a_retained_qos_0_message_carries_the_fences_and_a_live_one_does_not() {
     assert!(fixture.answer(&[]).is_empty(), "it does not go through the log");
     fixture.send(&Message::new("a", 0, b"x").retained().bytes(5));
     let batches = fixture.answer(&[]);
-    let record = Records::bare(&batches[0].bytes).next().unwrap();
+    let record = batches[0].records.records().next().unwrap();
     assert_eq!((record.qos, record.fences.iter().collect::<Vec<_>>()), (Qos::AtMostOnce, FENCES.to_vec()));
 }
 
@@ -240,7 +242,7 @@ fn mqtt_3_1_4_3_an_owner_behind_a_fence_acknowledges_nothing_and_is_closed() {
         let mut fixture = Fixture::connected(Connect::durable("c"), &[]);
         fixture.publish("a", qos, 1);
         fixture.publish("a", qos, 2);
-        assert_eq!(fixture.answer(&[])[0].count, 2);
+        assert_eq!(fixture.answer(&[])[0].records.count(), 2);
         fixture.settled("a", Some(Refused::Fenced));
         let received = fixture.received();
         assert_eq!(received, [common::wire::DISCONNECT, 1, 0x8e], "{received:x?}");
@@ -326,13 +328,13 @@ fn qos_0_that_was_routed_before_a_connect_is_not_for_the_session_that_it_began()
     assert_eq!(fixture.received()[0], common::wire::SUBACK);
     let connected = fixture.worker.now;
     assert!(
-        !fixture.receives_qos0(&batches[0].bytes, connected.wall - 1),
+        !fixture.receives_qos0(&batches[0].records, connected.wall - 1),
         "it was for whoever was there then"
     );
-    assert!(fixture.receives_qos0(&batches[0].bytes, connected.wall));
+    assert!(fixture.receives_qos0(&batches[0].records, connected.wall));
     // No message is in transit for so long: the clock of its router must be wrong.
     fixture.worker.now = Now { monotonic: connected.monotonic + 10_000, wall: connected.wall + 10_000 };
-    assert!(fixture.receives_qos0(&batches[0].bytes, connected.wall - 1));
+    assert!(fixture.receives_qos0(&batches[0].records, connected.wall - 1));
 }
 
 impl Fixture {

@@ -17,6 +17,9 @@ use rocksdb::{
 use super::{Batch, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
 pub use options::RocksConfig;
 
+/// Bytes that RocksDB adds to an operation in a batch, and bytes of the header of a batch, at most.
+const OPERATION_BYTES: usize = 16;
+
 /// Two databases in one directory. Only one process at a time can open them.
 pub struct RocksStore {
     path: PathBuf,
@@ -75,7 +78,9 @@ impl RocksStore {
     }
 
     fn translate(&self, batch: &Batch) -> WriteBatch {
-        let mut out = WriteBatch::with_capacity_bytes(usize::try_from(batch.bytes()).unwrap_or(0));
+        // A batch that has to grow is copied whole.
+        let overhead = OPERATION_BYTES * (batch.ops().len() + 1);
+        let mut out = WriteBatch::with_capacity_bytes(usize::try_from(batch.bytes()).unwrap_or(0) + overhead);
         for op in batch.ops() {
             let (_, cf) = self.db(op.space());
             match op {

@@ -45,8 +45,16 @@ impl<T> Mailbox<T> {
 
     /// Moves everything in `batch` into the mailbox, in order.
     pub fn send(&self, batch: &mut Vec<T>) {
+        if self.append(batch) {
+            self.notify();
+        }
+    }
+
+    /// As [`Mailbox::send`], without a wake-up. Returns whether the caller has to call [`Mailbox::notify`].
+    #[must_use]
+    pub fn append(&self, batch: &mut Vec<T>) -> bool {
         if batch.is_empty() {
-            return;
+            return false;
         }
         let mut queue = self.lock();
         let was_empty = queue.is_empty();
@@ -60,9 +68,7 @@ impl<T> Mailbox<T> {
             // The memory of a burst is released.
             *batch = Vec::new();
         }
-        if was_empty {
-            self.notify();
-        }
+        was_empty
     }
 
     /// Adds one item.
@@ -108,7 +114,8 @@ impl<T> Mailbox<T> {
         self.notify();
     }
 
-    fn notify(&self) {
+    /// Wakes the reader for the items of [`Mailbox::append`].
+    pub fn notify(&self) {
         match &self.wake {
             Some(wake) => wake.wake(),
             None => self.filled.notify_one(),

@@ -7,7 +7,7 @@ use holdfast_log::{FinishedFlush, GroupId, StoreError};
 use super::{ConnectionKey, MembersRequest, Qos0Batch, ShareMessageKind};
 use crate::access::FileAccess;
 use crate::admin::Query;
-use crate::message::EntryFlags;
+use crate::message::PackedRecords;
 use crate::routing::{Cover, Partition};
 use crate::state::session::op::{Attach, Kind, ShareWindow};
 use crate::state::session::record::{Owner, Window};
@@ -172,15 +172,11 @@ pub struct PublishBatch {
     pub boot: u64,
     /// The partition.
     pub partition: Partition,
-    /// Union of the records' flags.
-    pub flags: EntryFlags,
     /// Number of refusals that the worker had received. A batch that was sent before the worker knew of the latest
     /// refusal is refused too: clients send the refused messages again, and later ones must not overtake them.
     pub refusals: u64,
-    /// Number of records; acknowledged cumulatively, in order.
-    pub count: u32,
-    /// Records, one after the other.
-    pub bytes: Vec<u8>,
+    /// Records that fit one entry. They are acknowledged cumulatively, in order.
+    pub records: PackedRecords,
 }
 
 /// A scan of the retained messages that a filter matches.

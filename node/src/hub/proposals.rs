@@ -13,15 +13,11 @@ use super::state_machines::StateMachines;
 use super::worker_queues::WorkerQueues;
 use crate::admin::{PublishOutcome, PublishReply, PublishedMessage};
 use crate::channel::{Event, PublishBatch, Refused};
-use crate::message::{EntryFlags, Record, Records};
+use crate::message::{ENTRY_BYTES_MAX, PackedRecords, Record};
 use crate::routing::{META, Partition, Routing};
 use crate::state::meta::{MetaKind, MetaOp};
 use crate::state::partition::{Command, CommandKind, Ended, Forget};
 use crate::state::session::op::{Kind, Op, Ops, OutboxDone};
-
-/// Bytes of records or operations in one entry, unless a single one is larger. So an append to a replica stays well
-/// below a megabyte.
-const ENTRY_BYTES_MAX: usize = 256 * 1024;
 
 /// Proposals of one boot epoch: those that are packed in this turn, and those that are not committed yet.
 #[derive(Debug)]
@@ -37,11 +33,9 @@ pub(super) struct ProposalQueue {
 }
 
 /// An entry that is packed in this turn.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct EntryBuilder {
-    flags: EntryFlags,
-    count: u32,
-    bytes: Vec<u8>,
+    records: PackedRecords,
     parts: Vec<RecordRun>,
 }
 
@@ -123,36 +117,24 @@ impl ProposalQueue {
     }
 
     fn push_record(&mut self, partition: Partition, record: &Record<'_>, run: RecordRun) {
-        let packed = self.entry_for(partition, record.payload.len());
-        packed.flags = packed.flags.or(record.entry_flags());
-        packed.count += 1;
-        record.encode(&mut packed.bytes);
-        packed.parts.push(run);
+        self.add_records(partition, [*record].into_iter().collect(), Some(run));
     }
 
-    /// Adds the publishes of one worker and turn to the next entries of their partition.
-    pub(super) fn push_publishes(&mut self, batch: &PublishBatch) {
-        let PublishBatch { worker, partition, flags, .. } = *batch;
-        for (count, bytes) in pieces(batch.count, &batch.bytes) {
-            let packed = self.entry_for(partition, bytes.len());
-            packed.flags = packed.flags.or(flags);
-            packed.count += count;
-            packed.bytes.extend_from_slice(bytes);
-            packed.parts.push(RecordRun::Worker { worker, count });
-        }
+    /// Adds publishes of a worker to the next entries of their partition.
+    pub(super) fn push_publishes(&mut self, PublishBatch { worker, partition, records, .. }: PublishBatch) {
+        let run = RecordRun::Worker { worker, count: records.count() };
+        self.add_records(partition, records, Some(run));
     }
 
-    fn entry_for(&mut self, partition: Partition, more: usize) -> &mut EntryBuilder {
+    fn add_records(&mut self, partition: Partition, records: PackedRecords, run: Option<RecordRun>) {
         let entries = &mut self.partitions[partition.index()];
         if entries.is_empty() {
             self.touched.push(partition);
         }
-        if entries.last().is_none_or(|last| last.count > 0 && last.bytes.len() + more > ENTRY_BYTES_MAX) {
-            let mut bytes = Vec::with_capacity(1 + more);
-            bytes.push(0);
-            entries.push(EntryBuilder { bytes, ..EntryBuilder::default() });
+        if !entries.last_mut().is_some_and(|last| last.records.join(&records)) {
+            entries.push(EntryBuilder { records, parts: Vec::new() });
         }
-        entries.last_mut().expect("pushed when empty")
+        entries.last_mut().expect("pushed when empty").parts.extend(run);
     }
 
     /// Refuses the new records of a batch. Records that the log already holds are settled: their client would send them
@@ -166,10 +148,10 @@ impl ProposalQueue {
         let (worker, partition) = (batch.worker, batch.partition);
         let machine = &machines.partitions[partition.index()];
         let stored = |record: Record<'_>| record.token.is_some_and(|token| machine.is_repeated(token));
-        let runs = if batch.flags.stateful() {
-            runs(Records::bare(&batch.bytes).map(stored))
+        let runs = if batch.records.flags().stateful() {
+            runs(batch.records.records().map(stored))
         } else {
-            vec![(batch.count, false)]
+            vec![(batch.records.count(), false)]
         };
         for (count, stored) in runs {
             let refused = (!stored).then_some(Refused::Full);
@@ -237,7 +219,7 @@ impl ProposalQueue {
 
     /// Injected fault: settles a batch at once. [`ProposalQueue::push_delayed`] proposes it later.
     pub(super) fn settle_early(&mut self, batch: PublishBatch, workers: &WorkerQueues) {
-        let (partition, count) = (batch.partition, batch.count);
+        let (partition, count) = (batch.partition, batch.records.count());
         workers.send_now(batch.worker, Event::Settled { partition, count, refused: None });
         self.delayed_by_fault.push(batch);
     }
@@ -245,10 +227,7 @@ impl ProposalQueue {
     /// Proposes the batches that an injected fault has delayed.
     pub(super) fn push_delayed(&mut self) {
         for batch in std::mem::take(&mut self.delayed_by_fault) {
-            let packed = self.entry_for(batch.partition, batch.bytes.len());
-            packed.flags = packed.flags.or(batch.flags);
-            packed.count += batch.count;
-            packed.bytes.extend_from_slice(&batch.bytes);
+            self.add_records(batch.partition, batch.records, None);
         }
     }
 
@@ -261,10 +240,9 @@ impl ProposalQueue {
     pub(super) fn send(&mut self, now: Now, groups: &mut Groups, peers: &mut Peers) -> Result<bool, Refusal> {
         let new = !self.touched.is_empty() || self.ops.iter().any(|(ops, _)| !ops.is_empty());
         for partition in std::mem::take(&mut self.touched) {
-            for mut packed in std::mem::take(&mut self.partitions[partition.index()]) {
-                packed.bytes[0] = packed.flags.get();
-                let body = Body::Records { count: packed.count, bytes: Bytes::from(packed.bytes) };
-                self.pending.push(partition.group(), body, OnCommit::Publishes(packed.parts));
+            for EntryBuilder { records, parts } in std::mem::take(&mut self.partitions[partition.index()]) {
+                let body = Body::Records { count: records.count(), bytes: records.into_payload().into() };
+                self.pending.push(partition.group(), body, OnCommit::Publishes(parts));
             }
         }
         for (group, (ops, tags)) in groups.route.all_session_groups().zip(&mut self.ops) {
@@ -331,32 +309,11 @@ pub(super) fn meta_command(kind: MetaKind) -> Body {
 
 /// Injected fault: reverses the records of a batch, if none has a token.
 pub(super) fn reversed(batch: PublishBatch) -> PublishBatch {
-    if batch.flags.stateful() {
+    if batch.records.flags().stateful() {
         return batch;
     }
-    let mut records: Vec<Record<'_>> = Records::bare(&batch.bytes).collect();
-    records.reverse();
-    let mut bytes = Vec::new();
-    records.iter().for_each(|record| record.encode(&mut bytes));
-    PublishBatch { bytes, ..batch }
-}
-
-/// Divides a batch into pieces that fit an entry: number of records, and their bytes.
-fn pieces(count: u32, bytes: &[u8]) -> Vec<(u32, &[u8])> {
-    if bytes.len() <= ENTRY_BYTES_MAX {
-        return vec![(count, bytes)];
-    }
-    let (mut pieces, mut first, mut at, mut records) = (Vec::new(), 0, 0, 0);
-    for length in Records::lengths(bytes) {
-        if records > 0 && at + length - first > ENTRY_BYTES_MAX {
-            pieces.push((records, &bytes[first..at]));
-            (first, records) = (at, 0);
-        }
-        at += length;
-        records += 1;
-    }
-    pieces.push((records, &bytes[first..at]));
-    pieces
+    let records: Vec<Record<'_>> = batch.records.records().collect();
+    PublishBatch { records: records.into_iter().rev().collect(), ..batch }
 }
 
 /// Divides operations into groups that fit an entry.
@@ -380,30 +337,6 @@ fn chunks(ops: Vec<Op>) -> Vec<Ops> {
 mod tests {
     use super::*;
     use crate::state::session::op::{Forget, OutboxDone};
-
-    fn batch(records: u32, payload: usize) -> Vec<u8> {
-        let payload = vec![7; payload];
-        let mut bytes = Vec::new();
-        for number in 0..records {
-            let topic = format!("t/{number}");
-            Record::sample(&topic, &payload).encode(&mut bytes);
-        }
-        bytes
-    }
-
-    #[test]
-    fn a_batch_of_any_size_goes_in_entries_that_fit_a_frame() {
-        for (records, payload) in [(1, 10), (3_000, 1_000), (5, 200_000), (3, 1_000_000)] {
-            let bytes = batch(records, payload);
-            let pieces = pieces(records, &bytes);
-            assert_eq!(pieces.iter().map(|(count, _)| count).sum::<u32>(), records);
-            assert_eq!(pieces.iter().map(|(_, bytes)| *bytes).collect::<Vec<_>>().concat(), bytes);
-            for (count, bytes) in pieces {
-                assert_eq!(Records::bare(bytes).count(), count as usize);
-                assert!(bytes.len() <= ENTRY_BYTES_MAX || count == 1);
-            }
-        }
-    }
 
     #[test]
     fn operations_go_in_entries_that_fit_a_frame_and_in_order() {

@@ -110,11 +110,11 @@ impl Hub {
         }
         let early = Fault::AckBeforeSync.is_in(fault)
             || Fault::AckAlone.is_in(fault) && self.peers.connected_nodes().next().is_none();
-        if early && batch.count > 0 {
+        if early {
             return proposals.settle_early(batch, &self.workers);
         }
         let batch = if Fault::ReverseBatch.is_in(fault) { reversed(batch) } else { batch };
-        proposals.push_publishes(&batch);
+        proposals.push_publishes(batch);
     }
 
     fn scan_retained(&mut self, scan: &RetainedScan) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_log::Entry;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::channel::{CountSubscribers, Event, Mailbox, Refused, ReplyTo, Request, Tally};
@@ -148,13 +149,14 @@ impl WorkerQueues {
         }
     }
 
-    /// Sends the events of this turn.
+    /// Sends the events of this turn, and wakes each worker at most once.
     pub(super) fn flush(&mut self) {
-        for queue in &mut self.queues {
-            queue.mailbox.send(&mut queue.events);
-        }
-        for queue in &mut self.queues {
-            queue.mailbox.send(&mut queue.settled);
+        let were_empty: SmallVec<[bool; 64]> =
+            self.queues.iter_mut().map(|queue| queue.mailbox.append(&mut queue.events)).collect();
+        for (queue, was_empty) in self.queues.iter_mut().zip(were_empty) {
+            if queue.mailbox.append(&mut queue.settled) || was_empty {
+                queue.mailbox.notify();
+            }
         }
     }
 }

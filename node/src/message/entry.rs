@@ -46,7 +46,7 @@ impl EntryFlags {
 
 /// The records of an entry's payload, in offset order.
 pub fn records(payload: &[u8]) -> Records<'_> {
-    Records { rest: split(payload).1 }
+    Records::bare(split(payload).1)
 }
 
 /// Ordinals of omitted records among the proposed ones, ascending. Their publishers had lost their sessions.
@@ -85,21 +85,13 @@ fn split(payload: &[u8]) -> (&[[u8; 4]], &[u8]) {
 #[derive(Clone, Copy, Debug)]
 pub struct Records<'a> {
     rest: &'a [u8],
+    last_topic: &'a str,
 }
 
 impl<'a> Records<'a> {
     /// Iterates over records without flags before them.
     pub fn bare(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
-    }
-
-    /// The lengths of encoded records. Unit: bytes.
-    pub fn lengths(mut bytes: &'a [u8]) -> impl Iterator<Item = usize> {
-        std::iter::from_fn(move || {
-            let (len, rest) = take_u32(bytes)?;
-            bytes = rest.get(len as usize..).unwrap_or_default();
-            Some(4 + len as usize)
-        })
+        Self { rest: bytes, last_topic: "" }
     }
 
     /// Skips `count` records without decoding them.
@@ -114,12 +106,14 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Record<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Record<'a>> {
         if self.rest.is_empty() {
             return None;
         }
-        let (record, rest) = Record::decode(self.rest).expect("a committed record was encoded whole");
-        self.rest = rest;
+        let (record, rest) =
+            Record::decode_after(self.rest, self.last_topic).expect("a committed record was encoded whole");
+        (self.rest, self.last_topic) = (rest, record.topic);
         Some(record)
     }
 }

@@ -17,6 +17,7 @@
 //! | 4 + n | properties to forward, as on the wire, if flagged |
 //! | rest | payload |
 
+mod packed;
 mod entry;
 mod extension;
 mod fence;
@@ -29,6 +30,7 @@ use holdfast_codec::Qos;
 pub use entry::{EntryFlags, Records, assemble, fenced_ordinals, records};
 pub use extension::{Extension, ExtensionFields};
 pub use fence::{Fence, Fences, epoch_below, low_epoch};
+pub use packed::{ENTRY_BYTES_MAX, PackedRecords};
 
 const RETAIN: u8 = 0b0000_0100;
 const EXPIRY: u8 = 0b0000_1000;
@@ -148,15 +150,22 @@ impl<'a> Record<'a> {
 
     /// Decodes the record at the start of `bytes`. Returns it and the remaining bytes; `None`: it is damaged.
     pub fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
+        Self::decode_after(bytes, "")
+    }
+
+    /// As [`Record::decode`]. Records often repeat the topic of the one before, which is known to be UTF-8.
+    #[inline]
+    pub fn decode_after(bytes: &'a [u8], last_topic: &'a str) -> Option<(Self, &'a [u8])> {
         let (len, bytes) = take_u32(bytes)?;
         if bytes.len() < len as usize {
             return None;
         }
         let (body, rest) = bytes.split_at(len as usize);
-        Some((Self::decode_body(body)?, rest))
+        Some((Self::decode_body(body, last_topic)?, rest))
     }
 
-    fn decode_body(body: &'a [u8]) -> Option<Self> {
+    #[inline]
+    fn decode_body(body: &'a [u8], last_topic: &'a str) -> Option<Self> {
         let (head, mut body) = body.split_first_chunk::<15>()?;
         let flags = head[0];
         let expiry = if flags & EXPIRY != 0 {
@@ -190,7 +199,9 @@ impl<'a> Record<'a> {
         };
         let (topic_len, body) = take_u16(body)?;
         let topic_len = usize::from(topic_len);
-        let topic = std::str::from_utf8(body.get(..topic_len)?).ok()?;
+        let topic = body.get(..topic_len)?;
+        let topic =
+            if topic == last_topic.as_bytes() { last_topic } else { std::str::from_utf8(topic).ok()? };
         let mut body = body.get(topic_len..)?;
         let properties = if flags & PROPERTIES != 0 {
             let (len, rest) = take_u32(body)?;

@@ -105,7 +105,7 @@ pub enum Source {
     /// An entry of the log; the flight's offset says which record.
     Entry(Arc<Entry>),
     /// A retained message.
-    Retained(RetainedHit),
+    Retained(Box<RetainedHit>),
 }
 
 /// A partition in which the session lags.

@@ -1,5 +1,5 @@
-//! PUBLISH packets of one message. The packet is encoded once for each shape and copied for each receiver; copies
-//! differ in the Packet Identifier alone.
+//! PUBLISH packets of one message. The first receiver, which is often the only one, gets its packet without a copy.
+//! For the others it is encoded once for each shape and copied; copies differ in the Packet Identifier alone.
 
 use std::num::NonZeroU16;
 
@@ -13,6 +13,8 @@ use crate::message::Record;
 pub(super) struct EncodedPublishes {
     bytes: Vec<u8>,
     shapes: [Option<Shape>; 12],
+    /// Whether a receiver has got the message.
+    is_written: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,9 +53,13 @@ pub(super) struct ClientForm {
 
 impl EncodedPublishes {
     /// Forgets the last message.
+    #[inline]
     pub(super) fn clear(&mut self) {
-        self.bytes.clear();
-        self.shapes = [None; 12];
+        self.is_written = false;
+        if !self.bytes.is_empty() {
+            self.bytes.clear();
+            self.shapes = [None; 12];
+        }
     }
 
     /// Appends the PUBLISH to `out`. Returns false, and appends nothing, if the packet is larger than the client
@@ -66,7 +72,8 @@ impl EncodedPublishes {
         form: PublishForm<'_>,
         client: ClientForm,
     ) -> bool {
-        if !form.ids.is_empty() || client.alias.is_some() || form.dup {
+        let is_first = !std::mem::replace(&mut self.is_written, true);
+        if is_first || !form.ids.is_empty() || client.alias.is_some() || form.dup {
             return encode_directly(out, record, form, client);
         }
         let at = usize::from(form.qos.get()) * 4
@@ -97,6 +104,7 @@ impl EncodedPublishes {
     }
 }
 
+#[inline]
 fn encode_directly(
     out: &mut Vec<u8>,
     record: &Record<'_>,
@@ -110,7 +118,9 @@ fn encode_directly(
             head.topic = "";
         }
     }
-    if publish_len(client.version, &head, record.payload.len()) > client.packet_max as usize {
+    if client.packet_max < u32::MAX
+        && publish_len(client.version, &head, record.payload.len()) > client.packet_max as usize
+    {
         return false;
     }
     encode_publish(out, client.version, head, record.payload);

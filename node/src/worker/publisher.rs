@@ -15,7 +15,7 @@ use super::environment::Environment;
 use super::qos0::Qos0Path;
 use crate::channel::{ConnectionKey, PublishBatch, Refused, Request};
 use crate::history::without_position;
-use crate::message::{EntryFlags, Fences, Record, low_epoch};
+use crate::message::{ENTRY_BYTES_MAX, EntryFlags, Fences, PackedRecords, Record, low_epoch};
 use crate::metrics::{Dropped, Limited};
 use crate::routing::{Partition, Routing};
 use crate::session::{Ack, DeferredPublish, ReadyAck};
@@ -41,9 +41,9 @@ pub(super) struct Publisher {
 /// Records of this turn for one partition, and earlier ones that are not settled.
 #[derive(Debug, Default)]
 struct PartitionBatch {
-    flags: EntryFlags,
-    count: u32,
-    bytes: Vec<u8>,
+    entries: Vec<PackedRecords>,
+    /// Bytes of the first entry of the last turn. The next one gets that much memory, so it is seldom moved.
+    last_bytes: usize,
     /// One for each record that is not settled, in order.
     unsettled: VecDeque<UnsettledRecord>,
 }
@@ -331,16 +331,18 @@ impl Publisher {
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
         let batch = &mut self.batches[partition.index()];
-        let before = batch.bytes.len();
-        encode(&mut batch.bytes);
-        let bytes = batch.bytes.len() - before;
+        if batch.entries.is_empty() {
+            self.filled.push(partition);
+            batch.entries.push(PackedRecords::with_capacity(batch.last_bytes + batch.last_bytes / 4));
+        }
+        let entry = batch.entries.last_mut().expect("pushed when empty");
+        let before = entry.bytes();
+        let bytes = match entry.push(flags, encode) {
+            Some(next) => batch.entries.push_mut(next).bytes(),
+            None => entry.bytes() - before,
+        };
         let unsettled =
             UnsettledRecord { waiter, bytes: u32::try_from(bytes).expect("a record fits a packet") };
-        batch.flags = batch.flags.or(flags);
-        if batch.count == 0 {
-            self.filled.push(partition);
-        }
-        batch.count += 1;
         match waiter {
             Waiter::Client { .. } => self.unsettled_bytes += bytes,
             Waiter::Nobody(_) => self.unawaited_bytes += bytes,
@@ -350,18 +352,20 @@ impl Publisher {
 
     /// End of turn: sends the batches to the hub.
     pub(super) fn send_batches(&mut self, env: &mut Environment) {
-        for partition in std::mem::take(&mut self.filled) {
+        let (worker, boot, refusals) = (env.context.worker, env.context.boot, self.refusals);
+        for partition in self.filled.drain(..) {
             let batch = &mut self.batches[partition.index()];
-            env.settle_times.sent(partition, batch.count, env.now.monotonic);
-            env.out.requests.push(Request::Publish(PublishBatch {
-                worker: env.context.worker,
-                boot: env.context.boot,
-                partition,
-                refusals: self.refusals,
-                flags: std::mem::take(&mut batch.flags),
-                count: std::mem::take(&mut batch.count),
-                bytes: std::mem::take(&mut batch.bytes),
-            }));
+            batch.last_bytes = batch.entries[0].bytes().min(ENTRY_BYTES_MAX);
+            for records in batch.entries.drain(..) {
+                env.settle_times.sent(partition, records.count(), env.now.monotonic);
+                env.out.requests.push(Request::Publish(PublishBatch {
+                    worker,
+                    boot,
+                    partition,
+                    refusals,
+                    records,
+                }));
+            }
         }
     }
 
@@ -511,7 +515,7 @@ mod tests {
         let [Request::Publish(batch)] = &std::mem::take(&mut conns.env.out.requests)[..] else {
             panic!("one batch for one partition")
         };
-        assert_eq!(batch.count as usize, from.len());
+        assert_eq!(batch.records.count() as usize, from.len());
         batch.partition
     }
 

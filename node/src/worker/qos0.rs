@@ -119,10 +119,10 @@ impl Qos0Path<'_> {
         }
         buffer.last_term = batch.lead.term();
         let own_terms = self.dispatcher.set_router_terms(Arc::clone(&batch.terms));
-        let mut rest = &batch.bytes[..];
+        let (mut rest, mut topic) = (&batch.bytes[..], "");
         // The bytes of another node may be anything.
-        while let Some((record, more)) = Record::decode(rest) {
-            rest = more;
+        while let Some((record, more)) = Record::decode_after(rest, topic) {
+            (rest, topic) = (more, record.topic);
             if let Some(expiry) = conns.env.expiry_left(&record, batch.stamp) {
                 let origin = Origin::Qos0 { stamp: batch.stamp };
                 self.delivery.deliver(conns, self.dispatcher, Message { record: &record, expiry, origin });

@@ -104,12 +104,12 @@ fn replayed(entry: &Arc<Entry>, partition: Partition, offset: u64) -> Source {
     let Some(found) = walk.next() else { return Source::Entry(Arc::clone(entry)) };
     let mut record = Vec::new();
     found.encode(&mut record);
-    Source::Retained(with_position(&LoggedMessage {
+    Source::Retained(Box::new(with_position(&LoggedMessage {
         partition,
         offset,
         stamp: entry.stamp.get(),
         record: record.into(),
-    }))
+    })))
 }
 
 /// The hub has looked for a retained message that is sent again.
@@ -120,7 +120,7 @@ pub(super) fn resend_retained(conns: &mut Connections, delivery: &mut Delivery, 
     let Some(flight) = session.outbound.by_id(packet_id) else { return };
     let offset = flight.offset;
     match page.hits.iter().find(|hit| hit.offset == offset) {
-        Some(hit) => flight.source = Some(Source::Retained(hit.clone())),
+        Some(hit) => flight.source = Some(Source::Retained(Box::new(hit.clone()))),
         // Expired or replaced since then. A newer one comes as a message of its own.
         None => delivery.complete_without_message(conns, key, packet_id),
     }

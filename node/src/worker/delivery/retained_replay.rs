@@ -133,7 +133,7 @@ fn send_retained(
             slot,
             FeedRecord { record: &record, position, stamp, expiry },
             true,
-            || Source::Retained(hit.clone()),
+            || Source::Retained(Box::new(hit.clone())),
         ) == Offer::Done;
     }
     let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
@@ -151,7 +151,7 @@ fn send_retained(
             replayed: replays_log,
             options: SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) }.to_u8(),
         };
-        if !start_flight(conns, slot, flight, || Source::Retained(hit.clone())) {
+        if !start_flight(conns, slot, flight, || Source::Retained(Box::new(hit.clone()))) {
             return true;
         }
     }
