@@ -50,7 +50,7 @@ mod first_admin;
 mod routes;
 mod changes;
 mod requester;
-mod topic_rules;
+mod topic_access;
 mod input;
 mod nodes;
 

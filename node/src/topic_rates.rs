@@ -344,7 +344,7 @@ impl<'a> FirstLevels<'a> {
 
 impl TopicRates {
     /// Takes the counts of a worker. Each worker sends them once a second, also if nothing came. The counts of many topics
-    /// are added by later calls of [`TopicRates::work`].
+    /// are added by later calls of [`TopicRates::apply_pending`].
     pub fn add(&mut self, batch: TopicBatch) {
         let interval = batch.second * 1_000 / INTERVAL;
         if interval > self.interval {
@@ -355,13 +355,13 @@ impl TopicRates {
         }
         self.others.add(batch.others, self.interval);
         self.pending.push_back((self.interval, batch.topics.into_iter()));
-        while self.work() && self.pending.iter().map(|(_, counts)| counts.len()).sum::<usize>() > PENDING_MAX
-        {
-        }
+        while self.apply_pending()
+            && self.pending.iter().map(|(_, counts)| counts.len()).sum::<usize>() > PENDING_MAX
+        {}
     }
 
     /// Removes idle topics and adds counts, for about a millisecond. Returns whether work is left.
-    pub fn work(&mut self) -> bool {
+    pub fn apply_pending(&mut self) -> bool {
         self.sweep = self.sweep.take().and_then(|sweep| self.remove_idle(sweep));
         if self.sweep.is_none()
             && let Some((interval, mut counts)) = self.pending.pop_front()

@@ -23,7 +23,7 @@ use super::readers::READERS_MAX;
 use super::requester::{Requester, Shown};
 use super::rights::Least;
 use super::routes::Routes;
-use super::topic_rules::TopicRoles;
+use super::topic_access::TopicRoles;
 use crate::access::Action;
 use crate::history::{Watch, WatchedMessage};
 use crate::message::Record;
@@ -76,7 +76,7 @@ async fn live(
     url: Url<LiveQuery>,
 ) -> Result<Response, Problem> {
     let LiveQuery { filter, contains, client_id } = checked(url)?;
-    let rules = setup.topic_rules(requester.topic_roles()).await?;
+    let rules = setup.topic_access(requester.topic_roles()).await?;
     let filter = setup.history_filter(filter, contains, client_id, rules).await?;
     let Some(permit) = setup.live.admit() else {
         let detail = format!("{READERS_MAX} others read live messages on this node; ask another one");
@@ -149,7 +149,7 @@ impl Reader {
         let records = batch.iter().filter_map(|message| Some((message, Record::decode(&message.record)?.0)));
         let records: Vec<_> = records.collect();
         // The worker has the rules with which the stream began. If a right is withdrawn, the reader has to connect again.
-        let rules = self.setup.topic_rules(self.topic_roles.as_ref()).await.map_err(|_| Gone)?;
+        let rules = self.setup.topic_access(self.topic_roles.as_ref()).await.map_err(|_| Gone)?;
         if !records.iter().all(|(_, record)| rules.allow(Action::Subscribe, record.topic)) {
             return Err(Gone);
         }

@@ -21,7 +21,7 @@ use super::problem::Problem;
 use super::requester::{Requester, now_ms};
 use super::rights::{Least, VIEWER};
 use super::routes::Routes;
-use super::topic_rules::TopicRules;
+use super::topic_access::TopicAccess;
 use super::trace::{Receiver, trace};
 use crate::access::Action;
 use crate::history::{
@@ -76,6 +76,8 @@ struct MessagesQuery {
 struct MessagePage {
     items: Vec<Message>,
     next_cursor: Option<String>,
+    /// Messages near this page that no node can read, whether they match or not.
+    lost: u64,
     /// All messages before this time were looked at; `null`: all messages.
     looked_until: Option<Time>,
     /// The log has all messages since this time; `null`: it has all that were ever stored.
@@ -175,7 +177,7 @@ async fn messages(
     url: Url<MessagesQuery>,
 ) -> Result<Json<MessagePage>, Problem> {
     let url = checked(url)?;
-    let rules = setup.topic_rules(requester.topic_roles()).await?;
+    let rules = setup.topic_access(requester.topic_roles()).await?;
     let page = PageQuery::new(url.limit, url.cursor.as_deref())?;
     let now = now_ms();
     let from = match (page.after, url.partition, url.offset) {
@@ -216,6 +218,7 @@ async fn messages(
     Ok(Json(MessagePage {
         items: found.messages.iter().map(|message| Message::of(message, &names, LISTED_BYTES)).collect(),
         next_cursor: found.next.map(|next| cursor(&next.to_string())),
+        lost: found.lost,
         looked_until: found.looked_until.map(Time),
         complete_since: found.complete_since.map(Time),
         retention: setup.kept(),
@@ -250,7 +253,7 @@ async fn message(
     Extension(requester): Extension<Requester>,
     place: Place,
 ) -> Result<Json<WholeMessage>, Problem> {
-    let rules = setup.topic_rules(requester.topic_roles()).await?;
+    let rules = setup.topic_access(requester.topic_roles()).await?;
     let found = setup.message(place, &rules).await?;
     let names = setup.publisher_names([found.record().publisher].into()).await?;
     let properties = Properties::of(&found.record());
@@ -268,7 +271,7 @@ async fn payload(
     Extension(requester): Extension<Requester>,
     place: Place,
 ) -> Result<Response, Problem> {
-    let rules = setup.topic_rules(requester.topic_roles()).await?;
+    let rules = setup.topic_access(requester.topic_roles()).await?;
     let found = setup.message(place, &rules).await?;
     // A browser saves it: a payload that is a web page must not run as one of this node.
     let head = [
@@ -286,7 +289,7 @@ impl Setup {
         topics: Option<String>,
         contains: Option<String>,
         client_id: Option<String>,
-        rules: TopicRules,
+        rules: TopicAccess,
     ) -> Result<HistoryFilter, Problem> {
         let topics = checked_filter(topics)?;
         rules.check_filter(&topics)?;
@@ -306,7 +309,7 @@ impl Setup {
     }
 
     /// The message with this partition and offset. One that the rules forbid is not found.
-    async fn message(&self, place: Place, rules: &TopicRules) -> Result<LoggedMessage, Problem> {
+    async fn message(&self, place: Place, rules: &TopicAccess) -> Result<LoggedMessage, Problem> {
         let Path((partition, offset)) =
             place.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
         let partition = Partition::new(partition);

@@ -73,10 +73,13 @@ async fn publish(
 ) -> Result<StatusCode, Problem> {
     let message = message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
     check_limits(&message, &setup.node.get()?.config).map_err(Problem::bad_request)?;
-    setup.topic_rules(requester.topic_roles()).await?.check_publish(&message.topic)?;
+    setup.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
     let mut counted = TopicBatch::default();
     counted.add(&message.topic, &message.payload, now_ms(), 1);
-    setup.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
+    // A token with topic roles acts as a client. Its messages would push the actions of operators out of the audit records.
+    if requester.topic_roles().is_none() {
+        setup.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
+    }
     match setup.ask(|reply| Query::Publish { message: Box::new(message), reply }).await? {
         PublishOutcome::Stored => {
             setup.count_topics(counted);

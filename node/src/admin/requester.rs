@@ -14,7 +14,7 @@ use super::peer::Peer;
 use super::problem::Problem;
 use super::rights::{AdminRole, Rights};
 use super::secret::SecretDigest;
-use super::topic_rules::TopicRoles;
+use super::topic_access::TopicRoles;
 use crate::state::access::{AccessKind, Author};
 
 /// Name of the setting that exists from the first administrator on.

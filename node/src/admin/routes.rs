@@ -19,7 +19,7 @@ use super::rights::{Least, METRICS};
 /// Path that also answers holders of tokens while the node is cut off, because operators need it then.
 const OVERVIEW: &str = "/api/v1/cluster";
 /// Routes whose handlers apply topic roles. A token with topic roles may use no others.
-const WITH_TOPIC_RULES: [&str; 5] = [
+const WITH_TOPIC_ACCESS: [&str; 5] = [
     "/api/v1/messages",
     "/api/v1/messages/live",
     "/api/v1/messages/{partition}/{offset}",
@@ -114,7 +114,7 @@ impl Guard {
         if self.least != METRICS && self.path != OVERVIEW && requester.may_be_withdrawn() {
             self.setup.check_lease().await?;
         }
-        if requester.topic_roles().is_some() && !WITH_TOPIC_RULES.contains(&self.path) {
+        if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {
             let detail = "a token with topic roles may only read and publish messages";
             return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
         }

@@ -39,7 +39,7 @@ pub(super) struct OutboxProgress {
     /// Session groups whose new entries are all lifecycle events, with the number of the last one.
     deferred: BTreeMap<GroupId, u64>,
     /// Monotonic time from which they may be started.
-    events_at: Duration,
+    not_before: Duration,
 }
 
 impl OutboxProgress {
@@ -47,7 +47,7 @@ impl OutboxProgress {
         Self {
             started: vec![0; usize::from(route.session_groups())],
             deferred: BTreeMap::new(),
-            events_at: Duration::ZERO,
+            not_before: Duration::ZERO,
         }
     }
 
@@ -77,13 +77,13 @@ impl OutboxProgress {
 
     /// Monotonic time at which [`OutboxProgress::start_events`] is due; `None`: no event waits.
     pub(super) fn events_due_at(&self) -> Option<Duration> {
-        (!self.deferred.is_empty()).then_some(self.events_at)
+        (!self.deferred.is_empty()).then_some(self.not_before)
     }
 
     /// Starts the lifecycle events that wait, if they are due.
     pub(super) fn start_events(&mut self, now: Duration, groups: &Groups, proposals: &mut ProposalQueue) {
         if self.events_due_at().is_some_and(|due| due <= now) {
-            self.events_at = now + EVENTS_INTERVAL;
+            self.not_before = now + EVENTS_INTERVAL;
             for group in std::mem::take(&mut self.deferred).into_keys().filter(|group| groups.leads(*group)) {
                 self.start_all(group, groups, proposals);
             }

@@ -131,7 +131,7 @@ impl ProposalQueue {
         if entries.is_empty() {
             self.touched.push(partition);
         }
-        if !entries.last_mut().is_some_and(|last| last.records.join(&records)) {
+        if !entries.last_mut().is_some_and(|last| last.records.try_append(&records)) {
             entries.push(EntryBuilder { records, parts: Vec::new() });
         }
         entries.last_mut().expect("pushed when empty").parts.extend(run);

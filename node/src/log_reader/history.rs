@@ -74,7 +74,7 @@ impl HistoryReader {
         }
         let mut requests = Vec::new();
         while !stop.load(Ordering::Acquire) {
-            let idle = if self.topics.work() {
+            let idle = if self.topics.apply_pending() {
                 Duration::ZERO
             } else if self.pages.is_empty() {
                 IDLE

@@ -5,8 +5,8 @@ use super::entry::{EntryFlags, Records};
 /// Bytes of records or operations in one entry, unless a single one is larger. So an append to a replica stays well
 /// below a megabyte.
 pub const ENTRY_BYTES_MAX: usize = 256 * 1024;
-/// Bytes up to which records are copied to join others. Above that an entry of their own is cheaper.
-const JOINED_BYTES_MAX: usize = 32 * 1024;
+/// Bytes up to which records are copied behind others. Above that an entry of their own is cheaper.
+const COPIED_BYTES_MAX: usize = 32 * 1024;
 
 /// The payload of one entry, while records are added.
 #[derive(Clone, Debug)]
@@ -48,14 +48,14 @@ impl PackedRecords {
     }
 
     /// Appends the records of another payload if they are small and fit. Returns whether it has.
-    pub fn join(&mut self, other: &Self) -> bool {
-        let joins = other.bytes() <= JOINED_BYTES_MAX && self.bytes() + other.bytes() <= ENTRY_BYTES_MAX;
-        if joins {
+    pub fn try_append(&mut self, other: &Self) -> bool {
+        let fits = other.bytes() <= COPIED_BYTES_MAX && self.bytes() + other.bytes() <= ENTRY_BYTES_MAX;
+        if fits {
             self.count += other.count;
             self.payload[0] |= other.payload[0];
             self.payload.extend_from_slice(&other.payload[1..]);
         }
-        joins
+        fits
     }
 
     /// Number of the records.
@@ -121,13 +121,13 @@ mod tests {
     }
 
     #[test]
-    fn small_payloads_join_an_entry_until_it_is_full() {
+    fn small_payloads_are_appended_to_an_entry_until_it_is_full() {
         let packed = |bytes, retain| {
             PackedRecords::from_iter([Record { retain, ..Record::sample("t", &vec![7; bytes]) }])
         };
         let mut entry = packed(1, false);
-        assert!(!entry.join(&packed(JOINED_BYTES_MAX, true)) && !entry.flags().stateful());
-        while entry.join(&packed(10_000, true)) {}
+        assert!(!entry.try_append(&packed(COPIED_BYTES_MAX, true)) && !entry.flags().stateful());
+        while entry.try_append(&packed(10_000, true)) {}
         assert_eq!((entry.count(), entry.records().count(), entry.flags()), (27, 27, EntryFlags::STATEFUL));
     }
 }

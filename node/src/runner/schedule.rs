@@ -247,7 +247,7 @@ impl<T> Scheduler<T> {
 
     /// A request has failed. Returns its message if that is a dead letter now.
     ///
-    /// `same_destination` says whether two messages go to the same URL.
+    /// `same_destination` says whether two messages have the same topic and URL.
     pub(super) fn failed(
         &mut self,
         mut request: Request<T>,
@@ -265,7 +265,7 @@ impl<T> Scheduler<T> {
         let expired = queue.iter().take_while(|item| item.expires_at.is_some_and(|at| at <= now)).count();
         self.expired.extend(queue.drain(..expired).map(|item| item.message));
         if first.may_be_poison
-            && (failure.may_be_poison || failure.kind == FailureKind::Refused)
+            && (failure.may_be_poison || matches!(failure.kind, FailureKind::Refused | FailureKind::Unclear))
             && failed.len() <= suspect.suspicion.successors_max()
             && queue.front().is_some_and(|next| same_destination(&suspect.message, &next.message))
         {

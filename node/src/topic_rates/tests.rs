@@ -24,10 +24,10 @@ fn a_new_topic_shows_at_once_and_those_beyond_the_limit_count_as_others() {
     let many: Vec<String> = (0..TOPICS_MAX).map(|number| number.to_string()).collect();
     rates.add(batch(1, &many.iter().map(|topic| (topic.as_str(), 1)).collect::<Vec<_>>()));
     assert_eq!(rates.topics.len(), 3 + STEP_TOPICS);
-    while rates.work() {}
+    while rates.apply_pending() {}
     assert_eq!((rates.topics.len(), rates.levels(&question).others.messages), (TOPICS_MAX, 3));
     rates.add(batch(3, &[("new", 1)]));
-    while rates.work() {}
+    while rates.apply_pending() {}
     assert_eq!((rates.topics.len(), rates.names), (1, 3));
 }
 

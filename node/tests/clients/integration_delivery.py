@@ -256,7 +256,9 @@ def test_a_url_that_is_down_costs_no_message_while_another_one_works(node, targe
         client.publish(f"t/{number % 2}", str(number), 1)
     until(lambda: sum(request.status == 502 for request in target.requests) > 40)
     out.post("pause")
-    target.script = lambda request: 200
+    # The target may still have to read a request of the paused run.
+    paused = target.requests[-1].headers["holdfast-epoch"]
+    target.script = lambda request: 502 if (request.path, request.headers["holdfast-epoch"]) == ("/0", paused) else 200
     out.post("resume")
     assert_arrive(target, range(20))
     out.wait_counts(dead_letter=0)

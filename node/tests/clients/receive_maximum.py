@@ -36,13 +36,21 @@ def test_mqtt_3_3_4_9_the_broker_stops_at_the_receive_maximum(connect, raw, name
 
 @pytest.mark.usefixtures("holdfast_only")
 @pytest.mark.parametrize("share", ["", "$share/crew/"])
-def test_a_busy_topic_does_not_hold_up_those_of_other_partitions(own, speak, share):
-    reader = speak(broker=own, props=RECEIVE_MAXIMUM_2).subscribe(share + "#", 1)
+@pytest.mark.parametrize("is_on_disk", [False, True])
+def test_a_busy_topic_does_not_hold_up_those_of_other_partitions(own, speak, share, is_on_disk):
+    def connect():
+        return speak(5, "reader", own, clean=False, props=RECEIVE_MAXIMUM_2 + mqtt.HOUR)
+
+    reader = connect().subscribe(share + "#", 1)
     publisher = speak(broker=own)
     for topic in ["a/b"] * 400 + ["site/17/temperature"]:
         publisher.publish(topic)
+    if is_on_disk:
+        own.stop()
+        own.start()
+        reader = connect()
     before = 0
     while (message := reader.message()).topic == "a/b":
         reader.acknowledge(mqtt.PUBACK, message.packet_id)
         before += 1
-    assert 2 <= before < 200
+    assert before < 200

@@ -108,9 +108,9 @@ impl Target {
         }
     }
 
-    /// Whether two messages are known to go to the same URL. Kafka needs no answer: its error codes name a bad message.
+    /// Whether two messages are known to have the same topic and URL. Kafka needs no answer: its error codes name a bad message.
     pub fn same_destination(&self, one: &Message<'_>, other: &Message<'_>) -> bool {
-        matches!(self, Self::Http(target) if target.same_url(one, other))
+        matches!(self, Self::Http(target) if target.same_destination(one, other))
     }
 
     /// Resolves, connects and logs in, and then sends `message` if there is one. The steps end at the first failure.

@@ -218,9 +218,7 @@ pub(in crate::worker) fn log_read(
     if !full {
         next = next.max(answer.through.min(tail));
     }
-    if let Some(lag) = conns.open_session(key).outbound.lag(partition) {
-        lag.next = next;
-    }
+    Lag::advance(&mut conns.open_session(key).outbound.lags, partition, next);
     conns.window_changed(key.slot);
     if !full {
         conns.schedule_catch_up(key.slot);

@@ -261,9 +261,7 @@ impl SharedSubscription {
         if !full {
             next = next.max(answer.through.min(tail));
         }
-        if let Some(lag) = self.cursor.lags.iter_mut().find(|lag| lag.partition == partition) {
-            lag.next = next;
-        }
+        Lag::advance(&mut self.cursor.lags, partition, next);
         self.dirty = true;
         !full
     }

@@ -120,10 +120,10 @@ impl HttpTarget {
         })
     }
 
-    pub(super) fn same_url(&self, one: &Message<'_>, other: &Message<'_>) -> bool {
+    pub(super) fn same_destination(&self, one: &Message<'_>, other: &Message<'_>) -> bool {
         let url =
             |message: &Message<'_>| self.format.url.render(&Values::new(message, &self.context), None).ok();
-        url(one) == url(other)
+        one.topic == other.topic && url(one) == url(other)
     }
 
     fn arrived(&self) -> MutexGuard<'_, ArrivedMessages> {

@@ -19,26 +19,26 @@ pub(super) struct TopicRoles {
 
 /// The rules of a request as of one time. `None`: it may use all topics.
 #[derive(Clone, Debug)]
-pub(super) struct TopicRules(pub(super) Option<Arc<SecurityContext>>);
+pub(super) struct TopicAccess(pub(super) Option<Arc<SecurityContext>>);
 
 impl Setup {
     /// The rules that these roles have now.
     ///
     /// # Errors
     /// [`Problem`] with status 403 if the roles cannot be used, and with 503 if the broker does not answer.
-    pub(super) async fn topic_rules(&self, roles: Option<&TopicRoles>) -> Result<TopicRules, Problem> {
-        let Some(TopicRoles { token, roles }) = roles.cloned() else { return Ok(TopicRules(None)) };
+    pub(super) async fn topic_access(&self, roles: Option<&TopicRoles>) -> Result<TopicAccess, Problem> {
+        let Some(TopicRoles { token, roles }) = roles.cloned() else { return Ok(TopicAccess(None)) };
         let policy = self.ask(|reply| Query::Policy { reply }).await?;
         let policy = policy.ok_or_else(|| forbidden("do not exist"))?;
         let (user, rights) = (Some((*token).into()), Rights::Roles(roles));
         let principal = Principal { user, proof: Proof::Session, rights, ..Principal::anonymous(token) };
         let context = SecurityContext::new(&policy, principal);
         let context = context.map_err(|refusal| forbidden(&format!("cannot be used: {refusal}")))?;
-        Ok(TopicRules(Some(Arc::new(context))))
+        Ok(TopicAccess(Some(Arc::new(context))))
     }
 }
 
-impl TopicRules {
+impl TopicAccess {
     /// Whether the rules allow an action on a topic.
     pub(super) fn allow(&self, action: Action, topic: &str) -> bool {
         self.0.as_ref().is_none_or(|context| context.decide(action, topic))
