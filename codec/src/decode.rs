@@ -6,11 +6,13 @@ use crate::connack::ConnAck;
 use crate::connect::Connect;
 use crate::disconnect::Disconnect;
 use crate::fixed_header::{FixedHeader, decode_fixed_header};
+use crate::id::PacketId;
 use crate::kind::{PacketKind, Side};
 use crate::limits::Limits;
 use crate::packet::Packet;
 use crate::publish::Publish;
 use crate::read::Reader;
+use crate::reason::ReasonCode;
 use crate::suback::SubAck;
 use crate::subscribe::Subscribe;
 use crate::unsuback::UnsubAck;
@@ -27,8 +29,38 @@ use crate::violation::Violation;
 /// # Errors
 /// [`Violation`] if the packet is invalid. Faults of the fixed header are detected before the rest has arrived.
 /// The caller must close the connection.
-#[inline]
+#[inline(always)]
 pub fn decode<'a>(
+    bytes: &'a [u8],
+    version: Version,
+    side: Side,
+    limits: &Limits,
+) -> Result<Option<(Packet<'a>, usize)>, Violation> {
+    match decode_plain(bytes, version, limits) {
+        Some(decoded) => Ok(Some(decoded)),
+        None => decode_any(bytes, version, side, limits),
+    }
+}
+
+/// Decodes a valid PUBLISH or PUBACK without properties. Nearly all packets are such, and without the other cases the caller
+/// gets their fields without a copy. `None`: [`decode_any`] decides.
+#[inline(always)]
+fn decode_plain<'a>(bytes: &'a [u8], version: Version, limits: &Limits) -> Option<(Packet<'a>, usize)> {
+    let header = decode_fixed_header(bytes, limits).ok()?.filter(FixedHeader::is_minimal)?;
+    let used = header.packet_bytes();
+    match (header.kind, header.flags, bytes.get(header.header_bytes..used)?) {
+        (PacketKind::Publish, flags, body) => {
+            Some((Packet::Publish(Publish::decode_plain(flags, body, version, limits)?), used))
+        }
+        (PacketKind::PubAck, 0, &[high, low]) => {
+            let packet_id = PacketId::new(u16::from_be_bytes([high, low]))?;
+            Some((Packet::PubAck(Ack::new(packet_id, ReasonCode::Success)), used))
+        }
+        _ => None,
+    }
+}
+
+fn decode_any<'a>(
     bytes: &'a [u8],
     version: Version,
     side: Side,
@@ -73,4 +105,38 @@ fn decode_body(header: FixedHeader, reader: Reader<'_>) -> Result<Packet<'_>, Vi
         PacketKind::Disconnect => Packet::Disconnect(Box::new(Disconnect::decode(reader)?)),
         PacketKind::Auth => Packet::Auth(Box::new(Auth::decode(reader)?)),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_decoders_agree_on_plain_packets_with_any_changed_byte() {
+        let samples: [&[u8]; 4] = [
+            b"\x40\x02\0\x01",
+            b"\x30\x05\0\x01a\0x",
+            b"\x32\x11\0\x0bkelp/forest\0\x01\0x",
+            b"\x30\x84\0\0\x01a\0",
+        ];
+        let (limits, mut accepted) = (Limits { topic_levels_max: 2, ..Limits::default() }, 0);
+        for (sample, version) in samples
+            .into_iter()
+            .flat_map(|one| [Version::V3, Version::V4, Version::V5].map(|version| (one, version)))
+        {
+            for (at, byte) in (0..sample.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+                let mut bytes = sample.to_vec();
+                bytes[at] = byte;
+                accepted += usize::from(decode_plain(&bytes, version, &limits).is_some());
+                for side in [Side::Server, Side::Client] {
+                    assert_eq!(
+                        decode(&bytes, version, side, &limits),
+                        decode_any(&bytes, version, side, &limits),
+                        "{bytes:?}"
+                    );
+                }
+            }
+        }
+        assert!(accepted > 5_000, "{accepted}");
+    }
 }

@@ -77,6 +77,7 @@ impl FixedHeader {
 /// # Errors
 /// [`Violation`] if the header is invalid or the packet is larger than `limits.packet_bytes_max`, even before its
 /// body has arrived. The caller must close the connection.
+#[inline]
 pub fn decode_fixed_header(bytes: &[u8], limits: &Limits) -> Result<Option<FixedHeader>, Violation> {
     let Some((&first, rest)) = bytes.split_first() else { return Ok(None) };
     let kind = PacketKind::from_first_byte(first).ok_or(Violation::PacketTypeReserved)?;

@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 
 use crate::id::PacketId;
 use crate::kind::{PacketKind, Side};
+use crate::limits::Limits;
 use crate::property::{Property, PropertyBlock, RawProperties};
 use crate::qos::Qos;
 use crate::read::Reader;
@@ -71,6 +72,24 @@ impl<'a> Publish<'a> {
         }
         let retain = flags & RETAIN != 0;
         Ok(Self { dup, qos, retain, topic, packet_id, properties, payload: reader.rest })
+    }
+
+    /// Decodes a valid packet without DUP and without properties. `None`: [`Publish::decode`] decides.
+    #[inline(always)]
+    pub(crate) fn decode_plain(flags: u8, body: &'a [u8], version: Version, limits: &Limits) -> Option<Self> {
+        let qos = Qos::from_u8(flags >> 1)?;
+        let (length, rest) = body.split_first_chunk()?;
+        let (topic, mut rest) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
+        let mut packet_id = None;
+        if qos > Qos::AtMostOnce {
+            let (id, behind) = rest.split_first_chunk()?;
+            (packet_id, rest) = (Some(PacketId::new(u16::from_be_bytes(*id))?), behind);
+        }
+        let payload = if version == Version::V5 { rest.strip_prefix(&[0])? } else { rest };
+        let topic = str::from_utf8(topic).ok()?;
+        topic::check_name(topic, limits).ok()?;
+        let (retain, properties) = (flags & RETAIN != 0, PublishProperties::default());
+        Some(Self { dup: false, qos, retain, topic, packet_id, properties, payload })
     }
 
     /// Appends the packet.

@@ -22,9 +22,8 @@ pub(crate) fn check_name(topic: &str, limits: &Limits) -> Result<(), Violation> 
     if topic.len() > usize::from(limits.topic_bytes_max) {
         return Err(Violation::TopicTooLong);
     }
-    // Without an early exit, the compiler vectorizes this loop.
     let bytes = topic.as_bytes();
-    if bytes.iter().fold(false, |bad, &byte| bad | (byte == b'#') | (byte == b'+') | (byte == 0)) {
+    if has_wildcard_or_nul(bytes) {
         let nul = bytes.contains(&0);
         return Err(if nul { Violation::StringHasNul } else { Violation::TopicHasWildcard });
     }
@@ -34,6 +33,18 @@ pub(crate) fn check_name(topic: &str, limits: &Limits) -> Result<(), Violation> 
         return Ok(());
     }
     Err(Violation::TopicTooDeep)
+}
+
+/// Whether a byte is `#`, `+` or 0. The compiler checks a chunk of a fixed length at once, so the last two chunks overlap.
+#[inline]
+fn has_wildcard_or_nul(bytes: &[u8]) -> bool {
+    let any = |bytes: &[u8]| {
+        bytes.iter().fold(false, |bad, &byte| bad | (byte == b'#') | (byte == b'+') | (byte == 0))
+    };
+    match bytes.last_chunk::<8>() {
+        Some(last) => any(last) || bytes.as_chunks::<8>().0.iter().any(|chunk| any(chunk)),
+        None => any(bytes),
+    }
 }
 
 /// A valid Topic Filter. Created only by [`TopicFilter::parse`].

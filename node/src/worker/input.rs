@@ -76,9 +76,10 @@ impl Worker {
             if rest.is_empty() {
                 return used;
             }
+            // The packet is large, so it is not moved.
             match decode(rest, version, Side::Server, &limits) {
                 Ok(None) => return used,
-                Ok(Some((packet, taken))) => {
+                Ok(Some((ref packet, taken))) => {
                     let is_publish = matches!(packet, Packet::Publish(_));
                     if is_publish && !self.conns.may_publish(key, rest[0]) {
                         return used;
@@ -89,7 +90,7 @@ impl Worker {
                     }
                     self.conns.env.counters.packet_in(packet.kind(), taken);
                     // Most packets are publishes, so they take a short way.
-                    let handled = match &packet {
+                    let handled = match packet {
                         Packet::Publish(publish) => self.publish(key, publish),
                         packet => self.handle_packet(key, packet, version),
                     };
