@@ -20,8 +20,8 @@ pub struct RocksConfig {
     /// 1 KiB. So 2.1 bytes are written per byte of log that is kept, the write-ahead log included, instead of
     /// 3.3 (`benches/amplification.rs`).
     pub blob_bytes_min: u64,
-    /// Size of the write-ahead log at which old memtables are written out. Default 512 MiB. Bounds the disk
-    /// space of a short log, and the time to open after a crash.
+    /// Size of the write-ahead log at which old memtables are written out. Default 192 MiB. Bounds the disk
+    /// space of a short log, its part of the page cache, and the time to open after a crash.
     pub wal_bytes_max: u64,
     /// One memtable of the state. Default 256 MiB, well above the data that the engine writes between two
     /// flushes, so that only the engine decides when to flush.
@@ -44,7 +44,7 @@ impl Default for RocksConfig {
             log_memtable_bytes: 64 * MIB,
             log_level0_files: 8,
             blob_bytes_min: 1024,
-            wal_bytes_max: 512 * MIB as u64,
+            wal_bytes_max: 192 * MIB as u64,
             state_memtable_bytes: 256 * MIB,
             block_cache_bytes: 64 * MIB,
             sync: true,
@@ -76,6 +76,8 @@ pub(super) fn log(config: &RocksConfig) -> Options {
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     // A write-ahead log that is missing or shorter than it was when closed is damage too.
     options.set_track_and_verify_wals_in_manifest(true);
+    // Entries are read in order, and each one of a blob file by a call of its own. So the kernel has to read ahead.
+    options.set_advise_random_on_open(false);
     options.set_max_total_wal_size(config.wal_bytes_max);
     options
 }
