@@ -97,7 +97,7 @@ impl Qos0Path<'_> {
         if others_subscribe(&conns.env) {
             self.router.buffer(&mut conns.env, self.dispatcher, record, to);
         }
-        if self.delivery.subscriptions.is_empty() {
+        if !self.delivery.subscriptions.wants_qos0() {
             return;
         }
         let buffer = &mut self.router.buffers[to.partition.index()];

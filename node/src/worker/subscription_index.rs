@@ -28,6 +28,8 @@ pub(super) struct SubscriptionIndex {
     /// Subscriptions that can match `$SYS` topics.
     sys_topics: usize,
     cache: Vec<Option<Cached>>,
+    /// Place of the last topic in the cache. Messages often repeat it, and a comparison is cheaper than a hash.
+    last: usize,
     found: Vec<u64>,
 }
 
@@ -87,6 +89,10 @@ impl Receiver {
 impl SubscriptionIndex {
     pub(super) fn is_empty(&self) -> bool {
         self.trie.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.trie.len()
     }
 
     /// Whether a subscription can match `$SYS` topics.
@@ -149,14 +155,25 @@ impl SubscriptionIndex {
     }
 
     /// The receivers of messages to `topic`, without sessions whose clients may not read it.
+    #[inline]
     pub(super) fn receivers(&mut self, topic: &str, conns: &mut Connections) -> Rc<[Receiver]> {
+        self.cached(self.last, topic).unwrap_or_else(|| self.find_receivers(topic, conns))
+    }
+
+    #[inline]
+    fn cached(&self, at: usize, topic: &str) -> Option<Rc<[Receiver]>> {
+        let cached = self.cache.get(at)?.as_ref()?;
+        (cached.version == self.trie.version() && is_same(&cached.topic, topic))
+            .then(|| Rc::clone(&cached.receivers))
+    }
+
+    #[inline(never)]
+    fn find_receivers(&mut self, topic: &str, conns: &mut Connections) -> Rc<[Receiver]> {
         let version = self.trie.version();
         let at = usize::try_from(hash(topic.as_bytes()) % CACHE_ENTRIES as u64).expect("below the size");
-        if let Some(Some(cached)) = self.cache.get(at)
-            && cached.version == version
-            && is_same(&cached.topic, topic)
-        {
-            return Rc::clone(&cached.receivers);
+        self.last = at;
+        if let Some(receivers) = self.cached(at, topic) {
+            return receivers;
         }
         self.found.clear();
         self.trie.matches(topic, &mut self.found);

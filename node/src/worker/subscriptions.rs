@@ -4,6 +4,7 @@
 //! A filter is announced to the hub before its SUBSCRIBE asks for the starts of the partitions, so the answer means
 //! that the other nodes know the filter too. A single node has no others to inform.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -19,12 +20,19 @@ use crate::session::Subscription;
 pub(super) struct LocalSubscriptions {
     index: SubscriptionIndex,
     filters: FilterCounts,
+    /// Slot and index of the subscriptions of integrations. They get QoS 0 messages from the log, not from other workers.
+    of_integrations: BTreeSet<(u32, usize)>,
 }
 
 impl LocalSubscriptions {
     /// Whether there is none.
     pub(super) fn is_empty(&self) -> bool {
         self.index.is_empty()
+    }
+
+    /// Whether one of them gets the QoS 0 messages that are not in the log.
+    pub(super) fn wants_qos0(&self) -> bool {
+        self.index.len() > self.of_integrations.len()
     }
 
     /// The rights of sessions have changed: receivers that were found before are no longer right.
@@ -71,6 +79,9 @@ impl LocalSubscriptions {
         let at = conns.open_session(key).subscriptions.add(subscription);
         if !shared {
             self.index.insert(&filter[plain_at..], key.slot, at);
+            if conns.open_session(key).client.integration.is_some() {
+                self.of_integrations.insert((key.slot, at));
+            }
             count_plain(conns, key.slot, 1);
             self.publish_flags(&conns.env);
         }
@@ -112,6 +123,7 @@ impl LocalSubscriptions {
         subscription: &Subscription,
     ) {
         self.index.remove(subscription.plain(), slot, at);
+        self.of_integrations.remove(&(slot, at));
         count_plain(conns, slot, -1);
         self.withdraw(&conns.env, subscription);
     }
@@ -137,7 +149,7 @@ impl LocalSubscriptions {
     /// Tells the other threads of the node whether this worker wants QoS 0 messages and `$SYS` topics.
     pub(super) fn publish_flags(&self, env: &Environment) {
         let (shared, worker) = (&env.context.shared, env.context.worker);
-        shared.set_subscribed(worker, !self.index.is_empty());
+        shared.set_subscribed(worker, self.wants_qos0());
         shared.set_reads_sys_topics(worker, self.index.reads_sys_topics());
     }
 }
