@@ -9,6 +9,7 @@ use holdfast_log::{ReadError, Reader};
 
 use super::merge::Merge;
 use super::partition_reader::{PartitionQuestion, PartitionReader};
+use super::pauses::Pauses;
 use crate::channel::Mailbox;
 use crate::clock::Clock;
 use crate::history::{
@@ -62,7 +63,8 @@ impl HistoryReader {
         inbox: Arc<Mailbox<HistoryRequest>>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let partitions = PartitionReader::new(reader, route.partitions());
+        let partitions =
+            PartitionReader::new(reader, route.partitions()).with_pauses(Pauses::new(Arc::clone(&clock)));
         Self { partitions, route, inbox, clock, topics: TopicRates::default(), pages: VecDeque::new() }
     }
 

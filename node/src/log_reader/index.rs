@@ -11,6 +11,7 @@ use std::collections::HashMap;
 
 use holdfast_log::{Offset, ReadError, Reader};
 
+use super::pauses::Pauses;
 use crate::message::records;
 use crate::routing::Partition;
 use crate::topic::{is_wildcard, matches_filter};
@@ -22,7 +23,7 @@ const SEGMENT: u64 = 65_536;
 /// If more than one of this number of messages match, reading the whole segment is cheaper than reading single entries.
 const DENSE: usize = 4;
 /// Maximum number of rows in one scan.
-const SCAN: usize = 4_096;
+const SCAN: usize = 512;
 /// Bytes that are read at once to build an index.
 const BUILD_BYTES: u64 = 1024 * 1024;
 /// Topic under which lost messages are indexed. Every lookup finds them, so that a session counts the gap.
@@ -35,11 +36,18 @@ pub(super) struct Index {
     open: Vec<u64>,
     /// First segment of each partition that may have rows.
     kept: Vec<u64>,
+    /// Pauses between two scans; `None`: sessions wait for them.
+    pub(super) pauses: Option<Pauses>,
 }
 
 impl Index {
     pub(super) fn new(reader: Reader, partitions: u16) -> Self {
-        Self { reader, open: vec![0; usize::from(partitions)], kept: vec![0; usize::from(partitions)] }
+        Self {
+            reader,
+            open: vec![0; usize::from(partitions)],
+            kept: vec![0; usize::from(partitions)],
+            pauses: None,
+        }
     }
 
     /// Offsets from `from` on that may match, and the end of their segment. `None` if the segment has no index, or if
@@ -108,6 +116,7 @@ impl Index {
         let (all, prefix) = (key(partition, segment, ""), key(partition, segment, literal));
         let mut from = Vec::new();
         loop {
+            self.pauses.iter().for_each(Pauses::pause_if_due);
             let rows = self.reader.side_scan(&prefix, &from, SCAN)?;
             for (row, value) in &rows {
                 let topic = std::str::from_utf8(&row[all.len()..]).unwrap_or_default();

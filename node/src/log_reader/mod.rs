@@ -7,6 +7,7 @@ mod history;
 mod merge;
 mod partition_reader;
 mod index;
+mod pauses;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

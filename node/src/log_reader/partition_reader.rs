@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_log::{Entry, Offset, ReadError, Reader, Stamp};
 
 use super::index::{Index, first_of, segment_of};
+use super::pauses::Pauses;
 use crate::history::{HistoryFilter, HistoryPosition, LoggedMessage};
 use crate::message::records;
 use crate::routing::Partition;
@@ -115,6 +116,12 @@ impl PartitionReader {
         Self { index: Index::new(reader.clone(), partitions), reader, lookups: VecDeque::new() }
     }
 
+    /// The same reader, with pauses between its reads of the log and of the index.
+    pub(super) fn with_pauses(mut self, pauses: Pauses) -> Self {
+        self.index.pauses = Some(pauses);
+        self
+    }
+
     /// Looks for messages in the segment of an offset, and adds what that costs to `bytes`.
     fn lookup(
         &mut self,
@@ -189,6 +196,7 @@ impl PartitionReader {
         bytes_max: u64,
         answer: &mut PartitionAnswer,
     ) -> Result<bool, ReadError> {
+        self.index.pauses.iter().for_each(Pauses::pause_if_due);
         match self.reader.read(question.partition.group(), Offset::new(answer.next), bytes_max) {
             Ok(entries) => {
                 for entry in &entries {
