@@ -70,7 +70,6 @@ mod peer;
 
 mod events;
 mod readers;
-mod publishers;
 mod page;
 mod list;
 mod problem;
@@ -116,7 +115,6 @@ pub use nodes_query::{AskedBy, NodeAnswers, NodesQuery};
 pub use page::{Page, PageQuery};
 pub use passwords::PasswordHasher;
 pub use publish_outcome::{PublishOutcome, PublishReply};
-pub use publishers::Publishers;
 pub use readers::LiveReaders;
 pub use rights::AdminRole;
 pub use secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};

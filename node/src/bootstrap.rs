@@ -21,8 +21,8 @@ use holdfast_cluster::link::LinkError;
 use holdfast_log::{ReadError, StoreError};
 
 use crate::admin::{
-    self, BrokerHandle, CurrentTls, Hosts, HttpAccess, LiveReaders, OPERATOR_KEY_FILE, PasswordHasher,
-    Publishers, Setup, write_operator_key,
+    self, BrokerHandle, CurrentTls, Hosts, HttpAccess, LiveReaders, OPERATOR_KEY_FILE, PasswordHasher, Setup,
+    write_operator_key,
 };
 use crate::channel::{Event, Mailbox, Request};
 use crate::clock::{Clock, SystemClock};
@@ -219,7 +219,6 @@ impl Node {
             access: http_access(config, &operator_key)?,
             backup: Arc::clone(&backup),
             monitor: admin::Monitor::new(config),
-            publishers: Publishers::default(),
             live: LiveReaders::default(),
             integrations: Arc::clone(&integrations),
         };

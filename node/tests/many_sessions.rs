@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clock::TestClock;
-use holdfast_node::admin::{self, BrokerHandle, Hosts, HttpAccess, LiveReaders, Publishers, Setup};
+use holdfast_node::admin::{self, BrokerHandle, Hosts, HttpAccess, LiveReaders, Setup};
 use holdfast_node::channel::{Event, Mailbox, Request};
 use holdfast_node::clock::Clock;
 use holdfast_node::cluster::link::SingleNodeNet;
@@ -179,7 +179,6 @@ impl Bench {
             tls: None,
             backup: Arc::default(),
             monitor: admin::Monitor::default(),
-            publishers: Publishers::default(),
             live: LiveReaders::default(),
             integrations: Arc::default(),
         };

@@ -1,5 +1,6 @@
 //! Interface between the HTTP server and the broker: queries, and plain values as answers.
 
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,7 +20,6 @@ use super::page::{Page, PageQuery};
 use super::passwords::PasswordHasher;
 use super::problem::Problem;
 use super::publish_outcome::PublishReply;
-use super::publishers::Publishers;
 use super::readers::LiveReaders;
 use super::secret::SecretDigest;
 use super::status_query::StatusQuery;
@@ -226,12 +226,10 @@ pub enum Query {
     },
     /// Client ids of publishers.
     Publishers {
-        /// Their hashes, as records have them, in ascending order.
-        hashes: Arc<[u64]>,
-        /// Part of the list. The broker chooses the key.
-        page: PageQuery,
+        /// Their hashes, as records have them.
+        hashes: BTreeSet<u64>,
         /// Channel for the reply: hash and client id of those whose session exists.
-        reply: oneshot::Sender<Page<(u64, String)>>,
+        reply: oneshot::Sender<HashMap<u64, String>>,
     },
     /// Show messages to a reader as they come.
     Watch(Watch),
@@ -412,8 +410,6 @@ pub struct Setup {
     pub access: HttpAccess,
     /// Reads backups, from when the store is open.
     pub backup: Arc<OnceLock<BackupReader>>,
-    /// Client ids of publishers that were asked for.
-    pub publishers: Publishers,
     /// Rates and events of the last hour.
     pub monitor: Monitor,
     /// Readers of live messages.

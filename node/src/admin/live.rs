@@ -65,7 +65,6 @@ struct Reader {
     shown: Option<Shown>,
     peer: Peer,
     topic_roles: Option<TopicRoles>,
-    named_at: Option<Instant>,
 }
 
 async fn live(
@@ -88,7 +87,7 @@ async fn live(
     setup.ask(|reply| Query::Watch(Watch { filter, feed, skipped: counted, started: Some(reply) })).await?;
     let (events, response) = Events::new();
     let topic_roles = requester.topic_roles().cloned();
-    let reader = Reader { setup, events, shown: Shown::find(&headers), peer, topic_roles, named_at: None };
+    let reader = Reader { setup, events, shown: Shown::find(&headers), peer, topic_roles };
     tokio::spawn(async move {
         // The stream ends, and the reader connects again.
         let _ = reader.follow(messages, &skipped).await;
@@ -119,7 +118,7 @@ impl Reader {
             }
             if !batch.is_empty() {
                 sent_at = now;
-                self.send(&batch, now).await?;
+                self.send(&batch).await?;
             }
             if now >= counted_at + SECOND {
                 counted_at = now;
@@ -145,7 +144,7 @@ impl Reader {
         }
     }
 
-    async fn send(&mut self, batch: &[WatchedMessage], now: Instant) -> Result<(), Gone> {
+    async fn send(&mut self, batch: &[WatchedMessage]) -> Result<(), Gone> {
         let records = batch.iter().filter_map(|message| Some((message, Record::decode(&message.record)?.0)));
         let records: Vec<_> = records.collect();
         // The worker has the rules with which the stream began. If a right is withdrawn, the reader has to connect again.
@@ -154,15 +153,7 @@ impl Reader {
             return Err(Gone);
         }
         let hashes: BTreeSet<u64> = records.iter().map(|(_, record)| record.publisher).collect();
-        // A search looks at all sessions, so there is one in a second at most.
-        let may_search = self.named_at.is_none_or(|at| now >= at + SECOND);
-        let (known, unknown) = self.setup.publishers.known(hashes.clone());
-        let names = if may_search && !unknown.is_empty() {
-            self.named_at = Some(now);
-            self.setup.publisher_names(hashes).await.map_err(|_| Gone)?
-        } else {
-            known
-        };
+        let names = self.setup.publisher_names(hashes).await.map_err(|_| Gone)?;
         for (watched, record) in &records {
             let message = Message::watched(watched, record, &names);
             self.events.send("message", &message).await?;

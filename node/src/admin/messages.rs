@@ -326,17 +326,10 @@ impl Setup {
         &self,
         hashes: BTreeSet<u64>,
     ) -> Result<HashMap<u64, String>, Problem> {
-        let (mut names, unknown) = self.publishers.known(hashes);
-        if unknown.is_empty() {
-            return Ok(names);
+        if hashes.is_empty() {
+            return Ok(HashMap::new());
         }
-        let hashes: std::sync::Arc<[u64]> = unknown.into();
-        let page = PageQuery { limit: hashes.len(), after: None };
-        let query = |page, reply| Query::Publishers { hashes: std::sync::Arc::clone(&hashes), page, reply };
-        let found = self.page(page, query).await?.unwrap_or_default();
-        self.publishers.add(&hashes, &found);
-        names.extend(found.items);
-        Ok(names)
+        self.ask(|reply| Query::Publishers { hashes, reply }).await
     }
 }
 

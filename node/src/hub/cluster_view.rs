@@ -49,6 +49,12 @@ impl ClusterView<'_> {
                 drop(reply.send(record.map(|record| self.client(record))));
             }
             Query::FurthestBehind { page, reply } => drop(reply.send(self.furthest_behind(&page))),
+            Query::Publishers { hashes, reply } => {
+                let groups = &self.groups.machines.sessions;
+                let find =
+                    |hash| groups.iter().find_map(|group| Some((hash, group.client_id_of(hash)?.to_owned())));
+                drop(reply.send(hashes.into_iter().filter_map(find).collect()));
+            }
             Query::Policy { reply } => drop(reply.send(self.groups.leaders.shared().policy())),
             Query::PublisherHash { client_id, reply } => {
                 let _ = reply.send(self.groups.meta().publisher(&client_id));

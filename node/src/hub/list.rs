@@ -32,8 +32,6 @@ use crate::topic::FilterRange;
 /// Sessions, subscriptions or retained topics that are read for one answer, about a millisecond. More than the largest
 /// number of partitions, each of which is looked at once.
 const LOOKED_MAX: usize = 2_048;
-/// Client ids that are hashed for one answer, about a millisecond.
-const HASHED_MAX: usize = 16 * 1024;
 /// Items of one answer. An item costs about ten times as much as a look.
 const ITEMS_MAX: usize = 256;
 /// Looks that a connection counts for if its worker has to be asked.
@@ -84,9 +82,6 @@ impl ClusterView<'_> {
             }
             Query::Retained { filter, page, reply } => {
                 let _ = reply.send(self.retained(&filter.unwrap_or_else(|| "#".to_owned()), &page));
-            }
-            Query::Publishers { hashes, page, reply } => {
-                let _ = reply.send(self.publishers(&hashes, &page));
             }
             Query::SharedSubscriptions { page, reply } => {
                 let _ = reply.send(shared_subscriptions::list(self.groups, &page));
@@ -146,33 +141,6 @@ impl ClusterView<'_> {
                 items.push(self.client(record));
             }
             last = Some(&record.core.client_id);
-        }
-        Page { items, next: None }
-    }
-
-    /// Looks for the client ids with these hashes, one session group after the other. The key of the next page is the number
-    /// of the group and the last client id.
-    fn publishers(&self, hashes: &[u64], page: &PageQuery) -> Page<(u64, String)> {
-        let (group, client_id) =
-            page.after.as_deref().and_then(|key| key.split_once(' ')).unwrap_or(("0", ""));
-        let begin: usize = group.parse().unwrap_or_default();
-        let mut after = Some(client_id).filter(|client_id| !client_id.is_empty());
-        let (mut items, mut looked) = (Vec::new(), 0);
-        for (at, group) in self.groups.machines.sessions.iter().enumerate().skip(begin) {
-            for record in group.sessions_after(after.take()) {
-                let client_id = &record.core.client_id;
-                let hash = self.groups.meta().publisher(client_id);
-                if hashes.binary_search(&hash).is_ok() {
-                    items.push((hash, client_id.clone()));
-                }
-                looked += 1;
-                if items.len() == page.limit {
-                    return Page { items, next: None };
-                }
-                if looked == HASHED_MAX {
-                    return Page { items, next: Some(format!("{at} {client_id}")) };
-                }
-            }
         }
         Page { items, next: None }
     }

@@ -352,6 +352,8 @@ impl Hub {
             self.start_leader_duties(group);
         }
         // The key of the cluster exists since the founding.
+        let machines = &mut self.groups.machines;
+        machines.sessions.iter_mut().for_each(|group| group.index_publishers(machines.meta.key()));
         self.access.load(self.groups.meta(), &mut self.workers);
         self.workers.boot_changed(self.boot());
         self.send_status();

@@ -144,7 +144,6 @@ impl Hub {
             Query::Clients { .. }
             | Query::ClientSubscriptions { .. }
             | Query::Subscriptions { .. }
-            | Query::Publishers { .. }
             | Query::SharedSubscriptions { .. }
             | Query::Retained { .. } => self.lists.push_back(query),
             Query::Disconnect { client_id, forget, reply } => self.disconnect(client_id, forget, reply),

@@ -288,7 +288,15 @@ impl Meta {
     /// Hash of a client id that identifies the publisher in records and fences. Panics before the founding, when
     /// there are no publishers.
     pub fn publisher(&self, client_id: &str) -> u64 {
-        self.key.as_ref().expect("the founding has set it").publisher(client_id)
+        self.key().publisher(client_id)
+    }
+
+    /// The key of the cluster.
+    ///
+    /// # Panics
+    /// Before the founding is applied.
+    pub fn key(&self) -> &ClusterKey {
+        self.key.as_ref().expect("the founding has set it")
     }
 
     /// Feature level of the cluster. All nodes that serve know it.

@@ -1,7 +1,7 @@
 //! The replicated state machines. Their state is a pure function of the log.
 
-pub mod meta;
 pub mod partition;
 pub mod session;
+pub mod meta;
 pub mod access;
 pub mod changes;

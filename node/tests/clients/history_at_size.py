@@ -117,6 +117,11 @@ def test_pages_are_fast_and_readers_do_not_delay_live_messages(own):
         items = [item for page in found for item in page]
         assert len(items) == len({item["position"] for item in items}) == hits, query
         assert items == sorted(items, key=lambda item: item["time"])
+    # The name of a publisher is found among all sessions.
+    for client_id in ["a", "m", "z"]:
+        publisher = connected(own, client_id).publish("named")
+        assert timed(connection, "clients/device-000007/trace?topic=named")[0]["client_id"] == client_id
+        publisher.close()
     for path, each in times.items():
         print(f"{len(each):4} pages, median {statistics.median(each):6.1f} ms, slowest {max(each):6.1f} ms: {path}")
 

@@ -15,6 +15,7 @@ use super::op::{
 use super::outbox::{ForgetTokens, LeaveShare, Outbox, Task};
 use super::outcome::{Attached, Outcome};
 use super::previous_owners::{EndedSession, OwnerHistory};
+use super::publishers::PublisherIndex;
 use super::record::{Core, Position, SessionRecord, Subscription, Window, put_replay};
 use super::share::Shares;
 use super::subscription_change::{ClientOps, client_ops};
@@ -33,6 +34,7 @@ pub struct Sessions {
     pub(super) sessions: BTreeMap<String, SessionRecord>,
     /// Totals of `sessions`.
     pub(super) totals: Totals,
+    pub(super) publishers: PublisherIndex,
     /// Group time in milliseconds at which sessions end or wills are due, and the client id.
     pub(super) deadlines: BTreeSet<(u64, String)>,
     /// Next offsets of the caught-up sessions of (node, worker).
@@ -184,6 +186,7 @@ impl Sessions {
         self.remove_deadlines(id);
         let session_present = self.sessions.contains_key(id);
         let incarnation = self.number | epoch;
+        self.publishers.insert(id);
         let record = self.sessions.entry(id.clone()).or_insert_with(|| SessionRecord {
             core: Core { client_id: id.clone(), incarnation, next_token: 1, ..Core::default() },
             ..SessionRecord::default()
@@ -398,6 +401,7 @@ impl Sessions {
         self.remove_deadlines(id);
         let Some(record) = self.sessions.remove(id) else { return };
         self.totals.remove(&record);
+        self.publishers.remove(id);
         if let Some(will) = record.core.will {
             self.add_task(id, Task::Will(will), changes);
         }

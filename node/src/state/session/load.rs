@@ -12,6 +12,7 @@ use super::share::{Share, ShareRow};
 use super::totals::Totals;
 use crate::message::Fence;
 use crate::state::access::{self, AccessTable};
+use crate::state::meta::ClusterKey;
 
 /// A row of derived state is damaged. The caller ends the process.
 #[derive(Debug, thiserror::Error)]
@@ -115,6 +116,16 @@ impl Sessions {
                 self.deadlines.insert((at, id.clone()));
             }
         }
+    }
+
+    /// Begins to keep the index for [`Sessions::client_id_of`]. The first call looks at all sessions.
+    pub fn index_publishers(&mut self, key: &ClusterKey) {
+        self.publishers.build(key, self.sessions.keys());
+    }
+
+    /// The client id with this hash, if it has a session in this group.
+    pub fn client_id_of(&self, publisher: u64) -> Option<&str> {
+        self.publishers.get(publisher)
     }
 
     fn loading(&mut self, client_id: &str) -> &mut SessionRecord {

@@ -11,6 +11,7 @@ mod subscription_change;
 mod intents;
 mod share;
 mod totals;
+mod publishers;
 mod previous_owners;
 pub mod outbox;
 pub mod event;
