@@ -33,7 +33,8 @@ pub struct Config {
     /// cold read searches between two of them; a mark costs 40 bytes of memory.
     pub mark_bytes: u64,
     /// Bytes of derived state written since the last flush at which `Engine::wants_flush` turns
-    /// true. Default 64 MiB. Bounds what a restart replays.
+    /// true. Default 64 MiB.
+    /// It also does after four times as many bytes of log. Both bound what a restart replays.
     pub state_flush_bytes: u64,
     /// Entries behind the flushed applied index that a group without history keeps. Default 1024.
     /// A follower that lags by less needs no snapshot.

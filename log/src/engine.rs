@@ -65,6 +65,7 @@ pub struct Engine {
     in_turn: bool,
     ticked_until: Duration,
     counters: EngineCounters,
+    cuts: maintenance::Cuts,
 }
 
 /// Data with which an engine starts, besides its groups.
@@ -103,7 +104,19 @@ impl Engine {
         }
         let (batch, counters) = (Batch::default(), EngineCounters::default());
         let (sync, in_turn, ticked_until) = (false, false, now);
-        Ok(Self { config, journal, seed, groups, transfers, batch, sync, in_turn, ticked_until, counters })
+        Ok(Self {
+            config,
+            journal,
+            seed,
+            groups,
+            transfers,
+            batch,
+            sync,
+            in_turn,
+            ticked_until,
+            counters,
+            cuts: maintenance::Cuts::default(),
+        })
     }
 
     /// Passes a group's derived state, as it was persisted last, to `visit`, ordered by key. Load it again

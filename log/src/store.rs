@@ -40,8 +40,13 @@ pub trait Store: Send + Sync {
     /// The last key of `from..to` and its value.
     fn last(&self, range: Range<'_>) -> Result<Option<(Bytes, Bytes)>, StoreError>;
 
-    /// Frees the disk space of a range that was deleted before.
+    /// Frees the disk space of a range that was deleted before. It is fast, and may leave a part to later writes.
     fn reclaim(&self, range: Range<'_>) -> Result<(), StoreError>;
+
+    /// Frees the rest of that space without later writes. It may rewrite files, so it is slow.
+    fn compact(&self, _range: Range<'_>) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Used and free disk space.
     fn usage(&self) -> Result<Usage, StoreError>;

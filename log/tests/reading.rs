@@ -275,3 +275,24 @@ fn memory_stays_within_its_limit_and_every_group_keeps_its_last_entry() {
     assert!(Arc::ptr_eq(&reader.read(GroupId::new(1), Offset::new(0), 1).unwrap()[0], last.entry()));
     assert_eq!(read_all(&reader, GroupId::new(2)).len(), 100);
 }
+
+#[test]
+fn a_long_log_and_a_cut_each_make_a_flush_due_however_little_state_there_is() {
+    let config = Config { state_flush_bytes: 100_000, ..common::config() };
+    let mut node = Node::open_with(Arc::new(MemoryStore::new()), &[spec(GROUP, true)], 1, config).unwrap();
+    let append = |node: &mut Node| {
+        (0..30).for_each(|_| node.append(GROUP, 1, 10_000));
+        node.engine.compact().unwrap();
+        node.engine.wants_flush()
+    };
+    assert_eq!([append(&mut node), append(&mut node)], [false, true]);
+    node.engine.flush_state().unwrap();
+    assert!(!append(&mut node));
+    node.propose(GROUP, Body::LogStart(Offset::new(80)));
+    node.run_until_idle().unwrap();
+    for is_due in [true, false] {
+        node.engine.compact().unwrap();
+        assert_eq!(node.engine.wants_flush(), is_due);
+        node.engine.flush_state().unwrap();
+    }
+}

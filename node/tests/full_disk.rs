@@ -76,6 +76,28 @@ fn new_messages_are_refused_with_a_reason_and_nothing_else_is() {
 }
 
 #[test]
+fn retention_frees_a_full_disk_when_the_backlog_is_gone() {
+    let home = Home::new();
+    home.configure("[storage]\nbytes_max = \"24MiB\"\nreserve_bytes = 0\nmemtable_bytes = \"8MiB\"\n");
+    let node = home.start();
+    node.durable(5, "absent").0.subscribe("kept", 1);
+    let mut publisher = node.clean(5, "publisher");
+    assert!(fill(&mut publisher, "kept") > 500);
+    node.clean(5, "absent");
+    eventually("the log starts later", || {
+        let cluster: serde_json::Value =
+            serde_json::from_str(&common::get(&node, "/api/v1/cluster")).unwrap();
+        cluster["partitions"].as_array().unwrap().iter().any(|one| one["first_offset"].as_u64() > Some(0))
+    });
+    eventually("the files are deleted", || {
+        let files = common::files(&home.data().join("log"), "blob");
+        files.iter().filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>() < 14 << 20
+    });
+    eventually("it takes messages again", || node.clean(5, "again").try_store("a", b"x") != QUOTA_EXCEEDED);
+    node.stop();
+}
+
+#[test]
 fn a_larger_limit_ends_it_and_what_was_acknowledged_is_there() {
     let (home, node, taken) = full();
     node.kill();

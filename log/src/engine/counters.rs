@@ -21,6 +21,8 @@ pub(super) struct EngineCounters {
     figures: EngineFigures,
     /// Bytes of state written since the last flush began, chunks of snapshots included.
     unflushed_bytes: u64,
+    /// `figures.log_bytes` when the last flush began.
+    log_bytes_at_flush: u64,
     /// `figures.log_bytes` at the last tick.
     log_bytes_at_tick: u64,
 }
@@ -59,9 +61,14 @@ impl EngineCounters {
         self.unflushed_bytes
     }
 
+    /// Bytes written to the log since the last flush began.
+    pub(super) fn log_bytes_since_flush(&self) -> u64 {
+        self.figures.log_bytes - self.log_bytes_at_flush
+    }
+
     /// Notes that a flush begins.
     pub(super) fn flush_begins(&mut self) {
-        self.unflushed_bytes = 0;
+        (self.unflushed_bytes, self.log_bytes_at_flush) = (0, self.figures.log_bytes);
     }
 
     /// Returns the bytes written to the log since the last call.

@@ -3,6 +3,7 @@
 //! The log is cut only behind flushed state, and state is flushed only after the log that it was derived from
 //! has been synced, commit indices included.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Engine;
@@ -14,6 +15,20 @@ use crate::journal::{Journal, JournalError};
 use crate::key::{self, origin::Origin};
 use crate::progress::KeptRecords;
 use crate::store::{Batch, Range, Space, StoreError};
+
+/// Bytes of log that make a flush due, as a multiple of `Config::state_flush_bytes`.
+const LOG_BYTES_FACTOR: u64 = 4;
+
+/// Cuts of logs whose disk space is not free yet.
+#[derive(Default)]
+pub(super) struct Cuts {
+    /// Whether a cut waits for a flush.
+    wants_flush: bool,
+    /// The last entry that was cut from each group since it was compacted.
+    uncompacted: BTreeMap<GroupId, Index>,
+    /// Those that the next flush compacts.
+    requested: BTreeMap<GroupId, Index>,
+}
 
 impl Engine {
     /// Persists the changes that the node derived from a group's entries up to and including `index`. Call
@@ -36,9 +51,13 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether a flush is due: enough state was written since the last one, or a snapshot was installed.
+    /// Whether a flush is due: enough state or log was written since the last one, disk space waits for it, or a
+    /// snapshot was installed.
     pub fn wants_flush(&self) -> bool {
         self.counters.unflushed_bytes() >= self.config.state_flush_bytes
+            || self.counters.log_bytes_since_flush() / LOG_BYTES_FACTOR >= self.config.state_flush_bytes
+            || self.cuts.wants_flush
+            || !self.cuts.requested.is_empty()
             || self.groups.all_recovering().any(|(_, recovering)| recovering.wants_flush())
             || self.transfers.wants_flush(&self.groups)
     }
@@ -64,7 +83,9 @@ impl Engine {
             .collect();
         let installed = self.groups.all_recovering().filter(|(_, recovering)| recovering.wants_flush());
         let installed = installed.map(|(group, _)| group).collect();
-        Ok(Flush { journal: Arc::clone(&self.journal), kept, installed })
+        self.cuts.wants_flush = false;
+        let cuts = std::mem::take(&mut self.cuts.requested);
+        Ok(Flush { journal: Arc::clone(&self.journal), kept, installed, cuts })
     }
 
     /// Last step of a flush, fast: a restart need not replay the flushed entries any more.
@@ -109,6 +130,7 @@ impl Engine {
             if self.transfers.sender.is_sending(group) {
                 continue;
             }
+            self.cuts.wants_flush |= replica.cut_waits_for_flush();
             let Config { keep_entries, keep_bytes, .. } = self.config;
             let Some(cut) = replica.cut_point(keep_entries, keep_bytes) else { continue };
             let first = self.journal.tail(group).origin.0.next();
@@ -116,6 +138,7 @@ impl Engine {
             self.journal.cut(group, (cut, term), &mut batch);
             let origin = Origin::new(replica.spec(), (cut, term));
             batch.put(Space::Meta, &key::origin::key(group), origin.encode());
+            self.cuts.uncompacted.insert(group, cut);
             ranges.push((key::entry::key(group, first), key::entry::key(group, cut.next())));
         }
         if batch.is_empty() {
@@ -127,6 +150,12 @@ impl Engine {
             self.journal.store().reclaim(Range { space: Space::Entry, from, to })?;
         }
         Ok(())
+    }
+
+    /// Lets the next flush free the disk space of all cuts so far. Otherwise the store does that along with new entries, so the
+    /// caller needs this while it refuses them.
+    pub fn request_compaction(&mut self) {
+        self.cuts.requested.append(&mut self.cuts.uncompacted);
     }
 
     /// Term of the entry behind which the log is to be cut. If the entry is damaged, and its neighbours have
@@ -168,16 +197,22 @@ pub struct Flush {
     kept: Vec<(GroupId, Index)>,
     /// Groups whose installed snapshot becomes durable.
     installed: Vec<GroupId>,
+    /// The last entry that was cut from each group that is to be compacted.
+    cuts: BTreeMap<GroupId, Index>,
 }
 
 impl Flush {
-    /// Flushes the state.
+    /// Flushes the state, and compacts the logs if that was requested.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the store fails. The caller ends the process.
     pub fn run(self) -> Result<FinishedFlush, StoreError> {
         self.journal.store().flush_state()?;
+        for (group, cut) in self.cuts {
+            let (from, to) = (key::entry::key(group, Index::new(0)), key::entry::key(group, cut.next()));
+            self.journal.store().compact(Range { space: Space::Entry, from: &from, to: &to })?;
+        }
         Ok(FinishedFlush { kept: self.kept, installed: self.installed })
     }
 }

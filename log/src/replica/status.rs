@@ -64,6 +64,13 @@ impl Replica {
         self.peers.stored_by_all.max(Index::new(matched.unwrap_or(0)))
     }
 
+    /// Whether entries below the log start stay only because the flushed state does not cover them.
+    pub(crate) fn cut_waits_for_flush(&self) -> bool {
+        let tail = self.journal.tail(self.spec.id);
+        let cut = |limit| tail.cut_before(tail.start, limit);
+        self.spec.history && cut(self.progress.kept_index()) > cut(self.progress.flushed)
+    }
+
     /// The last entry that this replica may cut from its log; `None` if there is nothing to cut.
     ///
     /// It is never above the flushed state. A group with history is cut only by its log start. Other groups

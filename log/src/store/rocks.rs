@@ -229,6 +229,16 @@ impl Store for RocksStore {
         self.adjust_blob_gc()
     }
 
+    fn compact(&self, range: Range<'_>) -> Result<(), StoreError> {
+        self.check()?;
+        // The write-ahead log is deleted when both of its spaces are flushed.
+        let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
+        self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))?;
+        let (db, cf) = self.db(range.space);
+        db.compact_range_cf(cf, Some(range.from), Some(range.to));
+        self.adjust_blob_gc()
+    }
+
     fn usage(&self) -> Result<Usage, StoreError> {
         let disk = nix::sys::statvfs::statvfs(&self.path)
             .map_err(|error| io_error(&self.path, &std::io::Error::from(error)))?;

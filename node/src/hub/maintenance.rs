@@ -147,7 +147,14 @@ impl Maintenance {
     /// # Errors
     /// [`HubError`] if the disk failed. The caller ends the process.
     pub(super) fn cut_logs(&mut self, groups: &mut Groups) -> Result<(), HubError> {
-        if self.backups.any_reading() { Ok(()) } else { Ok(groups.engine.compact()?) }
+        if self.backups.any_reading() {
+            return Ok(());
+        }
+        groups.engine.compact()?;
+        if self.space.is_low() {
+            groups.engine.request_compaction();
+        }
+        Ok(())
     }
 
     /// Starts a flush of derived state if one is due.
