@@ -195,6 +195,12 @@ impl Supervisor {
             Ok(_) if own.row.paused => return Some(Phase::Held),
             Ok(role) => role,
         };
+        if let Some(bridge) = settings.bridge() {
+            // The state is `running` only when the target has the subscriptions, however late the run begins.
+            let reason = format!("connecting to {}", bridge.server);
+            self.status.lock().waiting =
+                Some(Waiting { is_misconfigured: false, reason, next_attempt: None });
+        }
         let assignment = Arc::new(Assignment {
             name: self.name.clone(),
             settings,

@@ -49,7 +49,6 @@ pub(super) async fn run(run: &Arc<Run>, settings: &BridgeSettings) {
     let connector = run.context.outbound.connector(settings.tls.clone(), settings.timeout);
     let bridge = Bridge { run, settings, connector };
     let mut retries = Retries::new(run.assignment.settings.schedule);
-    run.set_waiting(&Failure::unavailable(format!("connecting to {}", settings.server)), None);
     while let Err(failure) = bridge.attempt(&mut retries).await {
         let now = run.now();
         let at = retries.next_attempt(now);
