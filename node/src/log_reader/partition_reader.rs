@@ -454,6 +454,7 @@ mod tests {
         };
         assert_eq!([read("+/rare", 0), read("+/rare", 1)], [(1, 1), (513, 0)]);
         assert_eq!(read("+/none", 0), (first_of(1), 1));
+        assert_eq!([read("a/rare/#", 1).0, read("a/ra/#", 1).0], [513, first_of(1)]);
     }
 
     #[test]

@@ -401,7 +401,7 @@ def test_a_token_with_topic_roles_reads_and_publishes_what_a_client_may(nodes, c
 
     def set_role(*denied):
         rules = [{"allow": "both", "topic": "${user}/#"}, *({"deny": "both", "topic": topic} for topic in denied)]
-        assert send(nodes[0], admin, "PUT", "access/roles/own", {"rules": rules}) in (200, 201)
+        assert send(nodes[0], admin, "PUT", "access/roles/own", {"rules": rules}) == 204
 
     api = "--http", nodes[0].http, "--data-dir", nodes[0].directory / "data"
     holdfast("admin", "add", "eve", *api)

@@ -39,7 +39,7 @@ impl SharedSubscription {
             return;
         }
         self.assign_free(env, tails);
-        let mut at = 0;
+        let (mut at, mut advanced) = (0, None);
         while let Some(lag) = self.cursor.lags.get(at).copied() {
             if lag.reading {
                 at += 1;
@@ -50,9 +50,12 @@ impl SharedSubscription {
                 let from = LogRecord { position: LogPosition::new(lag.partition, lag.next), entry };
                 let Progress { next, full } = self.assign_entry(env, from);
                 self.cursor.lags[at].next = next;
+                if next > lag.next {
+                    advanced = Some(lag.partition);
+                }
                 if full {
                     // The next partition is first then, so that a busy one does not hold up the others.
-                    return self.cursor.lags.rotate_left(at + usize::from(next > lag.next));
+                    return self.cursor.lags.rotate_left(at + usize::from(advanced == Some(lag.partition)));
                 }
             } else {
                 self.cursor.lags[at].reading = true;
