@@ -272,6 +272,15 @@ impl World {
         self.isolations.begin(Isolation { start: self.now(), end: until, nodes: some });
     }
 
+    /// Isolates a node and breaks its connections, so that it knows of the isolation while it still has a lease.
+    pub(super) fn isolate_and_disconnect(&mut self, host: usize, until: u64) {
+        self.isolate(1 << host, until);
+        let Some(network) = &self.network else { return };
+        for other in (0..self.hosts.len()).filter(|other| *other != host) {
+            network.disconnect(host, other, self.now());
+        }
+    }
+
     /// Schedules the isolation of a minority, and then of others.
     fn isolate_minorities(&mut self, micros: u64) {
         let mut at = self.now();

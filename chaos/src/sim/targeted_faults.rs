@@ -126,9 +126,10 @@ impl TargetedFaults {
         self.freeze_due = false;
         let until = world.now() + ALONE_MICROS.0 + self.seed.below(ALONE_MICROS.1);
         world.counts.add("nodes frozen or isolated after a publish");
-        match self.seed.below(2) {
-            0 => world.freeze(host, until),
-            _ => world.isolate(1 << host, until),
+        match self.seed.below(5) {
+            0 | 1 => world.freeze(host, until),
+            2 | 3 => world.isolate(1 << host, until),
+            _ => world.isolate_and_disconnect(host, until),
         }
         for _ in 0..=self.seed.below(BURST_MAX - 1) {
             world.publish(client);
