@@ -107,6 +107,28 @@ fn numbers(range: std::ops::Range<u16>) -> BTreeSet<String> {
     range.map(|number| number.to_string()).collect()
 }
 
+/// Terms of the session groups. A new term has a new dispatcher, which may repeat the messages of the last 100 ms.
+fn terms(cluster: &mut Cluster) -> Vec<u64> {
+    let (_, view) = common::request(cluster.node(0), "GET", "/api/v1/cluster", "");
+    let groups = view["session_groups"].as_array().expect("session groups");
+    groups.iter().map(|group| group["term"].as_u64().expect("a term")).collect()
+}
+
+/// Repeats `attempt` until one has had the same dispatchers throughout, and returns its result. Leaders move for some seconds
+/// after a start. `attempt` gets numbers that no earlier one had.
+fn with_one_dispatcher<T>(
+    cluster: &mut Cluster,
+    count: u16,
+    mut attempt: impl FnMut(std::ops::Range<u16>) -> T,
+) -> T {
+    let undisturbed = (0..10).find_map(|round| {
+        let before = terms(cluster);
+        let result = attempt(round * count..(round + 1) * count);
+        (terms(cluster) == before).then_some(result)
+    });
+    undisturbed.expect("the leaders stay")
+}
+
 /// More messages than a dispatcher gives to one member without an acknowledgement.
 #[test]
 fn members_at_qos_0_get_all_messages_without_an_acknowledgement() {
@@ -115,17 +137,21 @@ fn members_at_qos_0_get_all_messages_without_an_acknowledgement() {
         (0..3).map(|number| cluster.node(number).clean(5, &format!("member {number}"))).collect();
     members.iter_mut().for_each(|member| member.subscribe("$share/g/t/#", 0));
     let mut publisher = cluster.node(0).clean(5, "publisher");
-    publish(&mut publisher, 1, 0..1_000);
-    let mut got = Vec::new();
-    eventually("every message has come", || {
-        for member in &mut members {
-            while let Received::Packet(packet) = member.receive(Duration::from_millis(10)) {
-                got.push(String::from_utf8(packet.message(5).payload).expect("a number"));
+    let got = with_one_dispatcher(&mut cluster, 1_000, |range| {
+        publish(&mut publisher, 1, range.clone());
+        let (wanted, mut got) = (numbers(range), Vec::new());
+        eventually("every message has come", || {
+            for member in &mut members {
+                while let Received::Packet(packet) = member.receive(Duration::from_millis(10)) {
+                    got.push(String::from_utf8(packet.message(5).payload).expect("a number"));
+                }
             }
-        }
-        got.len() >= 1_000
+            got.retain(|one| wanted.contains(one));
+            got.iter().cloned().collect::<BTreeSet<_>>() == wanted
+        });
+        got
     });
-    assert!(got.len() == 1_000 && got.into_iter().collect::<BTreeSet<_>>() == numbers(0..1_000));
+    assert_eq!(got.len(), 1_000);
 }
 
 fn assert_once(got: &BTreeMap<&'static str, Vec<String>>) {
@@ -140,9 +166,13 @@ fn members_on_three_nodes_share_the_messages() {
     let mut cluster = Cluster::three();
     let mut members = members(&mut cluster, &[0, 1, 2], 1);
     let mut publisher = cluster.node(1).clean(5, "publisher");
-    publish(&mut publisher, 1, 0..60);
-    let mut got = BTreeMap::new();
-    collect(&mut members, &mut got, &numbers(0..60));
+    let got = with_one_dispatcher(&mut cluster, 60, |range| {
+        publish(&mut publisher, 1, range.clone());
+        let (wanted, mut got) = (numbers(range), BTreeMap::new());
+        collect(&mut members, &mut got, &wanted);
+        got.values_mut().for_each(|got| got.retain(|one| wanted.contains(one)));
+        got
+    });
     assert_once(&got);
 }
 
