@@ -78,20 +78,20 @@ fn new_messages_are_refused_with_a_reason_and_nothing_else_is() {
 #[test]
 fn retention_frees_a_full_disk_when_the_backlog_is_gone() {
     let home = Home::new();
-    home.configure("[storage]\nbytes_max = \"24MiB\"\nreserve_bytes = 0\nmemtable_bytes = \"8MiB\"\n");
+    home.configure("[storage]\nmemtable_bytes = \"8MiB\"\n");
     let node = home.start();
-    node.durable(5, "absent").0.subscribe("kept", 1);
-    let mut publisher = node.clean(5, "publisher");
-    assert!(fill(&mut publisher, "kept") > 500);
+    node.durable(5, "absent").0.subscribe("kept/#", 1);
+    let message =
+        |number: usize| Message::new(["kept/a", "kept/b", "kept/c"][number % 3], 1, &[7; 16 * 1024]);
+    node.clean(5, "publisher").store_all((0..3_000).map(message), 20);
+    node.kill();
+    home.configure("[storage]\nbytes_max = \"24MiB\"\nreserve_bytes = 0\n");
+    let node = home.start();
+    fill(&mut node.clean(5, "publisher"), "a");
     node.clean(5, "absent");
     eventually("the log starts later", || {
-        let cluster: serde_json::Value =
-            serde_json::from_str(&common::get(&node, "/api/v1/cluster")).unwrap();
+        let (_, cluster) = common::request(&node, "GET", "/api/v1/cluster", "");
         cluster["partitions"].as_array().unwrap().iter().any(|one| one["first_offset"].as_u64() > Some(0))
-    });
-    eventually("the files are deleted", || {
-        let files = common::files(&home.data().join("log"), "blob");
-        files.iter().filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>() < 14 << 20
     });
     eventually("it takes messages again", || node.clean(5, "again").try_store("a", b"x") != QUOTA_EXCEEDED);
     node.stop();

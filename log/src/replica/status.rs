@@ -68,7 +68,7 @@ impl Replica {
     pub(crate) fn cut_waits_for_flush(&self) -> bool {
         let tail = self.journal.tail(self.spec.id);
         let cut = |limit| tail.cut_before(tail.start, limit);
-        self.spec.history && cut(self.progress.kept_index()) > cut(self.progress.flushed)
+        tail.start.get() > 0 && cut(self.progress.kept_index()) > cut(self.progress.flushed)
     }
 
     /// The last entry that this replica may cut from its log; `None` if there is nothing to cut.
