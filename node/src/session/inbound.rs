@@ -12,7 +12,7 @@ use std::collections::{HashMap, VecDeque};
 
 use holdfast_codec::ReasonCode;
 
-use crate::message::{EntryFlags, Token};
+use crate::message::{EntryFlags, Record, Token};
 use crate::routing::Partition;
 use crate::state::session::record::{Core, Intent};
 
@@ -92,6 +92,15 @@ pub struct DeferredPublish {
     pub packet_id: u16,
     /// Intent that must be committed first.
     pub intent: Option<Intent>,
+}
+
+impl DeferredPublish {
+    /// A QoS 0 message without RETAIN.
+    pub fn qos0(message: &Record<'_>) -> Self {
+        let (mut record, flags) = (Vec::new(), EntryFlags::default());
+        message.encode(&mut record);
+        Self { partition: None, record, flags, fences: false, ack: Ack::None, packet_id: 0, intent: None }
+    }
 }
 
 /// Relation of a QoS 2 PUBLISH to earlier ones with its Packet Identifier.

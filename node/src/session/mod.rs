@@ -4,6 +4,7 @@
 mod inbound;
 mod outbound;
 mod flights;
+mod lag;
 mod window_commit;
 mod delivery_window;
 mod subscriptions;
@@ -32,8 +33,9 @@ pub use delivery_window::DeliveryWindow;
 pub use fencing::FencesToCarry;
 pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
 pub use integration::{Feed, IntegrationClient};
+pub use lag::Lag;
 pub use open_requests::{OpenRequests, RestoringSession};
-pub use outbound::{Flight, Lag, LogReplay, Outbound, RetainedReplay, Source, Step};
+pub use outbound::{Flight, LogReplay, Outbound, RetainedReplay, Source, Step};
 pub use subscriptions::Subscriptions;
 pub use window_commit::WindowCommit;
 

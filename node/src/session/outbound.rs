@@ -16,7 +16,7 @@ use holdfast_codec::PacketId;
 use holdfast_log::Entry;
 
 use super::flights::Flights;
-use super::{DeliveryWindow, WindowCommit};
+use super::{DeliveryWindow, Lag, WindowCommit};
 use crate::channel::{Assign, RetainedHit, RetainedPosition};
 use crate::history::{HistoryCursor, HistoryPosition};
 use crate::state::session::record::{self, PendingRetained, Position, Stage, Window};
@@ -106,36 +106,6 @@ pub enum Source {
     Entry(Arc<Entry>),
     /// A retained message.
     Retained(Box<RetainedHit>),
-}
-
-/// A partition in which the session lags.
-#[derive(Clone, Copy, Debug)]
-pub struct Lag {
-    /// Partition.
-    pub partition: u16,
-    /// Next offset to read.
-    pub next: u64,
-    /// Whether the log reader was asked for entries.
-    pub reading: bool,
-    /// The log reader was asked for the messages of all subscriptions up to this offset. Newer subscriptions start
-    /// there.
-    pub requested_to: u64,
-}
-
-impl Lag {
-    /// Sets the next offset of a partition after a read from the disk. If it has advanced, the other partitions come first
-    /// from now on, so that a busy one does not hold them up.
-    pub fn advance(lags: &mut [Self], partition: u16, next: u64) {
-        let Some(at) = lags.iter().position(|lag| lag.partition == partition) else { return };
-        if std::mem::replace(&mut lags[at].next, next) < next {
-            lags[at..].rotate_left(1);
-        }
-    }
-
-    /// A lag for which the log reader was not asked yet.
-    pub fn new(partition: u16, next: u64) -> Self {
-        Self { partition, next, reading: false, requested_to: u64::MAX }
-    }
 }
 
 /// Retained messages that one subscription has still to get.

@@ -197,9 +197,7 @@ impl Publisher {
             self.block = block;
         } else if follows_logged {
             // An earlier retained message is still on its way through the log.
-            let mut bytes = Vec::new();
-            record.encode(&mut bytes);
-            self.defer(conns, key, deferred_qos0(bytes));
+            self.defer(conns, key, DeferredPublish::qos0(&record));
         } else {
             self.publish_qos0(conns, qos0, key, &record);
         }
@@ -463,19 +461,6 @@ fn report_forbidden(conns: &mut Connections, key: ConnectionKey, topic: &str) ->
         return Err(Close::ByBroker(ReasonCode::NotAuthorized));
     }
     Ok(())
-}
-
-/// A QoS 0 message without RETAIN that waits for earlier publishes.
-fn deferred_qos0(record: Vec<u8>) -> DeferredPublish {
-    DeferredPublish {
-        partition: None,
-        record,
-        flags: EntryFlags::default(),
-        fences: false,
-        ack: Ack::None,
-        packet_id: 0,
-        intent: None,
-    }
 }
 
 /// The topic for which a PUBLISH names an alias alone; `None`: it names the topic itself.
