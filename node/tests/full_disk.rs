@@ -87,13 +87,14 @@ fn retention_frees_a_full_disk_when_the_backlog_is_gone() {
     node.kill();
     home.configure("[storage]\nbytes_max = \"24MiB\"\nreserve_bytes = 0\n");
     let node = home.start();
-    fill(&mut node.clean(5, "publisher"), "a");
+    let mut publisher = node.clean(5, "publisher");
+    fill(&mut publisher, "a");
     node.clean(5, "absent");
     eventually("the log starts later", || {
         let (_, cluster) = common::request(&node, "GET", "/api/v1/cluster", "");
         cluster["partitions"].as_array().unwrap().iter().any(|one| one["first_offset"].as_u64() > Some(0))
     });
-    eventually("it takes messages again", || node.clean(5, "again").try_store("a", b"x") != QUOTA_EXCEEDED);
+    eventually("it takes messages again", || publisher.try_store("a", b"x") != QUOTA_EXCEEDED);
     node.stop();
 }
 

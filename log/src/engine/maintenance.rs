@@ -24,9 +24,9 @@ const LOG_BYTES_FACTOR: u64 = 4;
 pub(super) struct Cuts {
     /// Whether a cut waits for a flush.
     wants_flush: bool,
-    /// The last entry that was cut from each group since it was compacted.
-    uncompacted: BTreeMap<GroupId, Index>,
-    /// Those that the next flush compacts.
+    /// The last entry that was cut from each group at its last request for a compaction. Empty after a start.
+    compacted: BTreeMap<GroupId, Index>,
+    /// The cuts that the next flush compacts.
     requested: BTreeMap<GroupId, Index>,
 }
 
@@ -138,7 +138,6 @@ impl Engine {
             self.journal.cut(group, (cut, term), &mut batch);
             let origin = Origin::new(replica.spec(), (cut, term));
             batch.put(Space::Meta, &key::origin::key(group), origin.encode());
-            self.cuts.uncompacted.insert(group, cut);
             ranges.push((key::entry::key(group, first), key::entry::key(group, cut.next())));
         }
         if batch.is_empty() {
@@ -155,7 +154,13 @@ impl Engine {
     /// Lets the next flush free the disk space of all cuts so far. Otherwise the store does that along with new entries, so the
     /// caller needs this while it refuses them.
     pub fn request_compaction(&mut self) {
-        self.cuts.requested.append(&mut self.cuts.uncompacted);
+        for (group, _) in self.groups.all_running() {
+            let tail = self.journal.tail(group);
+            let cut = tail.origin.0;
+            if tail.start.get() > 0 && self.cuts.compacted.insert(group, cut) != Some(cut) {
+                self.cuts.requested.insert(group, cut);
+            }
+        }
     }
 
     /// Term of the entry behind which the log is to be cut. If the entry is damaged, and its neighbours have

@@ -19,6 +19,8 @@ pub use options::RocksConfig;
 
 /// Bytes that RocksDB adds to an operation in a batch, and bytes of the header of a batch, at most.
 const OPERATION_BYTES: usize = 16;
+/// Bytes that RocksDB allocates for a new write-ahead log with the default memtable, rounded up.
+const NEXT_WAL_BYTES: u64 = 80 << 20;
 
 /// Two databases in one directory. Only one process at a time can open them.
 pub struct RocksStore {
@@ -115,6 +117,18 @@ impl RocksStore {
             self.blob_gc.store(wanted, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// Bytes that a flush and a compaction of the log may write before they delete anything. A write that fails ends the process.
+    fn compaction_bytes(&self) -> Result<u64, StoreError> {
+        let bytes = |name| sum(self, [Space::Entry, Space::Meta], name);
+        let blobs = bytes(c"rocksdb.live-blob-file-size")?
+            .saturating_sub(bytes(c"rocksdb.live-blob-file-garbage-size")?);
+        let blobs = if self.blob_gc.load(Ordering::Relaxed) { blobs } else { 0 };
+        Ok(NEXT_WAL_BYTES
+            + bytes(c"rocksdb.cur-size-all-mem-tables")?
+            + bytes(c"rocksdb.live-sst-files-size")?
+            + blobs)
     }
 
     fn read_error(&self, error: &rocksdb::Error) -> StoreError {
@@ -225,12 +239,17 @@ impl Store for RocksStore {
         let (db, cf) = self.db(range.space);
         // Files that are inside the range are deleted at once. Other files shrink when RocksDB compacts them
         // next.
-        db.delete_file_in_range_cf(cf, range.from, range.to).map_err(|error| self.fatal(&error))?;
+        // RocksDB includes the end of the range, and that key stays.
+        db.delete_file_in_range_cf(cf, range.from, &key_below(range.to))
+            .map_err(|error| self.fatal(&error))?;
         self.adjust_blob_gc()
     }
 
     fn compact(&self, range: Range<'_>) -> Result<(), StoreError> {
         self.check()?;
+        if self.usage()?.free_bytes < self.compaction_bytes()? {
+            return Ok(());
+        }
         // The write-ahead log is deleted when both of its spaces are flushed.
         let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
         self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))?;
@@ -278,6 +297,15 @@ fn half(store: &RocksStore, spaces: [Space; 2]) -> Result<HalfFigures, StoreErro
         background_errors: sum(c"rocksdb.background-errors")? / 2,
         stalled: sum(c"rocksdb.is-write-stopped")? / 2,
     })
+}
+
+/// The highest key of the same length below this one. The empty key if there is none.
+fn key_below(key: &[u8]) -> Vec<u8> {
+    let Some(at) = key.iter().rposition(|byte| *byte > 0) else { return Vec::new() };
+    let mut below = key.to_vec();
+    below[at] -= 1;
+    below[at + 1..].fill(u8::MAX);
+    below
 }
 
 fn bounded(range: Range<'_>) -> ReadOptions {
@@ -337,6 +365,20 @@ fn io_error(path: &Path, error: &std::io::Error) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_table_that_ends_with_the_first_kept_entry_is_not_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
+        let (db, cf) = store.db(Space::Entry);
+        [[1, 255], [2, 0]].iter().for_each(|key| db.put_cf(cf, key, [7]).unwrap());
+        db.compact_range_cf(cf, None::<&[u8]>, None::<&[u8]>);
+        let stays = |to: [u8; 2]| {
+            store.reclaim(Range { space: Space::Entry, from: &[1, 0], to: &to }).unwrap();
+            store.get(Space::Entry, &[2, 0]).unwrap().is_some()
+        };
+        assert_eq!([[2, 0], [2, 1]].map(stays), [true, false]);
+    }
 
     #[test]
     fn blob_files_are_rewritten_only_while_much_of_them_is_deleted() {

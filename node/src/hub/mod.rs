@@ -489,9 +489,11 @@ impl Hub {
         let mut requests = Vec::new();
         self.workers.inbox().take(&mut requests);
         self.turn(&mut requests)?;
-        if !self.maintenance.is_flushing() {
-            self.groups.engine.flush_state()?;
+        // The store must not close while another thread uses it.
+        while self.maintenance.is_flushing() {
+            self.workers.wait(TICK, &mut requests);
+            self.turn(&mut requests)?;
         }
-        Ok(())
+        Ok(self.groups.engine.flush_state()?)
     }
 }

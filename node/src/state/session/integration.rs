@@ -61,6 +61,7 @@ impl Sessions {
             next_token: 1,
             ..Core::default()
         };
+        self.publishers.insert(id);
         let record = self.sessions.entry(id.clone()).or_insert(SessionRecord { core, ..Default::default() });
         self.totals.subscriptions -= record.subscriptions.len() as u64;
         record.subscriptions.iter().for_each(|old| changes.delete(key::subscription(id, &old.filter)));
