@@ -18,8 +18,9 @@ use crate::workload::drain::wait_until;
 
 /// Name of the measured integration, and of its Kafka topic.
 const NAME: &str = "bench";
-/// Pairs of runs in a comparison. Runs are short, so that other load on the machine affects both sides.
-const PAIRS: usize = 8;
+/// Pairs of runs in a comparison. Runs are short, so that other load on the machine affects both sides. The ratios of
+/// single pairs scatter by 15 %, so a difference of 3 % needs hundreds of them.
+const PAIRS: usize = 64;
 /// Time between two requests for the status.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -163,7 +164,7 @@ pub(super) fn measure(
 fn compare(loads: [LoadArgs; 2], rate: &str) -> io::Result<Figures> {
     let loads = loads.map(|load| LoadArgs {
         duration: load.duration / PAIRS as f64,
-        warmup: load.duration / 32.0,
+        warmup: load.duration / (4 * PAIRS) as f64,
         ..load
     });
     let mut pairs = [[0.0; 2]; PAIRS];
