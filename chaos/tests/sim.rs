@@ -15,9 +15,27 @@ const REGRESSIONS: [u64; 8] = [1265, 1911, 2782, 13020, 14424, 20125, 24395, 242
 /// finished message of QoS 2 was given to a member again (the first seven); a node that had just started used its own
 /// clock as group time (the next four); a former owner handed a session over; two connections were served; a message
 /// whose refusal was lost came after later ones; a node that did not hear of a takeover served on; the former
-/// connection of a member of a shared subscription replaced its later one.
-const REGRESSIONS_OF_SEVERAL: [u64; 16] =
-    [12, 24, 33, 48, 67, 70, 223, 4, 31, 43, 52, 6_344, 108_130_493_868_041, 20_273, 30_217, 430_713];
+/// connection of a member of a shared subscription replaced its later one; the simulation did not repeat a read after the
+/// repair of its entry.
+const REGRESSIONS_OF_SEVERAL: [u64; 17] = [
+    12,
+    24,
+    33,
+    48,
+    67,
+    70,
+    223,
+    4,
+    31,
+    43,
+    52,
+    6_344,
+    108_130_493_868_041,
+    20_273,
+    30_217,
+    430_713,
+    12_250_573,
+];
 /// Seed that once broke a promise over five nodes: a late handover of an earlier owner was taken for that of the last
 /// one.
 const REGRESSIONS_OF_FIVE: [u64; 1] = [70_147];

@@ -16,6 +16,8 @@ const WAIT_MICROS_MAX: u64 = 120_000_000;
 const WAIT_STEPS_MAX: u32 = 3_000_000;
 /// Time without a delivery after which all have arrived, in microseconds; longer than any Will Delay.
 const QUIET_MICROS: u64 = 4_000_000;
+/// Longest wait of a log reader for requests, in microseconds.
+const READER_IDLE_MICROS: u64 = 200_000;
 /// Longest step without faults, in microseconds.
 const QUIET_STEP_MICROS_MAX: u64 = 100;
 /// Longest time that passes in one step without work, in microseconds.
@@ -179,12 +181,17 @@ pub(super) fn drain(world: &mut World) {
 fn wait_until_quiet(world: &mut World, phase: &str) {
     let until = world.now() + WAIT_MICROS_MAX;
     let mut seen = (world.recorder.delivered, world.now());
+    let mut readers_at = 0;
     for _ in 0..WAIT_STEPS_MAX {
         if !world.failures.is_empty() {
             return;
         }
         step(world, QUIET_STEP_MICROS_MAX, true);
         let now = world.now();
+        if now >= readers_at {
+            readers_at = now + READER_IDLE_MICROS;
+            run_idle_readers(world);
+        }
         if world.recorder.delivered != seen.0 || !world.clients.iter().all(|client| client.is_idle()) {
             seen = (world.recorder.delivered, now);
         }
@@ -197,6 +204,16 @@ fn wait_until_quiet(world: &mut World, phase: &str) {
     }
     let unfinished = describe_unfinished(world);
     world.failures.push(format!("clients did not finish in time {phase}: {unfinished}"));
+}
+
+/// Gives a turn to the log readers without requests, as their timeout does. They repeat the reads that waited for a repair.
+fn run_idle_readers(world: &mut World) {
+    for host in 0..world.hosts.len() {
+        let one = &mut world.hosts[host];
+        if one.is_running() && one.node.as_mut().is_some_and(|node| !node.catchup_due()) {
+            world.run_catchup(host);
+        }
+    }
 }
 
 /// Names of clients that are not idle, and of nodes that do not serve.
