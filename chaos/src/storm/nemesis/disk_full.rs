@@ -30,6 +30,8 @@ pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Dura
     context.sleep(duration);
     faults.fail_writes(false)?;
     if node.is_up() {
+        // The node may still be ending after a write that failed at the last moment.
+        node.kill()?;
         node.start()?;
     }
     node.expect_exit(false);
