@@ -62,6 +62,9 @@ pub struct SimArgs {
     /// Print all events and the logs of the nodes to stderr
     #[arg(long)]
     pub trace: bool,
+    /// Let each node serve as if it had no replicas of partitions and session groups
+    #[arg(long)]
+    pub ignore_local_replicas: bool,
     /// Fault of the node's code that the checkers have to find; only in builds with debug assertions
     #[arg(long, value_parser = parse_fault)]
     pub fault: Option<Fault>,
@@ -76,6 +79,8 @@ pub struct Sim {
     pub nodes: u8,
     /// Number of steps with faults.
     pub steps: u32,
+    /// Whether each node serves as if it had no replicas of partitions and session groups.
+    pub ignore_local_replicas: bool,
     /// Fault of the node's code that the checkers have to find.
     pub fault: Option<Fault>,
 }
@@ -101,9 +106,23 @@ const RAFT_PROMISES: [&str; 4] =
 const LIVENESS: [&str; 4] = ["acked_is_delivered", "shared_loses_none", "will_once", "retained_converges"];
 
 impl Sim {
+    /// A simulation with the default number of steps, local replicas, and no fault in the code.
+    pub fn new(seed: u64, nodes: u8) -> Self {
+        Self { seed, nodes, steps: steps(nodes), ignore_local_replicas: false, fault: None }
+    }
+
+    /// Command that repeats the simulation.
+    pub fn rerun_command(self) -> String {
+        let Self { seed, nodes, steps, .. } = self;
+        let mode = if self.ignore_local_replicas { " --ignore-local-replicas" } else { "" };
+        let fault = self.fault.map_or(String::new(), |fault| format!(" --fault {}", fault.name()));
+        format!("again with: holdfast-chaos sim --seed {seed} --nodes {nodes} --steps {steps}{mode}{fault}")
+    }
+
     /// Runs the simulation and checks its history.
     pub fn run(self) -> Outcome {
-        let mut world = world::World::new(self.seed, usize::from(self.nodes), self.fault);
+        let mut world =
+            world::World::new(self.seed, usize::from(self.nodes), self.fault, self.ignore_local_replicas);
         type Phase = fn(&mut world::World, &Sim);
         let (connect_clients, run_storm, drain): (Phase, Phase, fn(&mut world::World)) = match self.nodes {
             1 => (one_node::connect_clients, one_node::run_storm, one_node::drain),
@@ -187,7 +206,8 @@ impl SimArgs {
         let nodes = self.nodes;
         let steps = self.steps.unwrap_or_else(|| steps(nodes));
         let at = Arc::clone(&current);
-        let fault = self.fault;
+        let (fault, ignore_local_replicas) = (self.fault, self.ignore_local_replicas);
+        let sim = move |seed| Sim { seed, nodes, steps, ignore_local_replicas, fault };
         if fault.is_some() && !cfg!(debug_assertions) {
             return Err(io::Error::other("--fault needs a build with debug assertions"));
         }
@@ -199,20 +219,19 @@ impl SimArgs {
         // A panic of a node may end the process, so the command that repeats this seed is printed first.
         std::panic::set_hook(Box::new(move |panic| {
             let seed = at.load(Ordering::Relaxed);
-            let _ = writeln!(io::stderr(), "{}", rerun_command(seed, nodes, steps));
+            let _ = writeln!(io::stderr(), "{}", sim(seed).rerun_command());
             default_hook(panic);
         }));
         for seed in self.seed..self.seed.saturating_add(self.seeds) {
             current.store(seed, Ordering::Relaxed);
-            let outcome = Sim { seed, nodes, steps, fault }.run();
+            let outcome = sim(seed).run();
             writeln!(out, "{}", outcome.summary)?;
             outcome
                 .fault_counts
                 .iter()
                 .for_each(|(fault, times)| *fault_counts.entry(fault).or_default() += times);
             if !outcome.violations.is_empty() {
-                let fault = fault.map_or(String::new(), |fault| format!(" --fault {}", fault.name()));
-                writeln!(out, "{}{fault}", rerun_command(seed, nodes, steps))?;
+                writeln!(out, "{}", sim(seed).rerun_command())?;
                 for violation in &outcome.violations {
                     writeln!(out, "{violation}")?;
                 }
@@ -238,11 +257,6 @@ fn parse_fault(name: &str) -> Result<Fault, String> {
 /// Default number of steps with faults.
 pub fn steps(nodes: u8) -> u32 {
     if nodes == 1 { 2_000 } else { 10_000 }
-}
-
-/// Command that repeats a simulation.
-pub fn rerun_command(seed: u64, nodes: u8, steps: u32) -> String {
-    format!("again with: holdfast-chaos sim --seed {seed} --nodes {nodes} --steps {steps}")
 }
 
 /// FNV-1a hash of all events.

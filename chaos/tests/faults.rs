@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use holdfast_chaos::check::PROMISES;
-use holdfast_chaos::sim::{Sim, steps};
+use holdfast_chaos::sim::Sim;
 use holdfast_node::config::Fault;
 
 /// Fault, broken promise, number of nodes.
-const FAULTS: [(Fault, &str, u8); 23] = [
+const FAULTS: &[(Fault, &str, u8)] = &[
     (Fault::AckBeforeSync, "acked_is_delivered", 1),
     (Fault::ForgetCursor, "acked_is_delivered", 3),
     (Fault::ForgetTokens, "qos2_once", 3),
@@ -36,15 +36,18 @@ const FAULTS: [(Fault, &str, u8); 23] = [
     (Fault::AppendBlindly, "log_matching", 3),
     (Fault::SkipApply, "state_machine_safety", 3),
 ];
+/// Faults in code that runs only without a local replica.
+const WITHOUT_REPLICAS: &[Fault] = &[];
 /// Simulations of each fault, at most.
 const SEEDS_MAX: u64 = 200;
 
 #[test]
 fn each_fault_is_found_by_the_checker_of_the_promise_that_it_breaks() {
     let mut missed = Vec::new();
-    for (fault, promise, nodes) in FAULTS {
+    for &(fault, promise, nodes) in FAULTS {
         let found = |seed: &u64| {
-            let sim = Sim { seed: *seed, nodes, steps: steps(nodes), fault: Some(fault) };
+            let ignore_local_replicas = WITHOUT_REPLICAS.contains(&fault);
+            let sim = Sim { fault: Some(fault), ignore_local_replicas, ..Sim::new(*seed, nodes) };
             sim.run().broken.contains(promise)
         };
         match (1..=SEEDS_MAX).find(found) {

@@ -4,7 +4,7 @@
 //! All seeds are fixed, so a new failure is caused by a change of the code. `SIM_SEED` is the first seed of the two
 //! blocks of further seeds, and `SIM_SEEDS` the length of each. `./just test-long` chooses a new first seed.
 
-use holdfast_chaos::sim::{Outcome, Sim, rerun_command, steps};
+use holdfast_chaos::sim::{Outcome, Sim, steps};
 use holdfast_node::config::Fault;
 
 /// Seeds that once broke a promise: the next owner acted on a session before the handover of the last one was
@@ -45,7 +45,7 @@ const FAULT_SEEDS_MAX: u64 = 60;
 const FAULT_SEEDS_MAX_OF_SEVERAL: u64 = 40;
 
 fn run(seed: u64, steps: u32) -> Outcome {
-    Sim { seed, nodes: 1, steps, fault: None }.run()
+    Sim { steps, ..Sim::new(seed, 1) }.run()
 }
 
 #[track_caller]
@@ -55,14 +55,11 @@ fn keeps_promises(seed: u64, steps: u32) {
 
 #[track_caller]
 fn keeps_promises_of(nodes: u8, seed: u64, steps: u32) {
-    let outcome = Sim { seed, nodes, steps, fault: None }.run();
-    let command = rerun_command(seed, nodes, steps);
-    assert!(
-        outcome.violations.is_empty(),
-        "{command}\n{}\n{}",
-        outcome.summary,
-        outcome.violations.join("\n")
-    );
+    for ignore_local_replicas in [false, true] {
+        let sim = Sim { steps, ignore_local_replicas, ..Sim::new(seed, nodes) };
+        let Outcome { summary, violations, .. } = sim.run();
+        assert!(violations.is_empty(), "{}\n{summary}\n{}", sim.rerun_command(), violations.join("\n"));
+    }
 }
 
 #[test]
@@ -89,7 +86,7 @@ fn several_simulated_nodes_keep_every_promise() {
 
 #[test]
 fn the_same_seed_gives_the_same_history_of_several_nodes() {
-    let run = |seed| Sim { seed, nodes: 3, steps: 5_000, fault: None }.run();
+    let run = |seed| Sim { steps: 5_000, ignore_local_replicas: seed == 2, ..Sim::new(seed, 3) }.run();
     for seed in [1, 2] {
         let (first, second) = (run(seed), run(seed));
         assert_eq!(first.summary, second.summary);
@@ -101,7 +98,7 @@ fn the_same_seed_gives_the_same_history_of_several_nodes() {
 fn simulations_of_several_nodes_reveal_acknowledgements_before_the_sync() {
     let violated = |seed: &u64| {
         let fault = Some(Fault::AckBeforeSync);
-        !Sim { seed: *seed, nodes: 3, steps: 10_000, fault }.run().violations.is_empty()
+        !Sim { fault, ..Sim::new(*seed, 3) }.run().violations.is_empty()
     };
     assert!(
         (1..=FAULT_SEEDS_MAX_OF_SEVERAL).any(|seed| violated(&seed)),
@@ -129,7 +126,7 @@ fn further_seeds(count: u64) -> std::ops::Range<u64> {
 fn simulations_of_several_nodes_inject_every_kind_of_fault() {
     let mut fault_counts = std::collections::BTreeMap::new();
     for seed in 101..=140 {
-        let outcome = Sim { seed, nodes: 3, steps: steps(3), fault: None }.run();
+        let outcome = Sim::new(seed, 3).run();
         outcome
             .fault_counts
             .into_iter()
@@ -177,7 +174,7 @@ fn simulations_of_one_node_inject_every_kind_of_fault() {
 #[test]
 fn simulations_of_one_node_reveal_acknowledgements_before_the_sync() {
     let violated = |seed: &u64| {
-        let outcome = Sim { seed: *seed, nodes: 1, steps: 2_000, fault: Some(Fault::AckBeforeSync) }.run();
+        let outcome = Sim { fault: Some(Fault::AckBeforeSync), ..Sim::new(*seed, 1) }.run();
         !outcome.violations.is_empty()
     };
     let caught = (1..=FAULT_SEEDS_MAX).find(violated);

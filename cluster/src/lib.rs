@@ -12,5 +12,5 @@ mod identity;
 
 pub use identity::{ClusterRecord, FORMAT, Identity, IdentityError, Member};
 pub use placement::Placement;
-pub use propose::Proposals;
+pub use propose::{PendingProposal, Proposals};
 pub use start_counter::next_start_number;

@@ -29,18 +29,22 @@ struct GroupQueue<T> {
     next: Sequence,
     /// Position of the first proposal to send next. Later ones were not sent, or the leader may have lost them.
     next_unsent: usize,
-    pending: VecDeque<Pending<T>>,
+    pending: VecDeque<PendingProposal<T>>,
     /// Earliest time of the next send.
     paused_until: Duration,
     /// Time of the last send or commit.
     progress_at: Duration,
 }
 
+/// A proposal that waits for its commit.
 #[derive(Debug)]
-struct Pending<T> {
-    sequence: Sequence,
-    body: Body,
-    tag: T,
+pub struct PendingProposal<T> {
+    /// Its number among the proposals of this boot for its group.
+    pub sequence: Sequence,
+    /// Content of the entry.
+    pub body: Body,
+    /// Value of the proposer.
+    pub tag: T,
 }
 
 impl<T> Proposals<T> {
@@ -60,7 +64,7 @@ impl<T> Proposals<T> {
         });
         let sequence = queue.next;
         queue.next = sequence.next();
-        queue.pending.push_back(Pending { sequence, body, tag });
+        queue.pending.push_back(PendingProposal { sequence, body, tag });
     }
 
     /// Sends the queued proposals to the leaders. `send` forwards one or returns the leader's refusal. Proposals
@@ -144,12 +148,29 @@ impl<T> Proposals<T> {
         if !self.belong_to(proposer.node, proposer.boot) {
             return None;
         }
-        let queue = self.queues.get_mut(&entry.entry().group)?;
-        let first = queue.pending.pop_front()?;
+        let first = self.take_committed(entry.entry().group, proposer.sequence, now)?;
         assert_eq!(first.sequence, proposer.sequence, "entries of one proposer are committed in order");
+        Some(first.tag)
+    }
+
+    /// Removes the oldest proposal of `group`, unless it comes after `through`, the last one known to be committed.
+    pub fn take_committed(
+        &mut self,
+        group: GroupId,
+        through: Sequence,
+        now: Duration,
+    ) -> Option<PendingProposal<T>> {
+        let queue = self.queues.get_mut(&group)?;
+        let first = queue.pending.pop_front_if(|first| first.sequence <= through)?;
         queue.next_unsent = queue.next_unsent.saturating_sub(1);
         queue.progress_at = now;
-        Some(first.tag)
+        Some(first)
+    }
+
+    /// Sequence of the last proposal of `group` that is no longer pending; 0 if there is none.
+    pub fn completed(&self, group: GroupId) -> Sequence {
+        let completed = |queue: &GroupQueue<T>| queue.next.get() - 1 - queue.pending.len() as u64;
+        Sequence::new(self.queues.get(&group).map_or(0, completed))
     }
 
     /// Tag of the newest pending proposal of `group`, for work that has to wait until it is committed.

@@ -22,7 +22,7 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// Key by which repeats of this proposal are detected.
+    /// Node, boot and sequence of the proposal.
     pub fn proposer(&self) -> Proposer {
         Proposer { node: self.node, boot: self.boot, sequence: self.seq }
     }

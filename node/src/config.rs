@@ -109,6 +109,8 @@ pub struct Config {
     pub fault: Option<Fault>,
     /// Simulated differences to other nodes; only in builds with debug assertions.
     pub pretence: Pretence,
+    /// Test mode: the node serves as if it had a replica of the meta group only.
+    pub ignore_local_replicas: bool,
     /// Value and source of each setting, for the admin API.
     pub settings: Vec<Setting>,
     /// Warnings for the log at start.

@@ -7,13 +7,15 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use holdfast_log::GroupId;
+
 use crate::access::{Policy, Secrets};
 use crate::client_log::ClientLog;
 use crate::demand::SharedDemand;
 use crate::limits::SharedLimits;
 use crate::logins::Logins;
 use crate::metrics::NodeTotals;
-use crate::routing::{Partition, Routing};
+use crate::routing::{META, Partition, Routing};
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
 const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -61,6 +63,7 @@ impl LeaderView {
 #[derive(Debug)]
 pub struct SharedState {
     single_node: bool,
+    ignore_local_replicas: bool,
     /// Whether another node may have subscriptions for QoS 0 messages.
     remote_interest: AtomicBool,
     leads: Box<[AtomicU64]>,
@@ -98,6 +101,7 @@ impl SharedState {
     pub fn new(route: Routing, workers: usize, single_node: bool) -> Self {
         Self {
             single_node,
+            ignore_local_replicas: false,
             remote_interest: AtomicBool::new(false),
             leads: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
             terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
@@ -112,6 +116,17 @@ impl SharedState {
             limits: SharedLimits::default(),
             demand: SharedDemand::default(),
         }
+    }
+
+    /// Sets the test mode in which the node serves as if it had a replica of the meta group only.
+    #[must_use]
+    pub fn ignoring_local_replicas(self, ignore_local_replicas: bool) -> Self {
+        Self { ignore_local_replicas, ..self }
+    }
+
+    /// Whether this node may serve clients and operators from its own replica of `group`. Otherwise it asks another node.
+    pub fn is_local(&self, group: GroupId) -> bool {
+        !self.ignore_local_replicas || group == META
     }
 
     /// Users and rules. `None`: none are configured, so every client may do everything. Read once per CONNECT, not per

@@ -79,6 +79,7 @@ impl Bench {
             fsync: "always".to_owned(),
             level: LEVEL,
             fault: None,
+            ignore_local_replicas: false,
             advertised: String::new(),
             members: Vec::new(),
             joined: false,

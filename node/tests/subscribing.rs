@@ -196,6 +196,7 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
         fsync: "always".to_owned(),
         level: LEVEL,
         fault: None,
+        ignore_local_replicas: false,
         advertised: String::new(),
         members: Vec::new(),
         joined: false,

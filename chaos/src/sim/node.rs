@@ -124,6 +124,7 @@ impl Node {
             fsync: "always".to_owned(),
             level: LEVEL,
             fault: config.fault,
+            ignore_local_replicas: config.ignore_local_replicas,
             advertised: String::new(),
             members: config.members.clone(),
             joined: false,

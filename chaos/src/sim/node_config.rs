@@ -22,13 +22,14 @@ pub(super) struct NodeConfig {
     pub(super) settings: Arc<Settings>,
     pub(super) workers: u32,
     pub(super) fault: Option<Fault>,
+    pub(super) ignore_local_replicas: bool,
     /// Members of the cluster; empty for a single node.
     pub(super) members: Vec<Member>,
     pub(super) lease: Duration,
 }
 
 impl NodeConfig {
-    pub(super) fn draw(seed: &mut Seed, fault: Option<Fault>) -> NodeConfig {
+    pub(super) fn draw(seed: &mut Seed, fault: Option<Fault>, ignore_local_replicas: bool) -> NodeConfig {
         // The key comes from a copy of the seed's stream, so that it changes no other draw.
         let mut key_seed = seed.clone();
         let mut key = [0; 32];
@@ -84,7 +85,18 @@ impl NodeConfig {
         let workers = 1 + seed.below(3) as u32;
         let (members, lease) = (Vec::new(), Duration::from_secs(6));
         let (key, settings) = (ClusterKey::new(key), Arc::new(settings));
-        NodeConfig { identity, key, log, limits, settings, workers, fault, members, lease }
+        NodeConfig {
+            identity,
+            key,
+            log,
+            limits,
+            settings,
+            workers,
+            fault,
+            ignore_local_replicas,
+            members,
+            lease,
+        }
     }
 
     /// Settings of each node of a cluster.

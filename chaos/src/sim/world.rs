@@ -66,9 +66,9 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, nodes: usize, fault: Option<Fault>) -> World {
+    pub(super) fn new(seed: u64, nodes: usize, fault: Option<Fault>, ignore_local_replicas: bool) -> World {
         let mut seed = Seed::new(seed);
-        let config = NodeConfig::draw(&mut seed, fault);
+        let config = NodeConfig::draw(&mut seed, fault, ignore_local_replicas);
         let time = Arc::new(Time::default());
         let mut history = scenario::facts(nodes);
         let may_be_full = seed.below(2) == 0;

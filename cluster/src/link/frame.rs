@@ -26,6 +26,8 @@ pub enum Frame {
     Raft(Vec<Bytes>),
     /// Asks the leader of a group to append a proposal.
     Propose(Proposal),
+    /// As [`Frame::Propose`], from a node without a replica: the leader has to report the commit.
+    ProposeForResult(Proposal),
     /// Answer of the leader to [`Frame::Propose`].
     Proposed(Proposed),
     /// Asks the leader of a group for its commit index, for a linearizable read.

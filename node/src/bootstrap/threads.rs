@@ -114,6 +114,7 @@ impl NodeChannels {
             fsync: fsync_name(config.storage.fsync).to_owned(),
             level: config.pretence.level.unwrap_or(LEVEL),
             fault: config.fault,
+            ignore_local_replicas: config.ignore_local_replicas,
             advertised,
             members,
             joined,

@@ -61,6 +61,7 @@ pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         metrics: layers.switch("metrics.enabled")?,
         fault,
         pretence,
+        ignore_local_replicas: ignores_local_replicas(sources, mistakes),
         settings: description::settings(layers),
         warnings: layers.warnings.iter().cloned().chain(access::warning(layers)).collect(),
     })
@@ -195,6 +196,15 @@ fn check_retention(layers: &Layers, mistakes: &mut Mistakes) {
         let text = format!("{connect} bytes is more than mqtt.packet_bytes_max ({packet})");
         mistakes.add(layers.origin("mqtt.connect_bytes_max"), "mqtt.connect_bytes_max", text);
     }
+}
+
+fn ignores_local_replicas(sources: &Sources, mistakes: &mut Mistakes) -> bool {
+    let given = sources.environment.iter().find(|(name, _)| name == "HOLDFAST_IGNORE_LOCAL_REPLICAS");
+    let Some((name, text)) = given else { return false };
+    if text != "0" && text != "1" {
+        mistakes.add(Origin::Environment(name.clone()), "", format!("`{text}` is neither 0 nor 1"));
+    }
+    text == "1"
 }
 
 fn fault(sources: &Sources, mistakes: &mut Mistakes) -> (Option<Fault>, Pretence) {

@@ -10,7 +10,8 @@ use super::mistake::{Mistakes, Origin};
 use super::value::{self, Kind, Value};
 
 /// Variables of this program in the environment that are no settings.
-const OTHER_NAMES: [&str; 4] = ["HOLDFAST_LOG", "HOLDFAST_CONFIG", "HOLDFAST_FAULT", "HOLDFAST_TOKEN"];
+const OTHER_NAMES: [&str; 5] =
+    ["HOLDFAST_LOG", "HOLDFAST_IGNORE_LOCAL_REPLICAS", "HOLDFAST_CONFIG", "HOLDFAST_FAULT", "HOLDFAST_TOKEN"];
 
 /// Effective value of each setting, and its origin. Settings with an invalid value are missing.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use crate::state::meta::{ExpireBoot, Meta};
 /// The leases of all nodes, and the boots that were closed.
 #[derive(Debug, Default)]
 pub(super) struct ClusterLeases {
-    /// The open boot of each node, and the time at which its last renewal was applied here.
+    /// The open boot of each node, and the time at which this node has last granted or renewed its lease.
     renewals: BTreeMap<u64, (u64, Duration)>,
     /// Node and boot of the leases whose end this node has proposed.
     expiring: BTreeSet<(u64, u64)>,
@@ -29,9 +29,24 @@ impl ClusterLeases {
         self.renewals.keys().copied().map(NodeId::new)
     }
 
-    /// The lease of a boot was granted or renewed.
-    pub(super) fn renewed(&mut self, node: u64, boot: u64, now: Duration) {
+    /// The lease of a boot was granted.
+    pub(super) fn granted(&mut self, node: u64, boot: u64, now: Duration) {
         self.renewals.insert(node, (boot, now));
+    }
+
+    /// Renews a lease at the leader of the meta group. Returns `false` if the boot is closed or about to be closed.
+    pub(super) fn renew(&mut self, node: u64, boot: u64, now: Duration) -> bool {
+        let is_open = self.renewals.get(&node).is_some_and(|(open, _)| *open == boot)
+            && !self.expiring.contains(&(node, boot));
+        if is_open {
+            self.renewals.insert(node, (boot, now));
+        }
+        is_open
+    }
+
+    /// Lets [`ClusterLeases::take_expired`] return each lease again.
+    pub(super) fn forget_expiring(&mut self) {
+        self.expiring.clear();
     }
 
     /// Restarts all leases. A new leader of the meta group calls it, because it does not know their last renewals.

@@ -22,7 +22,7 @@ use crate::channel::{Event, MembersRequest, ReplyTo, ShareMessageKind};
 use crate::message::fenced_ordinals;
 use crate::routing::{Cover, META, Partition};
 use crate::state::access::{AccessOp, AccessOutcome};
-use crate::state::meta::{MetaKind, MetaOutcome, Renew};
+use crate::state::meta::{MetaKind, MetaOutcome};
 use crate::state::session::Outcome;
 use crate::state::session::op::{Kind, OutboxDone, SubscriptionOutcome};
 use holdfast_cluster::placement::MemberState;
@@ -36,7 +36,8 @@ impl Hub {
         let (applied, changes) = self.groups.machines.apply(committed)?;
         self.groups.engine.persist(group, index, changes)?;
         let now = self.clock.now();
-        let (tag, settled_after) = match &mut self.serving {
+        self.peers.results.applied(group, entry.proposer);
+        let (tag, settled_after) = match self.serving.as_mut().filter(|_| !self.groups.needs_results(group)) {
             Some(serving) => serving.proposals.committed(committed, now),
             None => (None, Vec::new()),
         };
@@ -59,12 +60,8 @@ impl Hub {
                     if let Some(OnCommit::Ops(tags)) = tag { tags } else { Vec::new() }.into_iter();
                 for (op, outcome) in outcomes {
                     self.observe_committed_op(&op, &outcome);
-                    match (tags.next(), outcome) {
-                        (Some(OnApplied::Access(reply)), Outcome::Access(outcome)) => {
-                            self.access_changed((group, index), outcome, reply);
-                        }
-                        (Some(tag), outcome) => self.op_applied(&op, outcome, tag),
-                        (None, _) => {}
+                    if let Some(tag) = tags.next() {
+                        self.op_applied((group, index), &op, outcome, tag);
                     }
                 }
                 self.start_outbox(group);
@@ -102,7 +99,9 @@ impl Hub {
                 self.update_peers();
             }
             tracing::info!(%group, "installed a snapshot");
-            self.stop_serving("a snapshot replaced its state");
+            if !self.groups.needs_results(group) {
+                self.stop_serving("a snapshot replaced its state");
+            }
         }
         Ok(())
     }
@@ -185,7 +184,8 @@ impl Hub {
         }
     }
 
-    fn command_applied(&mut self, group: GroupId, tag: Option<OnCommit>) {
+    /// Handles a committed command for a partition that this node proposed.
+    pub(super) fn command_applied(&mut self, group: GroupId, tag: Option<OnCommit>) {
         match (tag, Partition::of_group(group)) {
             (Some(OnCommit::Outbox(group, numbers)), _) => {
                 for number in numbers {
@@ -223,7 +223,7 @@ impl Hub {
     }
 
     /// Handles a session operation that this node proposed.
-    fn op_applied(&mut self, op: &Kind, outcome: Outcome, tag: OnApplied) {
+    pub(super) fn op_applied(&mut self, at: (GroupId, Index), op: &Kind, outcome: Outcome, tag: OnApplied) {
         match (tag, outcome) {
             (OnApplied::Attach { from, waited }, Outcome::Attached(attached)) => {
                 self.connect_committed(from, attached, waited);
@@ -234,6 +234,7 @@ impl Hub {
             }
             (OnApplied::HandedOver, _) => self.window_taken_over(op),
             (OnApplied::Detach, Outcome::Stale) => self.detached_during_takeover(op),
+            (OnApplied::Access(reply), Outcome::Access(outcome)) => self.access_changed(at, outcome, reply),
             (OnApplied::Reply(to), outcome) => self.workers.reply(to, Ok(outcome)),
             (OnApplied::ShareFlush { worker, tag }, _) => {
                 // The window of an earlier term is ignored, and so is one for which the worker does not wait.
@@ -279,7 +280,7 @@ impl Hub {
                 }
             }
             MetaOutcome::Granted { node, nonce, boot } => {
-                self.lease.cluster.renewed(node, boot, now);
+                self.lease.cluster.granted(node, boot, now);
                 self.update_peers();
                 if node == own && self.lease.granted(&nonce) {
                     self.serving = Some(Serving::new(boot, self.lease.length(), &self.groups));
@@ -301,12 +302,6 @@ impl Hub {
                     self.change_access(op, answer);
                 }
             }
-            MetaOutcome::Renewed(Renew { node, boot }) => self.lease.cluster.renewed(node, boot, now),
-            MetaOutcome::LeaseEnded(Renew { node, boot }) => {
-                if node == own && self.boot() == Some(boot) {
-                    self.stop_serving("its lease has ended for the others");
-                }
-            }
             MetaOutcome::BootClosed(expired) => {
                 let (node, boot) = (expired.node, expired.boot);
                 self.lease.cluster.remove(node, boot);
@@ -325,11 +320,9 @@ impl Hub {
                 self.close_boots_in_led_groups();
             }
         }
-        match tag {
-            Some(OnCommit::Renew(sent)) => self.lease.renewed(sent),
+        if let Some(OnCommit::NodeAction(reply)) = tag {
             // The receiver may have given up.
-            Some(OnCommit::NodeAction(reply)) => drop(reply.send(Ok(()))),
-            _ => {}
+            let _ = reply.send(Ok(()));
         }
     }
 
@@ -356,7 +349,7 @@ impl Hub {
 
     /// Closes the boots that the meta group has closed in all groups that this node leads.
     fn close_boots_in_led_groups(&mut self) {
-        for group in self.groups.leaders.led_by(self.groups.node) {
+        for group in self.groups.route.all_groups() {
             self.close_boots_in_group(group);
         }
     }
@@ -422,21 +415,21 @@ impl Hub {
         }
     }
 
-    /// Handles a change of leadership: pending proposals are sent to the new leader, and a new leader starts its
-    /// duties.
+    /// Handles the new role of a replica of this node: a new leader starts its duties.
     pub(super) fn role_changed(&mut self, group: GroupId, role: Role) {
         let now = self.clock.monotonic();
         let change = self.groups.role_changed(group, role, now);
         if change.other_leader {
             self.peers.traffic.leader_changed(group_kind(group));
         }
-        if let Some(serving) = &mut self.serving {
-            if !role.leads && serving.dispatchers.stop(group) {
+        if !role.leads {
+            self.peers.results.stop(group);
+            if self.serving.as_mut().is_some_and(|serving| serving.dispatchers.stop(group)) {
                 self.workers.send_to_all(|| Event::DispatcherTerm(group, 0));
             }
-            if change.has_leader {
-                serving.proposals.resend(group);
-            }
+        }
+        if self.groups.is_local(group) {
+            self.leader_changed(group);
         }
         if change.elected {
             tracing::debug!(%group, term = %role.term, "this node leads a group");
@@ -448,6 +441,17 @@ impl Hub {
                 self.peers.send_status_soon();
             }
             self.start_leader_duties(group);
+        }
+    }
+
+    /// Handles a change in the leader table: open proposals and queries are sent to the new leader.
+    pub(super) fn leader_changed(&mut self, group: GroupId) {
+        if self.groups.leaders.leader(group).is_none() {
+            return;
+        }
+        self.peers.queries.sent.resend(group);
+        if let Some(serving) = &mut self.serving {
+            serving.proposals.resend(group);
         }
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use holdfast_log::{
-    Change, Effects, Engine, GroupId, GroupStatus, LostEntry, NodeId, Proposal, Reader, Refusal, ReplicaId,
-    Role, Standing,
+    Change, Effects, Engine, GroupId, GroupStatus, Index, LostEntry, NodeId, Proposal, Reader, Refusal,
+    ReplicaId, Role, Standing,
 };
 
 use super::error::HubError;
@@ -41,8 +41,6 @@ pub(super) struct Groups {
 /// Change of the leader of a group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LeaderChange {
-    /// The node of the leader is known.
-    pub(super) has_leader: bool,
     /// The leader is another one than before, or has become known or unknown.
     pub(super) other_leader: bool,
     /// This node has become the leader, or leads in a new term.
@@ -80,6 +78,23 @@ impl Groups {
     /// Whether this node leads `group` and accepts proposals for it.
     pub(super) fn leads(&self, group: GroupId) -> bool {
         self.leaders.leads(group)
+    }
+
+    /// Whether this node may serve clients and operators from its own replica of `group`. Otherwise it asks the leader.
+    pub(super) fn is_local(&self, group: GroupId) -> bool {
+        self.leaders.shared().is_local(group)
+    }
+
+    /// Whether proposals for `group` are completed by results of its leader.
+    pub(super) fn needs_results(&self, group: GroupId) -> bool {
+        // A takeover still reads its outcome and its fences from the entries of this node's replicas.
+        const TAKEOVER_READS_ENTRIES: bool = true;
+        !TAKEOVER_READS_ENTRIES && !self.is_local(group)
+    }
+
+    /// Index up to which this node has applied `group`; 0 without a replica.
+    pub(super) fn applied(&self, group: GroupId) -> Index {
+        self.engine.status(group).map_or(Index::new(0), |status| status.applied)
     }
 
     /// Whether `group` is a session group of this cluster.
@@ -139,13 +154,13 @@ impl Groups {
     ) -> LeaderChange {
         let led = self.leaders.leads_in(group);
         let leader = role.leader.and_then(|replica| self.node_of(group, replica));
-        let other_leader = leader != self.leaders.leader(group);
+        let other_leader = role.leader != self.leaders.leading_replica(group);
         self.leaders.set(group, role, leader, now);
         let leads = role.leads.then_some(role.term);
         if led != leads {
             self.machines.forget_pending(group);
         }
-        LeaderChange { has_leader: leader.is_some(), other_leader, elected: role.leads && led != leads }
+        LeaderChange { other_leader, elected: role.leads && led != leads }
     }
 
     /// Groups whose leader became known by its replica only, and whose node is known by now.

@@ -1,5 +1,8 @@
 //! Leaders of the groups: which node leads which group, and on which node each should be led.
 //!
+//! The leader table has a row for each group. The row of a local group follows this node's replica; any other row follows
+//! the announcements of the leaders, of which the highest term counts.
+//!
 //! Every group has a preferred leader, so that load is spread. A node that stops, drains or lacks disk space leads
 //! nothing if others can.
 
@@ -22,13 +25,30 @@ const BALANCE_INTERVAL: Duration = Duration::from_secs(1);
 const STAY_MIN: Duration = Duration::from_secs(3);
 /// Entries that a replica may lack to take over without a pause that clients notice.
 const BEHIND_MAX: u64 = 1_000;
+/// Age of the last status at which a node counts as absent.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// Changes of leaders that are kept.
 const CHANGES_MAX: usize = 1_000;
+
+/// The groups that a node leads and accepts proposals for.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Announcement {
+    /// Term by number of the group.
+    #[prost(btree_map = "uint32, uint64", tag = "1")]
+    terms: BTreeMap<u32, u64>,
+}
 
 /// The leaders of all groups, as far as this node knows.
 #[derive(Debug)]
 pub(super) struct Leaders {
+    /// The leader table.
     groups: BTreeMap<GroupId, GroupLeader>,
+    /// Role of each replica of this node, and the time of its last change.
+    roles: BTreeMap<GroupId, (Role, Duration)>,
+    /// Whether the groups that this node leads have changed since its last announcement.
+    unannounced: bool,
+    /// Time of the last announcement of each other node that leads a group.
+    announced_at: BTreeMap<NodeId, Duration>,
     shared: Arc<SharedState>,
     node: NodeId,
     balanced_at: Duration,
@@ -40,10 +60,9 @@ pub(super) struct Leaders {
 
 #[derive(Debug)]
 struct GroupLeader {
-    role: Role,
+    term: Term,
     leader: Option<NodeId>,
-    since: Duration,
-    /// The last known leader before `since`, and the time until which it was known.
+    /// The last known leader before this one, and the time until which it was known.
     previous: Option<(NodeId, Duration)>,
 }
 
@@ -61,8 +80,18 @@ pub(super) struct BalanceView<'a> {
 impl Leaders {
     /// Starts without known leaders. Changes are published in `shared`.
     pub(super) fn new(node: NodeId, shared: Arc<SharedState>) -> Self {
-        let (groups, unresolved) = (BTreeMap::new(), BTreeSet::new());
-        Self { groups, shared, node, balanced_at: Duration::ZERO, unresolved, changes: VecDeque::new() }
+        let (groups, roles, announced_at, unresolved) = Default::default();
+        Self {
+            groups,
+            roles,
+            unannounced: false,
+            announced_at,
+            shared,
+            node,
+            balanced_at: Duration::ZERO,
+            unresolved,
+            changes: VecDeque::new(),
+        }
     }
 
     /// Shared values of the threads of this node.
@@ -83,7 +112,7 @@ impl Leaders {
     /// The leader of `group` in the form that workers use.
     pub(super) fn lead(&self, group: GroupId) -> LeaderView {
         self.groups.get(&group).map_or(LeaderView::default(), |known| {
-            let term = known.role.term.get();
+            let term = known.term.get();
             match known.leader {
                 Some(leader) if leader == self.node => LeaderView::local(term),
                 Some(_) => LeaderView::remote(term),
@@ -94,12 +123,12 @@ impl Leaders {
 
     /// Whether this node leads `group` and accepts proposals for it.
     pub(super) fn leads(&self, group: GroupId) -> bool {
-        self.groups.get(&group).is_some_and(|known| known.role.leads)
+        self.leads_in(group).is_some()
     }
 
     /// The term in which this node leads `group` and accepts proposals for it.
     pub(super) fn leads_in(&self, group: GroupId) -> Option<Term> {
-        self.groups.get(&group).filter(|known| known.role.leads).map(|known| known.role.term)
+        self.roles.get(&group).filter(|(role, _)| role.leads).map(|(role, _)| role.term)
     }
 
     /// Groups whose leader is `node`.
@@ -108,19 +137,79 @@ impl Leaders {
         led.map(|(group, _)| *group).collect()
     }
 
+    /// The replica that leads `group` according to this node's replica.
+    pub(super) fn leading_replica(&self, group: GroupId) -> Option<ReplicaId> {
+        self.roles.get(&group)?.0.leader
+    }
+
     /// Whether `node` leads a partition.
     pub(super) fn leads_partition(&self, node: NodeId) -> bool {
         let mut groups = self.groups.iter();
         groups.any(|(group, known)| known.leader == Some(node) && Partition::of_group(*group).is_some())
     }
 
-    /// Sets the leader of `group`. `leader` is `None` if the node of the leading replica is unknown.
+    /// Sets the role of this node's replica of `group`. `leader` is `None` if the node of the leading replica is unknown.
     pub(super) fn set(&mut self, group: GroupId, role: Role, leader: Option<NodeId>, now: Duration) {
         if leader.is_none() && role.leader.is_some() {
             self.unresolved.insert(group);
         } else {
             self.unresolved.remove(&group);
         }
+        self.unannounced |= self.leads_in(group) != role.leads.then_some(role.term);
+        self.roles.insert(group, (role, now));
+        if self.shared.is_local(group) {
+            self.set_row(group, role.term, leader, now);
+        }
+    }
+
+    /// The groups that this node leads.
+    pub(super) fn announcement(&self) -> Announcement {
+        let led = self.roles.iter().filter(|(_, (role, _))| role.leads);
+        Announcement { terms: led.map(|(group, (role, _))| (group.get(), role.term.get())).collect() }
+    }
+
+    /// The groups that this node leads, if they have changed since the last call.
+    pub(super) fn take_changed_announcement(&mut self) -> Option<Announcement> {
+        std::mem::take(&mut self.unannounced).then(|| self.announcement())
+    }
+
+    /// Notes which groups a node leads. Returns the groups whose row has changed.
+    pub(super) fn announced(
+        &mut self,
+        from: NodeId,
+        announcement: &Announcement,
+        route: Routing,
+        now: Duration,
+    ) -> Vec<GroupId> {
+        if from != self.node && !announcement.terms.is_empty() {
+            self.announced_at.insert(from, now);
+        }
+        let mut changed = Vec::new();
+        for group in route.all_groups() {
+            if self.shared.is_local(group) {
+                continue;
+            }
+            let (known, leader) =
+                self.groups.get(&group).map_or((Term::new(0), None), |row| (row.term, row.leader));
+            match announcement.terms.get(&group.get()).copied().map(Term::new) {
+                Some(term) if term > known || term == known && leader.is_none() => {
+                    self.set_row(group, term, Some(from), now)
+                }
+                None if leader == Some(from) => self.set_row(group, known, None, now),
+                _ => continue,
+            }
+            changed.push(group);
+        }
+        changed
+    }
+
+    /// Nodes that have announced groups, and are not connected or silent now. Each is returned once.
+    pub(super) fn take_absent(&mut self, now: Duration, is_up: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let absent = self.announced_at.extract_if(.., |node, at| !is_up(*node) || now >= *at + SILENCE_MAX);
+        absent.map(|(node, _)| node).collect()
+    }
+
+    fn set_row(&mut self, group: GroupId, term: Term, leader: Option<NodeId>, now: Duration) {
         let previous =
             self.groups.get(&group).and_then(|old| old.leader.map(|node| (node, now)).or(old.previous));
         if let (Some(partition), Some(leader), Some((previous, lost))) =
@@ -130,24 +219,24 @@ impl Leaders {
             self.changes.truncate(CHANGES_MAX - 1);
             self.changes.push_front(LeaderChange {
                 partition: partition.get(),
-                term: role.term.get(),
+                term: term.get(),
                 previous: previous.get(),
                 leader: leader.get(),
                 from: millis(lost),
                 to: millis(now),
             });
         }
-        self.groups.insert(group, GroupLeader { role, leader, since: now, previous });
+        self.groups.insert(group, GroupLeader { term, leader, previous });
         if let Some(partition) = Partition::of_group(group) {
             self.shared.set_lead(partition, self.lead(group));
         } else if group != META {
-            self.shared.set_term(StateMachines::session_index(group), role.term.get());
+            self.shared.set_term(StateMachines::session_index(group), term.get());
         }
     }
 
     /// Groups whose leader is a replica of an unknown node.
     pub(super) fn unresolved(&self) -> impl Iterator<Item = (GroupId, Role)> {
-        self.unresolved.iter().filter_map(|group| Some((*group, self.groups.get(group)?.role)))
+        self.unresolved.iter().filter_map(|group| Some((*group, self.roles.get(group)?.0)))
     }
 
     /// The last changes of the leaders of partitions, the newest first. Their times are monotonic.
@@ -180,8 +269,8 @@ impl Leaders {
         let mut transfers = Vec::new();
         for (ordinal, group) in route.all_groups().enumerate() {
             let movable =
-                |known: &GroupLeader| known.role.leads && (view.leave || now > known.since + STAY_MIN);
-            if self.groups.get(&group).is_some_and(movable)
+                |(role, since): &(Role, Duration)| role.leads && (view.leave || now > *since + STAY_MIN);
+            if self.roles.get(&group).is_some_and(movable)
                 && let Some(status) = status(group)
                 && let Some(to) = view.successor(self.node, &status, ordinal)
             {
@@ -216,5 +305,35 @@ impl BalanceView<'_> {
             others.filter(|_| must_leave).find_map(replica_of)
         };
         preferred.or_else(any).filter(|peer| peer.node != node).map(|peer| peer.replica)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_leader_table_follows_the_highest_announced_term() {
+        let (route, group, now) = (Routing::new(1, 1), GroupId::new(1), Duration::ZERO);
+        let shared = SharedState::new(route, 1, false).ignoring_local_replicas(true);
+        let mut leaders = Leaders::new(NodeId::new(1), Arc::new(shared));
+        let mut announce = |node, terms: &[(u32, u64)]| {
+            let announcement = Announcement { terms: terms.iter().copied().collect() };
+            let changed = leaders.announced(NodeId::new(node), &announcement, route, now);
+            (changed.len(), leaders.leader(group).map(NodeId::get))
+        };
+        assert_eq!(
+            announce(2, &[(0, 5), (1, 5), (77, 5)]),
+            (1, Some(2)),
+            "not the meta group, no unknown one"
+        );
+        assert_eq!(announce(3, &[(1, 6)]), (1, Some(3)));
+        assert_eq!(announce(2, &[(1, 5)]), (0, Some(3)));
+        assert_eq!(announce(2, &[]), (0, Some(3)));
+        assert_eq!(announce(3, &[]), (1, None));
+        assert_eq!(announce(2, &[(1, 5)]), (0, None));
+        assert_eq!(announce(3, &[(1, 6)]), (1, Some(3)));
+        assert_eq!(leaders.take_absent(now, |node| node.get() == 3), [NodeId::new(2)]);
+        assert_eq!(leaders.take_absent(now + SILENCE_MAX, |_| true), [NodeId::new(3)]);
     }
 }

@@ -9,13 +9,13 @@
 //!
 //! Invariant: the node has connections only while it serves, and proposals of an ended boot are neither sent again
 //! nor acknowledged. The node counts its lease from the time at which it sent the renewal, less a tenth: then the
-//! others, who count from the commit, still regard it as alive.
+//! leader of the meta group, which counts from its answer, still regards it as alive.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_log::{BootEpoch, Proposal, Refusal, Sequence, Stamp};
+use holdfast_log::{BootEpoch, Index, Proposal, Refusal, Sequence, Stamp};
 
 use super::cluster_leases::ClusterLeases;
 use super::group_time::{Now, millis};
@@ -48,8 +48,8 @@ pub(super) struct BootLease {
     request: BootRequest,
     /// End of the lease by the monotonic clock.
     ends_at: Duration,
-    /// A renewal is proposed and not committed.
-    renewing: bool,
+    /// Answered renewals that do not count yet: when each was sent, and the index of the meta group that it needs.
+    answered: Vec<(Duration, Index)>,
     renew_at: Duration,
     /// Leases of all nodes.
     pub(super) cluster: ClusterLeases,
@@ -82,7 +82,7 @@ pub(super) enum LeaseAction {
     StartServing,
     /// Disconnect all clients, for this reason, and request a new boot epoch.
     StopServing(&'static str),
-    /// Propose the renewal of the lease.
+    /// Request the renewal of the lease.
     Renew,
     /// Propose that the meta group closes a boot whose lease has ended.
     Expire(ExpireBoot),
@@ -98,7 +98,7 @@ impl BootLease {
             single_node,
             request: BootRequest::new(seed),
             ends_at: Duration::ZERO,
-            renewing: false,
+            answered: Vec::new(),
             renew_at: Duration::ZERO,
             cluster: ClusterLeases::default(),
         }
@@ -156,8 +156,7 @@ impl BootLease {
         if self.single_node {
             return actions;
         }
-        if !self.renewing && now >= self.renew_at {
-            self.renewing = true;
+        if now >= self.renew_at {
             self.renew_at = now + RENEW_INTERVAL;
             actions.push(LeaseAction::Renew);
         }
@@ -228,17 +227,26 @@ impl BootLease {
         }
         let requested_at = self.request.sent_at;
         self.state = BootState::ClosingEarlier;
+        // The ends of leases that the last boot has proposed may be lost.
+        self.cluster.forget_expiring();
         self.request.retry_after = Duration::ZERO;
         self.ends_at = requested_at + self.length * 9 / 10;
-        self.renewing = false;
+        self.answered.clear();
         self.renew_at = requested_at + RENEW_INTERVAL;
         true
     }
 
-    /// The renewal that was sent at `sent` is committed.
-    pub(super) fn renewed(&mut self, sent: Duration) {
-        self.renewing = false;
-        self.ends_at = sent + self.length * 9 / 10;
+    /// The leader has answered the renewal that was sent at `sent`, when it had applied `index`.
+    pub(super) fn renewed(&mut self, sent: Duration, index: Index) {
+        self.answered.push((sent, index));
+    }
+
+    /// Extends the lease by the renewals whose index is applied here. So a node that serves knows each change of the meta
+    /// group, such as a revoked role, that is older than a lease.
+    pub(super) fn count_renewals(&mut self, applied: impl Fn() -> Index) {
+        for (sent, _) in self.answered.extract_if(.., |(_, index)| *index <= applied()) {
+            self.ends_at = self.ends_at.max(sent + self.length * 9 / 10);
+        }
     }
 
     /// Ends the lease. Returns `false` if there was none.
@@ -338,8 +346,10 @@ mod tests {
     fn a_lease_ends_nine_tenths_of_its_length_after_the_renewal_was_sent() {
         let mut lease = granted();
         assert_eq!(lease.advance(second(2), &LeaseView::default()), [LeaseAction::Renew]);
-        assert_eq!(lease.advance(second(9), &LeaseView::default()), [], "one renewal at a time");
-        lease.renewed(second(2));
+        lease.renewed(second(2), Index::new(4));
+        // This renewal does not count: the node lacks entries of the meta group.
+        lease.renewed(second(3), Index::new(5));
+        lease.count_renewals(|| Index::new(4));
         assert_eq!(lease.advance(second(11), &LeaseView::default()), [LeaseAction::Renew]);
         let ended = lease.advance(second(11) + Duration::from_millis(1), &LeaseView::default());
         assert!(matches!(ended[..], [LeaseAction::StopServing(_)]));
@@ -351,12 +361,16 @@ mod tests {
     #[test]
     fn the_leader_of_the_meta_group_closes_boots_that_were_not_renewed_once() {
         let mut lease = granted();
-        lease.cluster.renewed(2, 5, second(1));
-        lease.renewed(second(8));
+        lease.cluster.granted(2, 5, second(0));
+        assert!(lease.cluster.renew(2, 5, second(1)) && !lease.cluster.renew(2, 4, second(9)));
+        lease.ends_at = second(99);
         lease.renew_at = second(99);
         let leads = LeaseView { leads_meta: true, ..LeaseView::default() };
         assert_eq!(lease.advance(second(11), &leads), []);
         assert_eq!(lease.advance(second(12), &leads), [LeaseAction::Expire(ExpireBoot { node: 2, boot: 5 })]);
         assert_eq!(lease.advance(second(12), &leads), []);
+        assert!(!lease.cluster.renew(2, 5, second(12)), "its end is proposed");
+        lease.cluster.remove(2, 5);
+        assert!(!lease.cluster.renew(2, 5, second(12)), "it is closed");
     }
 }

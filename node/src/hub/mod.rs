@@ -9,6 +9,11 @@
 
 mod open;
 mod requests;
+mod query_kinds;
+mod results;
+mod publishes;
+mod lease_renewal;
+mod leadership;
 mod committed;
 mod input_drains;
 mod outgoing_takeover;
@@ -48,6 +53,8 @@ mod credentials;
 mod proposals;
 mod peers;
 mod peer_message;
+mod leader_queries;
+mod result_queue;
 mod groups;
 mod leaders;
 mod state_machines;
@@ -66,7 +73,7 @@ use crate::admin::Query;
 use crate::channel::{Event, Request};
 use crate::metrics::Latencies;
 use crate::routing::{META, Partition};
-use crate::state::meta::{MetaKind, Renew};
+use crate::state::meta::MetaKind;
 use crate::state::partition::Ended;
 use crate::state::session::op::Kind;
 use access_control::AccessControl;
@@ -75,10 +82,8 @@ pub use disk_space::StorageLimits;
 pub use error::HubError;
 use group_time::HubClock;
 use groups::Groups;
-use holdfast_cluster::placement::MemberState;
 use input_drains::InputDrains;
-use leaders::BalanceView;
-use lease::{BootLease, LeaseAction, LeaseView};
+use lease::BootLease;
 use maintenance::{Maintenance, MaintenanceAction, propose_expired};
 use members::ClusterNodes;
 use node_questions::NodeQuestions;
@@ -92,7 +97,7 @@ use qos0::Qos0Exchange;
 use serving::Serving;
 use session_limit::NewSessions;
 use share::ShareExchange;
-use stop_phase::{HAND_OVER_MAX, StopPhase};
+use stop_phase::StopPhase;
 use sys_topics::SysTopicsPublisher;
 use worker_queues::WorkerQueues;
 
@@ -176,7 +181,7 @@ impl Hub {
                 .wait(due.map_or(TICK, |due| due.saturating_sub(self.clock.monotonic())), &mut requests);
             self.turn(&mut requests)?;
         }
-        self.hand_over_leaders()?;
+        leadership::hand_over_leaders(&mut self)?;
         self.flush_before_exit()
     }
 
@@ -203,10 +208,11 @@ impl Hub {
             serving.outbox.start_events(start, &self.groups, &mut serving.proposals);
         }
         self.groups.engine.tick(self.clock.monotonic());
-        self.advance_lease();
+        lease_renewal::advance_lease(self);
         self.run_maintenance()?;
         if self.peers.is_status_due(self.clock.monotonic()) {
             self.send_status();
+            leadership::forget_absent_leaders(self);
         }
         self.sys_topics.publish_if_due(self.clock.now(), &self.groups, &mut self.workers);
         self.nodes.adjust_replicas(self.clock.monotonic(), &mut self.groups, &mut self.peers);
@@ -214,10 +220,14 @@ impl Hub {
         for (group, role) in self.groups.resolved_leaders() {
             self.role_changed(group, role);
         }
-        self.balance_leaders();
+        leadership::balance_leaders(self);
         self.stop_waiting_for_drains();
         self.stop_waiting_for_owners();
+        query_kinds::before_sync(self);
         self.run_until_idle()?;
+        leadership::announce_changes(self);
+        results::send(self);
+        let answered = query_kinds::answer_ready(self);
         self.check_freshness();
         if any {
             self.groups.latencies.commit.record(self.clock.monotonic() - start);
@@ -235,6 +245,11 @@ impl Hub {
         self.lease.publish_serving();
         self.answer_list();
         self.node_questions.check_deadlines(self.clock.monotonic());
+        query_kinds::send_queries(self);
+        // An answer may have made proposals.
+        if answered || self.peers.has_local_input() {
+            self.workers.wake_hub();
+        }
         self.nodes.check_local_node(self.groups.meta(), self.serving.is_some())
     }
 
@@ -296,6 +311,7 @@ impl Hub {
             self.role_changed(group, role);
         }
         for ready in effects.reads.drain(..) {
+            self.peers.queries.received.confirmed(&ready);
             if let Some(serving) = &mut self.serving {
                 serving.reads.ready(ready);
             }
@@ -306,41 +322,6 @@ impl Hub {
         effects.clear();
         self.groups.effects = effects;
         Ok(())
-    }
-
-    /// Requests, renews and checks leases.
-    fn advance_lease(&mut self) {
-        let now = self.clock.monotonic();
-        let view = LeaseView {
-            may_request: self.lease.is_requesting()
-                && self.groups.meta().member_state(self.node()) == MemberState::Full
-                && self.groups.has_all_data(),
-            earlier_closed: !self.lease.serving()
-                && self.serving.as_ref().is_some_and(|serving| serving.earlier_boots_closed(&self.groups)),
-            leads_meta: self.groups.leads(META),
-        };
-        for action in self.lease.advance(now, &view) {
-            match action {
-                LeaseAction::Request => {
-                    let now = self.clock.now();
-                    self.lease.request_boot(now, &self.nodes, &mut self.groups, &mut self.peers);
-                }
-                LeaseAction::StartServing => self.start_serving(),
-                LeaseAction::StopServing(reason) => self.stop_serving(reason),
-                LeaseAction::Renew => {
-                    let node = self.node();
-                    if let Some(serving) = &mut self.serving {
-                        let renew = MetaKind::Renew(Renew { node, boot: serving.boot });
-                        serving.proposals.push_meta(renew, OnCommit::Renew(now));
-                    }
-                }
-                LeaseAction::Expire(expired) => {
-                    if let Some(serving) = &mut self.serving {
-                        serving.proposals.push_meta(MetaKind::ExpireBoot(expired), OnCommit::Nothing);
-                    }
-                }
-            }
-        }
     }
 
     /// Begins to serve: all earlier boots of this node are closed.
@@ -421,26 +402,6 @@ impl Hub {
         }
     }
 
-    /// Transfers the leadership of groups that another node should lead.
-    fn balance_leaders(&mut self) {
-        let now = self.clock.monotonic();
-        if self.peers.is_single_node() || !self.groups.leaders.start_balancing(now) {
-            return;
-        }
-        let Groups { engine, leaders, route, machines, node, .. } = &mut self.groups;
-        let state = machines.meta.member_state(node.get());
-        let view = BalanceView {
-            members: &machines.meta.member_states(),
-            replicas: self.nodes.replicas(&machines.meta) as usize,
-            // If another node lacks space, all nodes refuse messages, so the leaders can stay.
-            leave: self.stop.is_leaving() || self.maintenance.space.is_low() || state != MemberState::Full,
-            may_lead: &|node| self.peers.may_lead(node),
-        };
-        for (group, to) in leaders.transfers(now, *route, &view, |group| engine.status(group)) {
-            engine.transfer(group, to);
-        }
-    }
-
     /// Disconnects the clients of session groups whose replica here is too old.
     fn check_freshness(&mut self) {
         if self.peers.is_single_node() || !self.lease.serving() {
@@ -464,24 +425,6 @@ impl Hub {
             self.workers.wake_hub();
         }
         self.view().answer_list(query, &self.workers);
-    }
-
-    /// Transfers the leadership of all groups that other nodes can take over, before the process ends.
-    fn hand_over_leaders(&mut self) -> Result<(), HubError> {
-        let deadline = self.clock.monotonic() + HAND_OVER_MAX;
-        let mut requests = Vec::new();
-        self.send_status();
-        while !self.groups.leaders.led_by(self.groups.node).is_empty()
-            && self.peers.any_may_lead()
-            && self.clock.monotonic() < deadline
-        {
-            self.groups.leaders.balance_soon();
-            self.balance_leaders();
-            self.workers.wait(Duration::from_millis(20), &mut requests);
-            self.turn(&mut requests)?;
-        }
-        self.peers.send_leaving();
-        Ok(())
     }
 
     /// Syncs and flushes everything before the process ends.

@@ -21,8 +21,6 @@ pub(super) enum OnCommit {
     Fences(Vec<FencedFor>),
     /// Another tag, and records that are in no entry but are settled after this one.
     WithSettled(Box<OnCommit>, Vec<RecordRun>),
-    /// The renewal of this node's lease, and the time at which it was sent.
-    Renew(Duration),
     /// An action on a node, with the reply for the operator.
     NodeAction(NodeReply),
     /// A change of access control, with the reply for the operator.

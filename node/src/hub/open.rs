@@ -75,6 +75,8 @@ pub struct HubConfig {
     pub level: u32,
     /// A fault that is injected to test the checkers.
     pub fault: Option<Fault>,
+    /// Test mode: the node serves as if it had a replica of the meta group only.
+    pub ignore_local_replicas: bool,
     /// Address of the cluster link, as other nodes reach it.
     pub advertised: String,
     /// Nodes of the cluster that the data directory names, this one included: the founders, or the members at the
@@ -139,7 +141,8 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     let route = Routing::new(config.identity.partitions, config.identity.session_groups);
     let node = NodeId::new(config.identity.node_id);
     let (single_node, worker_count) = (config.members.is_empty(), config.workers.len());
-    let shared = Arc::new(SharedState::new(route, config.workers.len(), single_node));
+    let shared = SharedState::new(route, config.workers.len(), single_node);
+    let shared = Arc::new(shared.ignoring_local_replicas(config.ignore_local_replicas));
     let groups = open_groups(&config, Leaders::new(node, Arc::clone(&shared)), route)?;
     // Group time continues from the last stamp in the log, whatever the clock says now.
     let last = groups.statuses().map(|status| status.stamp.get()).max().unwrap_or(0);
@@ -158,7 +161,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     };
     let mut hub = Hub {
         groups,
-        peers: Peers::new(config.net, single_node, config.answer_non_member),
+        peers: Peers::new(node, config.seed, config.net, single_node, config.answer_non_member),
         workers: WorkerQueues::new(config.inbox, config.workers),
         clock: HubClock::new(config.clock, last),
         lease,

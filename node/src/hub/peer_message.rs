@@ -7,6 +7,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_log::{Bulk, BulkError};
 use prost::Message;
 
+use super::leader_queries::QueryParts;
+use super::leaders::Announcement;
+use super::result_queue::ProposalResults;
 use crate::channel::ShareMessage;
 use crate::limits::{QuotaGrant, QuotaReport};
 use crate::routing::Partition;
@@ -21,7 +24,10 @@ const BULK: u8 = 2;
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct PeerMessage {
     /// Kind of the message. `None` is a kind of a later version, which is ignored.
-    #[prost(oneof = "PeerMessageKind", tags = "1, 2, 3, 4, 5, 8, 10, 11, 12, 13, 14, 15, 30, 31")]
+    #[prost(
+        oneof = "PeerMessageKind",
+        tags = "1, 2, 3, 4, 5, 8, 10, 11, 12, 13, 14, 15, 30, 31, 40, 41, 42, 43"
+    )]
     pub(super) kind: Option<PeerMessageKind>,
 }
 
@@ -31,6 +37,18 @@ pub(super) enum PeerMessageKind {
     /// Status of the sender, once a second.
     #[prost(message, tag = "1")]
     NodeStatus(NodeStatus),
+    /// The groups that the sender leads have changed.
+    #[prost(message, tag = "40")]
+    Announcement(Announcement),
+    /// Queries about groups that the receiver leads.
+    #[prost(message, tag = "41")]
+    LeaderQueries(QueryParts),
+    /// Answers to such queries.
+    #[prost(message, tag = "42")]
+    LeaderAnswers(QueryParts),
+    /// Proposals of the receiver are committed.
+    #[prost(message, tag = "43")]
+    ProposalResults(ProposalResults),
     /// The old owner of a session has released it.
     #[prost(message, tag = "2")]
     Released(Released),
@@ -89,6 +107,9 @@ pub(super) struct NodeStatus {
     /// Its wall clock, milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub(super) wall: u64,
+    /// The groups that it leads.
+    #[prost(message, required, tag = "9")]
+    pub(super) leads: Announcement,
     /// Its disk is full.
     #[prost(bool, tag = "2")]
     pub(super) full: bool,

@@ -8,15 +8,16 @@ use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, Send
 use holdfast_log::{Bulk, GroupId, Message, NodeId, Proposal, Refusal};
 
 use super::groups::Groups;
+use super::leader_queries::LeaderQueries;
+use super::leaders::SILENCE_MAX;
 use super::peer_message::{self, NodeFigures, NodeStatus, PeerMessageKind};
+use super::result_queue::ResultQueue;
 use crate::metrics::{Direction, Traffic};
 
 /// Bytes of messages in one frame, unless a single message is larger.
-const FRAME_BYTES: usize = 512 * 1024;
+pub(super) const FRAME_BYTES: usize = 512 * 1024;
 /// Interval between two status messages to the other nodes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-/// Age of the last status at which a node is no longer asked to lead.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// Answers questions of nodes that are no members, as bytes. `None`: the question is not answered.
 pub type NonMemberAnswer = Box<dyn FnMut(Bytes) -> Option<Bytes> + Send>;
@@ -25,6 +26,12 @@ pub type NonMemberAnswer = Box<dyn FnMut(Bytes) -> Option<Bytes> + Send>;
 pub(super) struct Peers {
     net: Box<dyn Net + Send>,
     pub(super) traffic: Traffic,
+    pub(super) queries: LeaderQueries,
+    pub(super) results: ResultQueue,
+    /// This node.
+    node: NodeId,
+    /// Frames that this node has sent to itself.
+    loopback: Vec<Incoming>,
     single_node: bool,
     others: BTreeSet<NodeId>,
     up: BTreeSet<NodeId>,
@@ -38,11 +45,21 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// `single_node`: there are no other nodes, and never will be.
-    pub(super) fn new(net: Box<dyn Net + Send>, single_node: bool, answer: NonMemberAnswer) -> Self {
+    /// `single_node`: there are no other nodes, and never will be. `seed` differs for each process.
+    pub(super) fn new(
+        node: NodeId,
+        seed: u64,
+        net: Box<dyn Net + Send>,
+        single_node: bool,
+        answer: NonMemberAnswer,
+    ) -> Self {
         Self {
             net,
             traffic: Traffic::new(),
+            queries: LeaderQueries::new(seed),
+            results: ResultQueue::default(),
+            node,
+            loopback: Vec::new(),
             single_node,
             others: BTreeSet::new(),
             up: BTreeSet::new(),
@@ -71,7 +88,13 @@ impl Peers {
         self.received_at = now;
         let mut incoming = std::mem::take(&mut self.incoming);
         self.net.take(&mut incoming);
+        incoming.append(&mut self.loopback);
         incoming
+    }
+
+    /// Whether the next turn has input that does not come from the network.
+    pub(super) fn has_local_input(&self) -> bool {
+        !self.loopback.is_empty() || self.queries.sent.has_finished()
     }
 
     /// Keeps the memory of a list for the next [`Peers::receive`].
@@ -189,7 +212,7 @@ impl Peers {
         &mut *self.net
     }
 
-    /// Sends a message to the hub of another node.
+    /// Sends a message to the hub of a node. A message to this node arrives in the next turn.
     ///
     /// # Errors
     /// [`SendError`] if the node is not connected or its queue is full. Most callers ignore it: their timeouts cover
@@ -197,7 +220,25 @@ impl Peers {
     pub(super) fn send(&mut self, to: NodeId, message: PeerMessageKind) -> Result<(), SendError> {
         // Documents of the admin API may be large, and proposals must not wait behind them.
         let is_document = matches!(message, PeerMessageKind::Question(_) | PeerMessageKind::Answer(_));
-        self.net.send(to, if is_document { Lane::Feed } else { Lane::Rpc }, &Frame::App(message.into_bytes()))
+        self.send_on(to, if is_document { Lane::Feed } else { Lane::Rpc }, message)
+    }
+
+    /// Sends a message on this lane.
+    ///
+    /// # Errors
+    /// As [`Peers::send`].
+    pub(super) fn send_on(
+        &mut self,
+        to: NodeId,
+        lane: Lane,
+        message: PeerMessageKind,
+    ) -> Result<(), SendError> {
+        let frame = Frame::App(message.into_bytes());
+        if to != self.node {
+            return self.net.send(to, lane, &frame);
+        }
+        self.loopback.push(Incoming::Frame { from: to, frame });
+        Ok(())
     }
 
     /// Sends a frame on the lane of proposals and answers.
@@ -214,9 +255,11 @@ impl Peers {
     /// The [`Refusal`] of the leader if it is on this node, or [`Refusal::NotLeader`] or [`Refusal::Full`] if there
     /// is no way to it now. The refusal of a leader on another node arrives later as a frame.
     pub(super) fn route(&mut self, groups: &mut Groups, proposal: Proposal) -> Result<(), Refusal> {
+        let wants_result = groups.needs_results(proposal.group);
+        let frame = if wants_result { Frame::ProposeForResult } else { Frame::Propose };
         match groups.leaders.leader(proposal.group) {
-            Some(node) if node == groups.node => groups.admit(proposal),
-            Some(node) if self.is_up(node) => match self.send_frame(node, &Frame::Propose(proposal)) {
+            Some(node) if node == groups.node => self.admit(groups, proposal, wants_result),
+            Some(node) if self.is_up(node) => match self.send_frame(node, &frame(proposal)) {
                 Ok(()) => Ok(()),
                 Err(SendError::Full) => Err(Refusal::Full),
                 Err(SendError::NotConnected) => Err(Refusal::NotLeader { leader: None }),
@@ -225,6 +268,22 @@ impl Peers {
             },
             _ => Err(Refusal::NotLeader { leader: None }),
         }
+    }
+
+    /// Appends a proposal at this node's leader. With `wants_result` its proposer is told of the commit.
+    ///
+    /// # Errors
+    /// The [`Refusal`] of the leader. The caller returns it to the proposer.
+    pub(super) fn admit(
+        &mut self,
+        groups: &mut Groups,
+        proposal: Proposal,
+        wants_result: bool,
+    ) -> Result<(), Refusal> {
+        let (group, by) = (proposal.group, proposal.proposer());
+        let admitted = groups.admit(proposal);
+        self.results.proposed(group, by, wants_result, admitted);
+        admitted
     }
 
     /// Sends Raft messages and empties the list. Messages that find no room are dropped: Raft repeats them.
@@ -285,7 +344,7 @@ mod tests {
     #[test]
     fn only_a_connected_node_with_a_recent_good_status_may_lead() {
         let (node, second) = (NodeId::new(2), Duration::from_secs(1));
-        let mut peers = Peers::new(Box::new(SingleNodeNet), false, Box::new(|_| None));
+        let mut peers = Peers::new(NodeId::new(1), 0, Box::new(SingleNodeNet), false, Box::new(|_| None));
         peers.set_peers(vec![Peer { node, address: String::new() }]);
         peers.receive_status(node, NodeStatus { serving: true, ..NodeStatus::default() }, second);
         assert!(!peers.may_lead(node));

@@ -1,15 +1,16 @@
 //! Proposals of one boot epoch. The requests of a turn are packed into one entry per partition and per session group.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use holdfast_cluster::Proposals;
-use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Offset, Refusal, Stamp};
+use holdfast_cluster::{PendingProposal, Proposals};
+use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Offset, Refusal, Sequence, Stamp};
 use prost::Message;
 
 use super::group_time::Now;
 use super::groups::Groups;
 use super::on_commit::{OnApplied, OnCommit, RecordRun, runs};
 use super::peers::Peers;
-use super::state_machines::StateMachines;
 use super::worker_queues::WorkerQueues;
 use crate::admin::{PublishOutcome, PublishReply, PublishedMessage};
 use crate::channel::{Event, PublishBatch, Refused};
@@ -26,8 +27,10 @@ pub(super) struct ProposalQueue {
     partitions: Vec<Vec<EntryBuilder>>,
     /// Partitions with an entry that is packed in this turn.
     touched: Vec<Partition>,
-    /// Operations of this turn for each session group.
-    ops: Vec<(Vec<Op>, Vec<OnApplied>)>,
+    /// Operations of this turn by session group.
+    ops: BTreeMap<GroupId, (Vec<Op>, Vec<OnApplied>)>,
+    /// Partitions whose leader is asked for the tokens of a refused batch, with the batches that wait behind it.
+    pub(super) deferred: BTreeMap<Partition, Vec<PublishBatch>>,
     /// Batches that an injected fault has acknowledged and not proposed.
     delayed_by_fault: Vec<PublishBatch>,
 }
@@ -46,7 +49,8 @@ impl ProposalQueue {
             pending: Proposals::new(node, BootEpoch::new(boot)),
             partitions: route.all_partitions().map(|_| Vec::new()).collect(),
             touched: Vec::new(),
-            ops: route.all_session_groups().map(|_| Default::default()).collect(),
+            ops: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             delayed_by_fault: Vec::new(),
         }
     }
@@ -83,7 +87,7 @@ impl ProposalQueue {
 
     /// Adds an operation to the next entry of a session group.
     pub(super) fn push_op(&mut self, group: GroupId, op: Kind, on_applied: OnApplied) {
-        let (ops, tags) = &mut self.ops[StateMachines::session_index(group)];
+        let (ops, tags) = self.ops.entry(group).or_default();
         ops.push(op.into());
         tags.push(on_applied);
     }
@@ -138,16 +142,16 @@ impl ProposalQueue {
     }
 
     /// Refuses the new records of a batch. Records that the log already holds are settled: their client would send them
-    /// again as new messages, and they would be delivered twice.
+    /// again as new messages, and they would be delivered twice. `stored` has a value for each record with a token.
     pub(super) fn refuse_publishes(
         &mut self,
         batch: &PublishBatch,
-        machines: &StateMachines,
+        stored: &[bool],
         workers: &mut WorkerQueues,
     ) {
         let (worker, partition) = (batch.worker, batch.partition);
-        let machine = &machines.partitions[partition.index()];
-        let stored = |record: Record<'_>| record.token.is_some_and(|token| machine.is_repeated(token));
+        let mut stored = stored.iter();
+        let stored = |record: Record<'_>| record.token.is_some() && stored.next() == Some(&true);
         let runs = if batch.records.flags().stateful() {
             runs(batch.records.records().map(stored))
         } else {
@@ -238,18 +242,18 @@ impl ProposalQueue {
     /// A permanent [`Refusal`]. The caller gives up this boot if it is [`Refusal::Closed`], and ends the process
     /// otherwise.
     pub(super) fn send(&mut self, now: Now, groups: &mut Groups, peers: &mut Peers) -> Result<bool, Refusal> {
-        let new = !self.touched.is_empty() || self.ops.iter().any(|(ops, _)| !ops.is_empty());
+        let new = !self.touched.is_empty() || !self.ops.is_empty();
         for partition in std::mem::take(&mut self.touched) {
             for EntryBuilder { records, parts } in std::mem::take(&mut self.partitions[partition.index()]) {
                 let body = Body::Records { count: records.count(), bytes: records.into_payload().into() };
                 self.pending.push(partition.group(), body, OnCommit::Publishes(parts));
             }
         }
-        for (group, (ops, tags)) in groups.route.all_session_groups().zip(&mut self.ops) {
-            let mut tags = std::mem::take(tags).into_iter();
-            for ops in chunks(std::mem::take(ops)) {
+        for (group, (ops, tags)) in std::mem::take(&mut self.ops) {
+            let (mut tags, received) = (tags.into_iter(), self.pending.completed(group).get());
+            for ops in chunks(ops) {
                 let tags = tags.by_ref().take(ops.ops.len()).collect();
-                let body = Body::Command(Bytes::from(ops.encode_to_vec()));
+                let body = Body::Command(Bytes::from(Ops { received, ..ops }.encode_to_vec()));
                 self.pending.push(group, body, OnCommit::Ops(tags));
             }
         }
@@ -269,6 +273,16 @@ impl ProposalQueue {
             Some(OnCommit::WithSettled(tag, runs)) => (Some(*tag), runs),
             tag => (tag, Vec::new()),
         }
+    }
+
+    /// Removes the oldest proposal of `group`, if it is among those up to `through` that a leader reports as committed.
+    pub(super) fn take_committed(
+        &mut self,
+        group: GroupId,
+        through: Sequence,
+        now: Now,
+    ) -> Option<PendingProposal<OnCommit>> {
+        self.pending.take_committed(group, through, now.monotonic)
     }
 
     /// Handles the refusal of a leader on another node. Returns whether this boot is closed.
@@ -322,9 +336,9 @@ fn chunks(ops: Vec<Op>) -> Vec<Ops> {
     for op in ops {
         let length = op.encoded_len();
         match chunks.last_mut() {
-            Some(Ops { ops }) if bytes + length <= ENTRY_BYTES_MAX => ops.push(op),
+            Some(Ops { ops, .. }) if bytes + length <= ENTRY_BYTES_MAX => ops.push(op),
             _ => {
-                chunks.push(Ops { ops: vec![op] });
+                chunks.push(Ops { ops: vec![op], received: 0 });
                 bytes = 0;
             }
         }
@@ -346,6 +360,6 @@ mod tests {
         assert!(chunks.len() > 1 && chunks.iter().all(|ops| ops.encoded_len() < 2 * ENTRY_BYTES_MAX));
         assert_eq!(chunks.into_iter().flat_map(|ops| ops.ops).collect::<Vec<_>>(), ops);
         let one: Op = Kind::OutboxDone(OutboxDone { number: 1 }).into();
-        assert_eq!(super::chunks(vec![one.clone()]), vec![Ops { ops: vec![one] }]);
+        assert_eq!(super::chunks(vec![one.clone()]), vec![Ops { ops: vec![one], received: 0 }]);
     }
 }

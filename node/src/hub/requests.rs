@@ -2,7 +2,7 @@
 
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
-use holdfast_log::{GroupId, Index, Message, NodeId, Proposal, Stamp};
+use holdfast_log::{GroupId, Index, Message, NodeId};
 use tokio::sync::oneshot;
 
 use super::Hub;
@@ -14,18 +14,14 @@ use super::on_commit::{OnApplied, OnCommit};
 use super::peer_message::{
     self, AppFrame, ChangeConfirmed, ConfirmChange, Disconnect, NodeStatus, PeerMessageKind,
 };
-use super::proposals::reversed;
 use super::quotas::QuotaView;
 use super::retained::retained_page;
 use super::share::member_event;
 use super::stop_phase::StopPhase;
-use super::{access_queries, credentials, subscription_changes};
+use super::{access_queries, credentials, leadership, publishes, query_kinds, results, subscription_changes};
 use crate::access::CredentialId;
 use crate::admin::{NodeAction, NodeRefusal, NodeReply, PublishOutcome, Query, ResetOutcome};
-use crate::channel::{
-    Event, MembersRequest, PublishBatch, Refused, Request, RetainedScan, ShareMessageKind, ShareReset,
-};
-use crate::config::Fault;
+use crate::channel::{Event, MembersRequest, Refused, Request, RetainedScan, ShareMessageKind, ShareReset};
 use crate::metrics::Direction;
 use crate::state::session::op::{Forget, Kind};
 use crate::state::session::record::Position;
@@ -43,7 +39,7 @@ impl Hub {
                 self.qos0.receive_from_worker(batch, &self.groups.leaders, &mut self.peers);
             }
             Request::Interest(changes) => self.qos0.local.change(changes),
-            Request::Publish(batch) => self.accept_publishes(batch),
+            Request::Publish(batch) => publishes::accept(self, batch),
             Request::SessionOp { from, group, op } => match *op {
                 Kind::Subscribe(_) if self.maintenance.space.refuses_writes() => {
                     self.workers.reply(from, Err(Refused::Full));
@@ -93,28 +89,6 @@ impl Hub {
             Request::Stop => self.stop = StopPhase::Stopping,
         }
         Ok(())
-    }
-
-    /// Proposes the publishes of a worker, or refuses them while there is too little disk space.
-    ///
-    /// Batches that a worker sent before it knew of the last refusal are refused too: its clients will send the refused
-    /// messages again, and later ones must not be stored before them.
-    fn accept_publishes(&mut self, batch: PublishBatch) {
-        let Some(serving) = self.serving.as_mut().filter(|serving| serving.boot == batch.boot) else {
-            return;
-        };
-        let (proposals, fault) = (&mut serving.proposals, self.groups.fault);
-        let full = self.maintenance.space.refuses_writes();
-        if full || batch.refusals < self.workers.refusals(batch.worker) {
-            return proposals.refuse_publishes(&batch, &self.groups.machines, &mut self.workers);
-        }
-        let early = Fault::AckBeforeSync.is_in(fault)
-            || Fault::AckAlone.is_in(fault) && self.peers.connected_nodes().next().is_none();
-        if early {
-            return proposals.settle_early(batch, &self.workers);
-        }
-        let batch = if Fault::ReverseBatch.is_in(fault) { reversed(batch) } else { batch };
-        proposals.push_publishes(batch);
     }
 
     fn scan_retained(&mut self, scan: &RetainedScan) {
@@ -264,6 +238,7 @@ impl Hub {
         let Some(serving) = &mut self.serving else { return };
         for group in self.groups.leaders.led_by(node) {
             serving.proposals.resend(group);
+            self.peers.queries.sent.resend(group);
         }
         for request in serving.dispatchers.requests() {
             self.send_share_message(node, ShareMessageKind::RequestMembers(request));
@@ -280,6 +255,7 @@ impl Hub {
         }
         self.remove_share_members(node, u64::MAX);
         self.groups.node_disconnected(node);
+        leadership::forget_absent_leaders(self);
     }
 
     fn receive_frame(&mut self, from: NodeId, frame: Frame) -> Result<(), HubError> {
@@ -298,7 +274,8 @@ impl Hub {
                     }
                 }
             }
-            Frame::Propose(proposal) => self.receive_proposal(from, proposal),
+            Frame::Propose(proposal) => results::receive_proposal(self, from, proposal, false),
+            Frame::ProposeForResult(proposal) => results::receive_proposal(self, from, proposal, true),
             Frame::Proposed(answer) => self.receive_refusal(answer),
             Frame::App(bytes) => match peer_message::decode(bytes) {
                 Ok(AppFrame::Message(message)) => self.receive_peer_message(from, message),
@@ -313,17 +290,6 @@ impl Hub {
             Frame::ReadIndex { .. } | Frame::ReadIndexed { .. } => {}
         }
         Ok(())
-    }
-
-    /// Appends a proposal of another node. It gets the group time of this node.
-    fn receive_proposal(&mut self, from: NodeId, mut proposal: Proposal) {
-        proposal.stamp = Stamp::new(self.clock.now().group);
-        let Proposal { group, node, boot, seq, .. } = proposal;
-        if let Err(refusal) = self.groups.admit(proposal) {
-            let answer = Frame::Proposed(Proposed { group, node, boot, seq, result: Err(refusal) });
-            // If the answer is lost, the proposer sends its proposal again.
-            let _ = self.peers.send_frame(from, &answer);
-        }
     }
 
     /// Handles the refusal of a proposal by a leader on another node.
@@ -345,6 +311,10 @@ impl Hub {
     fn receive_peer_message(&mut self, from: NodeId, message: PeerMessageKind) {
         match message {
             PeerMessageKind::NodeStatus(status) => self.receive_status(from, status),
+            PeerMessageKind::Announcement(led) => leadership::receive_announcement(self, from, &led),
+            PeerMessageKind::LeaderQueries(queries) => query_kinds::receive_queries(self, from, queries),
+            PeerMessageKind::LeaderAnswers(answers) => query_kinds::receive_answers(self, answers),
+            PeerMessageKind::ProposalResults(committed) => results::receive(self, committed),
             PeerMessageKind::Qos0Batches(batches) => {
                 for mut batch in batches.batches {
                     if batch.to_leader {
@@ -387,6 +357,7 @@ impl Hub {
     }
 
     fn receive_status(&mut self, from: NodeId, mut status: NodeStatus) {
+        leadership::receive_announcement(self, from, &std::mem::take(&mut status.leads));
         let now = self.clock.now();
         self.clock.receive_clock(from, status.wall);
         let marks = status.marks.take();
@@ -410,6 +381,7 @@ impl Hub {
         let (now, boot) = (self.clock.now(), self.boot());
         let status = NodeStatus {
             wall: self.clock.wall(),
+            leads: self.groups.leaders.announcement(),
             full: self.maintenance.space.is_low(),
             serving: boot.is_some(),
             stopping: self.stop.is_leaving(),

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_log::{
-    Body, BootEpoch, CommittedEntry, Engine, GroupId, Kind, LogError, NodeId, Proposal, Refusal, StateBatch,
+    Body, BootEpoch, CommittedEntry, Engine, GroupId, Kind, LogError, NodeId, Proposal, Proposer, Refusal,
+    StateBatch,
 };
 use prost::Message;
 
@@ -14,13 +15,15 @@ use crate::state::changes::Changes;
 use crate::state::meta::{Meta, MetaOp, MetaOutcome};
 use crate::state::partition::{Admission, Admitted, Command, CommandKind, PartitionState, Settle};
 use crate::state::session::op::Ops;
-use crate::state::session::{Outcome, Sessions};
+use crate::state::session::{EntryOutcomes, KeptOutcomes, Outcome, Sessions};
 
 /// The state machines of all groups.
 #[derive(Debug)]
 pub(super) struct StateMachines {
     pub(super) meta: Meta,
     pub(super) sessions: Vec<Sessions>,
+    /// Outcomes that each session group keeps for proposers.
+    outcomes: Vec<KeptOutcomes>,
     pub(super) partitions: Vec<PartitionState>,
     /// Records that this node has admitted as leader and not applied.
     admissions: Vec<Admission>,
@@ -73,6 +76,7 @@ impl StateMachines {
         Self {
             meta: Meta::default(),
             sessions: route.all_session_groups().map(|group| Sessions::new(group.get())).collect(),
+            outcomes: route.all_session_groups().map(|_| KeptOutcomes::default()).collect(),
             partitions: route.all_partitions().map(|_| PartitionState::default()).collect(),
             admissions: route.all_partitions().map(|_| Admission::default()).collect(),
             next_offsets: vec![0; usize::from(route.partitions())],
@@ -88,6 +92,14 @@ impl StateMachines {
 
     pub(super) fn sessions_of(&self, group: GroupId) -> &Sessions {
         &self.sessions[Self::session_index(group)]
+    }
+
+    /// Kept outcomes of the proposals up to `last`. Only session groups have any.
+    pub(super) fn kept_outcomes(&self, group: GroupId, last: Proposer) -> Vec<EntryOutcomes> {
+        if group == META || Partition::of_group(group).is_some() {
+            return Vec::new();
+        }
+        self.outcomes[Self::session_index(group)].through(last)
     }
 
     /// Loads the rows of a group, which `read` passes in the order of their keys.
@@ -116,6 +128,7 @@ impl StateMachines {
         let loaded = match Partition::of_group(group) {
             Some(partition) => self.partitions[partition.index()].load(key, value),
             None if group == META => self.meta.load(key, value),
+            None if KeptOutcomes::has_key(key) => self.outcomes[Self::session_index(group)].load(key, value),
             None => self.sessions[Self::session_index(group)].load(key, value).is_ok(),
         };
         if loaded { Ok(()) } else { Err(StateMachineError::Row { group, key: key.to_vec() }) }
@@ -129,7 +142,10 @@ impl StateMachines {
                 self.admissions[partition.index()].clear();
             }
             None if group == META => self.meta = Meta::default(),
-            None => self.sessions[Self::session_index(group)] = Sessions::new(group.get()),
+            None => {
+                self.sessions[Self::session_index(group)] = Sessions::new(group.get());
+                self.outcomes[Self::session_index(group)] = KeptOutcomes::default();
+            }
         }
     }
 
@@ -271,6 +287,9 @@ impl StateMachines {
                     };
                     outcomes.push((kind, outcome));
                 }
+                let kept = &mut self.outcomes[Self::session_index(entry.group)];
+                kept.remove_received(entry.proposer, ops.received, changes);
+                kept.keep(entry.proposer, entry.index, outcomes.iter().map(|(_, outcome)| outcome), changes);
                 Ok(Applied::Ops(outcomes))
             }
             Kind::CloseBoot { node, boot } => {

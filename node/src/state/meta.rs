@@ -18,7 +18,6 @@ mod key;
 pub use key::ClusterKey;
 pub use op::{
     Boot, Drain, ExpireBoot, FeatureLevel, Founding, Join, MetaKind, MetaOp, Node, RecoverAsSingle, Remove,
-    Renew,
 };
 
 /// Highest feature level that this version knows. It rises with each kind of entry, record or message that earlier
@@ -62,10 +61,6 @@ pub enum MetaOutcome {
         /// UUID of the directory that has the number.
         uuid: String,
     },
-    /// A lease was renewed.
-    Renewed(Renew),
-    /// A lease was not renewed, because the boot is closed.
-    LeaseEnded(Renew),
     /// Boots of a node were closed.
     BootClosed(ExpireBoot),
     /// A node has joined or changed its state. Its boots may be closed.
@@ -112,12 +107,6 @@ impl Meta {
         match op {
             MetaKind::Found(founding) => self.found(founding, changes),
             MetaKind::Boot(boot) => self.boot(boot, changes),
-            MetaKind::Renew(renew) => match self.nodes.get(&renew.node) {
-                Some(node) if node.boot == renew.boot && node.closed < renew.boot => {
-                    MetaOutcome::Renewed(*renew)
-                }
-                _ => MetaOutcome::LeaseEnded(*renew),
-            },
             MetaKind::ExpireBoot(expired) => match self.nodes.get_mut(&expired.node) {
                 Some(node) if node.boot >= expired.boot && node.closed < expired.boot => {
                     node.closed = expired.boot;

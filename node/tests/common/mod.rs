@@ -86,7 +86,9 @@ impl Home {
     /// The command `start` with `args`, and defaults for all flags that they do not contain.
     fn command(&self, args: &[&str]) -> Command {
         let mut command = self.program();
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("HOLDFAST_")) {
+        let is_setting =
+            |name: &str| name.starts_with("HOLDFAST_") && name != "HOLDFAST_IGNORE_LOCAL_REPLICAS";
+        for (name, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
             command.env_remove(name);
         }
         if let Some(fault) = &*self.fault.borrow() {

@@ -8,7 +8,7 @@ use super::{EntryPosition, Frame, FrameError, Proposed};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Envelope {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     kind: Option<Kind>,
 }
 
@@ -28,6 +28,8 @@ enum Kind {
     App(Bytes),
     #[prost(bool, tag = "7")]
     Leaving(bool),
+    #[prost(message, tag = "8")]
+    ProposeForResult(WirePropose),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -136,6 +138,7 @@ impl From<&Frame> for Envelope {
         let kind = match frame {
             Frame::Raft(messages) => Kind::Raft(WireRaft { messages: messages.clone() }),
             Frame::Propose(proposal) => Kind::Propose(WirePropose::from(proposal)),
+            Frame::ProposeForResult(proposal) => Kind::ProposeForResult(WirePropose::from(proposal)),
             Frame::Proposed(proposed) => Kind::Proposed(WireProposed::from(proposed)),
             Frame::ReadIndex { group, token } => {
                 Kind::ReadIndex(WireRead { group: group.get(), token: *token, index: None })
@@ -158,6 +161,7 @@ impl TryFrom<Envelope> for Frame {
         Ok(match envelope.kind.ok_or(FrameError::Kind)? {
             Kind::Raft(raft) => Self::Raft(raft.messages),
             Kind::Propose(propose) => Self::Propose(propose.try_into()?),
+            Kind::ProposeForResult(propose) => Self::ProposeForResult(propose.try_into()?),
             Kind::Proposed(proposed) => Self::Proposed(proposed.try_into()?),
             Kind::ReadIndex(read) => Self::ReadIndex { group: GroupId::new(read.group), token: read.token },
             Kind::ReadIndexed(read) => Self::ReadIndexed {

@@ -46,7 +46,7 @@ pub struct AccessRow {
 }
 
 /// Result of an operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum AccessOutcome {
     /// It is applied. The changed rows have this version.
     Applied(u64),

@@ -5,6 +5,7 @@ use super::AccessRow;
 /// Kind of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub enum AccessKind {
     /// A setting of access control that the cluster keeps, by its name.
     Setting = 0,

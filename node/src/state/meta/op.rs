@@ -10,7 +10,7 @@ use crate::state::access::AccessOp;
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MetaOp {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
-    #[prost(oneof = "MetaKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "MetaKind", tags = "1, 2, 4, 5, 6, 7, 8, 9, 10")]
     pub kind: Option<MetaKind>,
 }
 
@@ -23,9 +23,6 @@ pub enum MetaKind {
     /// Grants a node its next boot epoch, with a lease.
     #[prost(message, tag = "2")]
     Boot(Boot),
-    /// Renews the lease of a boot.
-    #[prost(message, tag = "3")]
-    Renew(Renew),
     /// Closes a boot whose lease has ended.
     #[prost(message, tag = "4")]
     ExpireBoot(ExpireBoot),
@@ -101,17 +98,6 @@ pub struct FeatureLevel {
     /// The level, from 1.
     #[prost(uint32, tag = "1")]
     pub level: u32,
-}
-
-/// Renewal of a lease.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Renew {
-    /// The node.
-    #[prost(uint64, tag = "1")]
-    pub node: u64,
-    /// Boot epoch of the node.
-    #[prost(uint64, tag = "2")]
-    pub boot: u64,
 }
 
 /// End of a lease that was not renewed.

@@ -29,19 +29,16 @@ fn a_boot_is_granted_once_and_closes_the_one_before() {
     assert!(!meta.is_closed(2, 1));
     assert_eq!(granted(&meta.apply(AT, &boot("u", "second"), &mut changes)), 2);
     assert!(meta.is_closed(2, 1) && !meta.is_closed(2, 2));
-    let late = meta.apply(AT, &MetaKind::Renew(Renew { node: 2, boot: 1 }), &mut changes);
-    assert_eq!(late, MetaOutcome::LeaseEnded(Renew { node: 2, boot: 1 }));
 }
 
 #[test]
-fn a_closed_boot_is_not_renewed_and_not_granted_again() {
+fn a_closed_boot_is_not_granted_again() {
     let (mut meta, mut changes) = (Meta::default(), Changes::default());
     meta.apply(AT, &boot("u", "first"), &mut changes);
     let lapse = ExpireBoot { node: 2, boot: 1 };
     assert_eq!(meta.apply(AT, &MetaKind::ExpireBoot(lapse), &mut changes), MetaOutcome::BootClosed(lapse));
     assert_eq!(meta.apply(AT, &MetaKind::ExpireBoot(lapse), &mut changes), MetaOutcome::Done);
-    let renew = Renew { node: 2, boot: 1 };
-    assert_eq!(meta.apply(AT, &MetaKind::Renew(renew), &mut changes), MetaOutcome::LeaseEnded(renew));
+    assert!(meta.is_closed(2, 1));
     assert_eq!(granted(&meta.apply(AT, &boot("u", "first"), &mut changes)), 2);
 }
 

@@ -11,6 +11,7 @@
 //! | `h` share | members and window |
 //! | `u` client id | `PreviousOwners`: owners that lost the session, and ended sessions whose tokens are kept |
 //! | `c` node, big endian | highest closed boot |
+//! | `O` node, boot, sequence, big endian | `EntryOutcomes` that their proposer may still ask for |
 //! | `n` | counter, big endian |
 //! | `a` kind, name; `j` version | credentials and audit records, see [`crate::state::access`] |
 

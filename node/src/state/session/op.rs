@@ -16,6 +16,9 @@ pub struct Ops {
     /// The operations, in the order in which they are applied.
     #[prost(message, repeated, tag = "1")]
     pub ops: Vec<Op>,
+    /// The proposer has the outcomes of its proposals up to this sequence.
+    #[prost(uint64, tag = "2")]
+    pub received: u64,
 }
 
 /// One operation.

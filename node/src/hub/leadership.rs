@@ -1,0 +1,76 @@
+//! Leadership between nodes: announcements of leaders, and transfers to the nodes that should lead.
+
+use std::time::Duration;
+
+use holdfast_cluster::link::Lane;
+use holdfast_cluster::placement::MemberState;
+use holdfast_log::NodeId;
+
+use super::Hub;
+use super::error::HubError;
+use super::groups::Groups;
+use super::leaders::{Announcement, BalanceView};
+use super::peer_message::PeerMessageKind;
+use super::stop_phase::HAND_OVER_MAX;
+
+/// Tells all nodes which groups this node leads, if that has changed. Each node status repeats it.
+pub(super) fn announce_changes(hub: &mut Hub) {
+    let Some(announcement) = hub.groups.leaders.take_changed_announcement() else { return };
+    for node in hub.peers.connected_nodes().chain([hub.groups.node]).collect::<Vec<_>>() {
+        // A lost announcement is followed by the next status.
+        let _ = hub.peers.send_on(node, Lane::Control, PeerMessageKind::Announcement(announcement.clone()));
+    }
+}
+
+/// Updates the leader table with the groups that a node leads, which may be this one.
+pub(super) fn receive_announcement(hub: &mut Hub, from: NodeId, announcement: &Announcement) {
+    let Groups { leaders, route, .. } = &mut hub.groups;
+    for group in leaders.announced(from, announcement, *route, hub.clock.monotonic()) {
+        hub.leader_changed(group);
+    }
+}
+
+/// Removes the nodes from the leader table that are not connected or silent.
+pub(super) fn forget_absent_leaders(hub: &mut Hub) {
+    for node in hub.groups.leaders.take_absent(hub.clock.monotonic(), |node| hub.peers.is_up(node)) {
+        receive_announcement(hub, node, &Announcement::default());
+    }
+}
+
+/// Transfers the leadership of groups that another node should lead.
+pub(super) fn balance_leaders(hub: &mut Hub) {
+    let now = hub.clock.monotonic();
+    if hub.peers.is_single_node() || !hub.groups.leaders.start_balancing(now) {
+        return;
+    }
+    let Groups { engine, leaders, route, machines, node, .. } = &mut hub.groups;
+    let state = machines.meta.member_state(node.get());
+    let view = BalanceView {
+        members: &machines.meta.member_states(),
+        replicas: hub.nodes.replicas(&machines.meta) as usize,
+        // If another node lacks space, all nodes refuse messages, so the leaders can stay.
+        leave: hub.stop.is_leaving() || hub.maintenance.space.is_low() || state != MemberState::Full,
+        may_lead: &|node| hub.peers.may_lead(node),
+    };
+    for (group, to) in leaders.transfers(now, *route, &view, |group| engine.status(group)) {
+        engine.transfer(group, to);
+    }
+}
+
+/// Transfers the leadership of all groups that other nodes can take over, before the process ends.
+pub(super) fn hand_over_leaders(hub: &mut Hub) -> Result<(), HubError> {
+    let deadline = hub.clock.monotonic() + HAND_OVER_MAX;
+    let mut requests = Vec::new();
+    hub.send_status();
+    while !hub.groups.leaders.led_by(hub.groups.node).is_empty()
+        && hub.peers.any_may_lead()
+        && hub.clock.monotonic() < deadline
+    {
+        hub.groups.leaders.balance_soon();
+        balance_leaders(hub);
+        hub.workers.wait(Duration::from_millis(20), &mut requests);
+        hub.turn(&mut requests)?;
+    }
+    hub.peers.send_leaving();
+    Ok(())
+}
