@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::envelope::{EnvelopeError, Header, Kind, payload_of, verify};
-use crate::id::{GroupId, Index, Offset, Proposer, Stamp, Term};
+use crate::id::{BootEpoch, GroupId, Index, NodeId, Offset, Proposer, Sequence, Stamp, Term};
 
 /// Immutable entry of a group's log, with its envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +53,14 @@ impl Entry {
     pub(crate) fn decode(envelope: Bytes) -> Result<Self, EnvelopeError> {
         verify(&envelope)?;
         Self::decode_unchecked(envelope)
+    }
+
+    /// Some consecutive records of a committed entry, for a reader without a replica. It is never stored, and has no
+    /// index, term or proposer.
+    pub fn excerpt(group: GroupId, base: Offset, count: u32, stamp: Stamp, payload: Bytes) -> Self {
+        let proposer = Proposer { node: NodeId::new(0), boot: BootEpoch::new(0), sequence: Sequence::new(0) };
+        let (index, term, envelope) = (Index::new(0), Term::new(0), payload.clone());
+        Self { group, index, term, proposer, kind: Kind::Records, base, count, stamp, payload, envelope }
     }
 
     /// The offset after the last record of this entry.

@@ -17,6 +17,7 @@
 //! | 4 + n | properties to forward, as on the wire, if flagged |
 //! | rest | payload |
 
+mod excerpt;
 mod packed;
 mod entry;
 mod extension;
@@ -28,6 +29,7 @@ mod tests;
 use holdfast_codec::Qos;
 
 pub use entry::{EntryFlags, Records, assemble, fenced_ordinals, records};
+pub use excerpt::Excerpt;
 pub use extension::{Extension, ExtensionFields};
 pub use fence::{Fence, Fences, epoch_below, low_epoch};
 pub use packed::{ENTRY_BYTES_MAX, PackedRecords};
