@@ -81,7 +81,7 @@ fn cut(
     }
     turn(engine, effects);
     engine.flush_state().unwrap();
-    engine.compact().unwrap();
+    engine.cut_logs().unwrap();
 }
 
 fn propose(engine: &mut Engine, group: GroupId, sequences: &mut BTreeMap<GroupId, u64>, body: Body) {

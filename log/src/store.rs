@@ -43,10 +43,10 @@ pub trait Store: Send + Sync {
     /// Frees the disk space of a range that was deleted before. It is fast, and may leave a part to later writes.
     fn reclaim(&self, range: Range<'_>) -> Result<(), StoreError>;
 
-    /// Frees the rest of that space without later writes. It may rewrite files, so it is slow, and does nothing if
-    /// the disk may have no room for them.
-    fn compact(&self, _range: Range<'_>) -> Result<(), StoreError> {
-        Ok(())
+    /// Frees the rest of that space without later writes. It may rewrite files, so it is slow. If the disk may have no
+    /// room for them, it does nothing and returns `false`.
+    fn compact(&self, _range: Range<'_>) -> Result<bool, StoreError> {
+        Ok(true)
     }
 
     /// Used and free disk space.

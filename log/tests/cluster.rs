@@ -230,7 +230,7 @@ impl Cluster {
             engine.flush_state().unwrap();
         }
         if self.random(20) == 0 {
-            engine.compact().unwrap();
+            engine.cut_logs().unwrap();
         }
     }
 

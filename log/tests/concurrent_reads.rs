@@ -43,7 +43,7 @@ fn a_reader_never_sees_damage_or_a_gap_while_the_log_is_cut() {
                 start.into_iter().for_each(|start| node.propose(GROUP, Body::LogStart(start)));
                 node.run_until_idle().unwrap();
                 node.engine.flush_state().unwrap();
-                node.engine.compact().unwrap();
+                node.engine.cut_logs().unwrap();
             }
         }
         node.propose(GROUP, records(1, 1));

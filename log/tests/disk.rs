@@ -211,7 +211,7 @@ fn a_log_start_frees_disk_space() {
     node.propose(GROUP, Body::LogStart(Offset::new(2_900)));
     node.run_until_idle().unwrap();
     node.engine.flush_state().unwrap();
-    node.engine.compact().unwrap();
+    node.engine.cut_logs().unwrap();
     // Compactions run in the background: write enough to start one, then watch it for as long as it takes.
     let (mut after, patience) = (before, Instant::now() + Duration::from_secs(60));
     let mut number = 0;

@@ -46,7 +46,7 @@ fn child() {
         out.flush().unwrap();
         if next.is_multiple_of(7) {
             node.engine.flush_state().unwrap();
-            node.engine.compact().unwrap();
+            node.engine.cut_logs().unwrap();
         }
     }
 }

@@ -113,7 +113,7 @@ fn a_replica_whose_known_peers_were_all_replaced_finds_the_new_ones() {
         }
         for at in [3, 4] {
             fleet.engine_mut(at).flush_state().unwrap();
-            fleet.engine_mut(at).compact().unwrap();
+            fleet.engine_mut(at).cut_logs().unwrap();
         }
         assert_eq!(fleet.engine(2).members(GROUP).unwrap().highest(), id(3), "it has heard of nothing");
         fleet.cut.clear();

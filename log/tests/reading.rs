@@ -185,10 +185,10 @@ fn retention_cuts_by_age_and_by_bytes_and_the_log_shrinks() {
     assert!(gone > 0);
     node.propose(GROUP, Body::LogStart(by_age));
     node.run_until_idle().unwrap();
-    node.engine.compact().unwrap();
+    node.engine.cut_logs().unwrap();
     assert_eq!(node.status().log_bytes, whole.log_bytes + 84, "nothing goes before its state is flushed");
     node.engine.flush_state().unwrap();
-    node.engine.compact().unwrap();
+    node.engine.cut_logs().unwrap();
     let cut = node.status();
     assert!(cut.log_bytes < whole.log_bytes && cut.first > whole.first);
     assert_eq!(cut.first_offset, by_age);
@@ -212,7 +212,7 @@ fn everything_is_old_when_the_last_stamp_is() {
     node.propose(GROUP, Body::LogStart(next));
     node.run_until_idle().unwrap();
     node.engine.flush_state().unwrap();
-    node.engine.compact().unwrap();
+    node.engine.cut_logs().unwrap();
     assert_eq!(node.engine.reader().bounds(GROUP), Some((next, next)));
     assert_eq!(node.engine.log_start_for(GROUP, Stamp::new(1_000_000), 0), None);
     node.append(GROUP, 2, 100);
@@ -226,10 +226,10 @@ fn a_group_without_history_keeps_what_its_state_does_not_cover() {
     for _ in 0..200 {
         node.append(GROUP, 1, 150);
     }
-    node.engine.compact().unwrap();
+    node.engine.cut_logs().unwrap();
     assert_eq!(node.status().first, Index::new(6));
     node.engine.flush_state().unwrap();
-    node.engine.compact().unwrap();
+    node.engine.cut_logs().unwrap();
     let status = node.status();
     assert!(status.first > Index::new(150) && status.first.get() + 10 <= status.applied.get());
     drop(node);
@@ -282,7 +282,7 @@ fn a_long_log_and_a_cut_each_make_a_flush_due_however_little_state_there_is() {
     let mut node = Node::open_with(Arc::new(MemoryStore::new()), &[spec(GROUP, true)], 1, config).unwrap();
     let append = |node: &mut Node| {
         (0..30).for_each(|_| node.append(GROUP, 1, 10_000));
-        node.engine.compact().unwrap();
+        node.engine.cut_logs().unwrap();
         node.engine.wants_flush()
     };
     assert_eq!([append(&mut node), append(&mut node)], [false, true]);
@@ -291,8 +291,27 @@ fn a_long_log_and_a_cut_each_make_a_flush_due_however_little_state_there_is() {
     node.propose(GROUP, Body::LogStart(Offset::new(80)));
     node.run_until_idle().unwrap();
     for is_due in [true, false] {
-        node.engine.compact().unwrap();
+        node.engine.cut_logs().unwrap();
         assert_eq!(node.engine.wants_flush(), is_due);
         node.engine.flush_state().unwrap();
+    }
+}
+
+#[test]
+fn a_compaction_that_found_no_room_is_requested_again() {
+    for is_full in [false, true] {
+        let store = Arc::new(MemoryStore::new());
+        let mut node = filled(&store, 300);
+        node.propose(GROUP, Body::LogStart(node.status().next_offset));
+        node.run_until_idle().unwrap();
+        node.engine.flush_state().unwrap();
+        node.engine.cut_logs().unwrap();
+        node.engine.request_compaction();
+        if is_full {
+            store.fill_nearly();
+        }
+        node.engine.flush_state().unwrap();
+        node.engine.request_compaction();
+        assert_eq!(node.engine.wants_flush(), is_full);
     }
 }

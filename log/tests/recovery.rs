@@ -50,7 +50,7 @@ fn nothing_acknowledged_is_lost_in_a_power_cut_at_any_step() {
         for number in 0..step {
             match number % 7 {
                 5 => node.engine.flush_state().unwrap(),
-                6 => node.engine.compact().unwrap(),
+                6 => node.engine.cut_logs().unwrap(),
                 _ => {
                     node.append(GROUP, 2, 150);
                     node.append(GroupId::new(8), 1, 150);

@@ -244,7 +244,7 @@ impl Trio {
         for at in 0..2 {
             let engine = self.members[at].engine.as_mut().unwrap();
             engine.flush_state().unwrap();
-            engine.compact().unwrap();
+            engine.cut_logs().unwrap();
         }
         let lacks = self.status(2).last;
         assert!((0..2).all(|at| self.status(at).first > lacks.next()), "{:?} {lacks}", self.status(0));

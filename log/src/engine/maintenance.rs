@@ -90,6 +90,7 @@ impl Engine {
 
     /// Last step of a flush, fast: a restart need not replay the flushed entries any more.
     pub fn flush_end(&mut self, flushed: FinishedFlush) {
+        self.cuts.compacted.retain(|group, _| !flushed.skipped.contains(group));
         for (group, index) in flushed.kept {
             // A group that is installing a snapshot gets its flushed index from the snapshot.
             if let Some(replica) = self.groups.running_mut(group) {
@@ -121,7 +122,7 @@ impl Engine {
     /// # Errors
     ///
     /// [`LogError`] if the store fails or an entry is damaged. The caller ends the process.
-    pub fn compact(&mut self) -> Result<(), LogError> {
+    pub fn cut_logs(&mut self) -> Result<(), LogError> {
         assert!(!self.in_turn, "a collect is followed by a commit");
         let mut batch = Batch::default();
         let mut ranges = Vec::new();
@@ -214,17 +215,22 @@ impl Flush {
     /// [`StoreError`] if the store fails. The caller ends the process.
     pub fn run(self) -> Result<FinishedFlush, StoreError> {
         self.journal.store().flush_state()?;
+        let mut skipped = Vec::new();
         for (group, cut) in self.cuts {
             let (from, to) = (key::entry::key(group, Index::new(0)), key::entry::key(group, cut.next()));
-            self.journal.store().compact(Range { space: Space::Entry, from: &from, to: &to })?;
+            if !self.journal.store().compact(Range { space: Space::Entry, from: &from, to: &to })? {
+                skipped.push(group);
+            }
         }
-        Ok(FinishedFlush { kept: self.kept, installed: self.installed })
+        Ok(FinishedFlush { kept: self.kept, installed: self.installed, skipped })
     }
 }
 
 /// Proof that a flush has run, for [`Engine::flush_end`].
 #[must_use = "the engine learns of a flush by its end"]
 pub struct FinishedFlush {
+    /// Groups whose compaction found no room on the disk. The next request tries again.
+    skipped: Vec<GroupId>,
     kept: Vec<(GroupId, Index)>,
     /// Groups whose installed snapshot becomes durable.
     installed: Vec<GroupId>,

@@ -41,6 +41,7 @@ struct Disk {
 struct Faults {
     sync: bool,
     full: bool,
+    nearly_full: bool,
 }
 
 impl MemoryStore {
@@ -67,6 +68,11 @@ impl MemoryStore {
     /// Makes the next sync fail.
     pub fn fail_sync(&self) {
         self.lock().faults.sync = true;
+    }
+
+    /// Leaves room for writes, but not for compactions.
+    pub fn fill_nearly(&self) {
+        self.lock().faults.nearly_full = true;
     }
 
     /// Makes the next write find the disk full.
@@ -177,6 +183,10 @@ impl Store for MemoryStore {
         apply(&mut disk.current, &batch);
         apply(&mut disk.durable, &batch);
         Ok(())
+    }
+
+    fn compact(&self, _range: Range<'_>) -> Result<bool, StoreError> {
+        Ok(!self.lock().faults.nearly_full)
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {

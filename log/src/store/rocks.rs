@@ -245,17 +245,17 @@ impl Store for RocksStore {
         self.adjust_blob_gc()
     }
 
-    fn compact(&self, range: Range<'_>) -> Result<(), StoreError> {
+    fn compact(&self, range: Range<'_>) -> Result<bool, StoreError> {
         self.check()?;
         if self.usage()?.free_bytes < self.compaction_bytes()? {
-            return Ok(());
+            return Ok(false);
         }
         // The write-ahead log is deleted when both of its spaces are flushed.
         let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
         self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))?;
         let (db, cf) = self.db(range.space);
         db.compact_range_cf(cf, Some(range.from), Some(range.to));
-        self.adjust_blob_gc()
+        self.adjust_blob_gc().map(|()| true)
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {

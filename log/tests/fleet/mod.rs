@@ -314,7 +314,7 @@ impl Fleet {
             engine.flush_state().unwrap();
         }
         if self.random(20) == 0 {
-            engine.compact().unwrap();
+            engine.cut_logs().unwrap();
         }
         for group in engine.groups() {
             let replica = engine.status(group).unwrap().replica;

@@ -150,7 +150,7 @@ impl Maintenance {
         if self.backups.any_reading() {
             return Ok(());
         }
-        groups.engine.compact()?;
+        groups.engine.cut_logs()?;
         if self.space.is_low() {
             groups.engine.request_compaction();
         }
