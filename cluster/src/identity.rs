@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 /// Version of the data directory's layout, written to each JSON file in it.
-pub const FORMAT: u32 = 2;
+pub const FORMAT: u32 = 3;
 
 const FILE: &str = "IDENTITY";
 
@@ -385,7 +385,7 @@ mod tests {
         cluster.create(dir.path()).expect("created");
         assert_eq!(ClusterRecord::read(dir.path()).expect("read"), Some(cluster));
 
-        let first = r#"{"format": 2, "cluster_id": "c", "node_id": 1, "node_uuid": "u",
+        let first = r#"{"format": 3, "cluster_id": "c", "node_id": 1, "node_uuid": "u",
             "partitions": 16, "session_groups": 8}"#;
         fs::write(dir.path().join(FILE), first).expect("written");
         let cluster = ClusterRecord::read(dir.path()).expect("read").expect("there");

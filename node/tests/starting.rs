@@ -67,10 +67,10 @@ fn an_identity_that_is_damaged_newer_older_or_lost_is_refused() {
     for (content, words) in [
         (&good[..good.len() / 2], "damaged"),
         ("", "damaged"),
-        (&good.replace("\"format\": 2", "\"format\": 3"), "has layout 3; this program reads layout 2"),
+        (&good.replace("\"format\": 3", "\"format\": 4"), "has layout 4; this program reads layout 3"),
         (
-            &good.replace("\"format\": 2", "\"format\": 1"),
-            "has layout 1, which this program does not read any more",
+            &good.replace("\"format\": 3", "\"format\": 2"),
+            "has layout 2, which this program does not read any more",
         ),
     ] {
         std::fs::write(&path, content).expect("written");

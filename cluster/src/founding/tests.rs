@@ -425,7 +425,7 @@ fn a_directory_stores_the_promise_and_then_the_identity() {
 fn a_damaged_promise_is_an_error() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().join("FOUNDING");
-    for text in ["", "{\"format\": 2}", "{\"format\": 2, \"node_uuid\": \"u\", \"proposal\": {}}"] {
+    for text in ["", "{\"format\": 3}", "{\"format\": 3, \"node_uuid\": \"u\", \"proposal\": {}}"] {
         std::fs::write(&path, text).expect("written");
         assert!(matches!(DirectoryState::read(dir.path()), Err(IdentityError::Damaged { .. })), "{text}");
     }
@@ -433,6 +433,6 @@ fn a_damaged_promise_is_an_error() {
     let promise = Promise::new("a outsider".to_owned(), proposal);
     FoundingRecord::Promise(promise).write(dir.path()).expect("written");
     assert!(matches!(DirectoryState::read(dir.path()), Err(IdentityError::Damaged { .. })));
-    std::fs::write(&path, "{\"format\": 3}").expect("written");
-    assert!(matches!(DirectoryState::read(dir.path()), Err(IdentityError::Newer { found: 3, .. })));
+    std::fs::write(&path, "{\"format\": 4}").expect("written");
+    assert!(matches!(DirectoryState::read(dir.path()), Err(IdentityError::Newer { found: 4, .. })));
 }

@@ -5,7 +5,7 @@ use holdfast_log::NodeId;
 use super::close_code::CloseCode;
 
 /// Oldest and newest protocol version of this program.
-pub const PROTOCOLS: (u32, u32) = (1, 1);
+pub const PROTOCOLS: (u32, u32) = (2, 2);
 /// Maximum size of a hello in bytes. Small, because the sender is not identified yet.
 pub(super) const HELLO_BYTES_MAX: usize = 4 << 10;
 
@@ -143,9 +143,9 @@ mod tests {
         );
         let other = Hello { cluster_id: "other".to_owned(), ..hello.clone() };
         assert_eq!(other.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::OtherCluster));
-        let newer = Hello { protocol_min: 2, protocol_max: 3, ..hello.clone() };
+        let newer = Hello { protocol_min: 3, protocol_max: 4, ..hello.clone() };
         assert_eq!(newer.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::Protocol));
-        let older = Hello { protocol_min: 0, protocol_max: 0, ..hello.clone() };
+        let older = Hello { protocol_min: 1, protocol_max: 1, ..hello.clone() };
         assert_eq!(older.check(&local_node(1), &AllowedNodes::Any), Err(CloseCode::Protocol));
         let twin = Hello { node_uuid: "another".to_owned(), ..hello };
         assert_eq!(twin.check(&local_node(2), &AllowedNodes::Any), Err(CloseCode::SameId));
