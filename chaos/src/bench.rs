@@ -16,8 +16,10 @@ use crate::broker::{self, Instance, find_holdfast};
 use crate::endpoint::ClientArgs;
 use crate::load::{Figures, LoadArgs};
 pub use access::memory;
+pub use scale::ScaleArgs;
 use table::{Better, Setup, TABLE, Workload};
 
+mod scale;
 mod table;
 mod machine;
 mod disk;

@@ -16,6 +16,7 @@ use connections::Connections;
 
 pub use figures::Figures;
 pub(crate) use forward::forward;
+pub(crate) use sessions::{DurableClients, store_backlog};
 
 mod steady;
 mod connect;
@@ -24,6 +25,7 @@ mod backlog;
 mod resume;
 mod retained;
 mod forward;
+mod sessions;
 mod bulk;
 mod flow;
 mod clients;

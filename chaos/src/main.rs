@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-use holdfast_chaos::bench::BenchArgs;
+use holdfast_chaos::bench::{BenchArgs, ScaleArgs};
 use holdfast_chaos::broker::{Launcher, find_holdfast};
 use holdfast_chaos::failover::FailoverArgs;
 use holdfast_chaos::kill::KillTest;
@@ -30,6 +30,8 @@ enum Command {
     Kill(KillArgs),
     /// Compare holdfast with mosquitto over a table of workloads; prints a Markdown table
     Bench(BenchArgs),
+    /// Measure the costs of the same work on clusters of different sizes; prints a Markdown table
+    Scale(ScaleArgs),
     /// Inject faults into a cluster under load, and check its promises; exit code 1 if one was broken
     Storm(StormArgs),
     /// Kill the leader of a partition again and again, and measure the interruption; prints a Markdown table
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         Command::Storm(args) => args.run(&mut io::stderr(), &mut io::stdout()),
         Command::Failover(args) => failover(&args).map(|()| true),
         Command::Sim(args) => args.run(&mut io::stdout().lock()),
+        Command::Scale(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Bench(args) => args.run().and_then(|table| print(&table)).map(|()| true),
     };
     match outcome {

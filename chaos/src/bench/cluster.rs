@@ -1,13 +1,13 @@
 //! One workload on a cluster of holdfast nodes.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::table::Workload;
 use super::{BenchArgs, TIMEOUT};
 use crate::cluster::{Cluster, ClusterConfig, Node};
-use crate::load::Figures;
+use crate::load::{Figures, LoadArgs};
 use crate::seed::Seed;
 
 /// Starts the nodes with default settings, waits until leaders are balanced, and runs the load.
@@ -16,21 +16,26 @@ pub(super) fn measure(
     workload: &Workload,
     (binary, nodes): (&Path, u16),
 ) -> io::Result<Figures> {
-    let config = ClusterConfig {
-        directory: args.dir.clone(),
-        ..ClusterConfig::new(binary.to_owned(), usize::from(nodes))
-    };
+    let cluster = start_balanced(binary, nodes, args.dir.clone())?;
+    let load = args.load(workload, cluster.nodes()[0].mqtt().address);
+    let figures = spread_load(load, cluster.nodes()).measure()?;
+    cluster.nodes().iter().try_for_each(|node| node.stop(TIMEOUT))?;
+    Ok(figures)
+}
+
+/// Starts nodes with default settings below `directory`, and waits until their leaders are balanced.
+pub(super) fn start_balanced(binary: &Path, nodes: u16, directory: Option<PathBuf>) -> io::Result<Cluster> {
+    let config = ClusterConfig { directory, ..ClusterConfig::new(binary.to_owned(), usize::from(nodes)) };
     let cluster = Cluster::local(&config, &mut Seed::new(1))?;
     cluster.start_all(TIMEOUT)?;
     wait_for_balanced_leaders(&cluster)?;
-    let mut addresses = cluster.nodes().iter().map(|node| node.mqtt().address);
-    let first = addresses.next().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut load = args.load(workload, first);
-    load.also = addresses.collect();
-    load.pid = cluster.nodes().iter().filter_map(Node::pid).collect();
-    let figures = load.measure()?;
-    cluster.nodes().iter().try_for_each(|node| node.stop(TIMEOUT))?;
-    Ok(figures)
+    Ok(cluster)
+}
+
+/// Lets a load for the first of `nodes` use and measure all of them.
+pub(super) fn spread_load(load: LoadArgs, nodes: &[Node]) -> LoadArgs {
+    let also = nodes.iter().skip(1).map(|node| node.mqtt().address).collect();
+    LoadArgs { also, pid: nodes.iter().filter_map(Node::pid).collect(), ..load }
 }
 
 /// Waits until each node leads its share of the partitions, as in a cluster that has run for a while.

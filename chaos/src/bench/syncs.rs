@@ -34,7 +34,8 @@ fn ratio(metrics: &str) -> Option<f64> {
     (syncs > 0.0 && messages > 0.0).then(|| messages / syncs)
 }
 
-fn sum(metrics: &str, wanted: impl Fn(&str) -> bool) -> f64 {
+/// Sum of the wanted series in the text of `/metrics`.
+pub(super) fn sum(metrics: &str, wanted: impl Fn(&str) -> bool) -> f64 {
     let rows = metrics.lines().filter_map(|line| line.trim().rsplit_once(' '));
     rows.filter(|(name, _)| wanted(name)).filter_map(|(_, value)| value.parse::<f64>().ok()).sum()
 }

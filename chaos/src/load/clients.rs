@@ -38,11 +38,19 @@ impl LoadClient {
     }
 }
 
+/// Content of the CONNACKs of some clients.
+pub(super) struct Connacks {
+    /// Receive Maximum of the broker for each client.
+    receive_maximum: Vec<u16>,
+    /// Number of clients with Session Present.
+    pub(super) sessions_present: usize,
+}
+
 struct ConnectHandler<'a> {
     clients: &'a [LoadClient],
     first: usize,
     level: Level,
-    receive_maximum: Vec<u16>,
+    connacks: Connacks,
     ready: usize,
     fault: Option<String>,
 }
@@ -51,8 +59,9 @@ impl Handler for ConnectHandler<'_> {
     fn on_packet(&mut self, connection: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
         let Some(client) = connection.checked_sub(self.first) else { return };
         match packet {
-            Packet::Connack { code: 0, receive_maximum, .. } => {
-                self.receive_maximum[client] = receive_maximum;
+            Packet::Connack { code: 0, receive_maximum, session_present, .. } => {
+                self.connacks.receive_maximum[client] = receive_maximum;
+                self.connacks.sessions_present += usize::from(session_present);
                 match &self.clients[client].filter {
                     Some((filter, qos)) => wire::subscribe(out, self.level, 1, &[(filter, *qos)]),
                     None => self.ready += 1,
@@ -78,18 +87,27 @@ impl Handler for ConnectHandler<'_> {
 
 /// Connects all clients, with consecutive connection numbers. Returns the broker's Receive Maximum for each.
 pub(super) fn connect_all(connections: &mut Connections, clients: &[LoadClient]) -> io::Result<Vec<u16>> {
+    Ok(connect_limited(connections, clients, OPENING_MAX)?.receive_maximum)
+}
+
+/// Connects all clients, `opening_max` at a time.
+pub(super) fn connect_limited(
+    connections: &mut Connections,
+    clients: &[LoadClient],
+    opening_max: usize,
+) -> io::Result<Connacks> {
     let mut handler = ConnectHandler {
         clients,
         first: connections.len(),
         level: connections.level(),
-        receive_maximum: vec![u16::MAX; clients.len()],
+        connacks: Connacks { receive_maximum: vec![u16::MAX; clients.len()], sessions_present: 0 },
         ready: 0,
         fault: None,
     };
     let mut opened = 0;
     let mut progress = (0, Instant::now());
     while handler.ready < clients.len() {
-        while opened < clients.len() && opened - handler.ready < OPENING_MAX {
+        while opened < clients.len() && opened - handler.ready < opening_max {
             connections.open(&clients[opened].connect(handler.level))?;
             opened += 1;
         }
@@ -108,7 +126,7 @@ pub(super) fn connect_all(connections: &mut Connections, clients: &[LoadClient])
             )));
         }
     }
-    Ok(handler.receive_maximum)
+    Ok(handler.connacks)
 }
 
 /// Removes the sessions of durable clients from the broker.
