@@ -18,6 +18,7 @@ test: rocksdb
     {{env}} cargo build --profile test --workspace --bins --tests
     {{env}} cargo test --workspace
     {{env}} scripts/clients.sh
+    {{env}} scripts/without-replicas.sh
 
 # Run the essential tests in less than a minute: the crates' own, without nodes, and the rules for the source
 quick: rocksdb

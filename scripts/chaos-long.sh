@@ -25,8 +25,10 @@ try() {
 }
 
 try "sim-$seed" "$chaos" sim --seed "$seed" --seeds "${CHAOS_SIM_SEEDS:-2000}"
-for nodes in 3 5 3 1 3 5; do
-    try "storm-$nodes-$seed" "$chaos" storm --nodes "$nodes" --seed "$seed" \
+try "sim-$seed-without-replicas" "$chaos" sim --seed "$seed" --seeds "${CHAOS_SIM_SEEDS:-2000}" --ignore-local-replicas
+for nodes in 3 5 1 3 5 3; do
+    [ $((seed % 2)) = 0 ] && mode=--ignore-local-replicas || mode=
+    try "storm-$nodes-$seed" "$chaos" storm --nodes "$nodes" $mode --seed "$seed" \
         --duration "${CHAOS_STORM:-20m}" --report "chaos-long/storm-$nodes-$seed.html"
     seed=$((seed + 1))
 done

@@ -15,6 +15,7 @@ export SIM_SEED="$seed" SIM_SEEDS="${SIM_SEEDS:-1000}" STORM_SEED="$seed" STORM_
 cargo build --profile test --workspace --bins --tests
 cargo test --workspace
 scripts/clients.sh
+scripts/without-replicas.sh all
 scripts/clients.sh interop
 cargo build --release --workspace --bins
 HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 \

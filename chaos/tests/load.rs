@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_chaos::bench::BenchArgs;
+use holdfast_chaos::bench::{BenchArgs, ScaleArgs};
 use holdfast_chaos::broker::{Broker, Instance, Launcher};
 use holdfast_chaos::endpoint::ClientArgs;
 use holdfast_chaos::load::{Figures, LoadArgs, Workload};
@@ -115,5 +115,18 @@ fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
         });
         let bytes = figures.get("rss_growth_bytes_per_connection").expect("it is measured");
         assert!(bytes < kib * 1024.0, "{transport:?}: {}", figures.json());
+    }
+}
+
+#[test]
+fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
+    let args =
+        ScaleArgs { holdfast: Some(binary::holdfast()), nodes: vec![3], duration: 1, quick: true, dir: None };
+    let table = args.run().expect("all loads complete");
+    for row in ["bytes on the links", "bytes on disk", "all are back", "entries in partitions"] {
+        assert!(
+            table.lines().any(|line| line.contains(row) && line.ends_with("| 1.00 |")),
+            "{row}:\n{table}"
+        );
     }
 }

@@ -42,6 +42,9 @@ pub struct StormArgs {
     /// Start the nodes with TLS, a user, rules for topics and an administrator
     #[arg(long, conflicts_with = "targets")]
     secured: bool,
+    /// Let each node serve as if it had no replicas of partitions and session groups
+    #[arg(long, conflicts_with = "targets")]
+    ignore_local_replicas: bool,
     /// Command that kills a node; {node} is its number in --targets, from 1
     #[arg(long, value_name = "CMD", requires = "targets")]
     hook_kill: Option<String>,
@@ -125,12 +128,14 @@ impl StormArgs {
                 "--transport, --ca, --user and --password-file need --targets; --secured starts nodes with TLS and a user",
             ));
         }
+        let mode = self.ignore_local_replicas.then_some(("HOLDFAST_IGNORE_LOCAL_REPLICAS", "1"));
+        let environment = SETTINGS.into_iter().chain(mode);
         let config = ClusterConfig {
             binary: find_holdfast(self.holdfast.as_deref())?,
             nodes: usize::from(self.nodes),
             spares: usize::from(self.nodes > 1),
             directory: self.dir.clone(),
-            environment: SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
+            environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             proxied: true,
             secured: self.secured,
         };
@@ -161,6 +166,7 @@ impl StormArgs {
             None => self.target_arguments(),
         };
         let nodes = if self.secured { nodes + " --secured" } else { nodes };
+        let nodes = if self.ignore_local_replicas { nodes + " --ignore-local-replicas" } else { nodes };
         format!(
             "holdfast-chaos storm {nodes} --duration {}s --seed {} --nemesis {} --rate {} --patience {}s",
             self.duration.as_secs(),
