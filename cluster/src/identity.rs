@@ -31,6 +31,9 @@ pub struct Identity {
     pub partitions: u16,
     /// Number of session groups, set when the cluster was founded.
     pub session_groups: u16,
+    /// Routing rules, sorted; set when the cluster was founded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routing_rules: Vec<String>,
     /// UUIDs of the clusters that this directory belonged to before each recovery as a single node, oldest first.
     #[serde(rename = "former", default, skip_serializing_if = "Vec::is_empty")]
     pub former_cluster_ids: Vec<String>,
@@ -361,6 +364,7 @@ mod tests {
             node_uuid: Identity::new_uuid(),
             partitions: 16,
             session_groups: 8,
+            routing_rules: vec!["device/+".to_owned()],
             former_cluster_ids: Vec::new(),
         }
     }

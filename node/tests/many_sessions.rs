@@ -58,6 +58,7 @@ impl Bench {
                 node_uuid: uuid(2),
                 partitions: PARTITIONS,
                 session_groups: 8,
+                routing_rules: Vec::new(),
                 former_cluster_ids: Vec::new(),
             },
             store: Arc::new(RocksStore::open(dir.path(), &RocksConfig::default()).expect("a store")),

@@ -175,6 +175,7 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
             node_uuid: uuid(2),
             partitions: 1,
             session_groups: 1,
+            routing_rules: Vec::new(),
             former_cluster_ids: Vec::new(),
         },
         store: store.clone(),

@@ -41,6 +41,7 @@ impl NodeConfig {
             node_uuid: uuid(2),
             partitions: 1 + seed.below(4) as u16,
             session_groups: 1 + seed.below(3) as u16,
+            routing_rules: Vec::new(),
             former_cluster_ids: Vec::new(),
         };
         let log = holdfast_node::log::Config {

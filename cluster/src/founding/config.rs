@@ -25,6 +25,10 @@ pub struct FoundingConfig {
     /// Replicas per group.
     #[prost(uint32, tag = "4")]
     pub replicas: u32,
+    /// Routing rules, sorted.
+    #[prost(string, repeated, tag = "5")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routing_rules: Vec<String>,
 }
 
 /// A setting that differs between two founders.
@@ -46,15 +50,22 @@ pub enum Difference {
         /// Value on the other node.
         there: u32,
     },
+    /// The routing rules differ.
+    RoutingRules {
+        /// Rules of this node.
+        here: Vec<String>,
+        /// Rules of the other node.
+        there: Vec<String>,
+    },
 }
 
 impl FoundingConfig {
-    /// Creates the settings. Sorts the seeds and removes duplicates.
+    /// Creates the settings, without routing rules. Sorts the seeds and removes duplicates.
     pub fn new(mut seeds: Vec<String>, partitions: u16, session_groups: u16, replicas: u16) -> Self {
         seeds.sort_by(|a, b| compare_addresses(a, b));
         seeds.dedup();
         let [partitions, session_groups, replicas] = [partitions, session_groups, replicas].map(u32::from);
-        Self { seeds, partitions, session_groups, replicas }
+        Self { seeds, partitions, session_groups, replicas, routing_rules: Vec::new() }
     }
 
     /// Settings that differ from `other`. Empty if both agree.
@@ -73,6 +84,10 @@ impl FoundingConfig {
         ];
         for (setting, here, there) in numbers.into_iter().filter(|(_, here, there)| here != there) {
             found.push(Difference::Number { setting, here, there });
+        }
+        if self.routing_rules != other.routing_rules {
+            let (here, there) = (self.routing_rules.clone(), other.routing_rules.clone());
+            found.push(Difference::RoutingRules { here, there });
         }
         found
     }
@@ -109,6 +124,7 @@ impl fmt::Display for Difference {
                 Ok(())
             }
             Self::Number { setting, here, there } => write!(f, "{setting} ({here} here, {there} there)"),
+            Self::RoutingRules { here, there } => write!(f, "routing_rules ({here:?} here, {there:?} there)"),
         }
     }
 }

@@ -84,6 +84,9 @@ pub struct JoinGrant {
     /// All members, the new node included.
     #[prost(message, repeated, tag = "6")]
     pub members: Vec<Member>,
+    /// Routing rules, sorted.
+    #[prost(string, repeated, tag = "7")]
+    pub routing_rules: Vec<String>,
 }
 
 /// Reasons why joining failed.
@@ -288,6 +291,7 @@ impl JoinClient {
             node_uuid: self.request.uuid.clone(),
             partitions: narrow(grant.partitions, "number of partitions")?,
             session_groups: narrow(grant.session_groups, "number of session groups")?,
+            routing_rules: grant.routing_rules,
             former_cluster_ids: Vec::new(),
         };
         if !grant.members.iter().any(|member| member.node == grant.node) {

@@ -28,6 +28,10 @@ pub struct Proposal {
     /// The founders in address order. Only the first one proposes and decides.
     #[prost(message, repeated, tag = "6")]
     pub members: Vec<Member>,
+    /// Routing rules, sorted.
+    #[prost(string, repeated, tag = "7")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routing_rules: Vec<String>,
 }
 
 /// A founder without a final node number: its address, UUID and requested number.
@@ -45,6 +49,7 @@ impl Proposal {
             partitions: self.partitions,
             session_groups: self.session_groups,
             replicas: self.replicas,
+            routing_rules: self.routing_rules.clone(),
         }
     }
 
@@ -69,6 +74,7 @@ impl Proposal {
             node_uuid: own.uuid.clone(),
             partitions: narrow(self.partitions),
             session_groups: narrow(self.session_groups),
+            routing_rules: self.routing_rules.clone(),
             former_cluster_ids: Vec::new(),
         };
         let (replicas, members) = (narrow(self.replicas), self.members.clone());

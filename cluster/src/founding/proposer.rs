@@ -69,9 +69,12 @@ impl Founding {
             Ok(members) => members,
             Err(error) => return self.fail(error, effects),
         };
-        let FoundingConfig { partitions, session_groups, replicas, .. } = self.setup.config;
+        let FoundingConfig { partitions, session_groups, replicas, routing_rules, .. } =
+            self.setup.config.clone();
         let cluster_id = self.new_cluster_id();
-        self.promise(Proposal { cluster_id, round, partitions, session_groups, replicas, members }, effects);
+        let proposal =
+            Proposal { cluster_id, round, partitions, session_groups, replicas, members, routing_rules };
+        self.promise(proposal, effects);
         if self.setup.config.seeds.len() == 1 {
             self.write_identity(now, effects);
         } else {

@@ -117,6 +117,7 @@ mod tests {
             node_uuid: "kelp".to_owned(),
             partitions: 4,
             session_groups: 2,
+            routing_rules: vec!["device/+".to_owned()],
             former_cluster_ids: Vec::new(),
         };
         let records =

@@ -146,6 +146,7 @@ impl FormationContext<'_> {
                     node_uuid: uuid,
                     partitions: u16::try_from(config.partitions).expect("checked by config"),
                     session_groups: u16::try_from(config.session_groups).expect("checked by config"),
+                    routing_rules: Vec::new(),
                     former_cluster_ids: Vec::new(),
                 };
                 identity.create(&config.data_dir)?;

@@ -107,6 +107,7 @@ impl ClusterNodes {
             replicas: *replicas,
             founders,
             key: Some(founding_key.clone()),
+            routing_rules: own.routing_rules.clone(),
         })
     }
 
@@ -202,6 +203,7 @@ impl ClusterNodes {
                 session_groups: founding.session_groups,
                 replicas: founding.replicas,
                 members: members(meta),
+                routing_rules: founding.routing_rules.clone(),
             });
         }
         // An earlier proposal may have been lost with its boot epoch.

@@ -67,6 +67,9 @@ pub struct Founding {
     /// Key of the cluster. Only the operation contains it; it is stored in a row of its own.
     #[prost(message, optional, tag = "6")]
     pub key: Option<ClusterKey>,
+    /// Routing rules, sorted.
+    #[prost(string, repeated, tag = "7")]
+    pub routing_rules: Vec<String>,
 }
 
 /// Request of a node for a boot epoch.
