@@ -229,6 +229,7 @@ impl Node {
         let held = socket.try_clone().ok();
         let formation = FormationContext { config, clock: &clock, inbox: &inbox, stopping };
         let membership = formation.join_or_found(socket, seed)?;
+        membership.check_routing_rules(config);
         let _socket = held.filter(|_| membership.link.is_none());
         let mut foreign_check = ForeignClusterCheck::new(&membership, config, &clock);
         let channels = NodeChannels::new(config, clock, (inbox, history), Arc::clone(&reserved.transports));

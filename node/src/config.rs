@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::access::AnonymousClients;
 use crate::events::EventKinds;
 use crate::limits::Limits;
+use crate::topic::RoutingRules;
 
 mod check;
 mod description;
@@ -78,6 +79,8 @@ pub struct Config {
     pub partitions: u32,
     /// `session_groups`: used when the cluster is founded.
     pub session_groups: u32,
+    /// `routing_rules`: used when the cluster is founded.
+    pub routing_rules: RoutingRules,
     /// `replicas`: limited by the number of nodes.
     pub replicas: u32,
     /// Whether clients without a user name may connect: `allow_anonymous`, or as long as no access control is

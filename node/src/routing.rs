@@ -3,7 +3,11 @@
 //! The hash is part of the disk format: it decides which partition holds a topic, so it never changes.
 //! Invariant: every slot is owned by exactly one partition, and two nodes of a cluster agree on the table.
 
+use std::sync::{Mutex, PoisonError};
+
 use holdfast_log::GroupId;
+
+use crate::topic::RoutingRules;
 
 /// Number of hash slots. Slots, not partitions, are what a topic hashes to, so that a partition can later
 /// be split or moved without rehashing.
@@ -55,11 +59,23 @@ impl std::fmt::Display for Partition {
     }
 }
 
-/// The table of slots and the number of groups. Small and copied freely.
+/// The partition of each slot, as the meta group stores it. A node serves only if it routes by this table.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SlotTable {
+    /// Version of the table. That of the founding is 1, and gives the slots to the partitions in turn.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// Number of the partition, by slot.
+    #[prost(uint32, repeated, tag = "2")]
+    pub partitions: Vec<u32>,
+}
+
+/// The table of slots, the routing rules and the number of groups. Small and copied freely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Routing {
     partitions: u16,
     session_groups: u16,
+    rules: Option<&'static RoutingRules>,
 }
 
 impl Routing {
@@ -67,7 +83,29 @@ impl Routing {
     pub fn new(partitions: u16, session_groups: u16) -> Self {
         assert!((1..=SLOTS).contains(&partitions), "partitions are 1..=4096");
         assert!((1..=512).contains(&session_groups), "session groups are 1..=512");
-        Self { partitions, session_groups }
+        Self { partitions, session_groups, rules: None }
+    }
+
+    /// The same with routing rules. Each different set of rules stays in memory until the process ends, so that a copy of
+    /// this type counts no references.
+    #[must_use]
+    pub fn with_rules(self, rules: RoutingRules) -> Self {
+        static KNOWN: Mutex<Vec<&RoutingRules>> = Mutex::new(Vec::new());
+        if rules.texts().is_empty() {
+            return Self { rules: None, ..self };
+        }
+        let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = known.iter().position(|one| **one == rules).unwrap_or(known.len());
+        if at == known.len() {
+            known.push(Box::leak(Box::new(rules)));
+        }
+        Self { rules: Some(known[at]), ..self }
+    }
+
+    /// The table by which this node routes.
+    pub fn slot_table(self) -> SlotTable {
+        let partitions = (0..SLOTS).map(|slot| u32::from(self.partition_of_slot(slot).get())).collect();
+        SlotTable { version: 1, partitions }
     }
 
     /// Number of partitions.
@@ -80,7 +118,19 @@ impl Routing {
         self.session_groups
     }
 
-    /// The slot of a topic name, client id or shared-subscription name.
+    /// The part of a topic name that selects its slot.
+    #[inline]
+    fn key(self, topic: &str) -> &str {
+        self.rules.map_or(topic, |rules| rules.key(topic))
+    }
+
+    /// The slot of a topic name.
+    #[inline]
+    pub fn topic_slot(self, topic: &str) -> u16 {
+        Self::slot(self.key(topic))
+    }
+
+    /// The slot of a name to which no routing rule applies: a client id, a shared subscription, a `$` topic.
     pub fn slot(name: &str) -> u16 {
         u16::try_from(hash(name.as_bytes()) >> 52).expect("twelve bits fit")
     }
@@ -92,7 +142,7 @@ impl Routing {
 
     /// The partition that keeps the messages of `topic`.
     pub fn partition(self, topic: &str) -> Partition {
-        self.partition_of_slot(Self::slot(topic))
+        self.partition_of_slot(self.topic_slot(topic))
     }
 
     /// The session group of a client id, or of `$share/name/filter` for a shared subscription.
@@ -121,13 +171,13 @@ impl Routing {
         u16::try_from(number).ok().filter(|number| *number < self.partitions).map(Partition)
     }
 
-    /// The partitions whose messages `filter` can match: one for an exact filter, all for one with wildcards. Topics that
+    /// The partitions whose messages `filter` can match: one if its routing key has no wildcard, else all. Topics that
     /// begin with `$` are in none, because no client may publish to them; only events and dead letters are logged.
     pub fn covers(self, filter: &str) -> Cover {
         if filter.starts_with('$') && !LOGGED_PREFIXES.iter().any(|prefix| filter.starts_with(prefix)) {
             return Cover::None;
         }
-        if filter.contains(['+', '#']) { Cover::All } else { Cover::One(self.partition(filter)) }
+        if self.key(filter).contains(['+', '#']) { Cover::All } else { Cover::One(self.partition(filter)) }
     }
 }
 
@@ -136,9 +186,9 @@ impl Routing {
 pub enum Cover {
     /// A filter for `$` topics that are not logged reads none.
     None,
-    /// An exact filter reads one.
+    /// An exact filter reads one, and so does one with wildcards only behind its routing key.
     One(Partition),
-    /// A filter with wildcards reads all.
+    /// Any other filter reads all.
     All,
 }
 
@@ -184,7 +234,52 @@ pub fn hash(bytes: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
+    use crate::topic::matches_filter;
+
+    /// All names of one to `depth` of these levels.
+    fn names(levels: &[&str], depth: usize) -> Vec<String> {
+        let shorter = if depth > 1 { names(levels, depth - 1) } else { Vec::new() };
+        let longer =
+            shorter.iter().flat_map(|name| levels.iter().map(move |level| format!("{name}/{level}")));
+        levels.iter().map(ToString::to_string).chain(longer).collect()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(14), ..ProptestConfig::default() })]
+
+        #[test]
+        fn no_cover_misses_a_topic_that_its_filter_matches(
+            drawn in prop::collection::vec(prop::sample::select(names(&["a", "ab", "", "+"], 3)), 1..6),
+        ) {
+            let add = |rules: RoutingRules, rule| RoutingRules::new([rules.texts(), &[rule]].concat()).unwrap_or(rules);
+            let route = Routing::new(SLOTS, 1).with_rules(drawn.into_iter().fold(RoutingRules::default(), add));
+            let topics = names(&["a", "ab", ""], 4);
+            for start in names(&["a", "ab", "", "+"], 3) {
+                for filter in [format!("{start}/#"), format!("{start}/+"), start] {
+                    let cover = route.covers(&filter);
+                    for topic in topics.iter().filter(|topic| matches_filter(&filter, topic)) {
+                        prop_assert!(cover.contains(route.partition(topic)), "{} misses {}", filter, topic);
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_filter_below_a_routing_key_covers_one_partition() {
+        let route =
+            Routing::new(16, 8).with_rules(RoutingRules::new(vec!["device/+".into()]).expect("valid"));
+        for filter in ["device/17/#", "device/17/+/door", "device/17"] {
+            assert_eq!(route.covers(filter), Cover::One(route.partition("device/17/state")), "{filter}");
+        }
+        for filter in ["device/#", "device/+/state", "+/17/state", "other/17/#"] {
+            assert_eq!(route.covers(filter), Cover::All, "{filter}");
+        }
+    }
 
     #[test]
     fn the_hash_never_changes() {

@@ -9,6 +9,7 @@ mod edge;
 mod exact;
 mod level;
 mod range;
+mod routing_rules;
 
 mod relation;
 
@@ -18,6 +19,7 @@ mod values;
 pub use filter::{is_filter, is_same, is_wildcard, matches_filter};
 pub use range::FilterRange;
 pub use relation::{covers, overlaps};
+pub use routing_rules::{RoutingRuleError, RoutingRules};
 pub use trie::Trie;
 
 #[cfg(test)]

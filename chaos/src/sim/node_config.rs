@@ -12,6 +12,10 @@ use holdfast_node::worker::Settings;
 
 use crate::seed::Seed;
 
+/// Sets of routing rules. With some of them, filters of the scenario that have wildcards cover one partition.
+const ROUTING_RULES: [&[&str]; 6] =
+    [&[], &[], &[], &["+"], &["kept", "plain/+", "will"], &["kept/+", "plain"]];
+
 /// Settings of a node, the same at each start.
 #[derive(Clone)]
 pub(super) struct NodeConfig {
@@ -30,10 +34,11 @@ pub(super) struct NodeConfig {
 
 impl NodeConfig {
     pub(super) fn draw(seed: &mut Seed, fault: Option<Fault>, ignore_local_replicas: bool) -> NodeConfig {
-        // The key comes from a copy of the seed's stream, so that it changes no other draw.
+        // Key and routing rules come from a copy of the seed's stream, so that they change no other draw.
         let mut key_seed = seed.clone();
         let mut key = [0; 32];
         key.chunks_mut(8).for_each(|part| part.copy_from_slice(&key_seed.bits().to_le_bytes()));
+        let rules = ROUTING_RULES[key_seed.below(ROUTING_RULES.len() as u64) as usize];
         let identity = Identity {
             format: FORMAT,
             cluster_id: uuid(1),
@@ -41,7 +46,7 @@ impl NodeConfig {
             node_uuid: uuid(2),
             partitions: 1 + seed.below(4) as u16,
             session_groups: 1 + seed.below(3) as u16,
-            routing_rules: Vec::new(),
+            routing_rules: rules.iter().map(ToString::to_string).collect(),
             former_cluster_ids: Vec::new(),
         };
         let log = holdfast_node::log::Config {

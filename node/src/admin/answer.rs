@@ -15,6 +15,12 @@ pub struct Cluster {
     pub feature_level: u32,
     /// Value of `storage.fsync`.
     pub fsync: String,
+    /// Routing rules of the founding.
+    #[serde(default)]
+    pub routing_rules: Vec<String>,
+    /// Version of the table from slots to partitions.
+    #[serde(default)]
+    pub slot_table_version: u64,
     /// Requested replicas of each group. The number of nodes limits them.
     #[serde(default)]
     pub replicas: u32,

@@ -30,7 +30,6 @@ use crate::limits::Limits;
 use crate::logins::Refusal;
 use crate::message::{Fences, Record};
 use crate::metrics::Metrics;
-use crate::routing::Routing;
 use crate::state::access::{
     AccessKind, AccessOp, AccessOutcome, AuditRecord, AuditedAction, AuditedChange, Author,
 };
@@ -286,12 +285,12 @@ pub struct PublishedMessage {
 }
 
 impl PublishedMessage {
-    /// The record for the log.
+    /// The record for the log. The hub sets its slot.
     pub fn record(&self, publisher: u64) -> Record<'_> {
         Record {
             qos: Qos::from_u8(self.qos).unwrap_or_default(),
             retain: self.retain,
-            slot: Routing::slot(&self.topic),
+            slot: 0,
             publisher,
             epoch: 0,
             expiry: self.expiry,

@@ -163,6 +163,8 @@ mod tests {
             node_id: 1,
             feature_level: 1,
             fsync: "always".into(),
+            routing_rules: Vec::new(),
+            slot_table_version: 1,
             replicas: 3,
             nodes: (1..=3).map(|id| node(id, state(id))).collect(),
             partitions: vec![Partition {

@@ -62,6 +62,9 @@ pub(super) fn name(state: NodeState) -> &'static str {
 fn table(cluster: &Cluster) -> String {
     let Cluster { cluster_id, node_id, feature_level, .. } = cluster;
     let mut text = format!("cluster {cluster_id}, seen by node {node_id}, feature level {feature_level}");
+    if !cluster.routing_rules.is_empty() {
+        let _ = write!(text, ", routing_rules = {:?}", cluster.routing_rules);
+    }
     if cluster.fsync != "always" {
         let _ = write!(text, ", storage.fsync = {}", cluster.fsync);
     }

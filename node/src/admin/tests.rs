@@ -72,6 +72,8 @@ fn cluster() -> Cluster {
         node_id: 1,
         feature_level: 1,
         fsync: "unsafe-none".into(),
+        routing_rules: Vec::new(),
+        slot_table_version: 1,
         replicas: 3,
         nodes: vec![Node {
             id: 1,

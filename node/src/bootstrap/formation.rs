@@ -42,6 +42,16 @@ pub(super) struct Membership {
     pub(super) link: Option<Arc<Link>>,
 }
 
+impl Membership {
+    /// Warns if the settings name other routing rules than the cluster has.
+    pub(super) fn check_routing_rules(&self, config: &Config) {
+        let (set, founded) = (config.routing_rules.texts(), &self.identity.routing_rules);
+        if !set.is_empty() && set != founded.as_slice() {
+            tracing::warn!("routing_rules has no effect: the cluster was founded with {founded:?}");
+        }
+    }
+}
+
 /// The link as a network. It is shared with the check for foreign clusters.
 struct SharedLink(Arc<Link>);
 
@@ -146,7 +156,7 @@ impl FormationContext<'_> {
                     node_uuid: uuid,
                     partitions: u16::try_from(config.partitions).expect("checked by config"),
                     session_groups: u16::try_from(config.session_groups).expect("checked by config"),
-                    routing_rules: Vec::new(),
+                    routing_rules: config.routing_rules.texts().to_vec(),
                     former_cluster_ids: Vec::new(),
                 };
                 identity.create(&config.data_dir)?;
@@ -225,7 +235,10 @@ impl FormationContext<'_> {
         let (partitions, groups) = (number(config.partitions), number(config.session_groups));
         let seeds = config.cluster.seeds.clone();
         Ok(Setup {
-            config: FoundingConfig::new(seeds, partitions, groups, number(config.replicas)),
+            config: FoundingConfig {
+                routing_rules: config.routing_rules.texts().to_vec(),
+                ..FoundingConfig::new(seeds, partitions, groups, number(config.replicas))
+            },
             node_id: self.number(start)?,
             nonce: Identity::new_uuid(),
             entropy: (u128::from(seed) << 64) | u128::from(super::seed()),

@@ -19,6 +19,7 @@ use super::{
     description,
 };
 use crate::events::{EventKind, EventKinds};
+use crate::topic::RoutingRules;
 
 /// Creates the configuration; `None` if a setting has an invalid value.
 pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes) -> Option<Config> {
@@ -26,6 +27,7 @@ pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
     check_open_addresses(layers, &for_clients, mistakes);
     check_hosts(layers, mistakes);
     let events = events(layers, mistakes);
+    let routing_rules = routing_rules(layers, mistakes);
     let http = http(layers, mistakes);
     access::check(layers, mistakes);
     let integrations = integrations::finish(layers, mistakes);
@@ -46,6 +48,7 @@ pub(super) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         cluster: cluster::finish(layers)?,
         partitions: narrow(layers.number("partitions")?),
         session_groups: narrow(layers.number("session_groups")?),
+        routing_rules,
         replicas: narrow(layers.number("replicas")?),
         allow_anonymous: access::is_anonymous_allowed(layers),
         access: access::finish(layers)?,
@@ -84,6 +87,13 @@ fn events(layers: &Layers, mistakes: &mut Mistakes) -> EventKinds {
         mistakes.add(layers.origin("events.publish"), "events.publish", text);
     }
     names.iter().filter_map(|name| EventKind::named(name)).collect()
+}
+
+fn routing_rules(layers: &Layers, mistakes: &mut Mistakes) -> RoutingRules {
+    RoutingRules::new(layers.list("routing_rules").unwrap_or_default()).unwrap_or_else(|error| {
+        mistakes.add(layers.origin("routing_rules"), "routing_rules", error.to_string());
+        RoutingRules::default()
+    })
 }
 
 fn mqtt(layers: &Layers) -> Option<Mqtt> {

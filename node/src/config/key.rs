@@ -142,6 +142,7 @@ pub const KEYS: &[Key] = &[
     key("cluster.lease", seconds(2, 600), "6s"),
     flag("partitions", "--partitions", count(1, 1024), "16"),
     key("session_groups", count(1, 512), "8"),
+    key("routing_rules", Kind::List, ""),
     flag("replicas", "--replicas", count(1, 7), "3"),
     flag("allow_anonymous", "--allow-anonymous", Kind::Switch, ""),
     key("access.password_file", Kind::Text, ""),

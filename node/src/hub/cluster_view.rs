@@ -158,6 +158,8 @@ impl ClusterView<'_> {
             node_id: self.groups.node.get(),
             feature_level: meta.level(),
             fsync: self.nodes.local.fsync.clone(),
+            routing_rules: self.nodes.local.identity.routing_rules.clone(),
+            slot_table_version: meta.founding().map_or(0, |founding| founding.slot_table.version),
             replicas: self.nodes.replicas(meta),
             nodes: meta.nodes().filter_map(|(id, row)| self.node(id, row)).collect(),
             partitions: route

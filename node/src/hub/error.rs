@@ -7,6 +7,19 @@ use super::state_machines::StateMachineError;
 /// An error after which the hub cannot continue. The caller ends the process.
 #[derive(Debug, thiserror::Error)]
 pub enum HubError {
+    /// This node would put topics into other partitions than its cluster does.
+    #[error(
+        "the cluster has version {version} of the slot table, {partitions} partitions and the routing rules {rules:?}; \
+         the file IDENTITY of this node says otherwise: restore it"
+    )]
+    OtherRouting {
+        /// Version of the cluster's slot table.
+        version: u64,
+        /// Its number of partitions.
+        partitions: u32,
+        /// Its routing rules.
+        rules: Vec<String>,
+    },
     /// The log engine failed. After a failed write or sync the content of the disk is unknown.
     #[error("the log engine failed")]
     Log(#[from] LogError),

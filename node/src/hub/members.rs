@@ -18,7 +18,7 @@ use super::peers::Peers;
 use super::proposals::ProposalQueue;
 use crate::admin::{NodeAction, NodeRefusal};
 use crate::metrics::forget_peer;
-use crate::routing::META;
+use crate::routing::{META, Routing};
 use crate::state::meta::{Boot, ClusterKey, Drain, Founding, Join, Meta, MetaKind, RecoverAsSingle, Remove};
 
 /// Interval between two looks at the replicas of the groups that this node leads.
@@ -42,6 +42,8 @@ pub(super) struct LocalNode {
     pub(super) level: KnownLevel,
     /// UUID of the directory that has the number of this node, if it is another one.
     pub(super) other_directory: Option<String>,
+    /// Whether the identity file is known to agree with the meta group about routing.
+    pub(super) routing_checked: bool,
 }
 
 /// The nodes of the cluster, beside what is committed in the meta group.
@@ -108,6 +110,7 @@ impl ClusterNodes {
             founders,
             key: Some(founding_key.clone()),
             routing_rules: own.routing_rules.clone(),
+            slot_table: Routing::new(own.partitions, own.session_groups).slot_table(),
         })
     }
 
@@ -115,7 +118,7 @@ impl ClusterNodes {
     ///
     /// # Errors
     /// [`HubError`] if its number belongs to another directory, if it was removed, if the log is of another cluster,
-    /// or if the cluster uses a feature level that it does not know. The caller ends the process.
+    /// or if the cluster uses a routing or feature level that it does not know. The caller ends the process.
     pub(super) fn check_local_node(&mut self, meta: &Meta, has_boot: bool) -> Result<(), HubError> {
         let own = &self.local.identity;
         let node = own.node_id;
@@ -132,6 +135,14 @@ impl ClusterNodes {
         {
             let (found, wanted) = (founding.cluster_id.clone(), own.cluster_id.clone());
             return Err(HubError::OtherCluster { found, wanted });
+        }
+        if let Some(founding) = meta.founding().filter(|_| !self.local.routing_checked) {
+            let table = Routing::new(own.partitions, own.session_groups).slot_table();
+            if founding.slot_table != table || founding.routing_rules != own.routing_rules {
+                let (version, rules) = (founding.slot_table.version, founding.routing_rules.clone());
+                return Err(HubError::OtherRouting { version, partitions: founding.partitions, rules });
+            }
+            self.local.routing_checked = true;
         }
         self.local.level.check(meta)
     }

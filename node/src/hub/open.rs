@@ -38,6 +38,7 @@ use crate::routing::{Partition, Routing};
 use crate::shared_state::SharedState;
 use crate::state::meta::ClusterKey;
 use crate::sys_topics::SysTopics;
+use crate::topic::{RoutingRuleError, RoutingRules};
 
 /// Bytes of log that are replayed at a time.
 const REPLAY_BYTES: u64 = 4 * 1024 * 1024;
@@ -105,6 +106,9 @@ pub enum OpenError {
     /// The derived state is damaged, or was written by a later version.
     #[error(transparent)]
     Machine(#[from] StateMachineError),
+    /// The identity file is damaged.
+    #[error("the routing rules in the file IDENTITY cannot be used")]
+    RoutingRules(#[from] RoutingRuleError),
     /// The first turns failed.
     #[error(transparent)]
     Hub(#[from] HubError),
@@ -138,7 +142,8 @@ pub struct OpenedHub {
 /// [`OpenError`] if the data directory is damaged or belongs to another cluster or version. The caller ends the
 /// process.
 pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
-    let route = Routing::new(config.identity.partitions, config.identity.session_groups);
+    let rules = RoutingRules::new(config.identity.routing_rules.clone())?;
+    let route = Routing::new(config.identity.partitions, config.identity.session_groups).with_rules(rules);
     let node = NodeId::new(config.identity.node_id);
     let (single_node, worker_count) = (config.members.is_empty(), config.workers.len());
     let shared = SharedState::new(route, config.workers.len(), single_node);
@@ -158,6 +163,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         fsync: config.fsync,
         level: KnownLevel::new(config.level),
         other_directory: None,
+        routing_checked: false,
     };
     let mut hub = Hub {
         groups,

@@ -109,7 +109,8 @@ impl OutboxProgress {
                 Some(Task::Will(will)) => {
                     let token =
                         Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open };
-                    let record = will_record(will, groups.meta().publisher(&entry.client_id), token);
+                    let record =
+                        will_record(will, groups.meta().publisher(&entry.client_id), token, groups.route);
                     let mut block = Vec::new();
                     let record = Record {
                         extension: will_names(&entry.client_id, will, groups, &mut block),
@@ -168,11 +169,11 @@ fn is_will_allowed(client_id: &str, will: &Will, groups: &Groups) -> bool {
     may_publish_will(&policy, credentials::client_of_will(groups, client_id, will), &will.topic)
 }
 
-fn will_record(will: &Will, publisher: u64, token: Token) -> Record<'_> {
+fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Record<'_> {
     Record {
         qos: u8::try_from(will.qos).ok().and_then(Qos::from_u8).unwrap_or(Qos::AtMostOnce),
         retain: will.retain,
-        slot: Routing::slot(&will.topic),
+        slot: route.topic_slot(&will.topic),
         publisher,
         epoch: 0,
         expiry: will.expiry,

@@ -116,8 +116,9 @@ impl ProposalQueue {
 
     /// Adds a record that no client has sent. The reply follows when it is committed.
     pub(super) fn push_own_record(&mut self, record: &Record<'_>, reply: PublishReply, groups: &Groups) {
+        let record = Record { slot: groups.route.topic_slot(record.topic), ..*record };
         let partition = groups.route.partition_of_slot(record.slot);
-        self.push_record(partition, record, RecordRun::Published(reply));
+        self.push_record(partition, &record, RecordRun::Published(reply));
     }
 
     fn push_record(&mut self, partition: Partition, record: &Record<'_>, run: RecordRun) {

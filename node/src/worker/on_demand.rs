@@ -9,7 +9,6 @@ use super::qos0::Qos0Path;
 use crate::channel::ConnectionKey;
 use crate::message::{EntryFlags, ExtensionFields, Record, Records};
 use crate::metrics::Dropped;
-use crate::routing::Routing;
 
 /// Bytes of copies and events of one worker that may be unsettled. Further ones are dropped and counted.
 const UNAWAITED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -36,7 +35,7 @@ impl Publisher {
         let mut block = std::mem::take(&mut self.block);
         let names = if named { conns.open_session(key).names() } else { ExtensionFields::default() };
         let extension = ExtensionFields { copy: true, ..names }.encode(&mut block);
-        let copy = Record { slot: Routing::slot(record.topic), extension, ..*record };
+        let copy = Record { slot: conns.env.context.route.topic_slot(record.topic), extension, ..*record };
         self.add_unawaited(&mut conns.env, &copy, Dropped::IntegrationCopy);
         self.block = block;
     }

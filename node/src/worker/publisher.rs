@@ -17,7 +17,7 @@ use crate::channel::{ConnectionKey, PublishBatch, Refused, Request};
 use crate::history::without_position;
 use crate::message::{ENTRY_BYTES_MAX, EntryFlags, Fences, PackedRecords, Record, low_epoch};
 use crate::metrics::{Dropped, Limited};
-use crate::routing::{Partition, Routing};
+use crate::routing::Partition;
 use crate::session::{Ack, DeferredPublish, ReadyAck};
 
 /// Publishes that are not acknowledged.
@@ -284,7 +284,7 @@ impl Publisher {
         form: AckForm,
     ) {
         let AckForm { ack, packet_id } = form;
-        record.slot = Routing::slot(record.topic);
+        record.slot = conns.env.context.route.topic_slot(record.topic);
         let partition = conns.env.context.route.partition_of_slot(record.slot);
         let session = conns.open_session(key);
         let carried = session.fences_for(partition);

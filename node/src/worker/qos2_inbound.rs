@@ -17,7 +17,6 @@ use super::qos0::Qos0Path;
 use super::tags;
 use crate::channel::ConnectionKey;
 use crate::message::{Fences, Record};
-use crate::routing::Routing;
 use crate::session::{Ack, DeferredPublish, Qos2Arrival, Session};
 use crate::state::session::op::{Intents, Kind, Release};
 use crate::state::session::record::Intent;
@@ -44,7 +43,7 @@ impl Publisher {
         publish: &Publish<'_>,
     ) -> Result<(), Close> {
         let Some(packet_id) = publish.packet_id else { return Ok(()) };
-        record.slot = Routing::slot(record.topic);
+        record.slot = conns.env.context.route.topic_slot(record.topic);
         let partition = conns.env.context.route.partition_of_slot(record.slot);
         let session = conns.open_session(key);
         let hash = content_hash(session, &record);

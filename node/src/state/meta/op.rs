@@ -4,6 +4,7 @@ use holdfast_cluster::Member;
 use holdfast_cluster::placement::MemberState;
 
 use super::ClusterKey;
+use crate::routing::SlotTable;
 use crate::state::access::AccessOp;
 
 /// One operation of the meta group's log.
@@ -70,6 +71,9 @@ pub struct Founding {
     /// Routing rules, sorted.
     #[prost(string, repeated, tag = "7")]
     pub routing_rules: Vec<String>,
+    /// The partition of each slot.
+    #[prost(message, required, tag = "8")]
+    pub slot_table: SlotTable,
 }
 
 /// Request of a node for a boot epoch.
