@@ -19,6 +19,7 @@ use holdfast_chaos::seed::Seed;
 use holdfast_chaos::wire::{self, Connect, Level, Packet, Publish};
 use holdfast_node::admin::{self, ApiClient, UserChange};
 use holdfast_node::passwd::{self, Change};
+use holdfast_node::routing::Routing;
 
 mod binary;
 
@@ -301,4 +302,57 @@ fn a_node_that_is_cut_off_does_not_use_a_withdrawn_right() {
         }
         assert!(Instant::now() < until, "the node does not serve again");
     }
+}
+
+/// Node numbers of the leaders of the meta group and of the session groups, as soon as different nodes lead session groups.
+fn spread_leaders(node: &Node) -> (u64, Vec<u64>) {
+    let until = Instant::now() + TIMEOUT;
+    loop {
+        let (_, text) = node.request("GET /api/v1/cluster", TIMEOUT).expect("the node answers");
+        let view: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+        let groups = view["session_groups"].as_array().expect("a list").iter();
+        let leaders: Option<Vec<u64>> = groups.map(|group| group["leader"].as_u64()).collect();
+        let leaders = leaders.filter(|all| (1..=3).all(|node| all.contains(&node)));
+        if let Some(found) = view["meta_group"]["leader"].as_u64().zip(leaders) {
+            return found;
+        }
+        assert!(Instant::now() < until, "the leaders are not spread: {text}");
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_from_the_leader_of_a_credential_ends_its_clients() {
+    let _turn = turn();
+    let cluster = start(true, &[]);
+    let nodes = cluster.nodes();
+    // The node of the client leads the meta group and the client's session group, so it keeps its lease and the session.
+    let (own, leaders) = spread_leaders(&nodes[0]);
+    let route = Routing::new(1, u16::try_from(leaders.len()).expect("few"));
+    let [(own, client_id), (other, user)] = [own, own % 3 + 1].map(|node| {
+        let is_led = |name: &String| leaders[route.session_group(name).get() as usize - 1] == node;
+        let name = (0..1_000).map(|number| format!("name-{number}")).find(is_led);
+        cluster.index_of(node).zip(name).expect("the node leads a group")
+    });
+    let change = UserChange { password: Some(PASSWORD.to_owned()), ..UserChange::default() };
+    admin::change_user(&api(&nodes[other]), &user, true, change).expect("it is stored");
+    let mut client = enter(&nodes[own], &user, &clean_connect(&client_id));
+    let proxy = cluster.proxy().expect("the cluster has a proxy");
+    let _cut = [(own, other), (other, own)].map(|(from, to)| proxy.add_rule(from, to, Rule::CUT));
+    let cut_at = Instant::now();
+    let answer =
+        admin::remove_access(&api(&nodes[3 - own - other]), &format!("users/{user}")).expect("it is removed");
+    let mut pongs = 0;
+    let mut count = |_: Packet<'_>| {
+        pongs += 1;
+        true
+    };
+    while client.send(&[0xc0, 0]).is_ok() && client.read(&mut count).is_ok() {
+        assert!(cut_at.elapsed() < Duration::from_secs(12), "it is served for two leases: {answer}");
+    }
+    assert!(pongs == 0 || answer.contains("not confirmed"), "{answer}");
+    let endpoint =
+        Endpoint::new(nodes[own].mqtt().address, &Arc::new(ClientAccess::of_user(&user, PASSWORD)));
+    let again = Client::open(&endpoint, &clean_connect(&client_id), TIMEOUT);
+    assert!(!again.is_ok_and(|(_, connack)| connack.code == 0), "the cache is stale");
 }

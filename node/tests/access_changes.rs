@@ -229,6 +229,67 @@ fn a_withdrawn_credential_ends_its_connections_and_their_wills_are_published() {
 }
 
 #[test]
+fn clients_stay_when_the_leaders_of_their_credentials_die_and_follow_the_new_ones() {
+    let mut cluster = Cluster::three();
+    cluster.wait_spread();
+    done(cluster.node(0), "PUT", "roles/all", &role(&[("allow", "both", "#")]));
+    let view = request(cluster.node(0), "GET", "/api/v1/cluster", "").1;
+    let leads = |number: &usize| {
+        request(cluster.node(*number), "GET", "/api/v1/cluster", "").1["node_id"]
+            == view["session_groups"][0]["leader"]
+    };
+    let leader = (0..3).find(leads).expect("the group has a leader");
+    let node = cluster.node((leader + 1) % 3);
+    let clients = ["ann", "bob", "cyd", "dan", "eve", "fay"].map(|name| {
+        let password = add_user(node, name, &["all"]);
+        (name, enter(node, (name, &password), Connect::clean(name)), password)
+    });
+    cluster.kill(leader);
+    for (name, mut client, password) in clients {
+        client.store("t", b"it is served");
+        let path = format!("/api/v1/access/users/{name}");
+        let (status, answer) = request(cluster.node((leader + 2) % 3), "DELETE", &path, "");
+        assert!(matches!(status, 202 | 204), "{status} {answer}");
+        let again =
+            try_enter(cluster.node((leader + 1) % 3), 5, Some((name, &password)), Connect::clean(name));
+        assert_eq!(again.1, NOT_AUTHORIZED);
+        client.expect_closed(NOT_AUTHORIZED);
+    }
+}
+
+#[test]
+fn a_will_has_the_present_roles_of_a_credential_in_any_group() {
+    let home = Home::new();
+    let node = home.start();
+    done(&node, "PUT", "roles/all", &role(&[("allow", "both", "#")]));
+    done(&node, "PUT", "roles/some", &role(&[("allow", "both", "will/allowed")]));
+    let [ann, bob] = ["ann", "bob"].map(|name| add_user(&node, name, &["all"]));
+    let mut watcher = enter(&node, ("bob", &bob), Connect::clean("watcher"));
+    watcher.subscribe("will/#", 1);
+    let connect = |number: usize| {
+        let will = Some((["will/denied", "will/allowed"][number % 2], "gone"));
+        enter(&node, ("ann", &ann), Connect { will, ..Connect::clean(&number.to_string()) })
+    };
+    let _clients: Vec<Client> = (0..32).map(connect).collect();
+    done(&node, "PATCH", "users/ann", r#"{"roles":["some"],"disabled":true}"#);
+    for _ in 0..16 {
+        assert_eq!(watcher.expect_message().topic, "will/allowed");
+    }
+    watcher.expect_silence();
+}
+
+#[test]
+fn a_client_with_an_empty_user_name_ends_with_the_credential_of_its_client_id() {
+    let home = Home::new();
+    let node = home.start();
+    let stored = done(&node, "PUT", "client_ids/pump", "{}");
+    let mut client =
+        enter(&node, ("", stored["password"].as_str().expect("generated")), Connect::clean("pump"));
+    done(&node, "DELETE", "client_ids/pump", "");
+    client.expect_closed(NOT_AUTHORIZED);
+}
+
+#[test]
 fn a_name_that_is_given_again_gets_no_session_of_before() {
     let mut cluster = Cluster::three();
     done(cluster.node(0), "PUT", "roles/all", &role(&[("allow", "both", "#")]));

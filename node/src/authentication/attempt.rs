@@ -312,6 +312,14 @@ impl Attempt {
         self.is_held_up
     }
 
+    /// The stored credentials by which the secret of the client is being verified.
+    pub fn credentials(&self) -> impl Iterator<Item = &CredentialId> {
+        self.candidates.iter().filter_map(|candidate| match candidate {
+            Candidate::Credential(found, _) => Some(&found.id),
+            Candidate::File(_) => None,
+        })
+    }
+
     /// Follows a changed credential while a password is verified by it. If it is withdrawn, the password no longer counts.
     pub fn follow_credential(&mut self, id: &CredentialId, now: Option<&FoundCredential>) {
         for candidate in &mut self.candidates {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_log::GroupId;
+
 use crate::access::{CredentialId, FoundCredential, Policy};
 
 /// A change that the worker puts in force at once. It answers with [`super::Request::AccessInForce`].
@@ -13,4 +15,6 @@ pub struct AccessChanged {
     pub policy: Option<Arc<Policy>>,
     /// Changed credentials with their new state; `None`: deleted.
     pub credentials: Arc<[(CredentialId, Option<FoundCredential>)]>,
+    /// Session groups whose changes this node may have missed, sorted. Clients with a credential of them are disconnected.
+    pub stale_groups: Arc<[GroupId]>,
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_log::{GroupId, Index};
+use holdfast_log::GroupId;
 
 use super::confirmations::{ChangeAnswer, Confirmations, Confirmed};
 use super::integrations::Integrations;
@@ -30,7 +30,6 @@ const COLLECT_TIME: Duration = Duration::from_millis(50);
 const CHANGES_PER_SECOND: u32 = 20;
 
 /// Access control of one node.
-#[derive(Debug)]
 pub(super) struct AccessControl {
     shared: Arc<SharedState>,
     files: Arc<FileAccess>,
@@ -91,7 +90,7 @@ impl AccessControl {
         self.integrations.load(table, &self.shared);
         let limits_changed = self.load_limits(table);
         if !self.publish(workers) && limits_changed {
-            self.send(None, workers);
+            self.send(None, &[], workers);
         }
     }
 
@@ -130,14 +129,14 @@ impl AccessControl {
         }
         let policy = Arc::new(Policy::new(Arc::clone(&self.files), self.stored.clone()));
         self.shared.set_policy(Arc::clone(&policy));
-        self.send(Some(policy), workers);
+        self.send(Some(policy), &[], workers);
         true
     }
 
-    fn send(&mut self, policy: Option<Arc<Policy>>, workers: &mut WorkerQueues) {
+    fn send(&mut self, policy: Option<Arc<Policy>>, stale: &[GroupId], workers: &mut WorkerQueues) {
         self.sent += 1;
         let credentials: Arc<[_]> = std::mem::take(&mut self.credentials).into_iter().collect();
-        let change = AccessChanged { number: self.sent, policy, credentials };
+        let change = AccessChanged { number: self.sent, policy, credentials, stale_groups: stale.into() };
         // In the order of the other events: a credential that was found before must not follow its change.
         workers.send_to_all(|| Event::AccessChanged(Box::new(change.clone())));
     }
@@ -173,11 +172,16 @@ impl AccessControl {
         self.credentials.insert(id, now);
     }
 
+    /// Disconnects the clients whose credentials are in these groups.
+    pub(super) fn credentials_stale(&mut self, groups: &[GroupId], workers: &mut WorkerQueues) {
+        self.send(None, groups, workers);
+    }
+
     /// Tells the workers of changed credentials, if it is time.
     pub(super) fn send_credentials(&mut self, now: Duration, workers: &mut WorkerQueues) {
         if !self.credentials.is_empty() && now >= self.sent_at + COLLECT_TIME {
             self.sent_at = now;
-            self.send(None, workers);
+            self.send(None, &[], workers);
         }
     }
 
@@ -195,14 +199,14 @@ impl AccessControl {
         self.in_force.iter().copied().min().unwrap_or(self.sent)
     }
 
-    /// Changes that are in force on this node since the last call. `applied` returns the last applied index of a group.
-    pub(super) fn confirm(&mut self, applied: impl Fn(GroupId) -> Option<Index>) -> Vec<Confirmed> {
+    /// Changes that are in force on this node since the last call. `is_known`: whether the hub has a version of a group.
+    pub(super) fn confirm(&mut self, is_known: impl Fn(GroupId, u64) -> bool) -> Vec<Confirmed> {
         if self.confirmations.is_idle() || self.integrations.is_changing() {
             return Vec::new();
         }
         let next = self.sent + u64::from(!self.credentials.is_empty());
         let in_force = self.in_force();
-        self.confirmations.take_confirmed(applied, next, in_force)
+        self.confirmations.take_confirmed(is_known, next, in_force)
     }
 }
 

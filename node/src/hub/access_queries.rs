@@ -1,19 +1,27 @@
-//! Rows of access control for the admin API, and what follows from changed credentials.
+//! Rows of access control for the admin API. Those of session groups come from their leaders.
 
 use std::ops::Bound;
+use std::time::Duration;
 
 use holdfast_log::GroupId;
+use tokio::sync::oneshot::Sender;
 
-use super::access_control::AccessControl;
-use super::credentials;
+use super::Hub;
+use super::credentials::{CredentialRow, ReadCredential, led_table};
 use super::groups::Groups;
+use super::leader_queries::{self, LeaderQuery, QueryOrigin};
 use crate::access::{Block, CredentialId};
 use crate::admin::{AccessDocument, AuditEntry, Page, PageQuery, Query, Time};
-use crate::state::access::{AccessChange, AccessKind, AccessOp, AccessRow};
+use crate::routing::META;
+use crate::state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
 use crate::state::meta::{ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL};
 
 /// Items of one answer.
 const ITEMS_MAX: usize = 256;
+/// Items that all leaders together send for one answer, at most.
+const GATHERED_MAX: usize = 4_096;
+/// Time that leaders have to answer: longer than the admin API waits.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The session group of an operation on credentials; `None`: the operation is one of the meta group. All credentials of an
 /// operation belong to one group.
@@ -57,19 +65,25 @@ pub(super) fn delete_ended_blocks(now: u64, groups: &Groups) -> Option<AccessOp>
     (!changes.is_empty()).then_some(AccessOp { changes, author: None, actions: Vec::new() })
 }
 
-/// Answers a question about access control.
-pub(super) fn answer(query: Query, groups: &Groups) {
+/// Answers a question about access control. The reply is dropped if the leader of a session group does not answer.
+pub(super) fn answer(query: Query, hub: &mut Hub) {
+    let groups = &hub.groups;
     // The receiver of a reply may have given up, so errors are ignored.
     match query {
+        Query::AccessRow { kind: AccessKind::Credential, name, reply } => get_credential(hub, name, reply),
         Query::AccessRow { kind, name, reply } => {
-            let _ = reply.send(get(groups, kind, &name));
+            let _ = reply.send(groups.meta().access().get(kind, &name).map(|row| document(&name, row)));
+        }
+        Query::AccessRows { kind: AccessKind::Credential, prefix, page, reply } => {
+            list_credentials(hub, prefix, page, reply);
         }
         Query::AccessRows { kind, prefix, page, reply } => {
-            let _ = reply.send(list(groups, kind, &prefix, &page));
+            let rows = groups.meta().access().rows_of(kind, first_name(&prefix, page.after.as_deref()));
+            let rows = rows.take_while(|(name, _)| name.starts_with(&prefix)).take(ITEMS_MAX + 1);
+            let rows: Vec<_> = rows.map(|(name, row)| document(name, row)).collect();
+            let _ = reply.send(merge([rows], ITEMS_MAX + 1, page.limit, |row| &row.name));
         }
-        Query::Audit { page, reply } => {
-            let _ = reply.send(audit(groups, &page));
-        }
+        Query::Audit { page, reply } => list_audit(hub, page, reply),
         Query::Refusals { forget, reply } => {
             let logins = &groups.leaders.shared().logins;
             let _ = reply.send(logins.refusals());
@@ -84,78 +98,173 @@ pub(super) fn answer(query: Query, groups: &Groups) {
     }
 }
 
-/// The row of this kind and name. A user of the password file has version 0.
-fn get(groups: &Groups, kind: AccessKind, name: &str) -> Option<AccessDocument> {
-    if kind != AccessKind::Credential {
-        return groups.meta().access().get(kind, name).map(|row| document(name, row));
-    }
-    let id = CredentialId::from_row_name(name)?;
-    let policy = groups.leaders.shared().policy();
+/// Reads a credential. A user of the password file has version 0.
+fn get_credential(hub: &mut Hub, name: String, reply: Sender<Option<AccessDocument>>) {
+    let Some(id) = CredentialId::from_row_name(&name) else { return drop(reply.send(None)) };
+    let policy = hub.groups.leaders.shared().policy();
     let in_file = policy.zip(id.user.as_deref()).is_some_and(|(policy, user)| policy.is_user(user));
     if in_file && id.client_id.is_none() {
         let (version, changed, document) = (0, Time(0), "{}".into());
-        return Some(AccessDocument { name: name.to_owned(), version, changed, document });
+        return drop(reply.send(Some(AccessDocument { name, version, changed, document })));
     }
-    credentials::row(groups, &id).map(|row| document(name, &row))
-}
-
-/// Rows of a kind in byte order of their names, which begin with `prefix`.
-fn list(groups: &Groups, kind: AccessKind, prefix: &str, page: &PageQuery) -> Page<AccessDocument> {
-    let limit = page.limit.min(ITEMS_MAX);
-    let from = match page.after.as_deref() {
-        Some(after) if after >= prefix => Bound::Excluded(after),
-        _ => Bound::Included(prefix),
-    };
-    let mut found: Vec<AccessDocument> = Vec::new();
-    if kind == AccessKind::Credential {
-        for sessions in &groups.machines.sessions {
-            let rows = sessions.access().credentials_from(from);
-            let rows = rows.take_while(|(name, _)| name.starts_with(prefix)).take(limit + 1);
-            found.extend(rows.map(|(name, row)| document(name, &row)));
+    let (group, query) = ReadCredential::of(&id, hub.groups.route);
+    leader_queries::ask(hub, group, &query, ANSWER_TIMEOUT, |_, row| {
+        if let Some(row) = row {
+            let _ = reply.send(credential_document(row));
         }
-        found.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-    } else {
-        let rows = groups.meta().access().rows_of(kind, from);
-        let rows = rows.take_while(|(name, _)| name.starts_with(prefix)).take(limit + 1);
-        found.extend(rows.map(|(name, row)| document(name, row)));
-    }
-    let more = found.len() > limit;
-    found.truncate(limit);
-    let next = found.last().filter(|_| more).map(|document| document.name.clone());
-    Page { items: found, next }
+    });
 }
 
-/// Audit records of all groups, the newest first.
-fn audit(groups: &Groups, page: &PageQuery) -> Page<AuditEntry> {
-    let limit = page.limit.min(ITEMS_MAX);
-    let mut found = Vec::new();
-    let meta = std::iter::once((0, groups.meta().access()));
-    let sessions = (1..).zip(groups.machines.sessions.iter().map(|sessions| sessions.access()));
-    for (group, table) in meta.chain(sessions) {
+/// Lists the credentials whose names begin with `prefix`, in byte order.
+fn list_credentials(hub: &mut Hub, prefix: String, page: PageQuery, reply: Sender<Page<AccessDocument>>) {
+    let each = items_per_group(page.limit, &hub.groups);
+    let query = ListCredentials { prefix, after: page.after, limit: each as u64 };
+    let queries = hub.groups.route.all_session_groups().map(|group| (group, query.clone())).collect();
+    leader_queries::ask_all(hub, queries, ANSWER_TIMEOUT, move |_, answers: Option<Vec<CredentialRows>>| {
+        let Some(answers) = answers else { return };
+        let Page { items, next } =
+            merge(answers.into_iter().map(|one| one.rows), each, page.limit, |row| &row.name);
+        let _ = reply.send(Page { items: items.into_iter().filter_map(credential_document).collect(), next });
+    });
+}
+
+/// Lists the audit records of all groups, the newest first.
+fn list_audit(hub: &mut Hub, page: PageQuery, reply: Sender<Page<AuditEntry>>) {
+    let each = items_per_group(page.limit, &hub.groups);
+    let query = ListAudit { after: page.after.unwrap_or_default(), limit: each as u64 };
+    let queries = hub.groups.route.all_session_groups().map(|group| (group, query.clone())).collect();
+    leader_queries::ask_all(hub, queries, ANSWER_TIMEOUT, move |hub, answers: Option<Vec<AuditRows>>| {
+        let Some(mut answers) = answers else { return };
+        answers.push(ListAudit { limit: u64::MAX, ..query }.read(META, hub.groups.meta().access()));
+        let lists = answers.into_iter().map(|one| one.rows);
+        let Page { items, next } = merge(lists, each, page.limit, |row| &row.key);
+        let _ =
+            reply.send(Page { items: items.iter().map(|row| AuditEntry::from(&row.record)).collect(), next });
+    });
+}
+
+/// Items that each session group is asked for: one more than a page has, or fewer if there are many groups.
+fn items_per_group(limit: usize, groups: &Groups) -> usize {
+    (limit.min(ITEMS_MAX) + 1).min(GATHERED_MAX / usize::from(groups.route.session_groups()))
+}
+
+/// Merges sorted lists into a page. A list with `each` items may go on, so the page does not go beyond its last one.
+fn merge<T>(
+    lists: impl IntoIterator<Item = Vec<T>>,
+    each: usize,
+    limit: usize,
+    key: fn(&T) -> &String,
+) -> Page<T> {
+    let lists: Vec<Vec<T>> = lists.into_iter().collect();
+    let end =
+        lists.iter().filter(|list| list.len() == each).filter_map(|list| list.last()).map(key).min().cloned();
+    let is_within = |item: &T| end.as_ref().is_none_or(|end| key(item) <= end);
+    let mut items: Vec<T> = lists.into_iter().flatten().filter(is_within).collect();
+    items.sort_unstable_by(|one, other| key(one).cmp(key(other)));
+    let limit = limit.min(ITEMS_MAX);
+    let more = items.len() > limit || end.is_some();
+    items.truncate(limit);
+    Page { next: items.last().filter(|_| more).map(|item| key(item).clone()), items }
+}
+
+fn first_name<'a>(prefix: &'a str, after: Option<&'a str>) -> Bound<&'a str> {
+    after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded)
+}
+
+/// The limit of a query, at most one more than a page.
+fn checked_limit(limit: u64) -> usize {
+    usize::try_from(limit).unwrap_or(usize::MAX).min(ITEMS_MAX + 1)
+}
+
+/// Query for the credentials of a group, in byte order of their names.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct ListCredentials {
+    /// Start of the names.
+    #[prost(string, tag = "1")]
+    prefix: String,
+    /// Last name of the page before.
+    #[prost(string, optional, tag = "2")]
+    after: Option<String>,
+    /// Number of rows, at most.
+    #[prost(uint64, tag = "3")]
+    limit: u64,
+}
+
+/// Answer to [`ListCredentials`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct CredentialRows {
+    /// The credentials.
+    #[prost(message, repeated, tag = "1")]
+    rows: Vec<CredentialRow>,
+}
+
+impl LeaderQuery for ListCredentials {
+    const KIND: u32 = 102;
+    type Answer = CredentialRows;
+
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> CredentialRows {
+        let Some(table) = led_table(origin, hub) else { return CredentialRows::default() };
+        let rows = table.credentials_from(first_name(&self.prefix, self.after.as_deref()));
+        let rows =
+            rows.take_while(|(name, _)| name.starts_with(&self.prefix)).take(checked_limit(self.limit));
+        CredentialRows { rows: rows.map(|(name, row)| CredentialRow::new(name, row)).collect() }
+    }
+}
+
+/// Query for the audit records of a group, the newest first.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct ListAudit {
+    /// Last key of the page before.
+    #[prost(string, tag = "1")]
+    after: String,
+    /// Number of records, at most.
+    #[prost(uint64, tag = "2")]
+    limit: u64,
+}
+
+/// Answer to [`ListAudit`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct AuditRows {
+    /// The records.
+    #[prost(message, repeated, tag = "1")]
+    rows: Vec<AuditRow>,
+}
+
+/// An audit record in a list.
+#[derive(Clone, PartialEq, prost::Message)]
+struct AuditRow {
+    /// Orders the records of all groups.
+    #[prost(string, tag = "1")]
+    key: String,
+    /// The record.
+    #[prost(message, required, tag = "2")]
+    record: AuditRecord,
+}
+
+impl ListAudit {
+    fn read(&self, group: GroupId, table: &AccessTable) -> AuditRows {
         // Within a group the newest record has the highest version and stamp.
         let key = |version: u64, stamp: u64| {
-            format!("{:016x}{group:04x}{:016x}", u64::MAX - stamp, u64::MAX - version)
+            format!("{:016x}{:04x}{:016x}", u64::MAX - stamp, group.get(), u64::MAX - version)
         };
         let records = table.audit(u64::MAX).map(|(version, record)| (key(version, record.stamp), record));
-        let after = page.after.as_deref().unwrap_or_default();
-        found.extend(records.filter(|(key, _)| key.as_str() > after).take(limit + 1));
+        let records = records.filter(|(key, _)| *key > self.after).take(checked_limit(self.limit));
+        AuditRows { rows: records.map(|(key, record)| AuditRow { key, record: record.clone() }).collect() }
     }
-    found.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-    let more = found.len() > limit;
-    found.truncate(limit);
-    let next = found.last().filter(|_| more).map(|(key, _)| key.clone());
-    Page { items: found.into_iter().map(|(_, record)| AuditEntry::from(record)).collect(), next }
 }
 
-/// Notes the credentials that an applied operation has changed, for the connections that use them.
-pub(super) fn credentials_changed(op: &AccessOp, version: u64, groups: &Groups, access: &mut AccessControl) {
-    for id in op.changes.iter().filter_map(|change| CredentialId::from_row_name(&change.name)) {
-        let now = credentials::find(groups, &id);
-        // Nobody can have authenticated by a credential that begins now.
-        if now.as_ref().is_none_or(|now| now.created != version) {
-            access.credential_changed(id, now);
-        }
+impl LeaderQuery for ListAudit {
+    const KIND: u32 = 103;
+    type Answer = AuditRows;
+
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> AuditRows {
+        led_table(origin, hub).map(|table| self.read(origin.group, table)).unwrap_or_default()
     }
+}
+
+fn credential_document(row: CredentialRow) -> Option<AccessDocument> {
+    let CredentialRow { name, version, changed, document, .. } = row;
+    Some(AccessDocument { name, version, changed: Time(changed), document: document?.into() })
 }
 
 fn document(name: &str, row: &AccessRow) -> AccessDocument {
@@ -165,5 +274,27 @@ fn document(name: &str, row: &AccessRow) -> AccessDocument {
         version: *version,
         changed: Time(*changed),
         document: document.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_pages_miss_nothing_however_few_items_each_group_sends() {
+        for (each, limit) in [(1, 5), (2, 3), (3, 100), (4, 3), (20, 19)] {
+            let (mut found, mut after) = (String::new(), Some(String::new()));
+            while let Some(last) = after {
+                let list = |group: &str| {
+                    group.chars().map(String::from).filter(|name| *name > last).take(each).collect::<Vec<_>>()
+                };
+                let page = merge(["abcdek", "fh", "", "gijl"].map(list), each, limit, |name| name);
+                assert!(page.items.len() <= limit);
+                found.extend(page.items);
+                after = page.next;
+            }
+            assert_eq!(found, "abcdefghijkl");
+        }
     }
 }

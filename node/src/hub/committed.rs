@@ -7,8 +7,9 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, Index, NodeId, Role, Term};
 
 use super::Hub;
-use super::access_queries::{self, credentials_changed};
+use super::access_queries;
 use super::confirmations::{ChangeAnswer, Confirmed};
+use super::credentials;
 use super::error::HubError;
 use super::groups::group_kind;
 use super::on_commit::{OnApplied, OnCommit};
@@ -72,7 +73,7 @@ impl Hub {
                     self.access.load(self.groups.meta(), &mut self.workers);
                 }
                 if let Some(OnCommit::Access(reply)) = tag {
-                    self.access_changed((group, index), outcome, reply);
+                    self.access_changed(group, outcome, reply);
                 }
             }
             Applied::Meta(outcome) => self.meta_applied(outcome, tag),
@@ -137,21 +138,21 @@ impl Hub {
     }
 
     /// Answers an operator when a change is in force on all nodes that serve clients, or at once if it was refused.
-    fn access_changed(&mut self, at: (GroupId, Index), outcome: AccessOutcome, answer: ChangeAnswer) {
+    fn access_changed(&mut self, group: GroupId, outcome: AccessOutcome, answer: ChangeAnswer) {
         let AccessOutcome::Applied(version) = outcome else {
             return answer.send(Err(AccessError::Refused(outcome)));
         };
+        credentials::changed(self, group, version);
         if !answer.confirm {
             return answer.send(Ok(AccessAnswer { version, pending: Vec::new() }));
         }
-        let (group, index) = at;
         let (now, own) = (self.clock.monotonic(), self.groups.node);
         let nodes: BTreeSet<NodeId> = self.lease.cluster.alive().chain([own]).collect();
         let others: Vec<NodeId> = nodes.iter().copied().filter(|node| *node != own).collect();
         let confirmations = &mut self.access.confirmations;
         let request = confirmations.request(version, answer.reply, nodes, now);
-        confirmations.wait(Confirmed { node: own, request }, group, index);
-        let message = ConfirmChange { request, group: group.get(), index: index.get() };
+        confirmations.wait(Confirmed { node: own, request }, group, version);
+        let message = ConfirmChange { request, group: group.get(), version };
         for node in others {
             // A node that cannot be reached is named in the answer, unless its lease ends before.
             let _ = self.peers.send(node, PeerMessageKind::ConfirmChange(message));
@@ -161,10 +162,14 @@ impl Hub {
     /// Answers those who wait for a change of access control that is in force here now.
     pub(super) fn confirm_access_changes(&mut self) {
         let now = self.clock.monotonic();
+        // A change is known only when the actions that follow from it are done.
+        credentials::advance(self);
         self.access.send_credentials(now, &mut self.workers);
-        let engine = &self.groups.engine;
-        let applied = |group| engine.status(group).map(|status| status.applied);
-        for Confirmed { node, request } in self.access.confirm(applied) {
+        let is_known = |group: GroupId, version: u64| match group {
+            META => self.groups.applied(META).get() >= version,
+            _ => self.serving.as_ref().is_none_or(|serving| serving.credentials.knows(group, version)),
+        };
+        for Confirmed { node, request } in self.access.confirm(is_known) {
             if node == self.groups.node {
                 self.access.confirmations.confirmed(node, request);
             } else {
@@ -210,9 +215,6 @@ impl Hub {
                 self.close_connection(*owner, &op.client_id, false);
             }
             (_, Outcome::WillsPublished(client_id)) => self.try_finish_connect(client_id),
-            (Kind::Access(op), Outcome::Access(AccessOutcome::Applied(version))) => {
-                credentials_changed(op, *version, &self.groups, &mut self.access);
-            }
             (Kind::ShareLeave(op), Outcome::Done) => {
                 if let Some(serving) = &mut self.serving {
                     serving.dispatchers.member_left(op, &self.groups, &mut self.workers);
@@ -234,7 +236,7 @@ impl Hub {
             }
             (OnApplied::HandedOver, _) => self.window_taken_over(op),
             (OnApplied::Detach, Outcome::Stale) => self.detached_during_takeover(op),
-            (OnApplied::Access(reply), Outcome::Access(outcome)) => self.access_changed(at, outcome, reply),
+            (OnApplied::Access(reply), Outcome::Access(outcome)) => self.access_changed(at.0, outcome, reply),
             (OnApplied::Reply(to), outcome) => self.workers.reply(to, Ok(outcome)),
             (OnApplied::ShareFlush { worker, tag }, _) => {
                 // The window of an earlier term is ignored, and so is one for which the worker does not wait.

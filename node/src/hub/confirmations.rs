@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_log::{GroupId, Index, NodeId};
+use holdfast_log::{GroupId, NodeId};
 
 use crate::admin::{AccessAnswer, ChangeReply, ChangeResult};
 
@@ -17,7 +17,7 @@ struct Wait {
     /// Number of the request on that node.
     request: u64,
     group: GroupId,
-    index: Index,
+    version: u64,
     /// Number of the change for the workers; `None`: it is not applied yet.
     number: Option<u64>,
 }
@@ -82,22 +82,22 @@ impl Confirmations {
         self.last_request
     }
 
-    /// `node` wants to know when the entry is in force here.
-    pub(super) fn wait(&mut self, by: Confirmed, group: GroupId, index: Index) {
+    /// `node` wants to know when this version of the group's rows is in force here.
+    pub(super) fn wait(&mut self, by: Confirmed, group: GroupId, version: u64) {
         let Confirmed { node, request } = by;
-        self.waits.push(Wait { node, request, group, index, number: None });
+        self.waits.push(Wait { node, request, group, version, number: None });
     }
 
     /// Removes the waits that are over. `next` is the number of the change with which the workers learn of what is applied
     /// now; `in_force` is the number of the change that all of them use.
     pub(super) fn take_confirmed(
         &mut self,
-        applied: impl Fn(GroupId) -> Option<Index>,
+        is_known: impl Fn(GroupId, u64) -> bool,
         next: u64,
         in_force: u64,
     ) -> Vec<Confirmed> {
         for wait in self.waits.iter_mut().filter(|wait| wait.number.is_none()) {
-            if applied(wait.group).is_some_and(|index| index >= wait.index) {
+            if is_known(wait.group, wait.version) {
                 wait.number = Some(next);
             }
         }
@@ -155,8 +155,8 @@ mod tests {
     fn a_change_is_in_force_when_it_is_applied_and_all_workers_use_it() {
         let mut all = Confirmations::default();
         let by = Confirmed { node: node(2), request: 9 };
-        all.wait(by, GROUP, Index::new(7));
-        let at = |index| move |group| (group == GROUP).then(|| Index::new(index));
+        all.wait(by, GROUP, 7);
+        let at = |known: u64| move |group, version: u64| group == GROUP && version <= known;
         assert_eq!(all.take_confirmed(at(6), 3, 3), []);
         assert_eq!(all.take_confirmed(at(7), 4, 3), [], "its change has number 4");
         assert_eq!(all.take_confirmed(at(9), 6, 3), []);

@@ -12,11 +12,10 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::{GroupId, NodeId};
 
 use super::Hub;
-use super::credentials;
+use super::connect_checks;
 use super::on_commit::OnApplied;
 use super::peer_message::{DrainInput, InputDrained, PeerMessageKind};
 use super::pending_connect::RELEASE_TIMEOUT;
-use crate::access::CredentialId;
 use crate::channel::{ConnectionKey, DrainId, Event, ReplyTo};
 use crate::state::session::op::{Attach, Kind};
 use crate::state::session::record::Owner;
@@ -59,14 +58,15 @@ struct RemoteDrain {
 
 impl Hub {
     /// Proposes a CONNECT, after the input of the session's owner is read.
-    pub(super) fn accept_connect(&mut self, from: ReplyTo, group: GroupId, mut op: Kind) {
-        if let Kind::Attach(attach) = &mut op {
-            if !self.access.new_sessions.admit(&attach.client_id, &self.groups) {
-                let refused = Event::ConnectRefused(from.connection, ReasonCode::QuotaExceeded);
-                return self.workers.send(from.worker, refused);
-            }
-            self.check_user(attach);
-        }
+    pub(super) fn accept_connect(&mut self, from: ReplyTo, group: GroupId, op: Kind) {
+        let Kind::Attach(attach) = op else { return };
+        connect_checks::check(self, attach, move |hub, checked| match checked {
+            Ok(attach) => hub.drain_or_propose(from, group, Kind::Attach(attach)),
+            Err(reason) => hub.workers.send(from.worker, Event::ConnectRefused(from.connection, reason)),
+        });
+    }
+
+    fn drain_or_propose(&mut self, from: ReplyTo, group: GroupId, op: Kind) {
         let number = self.input_drains.last_number + 1;
         match self.drain_owner(&op, number) {
             Some(deadline) => {
@@ -84,28 +84,6 @@ impl Hub {
         }
         let refused = Event::ConnectRefused(from.connection, ReasonCode::QuotaExceeded);
         self.workers.send(from.worker, refused);
-    }
-
-    /// Refuses the session of another user to a CONNECT, if there are users. The session of a removed user ends, so that its
-    /// client id can be used and nobody gets its messages.
-    fn check_user(&self, attach: &mut Attach) {
-        if !self.groups.leaders.shared().policy().is_some_and(|policy| policy.has_users()) {
-            return;
-        }
-        attach.checks_user = true;
-        let Some(record) = self.groups.sessions(&attach.client_id).get(&attach.client_id) else { return };
-        let user = &record.core.username;
-        let is_known = CredentialId::from_subject(user).is_none_or(|(id, _)| self.knows_credential(&id));
-        if !user.is_empty() && is_known && !credentials::subject_exists(&self.groups, user) {
-            attach.replaced_user.clone_from(user);
-            attach.clean_start = true;
-        }
-    }
-
-    /// Whether this node can tell if a credential is valid: its replica is not too old.
-    pub(super) fn knows_credential(&self, id: &CredentialId) -> bool {
-        let group = self.groups.route.session_group(id.group_name());
-        self.serving.as_ref().is_some_and(|serving| !serving.freshness.is_stale(group))
     }
 
     /// Asks the owner of the session to read its input. Returns the deadline of the answer, if it has one; `None` if

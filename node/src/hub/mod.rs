@@ -46,6 +46,7 @@ mod access_control;
 mod integrations;
 mod access_queries;
 mod confirmations;
+mod connect_checks;
 mod session_limit;
 mod quotas;
 mod outbox;
@@ -223,6 +224,7 @@ impl Hub {
         leadership::balance_leaders(self);
         self.stop_waiting_for_drains();
         self.stop_waiting_for_owners();
+        credentials::advance(self);
         query_kinds::before_sync(self);
         self.run_until_idle()?;
         leadership::announce_changes(self);
@@ -245,6 +247,7 @@ impl Hub {
         self.lease.publish_serving();
         self.answer_list();
         self.node_questions.check_deadlines(self.clock.monotonic());
+        session_limit::advance(self);
         query_kinds::send_queries(self);
         // An answer may have made proposals.
         if answered || self.peers.has_local_input() {

@@ -7,12 +7,11 @@ use std::time::Duration;
 use holdfast_codec::Qos;
 use holdfast_log::GroupId;
 
-use super::credentials;
+use super::credentials::WillCredentials;
 use super::groups::Groups;
 use super::on_commit::{OnApplied, OnCommit};
 use super::proposals::ProposalQueue;
 use super::state_machines::StateMachines;
-use crate::access::may_publish_will;
 use crate::admin::Time;
 use crate::config::Fault;
 use crate::event_message::EventMessage;
@@ -40,6 +39,7 @@ pub(super) struct OutboxProgress {
     deferred: BTreeMap<GroupId, u64>,
     /// Monotonic time from which they may be started.
     not_before: Duration,
+    pub(super) wills: WillCredentials,
 }
 
 impl OutboxProgress {
@@ -48,6 +48,7 @@ impl OutboxProgress {
             started: vec![0; usize::from(route.session_groups())],
             deferred: BTreeMap::new(),
             not_before: Duration::ZERO,
+            wills: WillCredentials::default(),
         }
     }
 
@@ -97,12 +98,15 @@ impl OutboxProgress {
         let Some(lowest_open) = outbox.lowest_open() else { return };
         let mut forgets: BTreeMap<u32, Vec<(u64, Ended)>> = BTreeMap::new();
         for (number, entry) in outbox.entries_after(self.started[at]) {
+            if self.wills.must_wait(group, number, entry.task.as_ref(), groups) {
+                break;
+            }
             self.started[at] = number;
             match &entry.task {
                 Some(Task::Will(_)) if Fault::DropWill.is_in(groups.fault) && number % 3 == 0 => {
                     proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
                 }
-                Some(Task::Will(will)) if !is_will_allowed(&entry.client_id, will, groups) => {
+                Some(Task::Will(will)) if !self.wills.allows(number, &entry.client_id, will, groups) => {
                     Dropped::NotAuthorized.add(1);
                     proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
                 }
@@ -161,12 +165,6 @@ impl OutboxProgress {
             }
         }
     }
-}
-
-/// Whether the current rules allow a will. They may have changed since its client connected.
-fn is_will_allowed(client_id: &str, will: &Will, groups: &Groups) -> bool {
-    let Some(policy) = groups.leaders.shared().policy() else { return true };
-    may_publish_will(&policy, credentials::client_of_will(groups, client_id, will), &will.topic)
 }
 
 fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Record<'_> {

@@ -242,7 +242,7 @@ pub(super) struct InputDrained {
     pub(super) number: u64,
 }
 
-/// Request to confirm that the change of access control in an entry is in force.
+/// Request to confirm that a change of access control is in force.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(super) struct ConfirmChange {
     /// Number of the request.
@@ -251,9 +251,9 @@ pub(super) struct ConfirmChange {
     /// Number of the group.
     #[prost(uint32, tag = "2")]
     pub(super) group: u32,
-    /// Index of the entry.
+    /// Version of the changed rows. In the meta group it is the index of the entry.
     #[prost(uint64, tag = "3")]
-    pub(super) index: u64,
+    pub(super) version: u64,
 }
 
 /// Answer to [`ConfirmChange`].

@@ -29,6 +29,11 @@ const KINDS: &[(u32, Handler)] = &[
     // Reads.
     // Floors and lists.
     // Access control.
+    kind::<super::credentials::ReadCredential>(),
+    kind::<super::credentials::FollowCredentials>(),
+    kind::<super::access_queries::ListCredentials>(),
+    kind::<super::access_queries::ListAudit>(),
+    kind::<super::session_limit::CountSessions>(),
 ];
 
 const fn kind<Q: LeaderQuery>() -> (u32, Handler) {

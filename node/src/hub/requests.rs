@@ -2,7 +2,7 @@
 
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
-use holdfast_log::{GroupId, Index, Message, NodeId};
+use holdfast_log::{GroupId, Message, NodeId};
 use tokio::sync::oneshot;
 
 use super::Hub;
@@ -19,7 +19,6 @@ use super::retained::retained_page;
 use super::share::member_event;
 use super::stop_phase::StopPhase;
 use super::{access_queries, credentials, leadership, publishes, query_kinds, results, subscription_changes};
-use crate::access::CredentialId;
 use crate::admin::{NodeAction, NodeRefusal, NodeReply, PublishOutcome, Query, ResetOutcome};
 use crate::channel::{Event, MembersRequest, Refused, Request, RetainedScan, ShareMessageKind, ShareReset};
 use crate::metrics::Direction;
@@ -74,13 +73,7 @@ impl Hub {
             }
             Request::AccessInForce { worker, number } => self.access.worker_follows(worker, number),
             Request::FindCredentials { from, user, client_id } => {
-                let ids = CredentialId::candidates(user.as_deref(), &client_id);
-                let found = ids
-                    .iter()
-                    .all(|id| self.knows_credential(id))
-                    .then(|| ids.iter().filter_map(|id| credentials::find(&self.groups, id)).collect());
-                let connection = from.connection;
-                self.workers.send(from.worker, Event::CredentialsFound { connection, found });
+                credentials::look_up(self, from, user.as_deref(), &client_id);
             }
             Request::Flushed(flushed) => {
                 self.groups.engine.flush_end(flushed.0?);
@@ -149,7 +142,7 @@ impl Hub {
             | Query::AccessRows { .. }
             | Query::Audit { .. }
             | Query::Refusals { .. }
-            | Query::Limits { .. } => access_queries::answer(query, &self.groups),
+            | Query::Limits { .. } => access_queries::answer(query, self),
             other => self.view().answer(other),
         }
     }
@@ -335,9 +328,10 @@ impl Hub {
             }
             PeerMessageKind::DrainInput(request) => self.receive_drain_request(from, request),
             PeerMessageKind::InputDrained(drained) => self.remote_input_drained(drained.number),
-            PeerMessageKind::ConfirmChange(ConfirmChange { request, group, index }) => {
+            PeerMessageKind::ConfirmChange(ConfirmChange { request, group, version }) => {
                 let by = Confirmed { node: from, request };
-                self.access.confirmations.wait(by, GroupId::new(group), Index::new(index));
+                self.access.confirmations.wait(by, GroupId::new(group), version);
+                credentials::changed(self, GroupId::new(group), version);
             }
             PeerMessageKind::ChangeConfirmed(ChangeConfirmed { request }) => {
                 self.access.confirmations.confirmed(from, request);

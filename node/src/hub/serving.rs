@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_log::{Body, BootEpoch, GroupId};
 
+use super::credentials::CredentialView;
 use super::dispatcher_terms::DispatcherTerms;
 use super::freshness::GroupFreshness;
 use super::groups::Groups;
@@ -20,6 +21,7 @@ use crate::state::session::op::Kind;
 pub(super) struct Serving {
     /// The boot epoch, from 1.
     pub(super) boot: u64,
+    pub(super) credentials: CredentialView,
     pub(super) proposals: ProposalQueue,
     pub(super) reads: Reads,
     pub(super) outbox: OutboxProgress,
@@ -38,6 +40,7 @@ impl Serving {
         }
         Self {
             boot,
+            credentials: CredentialView::new(lease),
             proposals,
             reads: Reads::default(),
             outbox: OutboxProgress::new(route),

@@ -218,6 +218,11 @@ impl Worker {
 
     /// Users, rules or credentials have changed. Every decision from now on follows the new ones.
     fn access_changed(&mut self, change: &AccessChanged) {
+        if !change.stale_groups.is_empty() {
+            let route = self.conns.env.context.route;
+            let is_stale = |conn: &Conn| rights::uses_credential_of(conn, &change.stale_groups, route);
+            self.close_all(is_stale, ReasonCode::UseAnotherServer);
+        }
         self.delivery.subscriptions.rights_changed();
         self.conns.follow_totals();
         for key in self.conns.iter().map(|(key, _)| key).collect::<Vec<_>>() {
@@ -358,17 +363,9 @@ impl Worker {
         }
     }
 
-    /// This node's copy of a session group is so old that another node may have taken sessions over, or that credentials may have
-    /// been withdrawn.
+    /// This node has had no news of a session group for so long that another node may have taken sessions over.
     fn group_stale(&mut self, group: GroupId) {
-        let route = self.conns.env.context.route;
-        let is = |conn: &Conn| match &conn.phase {
-            Phase::Open(session) => {
-                let credential = session.client.credential().map(|id| route.session_group(id.group_name()));
-                session.group == group || credential == Some(group)
-            }
-            _ => false,
-        };
+        let is = |conn: &Conn| matches!(&conn.phase, Phase::Open(session) if session.group == group);
         self.close_all(is, ReasonCode::UseAnotherServer);
     }
 

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
+use holdfast_log::GroupId;
 
 use super::close::Close;
-use super::conn::Phase;
+use super::conn::{Conn, Phase};
 use super::connections::Connections;
 use super::delivery::Delivery;
 use super::requests::Requests;
 use crate::access::{AccessRefusal, Block, ClientNames, CredentialId, FoundCredential, Policy};
 use crate::channel::ConnectionKey;
+use crate::routing::Routing;
 use crate::session::Session;
 
 /// Changed credentials with their new state; `None`: deleted.
@@ -74,6 +76,19 @@ pub(super) fn follow_credentials(
             changed.try_for_each(|(id, now)| session.client.follow_credential(id, now.as_ref()))
         }),
         _ => Ok(()),
+    }
+}
+
+/// Whether a client has authenticated by a credential in one of these sorted groups, or is about to.
+pub(super) fn uses_credential_of(conn: &Conn, groups: &[GroupId], route: Routing) -> bool {
+    let is_in = |id: &CredentialId| groups.binary_search(&route.session_group(id.group_name())).is_ok();
+    match &conn.phase {
+        Phase::Authenticating(Some(pending)) => pending.attempt.credentials().any(is_in),
+        Phase::Connecting(pending) => {
+            pending.access.as_ref().and_then(|access| access.principal().credential()).is_some_and(is_in)
+        }
+        Phase::Open(session) => session.client.credential().is_some_and(is_in),
+        _ => false,
     }
 }
 

@@ -15,12 +15,14 @@ use crate::state::changes::Changes;
 
 mod op;
 mod packed;
+mod replaced;
 #[cfg(test)]
 mod tests;
 
 use op::StoredRow;
 pub use op::{AccessChange, AccessKind, AccessOp, AuditRecord, AuditedAction, AuditedChange, Author};
 use packed::PackedRows;
+use replaced::ReplacedCredentials;
 
 /// Audit records that one group keeps of changes, and as many of actions.
 const AUDIT_MAX: usize = 2_000;
@@ -78,6 +80,7 @@ pub struct AccessTable {
     /// All rows but credentials.
     rows: BTreeMap<AccessKind, BTreeMap<Box<str>, AccessRow>>,
     credentials: PackedRows,
+    replaced: ReplacedCredentials,
     /// Audit records by version.
     audit: BTreeMap<u64, AuditRecord>,
     /// See [`AccessTable::clients_version`]. It is not stored.
@@ -97,6 +100,9 @@ impl AccessTable {
         for change in &op.changes {
             let kind = change.kind();
             let before = self.versions(kind, &change.name);
+            if kind == AccessKind::Credential && before.is_some() {
+                self.replaced.push(at.version, &change.name);
+            }
             match &change.document {
                 Some(document) => {
                     let created = before.map_or(at.version, |(_, created)| created);
@@ -118,10 +124,11 @@ impl AccessTable {
                 after: change.document.as_ref().map(|_| at.version),
             });
         }
-        if let Some(author) = &op.author {
+        // The newest audit record of a session group has the version of its credentials.
+        if op.author.is_some() || op.changes.iter().any(|change| change.kind() == AccessKind::Credential) {
             let record = AuditRecord {
                 stamp: at.stamp,
-                author: Some(author.clone()),
+                author: op.author.clone(),
                 changes: audited,
                 actions: op.actions.clone(),
             };
@@ -220,6 +227,7 @@ impl AccessTable {
                     return false;
                 };
                 self.audit.insert(u64::from_be_bytes(version), record);
+                self.replaced.missed(u64::from_be_bytes(version));
                 true
             }
             _ => false,
@@ -251,6 +259,26 @@ impl AccessTable {
     /// The credential with this name.
     pub fn credential(&self, name: &str) -> Option<AccessRow> {
         self.credentials.get(name)
+    }
+
+    /// Version of the last operation on the credentials of a session group; 0: none. All replicas agree on it.
+    pub fn credentials_version(&self) -> u64 {
+        self.audit.last_key_value().map_or(0, |(version, _)| *version)
+    }
+
+    /// Versions and names of the credentials that were changed or deleted above a version, in order. `None`: this
+    /// replica does not know all of them.
+    pub fn replaced_credentials(&self, after: u64) -> Option<impl Iterator<Item = (u64, &str)>> {
+        self.replaced.after(after)
+    }
+
+    /// Names of the credentials that were created above a version. `None`: there were too many operations.
+    pub fn created_credentials(&self, after: u64) -> Option<impl Iterator<Item = &str>> {
+        let records = self.audit.range((Bound::Excluded(after), Bound::Unbounded));
+        let is_complete = records.clone().nth(AUDIT_MAX / 2).is_none();
+        let created =
+            records.flat_map(|(_, record)| &record.changes).filter(|change| change.before.is_none());
+        is_complete.then(|| created.map(|change| change.name.as_str()))
     }
 
     /// The credentials in byte order of their names.

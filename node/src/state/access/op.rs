@@ -87,7 +87,7 @@ pub struct AccessOp {
     /// The changes. Each concerns another row.
     #[prost(message, repeated, tag = "1")]
     pub changes: Vec<AccessChange>,
-    /// Who asked for it. `None`: no audit record is written.
+    /// Who asked for it. `None`: no audit record is written, except for credentials.
     #[prost(message, optional, tag = "2")]
     pub author: Option<Author>,
     /// Actions of the author that change no row. They only go into the audit record.
