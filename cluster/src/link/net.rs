@@ -112,6 +112,8 @@ pub struct PeerFigures {
     pub lost_packets: u64,
     /// Congestion events on the way to the peer.
     pub congestion_events: u64,
+    /// QUIC acknowledgements of the peer. Its link sends them even while its hub waits for the disk.
+    pub acknowledgements: u64,
     /// Bytes of frames sent to the peer.
     pub sent_bytes: u64,
     /// Bytes of frames received from the peer.

@@ -54,16 +54,19 @@ struct PathCounters {
     sent: u64,
     lost: u64,
     congestion: u64,
+    acknowledgements: u64,
 }
 
 impl PathCounters {
     /// Adds the counters of the main connection.
     fn add(self, main: Option<&MainConnection>) -> Self {
-        let Some(path) = main.map(|main| main.connection.stats().path) else { return self };
+        let Some(stats) = main.map(|main| main.connection.stats()) else { return self };
+        let path = stats.path;
         Self {
             sent: self.sent + path.sent_packets,
             lost: self.lost + path.lost_packets,
             congestion: self.congestion + path.congestion_events,
+            acknowledgements: self.acknowledgements + stats.frame_rx.acks,
         }
     }
 }
@@ -162,7 +165,8 @@ impl PeerState {
 
     pub(super) fn figures(&self) -> PeerFigures {
         let status = self.lock();
-        let PathCounters { sent, lost, congestion } = status.ended.add(status.main.as_ref());
+        let PathCounters { sent, lost, congestion, acknowledgements } =
+            status.ended.add(status.main.as_ref());
         PeerFigures {
             node: self.node,
             up: status.main.is_some(),
@@ -171,6 +175,7 @@ impl PeerState {
             sent_packets: sent,
             lost_packets: lost,
             congestion_events: congestion,
+            acknowledgements,
             sent_bytes: self.sent.load(Ordering::Relaxed),
             received_bytes: self.received.load(Ordering::Relaxed),
             queued_bytes: array::from_fn(|queue_index| self.queues[queue_index].bytes()),

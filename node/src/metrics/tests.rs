@@ -91,6 +91,7 @@ fn a_scrape_has_every_series_of_the_table_and_no_other() {
             sent_packets: 90,
             lost_packets: 1,
             congestion_events: 1,
+            acknowledgements: 1,
             sent_bytes: 7,
             received_bytes: 8,
             queued_bytes: [1; QUEUES],
