@@ -17,6 +17,7 @@ const FAULTS: &[(Fault, &str, u8)] = &[
     (Fault::ForgetTokens, "qos2_once", 3),
     (Fault::ReverseBatch, "order_per_publisher", 3),
     (Fault::SkipFence, "order_per_publisher", 3),
+    (Fault::SkipOneFence, "order_per_publisher", 3),
     (Fault::KeepRetained, "retained_converges", 3),
     (Fault::KeepRetained, "retained_never_goes_back", 3),
     (Fault::SkipReadIndex, "nothing_from_the_minority", 3),

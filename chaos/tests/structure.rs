@@ -18,13 +18,6 @@ const FILES_MAX: usize = 3;
 /// The crates of the workspace.
 const CRATES: [&str; 5] = ["codec", "log", "cluster", "node", "chaos"];
 
-/// Fields and files that do not count yet: session takeover between nodes is decided in `Hub` until it has a type of its
-/// own.
-const TAKEOVER_FIELDS: [&str; 4] =
-    ["pending_connects", "outgoing_takeovers", "pending_fences", "input_drains"];
-const TAKEOVER_FILES: [&str; 4] =
-    ["pending_connect.rs", "outgoing_takeover.rs", "fences.rs", "input_drains.rs"];
-
 /// A struct of the workspace.
 #[derive(Default)]
 struct Struct {
@@ -148,10 +141,7 @@ fn a_type_that_changes_itself_owns_few_fields_and_few_files_reach_into_it() {
     for ((own, name), named) in &all {
         for one in named.iter().filter(|one| one.changes_itself) {
             // The fields of a struct without methods are still the fields of whoever holds it.
-            let count = |(field, of): &(String, String)| -> usize {
-                if name == "Hub" && TAKEOVER_FIELDS.contains(&field.as_str()) {
-                    return 0;
-                }
+            let count = |(_, of): &(String, String)| -> usize {
                 let held = all.get(&(*own, of.clone())).filter(|held| held.len() == 1);
                 let bare = held.filter(|held| held[0].files.is_empty() && !held[0].fields.is_empty());
                 bare.map_or(1, |held| held[0].fields.len())
@@ -160,9 +150,7 @@ fn a_type_that_changes_itself_owns_few_fields_and_few_files_reach_into_it() {
             if fields > FIELDS_MAX {
                 faults.push(format!("{own}: {name} owns {fields} fields, and may own {FIELDS_MAX}"));
             }
-            let takeover =
-                |file: &&String| name == "Hub" && TAKEOVER_FILES.iter().any(|end| file.ends_with(end));
-            let files: Vec<&String> = one.files.iter().filter(|file| !takeover(file)).collect();
+            let files = &one.files;
             if files.len() > FILES_MAX {
                 faults.push(format!("{own}: {} files add methods to {name}: {files:?}", files.len()));
             }

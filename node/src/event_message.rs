@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::admin::Time;
 use crate::events::{EVENT_PROPERTY, EventKind, event_topic};
-use crate::message::{ExtensionFields, Fences, Record};
+use crate::message::{ExtensionFields, Record};
 use crate::routing::Routing;
 
 /// A lifecycle event. An event that sums up others has no client.
@@ -40,12 +40,11 @@ impl<T: Serialize> EventMessage<'_, T> {
             qos: Qos::AtLeastOnce,
             retain: false,
             slot: Routing::slot(&topic),
-            // The broker publishes it: neither No Local nor the fences of the client apply.
+            // The broker publishes it: No Local does not apply.
             publisher: 0,
             epoch: 0,
             expiry: None,
             token: None,
-            fences: Fences::default(),
             extension: names.encode(&mut block),
             topic: &topic,
             properties: &properties,

@@ -22,8 +22,8 @@ mod table;
 pub use activity::Activity;
 pub use authentication::{count_provider_answer, record_authentication};
 pub use cluster::{
-    ClusterGauges, Direction, GroupKind, Traffic, count_lost_entries, forget_peer, set_cluster_gauges,
-    set_peer,
+    ClusterGauges, Direction, GroupKind, Traffic, count_lost_entries, count_producer_fences, forget_peer,
+    set_cluster_gauges, set_peer,
 };
 pub use counter::{Closed, Connect, Counters, Dropped, Limited};
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};

@@ -263,10 +263,16 @@ fn a_takeover_waits_for_no_owner_that_lives_is_dead_or_is_frozen() {
 
 #[test]
 fn what_an_owner_that_was_frozen_goes_on_to_publish_is_neither_kept_nor_acknowledged() {
-    let mut cluster = Cluster::three();
+    let mut cluster = Cluster::three_with(|cluster| {
+        // The boot of the frozen node stays open, however busy the machine is.
+        (0..3).for_each(|number| {
+            cluster.home(number).configure("session_groups = 2\nworkers = 1\n[cluster]\nlease = \"60s\"\n")
+        });
+    });
     let (mut frozen, _) = connect(cluster.node(1).mqtt, Connect::durable("diver"));
     let (mut listener, _) = connect(cluster.node(0).mqtt, Connect::clean("listener"));
     listener.subscribe("kelp/#", 1);
+    let (mut kept, _) = connect(cluster.node(1).mqtt, Connect::durable("kept"));
     cluster.node(1).signal(Signal::SIGSTOP);
     let (mut owner, _) = connect(cluster.node(2).mqtt, Connect::durable("diver"));
     // Enough topics for every partition; and the new owner has published to none of them.
@@ -281,6 +287,10 @@ fn what_an_owner_that_was_frozen_goes_on_to_publish_is_neither_kept_nor_acknowle
             other => panic!("{other:?} for an owner that lost its session"),
         }
     }
+    kept.store("kelp/1", b"kept");
+    assert_eq!(listener.expect_message().payload, b"kept", "the node keeps its other clients");
+    let mut metrics = (0..3).map(|number| common::get(cluster.node(number), "/metrics"));
+    assert!(metrics.any(|text| text.contains("holdfast_producer_fences_total 1")));
     owner.store("kelp/21", b"the last");
     assert_eq!(listener.expect_message().payload, b"the last");
     listener.expect_silence();

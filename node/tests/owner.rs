@@ -1,5 +1,4 @@
-//! Ownership of sessions in a worker: the fences that a new owner sets against previous ones, and how an owner releases
-//! its session to the next one.
+//! Ownership of sessions in a worker: how an owner releases its session to the next one.
 //!
 //! There are no sockets and no hub: the test answers the requests of the worker.
 
@@ -10,8 +9,7 @@ use std::sync::atomic::AtomicUsize;
 
 use common::wire::{Connect, Message};
 use holdfast_node::channel::{ConnectionKey, Event, PublishBatch, Qos0Batch, Refused, Request, RetainedPage};
-use holdfast_node::codec::Qos;
-use holdfast_node::message::{Fence, PackedRecords};
+use holdfast_node::message::PackedRecords;
 use holdfast_node::metrics::Counters;
 use holdfast_node::routing::{Partition, Routing};
 use holdfast_node::shared_state::{LeaderView, SharedState};
@@ -19,8 +17,6 @@ use holdfast_node::state::changes::Changes;
 use holdfast_node::state::session::op::Kind;
 use holdfast_node::state::session::{Outcome, Sessions};
 use holdfast_node::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
-
-const FENCES: [Fence; 2] = [Fence { node: 4, boot: 9 }, Fence { node: 5, boot: 1 }];
 
 /// A worker, and the session group that handles its requests.
 struct Fixture {
@@ -34,8 +30,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Connects a 5.0 client. `fences` are those in the answer to its CONNECT.
-    fn connected(connect: Connect<'_>, fences: &[Fence]) -> Self {
+    /// Connects a 5.0 client.
+    fn connected(connect: Connect<'_>) -> Self {
         let route = Routing::new(4, 1);
         let shared = Arc::new(SharedState::new(route, 1, true));
         let context = WorkerContext {
@@ -54,7 +50,7 @@ impl Fixture {
         let mut fixture =
             Self { worker, sessions: Sessions::new(1), route, shared, key, reported: Vec::new() };
         fixture.send(&connect.bytes(5));
-        fixture.answer(fences);
+        fixture.answer();
         assert_eq!(fixture.received()[0], common::wire::CONNACK);
         fixture
     }
@@ -73,7 +69,7 @@ impl Fixture {
     }
 
     /// Commits all requests to the session group until there are no more. Returns the publishes of the worker.
-    fn answer(&mut self, fences: &[Fence]) -> Vec<PublishBatch> {
+    fn answer(&mut self) -> Vec<PublishBatch> {
         let mut batches = Vec::new();
         loop {
             let mut out = Outgoing::default();
@@ -85,13 +81,12 @@ impl Fixture {
                 match request {
                     Request::Publish(batch) => batches.push(batch),
                     Request::SessionOp { from, op, .. } => {
-                        let event = match self.sessions.apply(0, &op, &mut Changes::default()) {
-                            Outcome::Attached(mut attached) => {
-                                assert!(attached.fences.is_empty(), "the caller sets the fences");
-                                attached.fences = fences.to_vec();
+                        let event = match (self.sessions.apply(0, &op, &mut Changes::default()), &*op) {
+                            (Outcome::Attached, Kind::Attach(op)) => {
+                                let attached = self.sessions.attached(&op.client_id).expect("it is attached");
                                 Event::Attached(from.connection, attached)
                             }
-                            outcome => Event::OpCommitted {
+                            (outcome, _) => Event::OpCommitted {
                                 connection: from.connection,
                                 tag: from.tag,
                                 outcome: Ok(outcome),
@@ -125,21 +120,9 @@ impl Fixture {
         }
     }
 
-    /// Publishes to a topic, and returns the fences in the record.
-    fn published_fences(&mut self, topic: &str, qos: u8, id: u16) -> Vec<Fence> {
-        self.publish(topic, qos, id);
-        let batches = self.answer(&[]);
-        let [batch] = &batches[..] else { panic!("{batches:?}") };
-        let records: Vec<_> = batch.records.records().collect();
-        let [record] = &records[..] else { panic!("{records:?}") };
-        assert_eq!(record.topic, topic);
-        assert!(record.fences.is_empty() || batch.records.flags().stateful());
-        record.fences.iter().collect()
-    }
-
     /// Unanswered requests since the last call.
     fn reported(&mut self) -> Vec<String> {
-        self.answer(&[]);
+        self.answer();
         std::mem::take(&mut self.reported)
     }
 
@@ -158,7 +141,7 @@ impl Fixture {
             stamp,
             terms,
         }));
-        self.answer(&[]);
+        self.answer();
         !self.received().is_empty()
     }
 
@@ -179,71 +162,14 @@ fn elsewhere(topic: &str) -> String {
 }
 
 #[test]
-fn each_partition_gets_the_fences_with_the_first_publish() {
-    let mut fixture = Fixture::connected(Connect::clean("c"), &FENCES);
-    let other = elsewhere("a");
-    assert_eq!(fixture.published_fences("a", 1, 1), FENCES);
-    // The first publish is not settled, so it may still be refused.
-    assert_eq!(fixture.published_fences("a", 1, 2), FENCES);
-    fixture.settled("a", None);
-    assert_eq!(fixture.published_fences("a", 1, 3), []);
-    assert_eq!(fixture.published_fences(&other, 2, 4), FENCES);
-    fixture.settled(&other, None);
-    assert_eq!(fixture.published_fences(&other, 1, 5), []);
-}
-
-#[test]
-fn a_refused_publish_has_put_up_nothing() {
-    let mut fixture = Fixture::connected(Connect::clean("c"), &FENCES);
-    assert_eq!(fixture.published_fences("a", 1, 1), FENCES);
-    fixture.settled("a", Some(Refused::Full));
-    assert_eq!(fixture.published_fences("a", 1, 2), FENCES);
-    fixture.settled("a", None);
-    assert_eq!(fixture.published_fences("a", 1, 3), []);
-}
-
-#[test]
-fn a_message_that_may_be_a_repeat_is_not_relied_on() {
-    let mut fixture = Fixture::connected(Connect::durable("c"), &FENCES);
-    for id in 1..3 {
-        assert_eq!(
-            fixture.published_fences("a", 2, id),
-            FENCES,
-            "it is left out if it repeats, with its fences"
-        );
-        fixture.settled("a", None);
-    }
-    assert_eq!(fixture.published_fences("a", 1, 9), FENCES);
-    fixture.settled("a", None);
-    assert_eq!(fixture.published_fences("a", 2, 3), []);
-}
-
-#[test]
-fn a_retained_qos_0_message_carries_the_fences_and_a_live_one_does_not() {
-    let mut fixture = Fixture::connected(Connect::clean("c"), &FENCES);
-    fixture.publish("a", 0, 0);
-    assert!(fixture.answer(&[]).is_empty(), "it does not go through the log");
-    fixture.send(&Message::new("a", 0, b"x").retained().bytes(5));
-    let batches = fixture.answer(&[]);
-    let record = batches[0].records.records().next().unwrap();
-    assert_eq!((record.qos, record.fences.iter().collect::<Vec<_>>()), (Qos::AtMostOnce, FENCES.to_vec()));
-}
-
-#[test]
-fn without_a_takeover_nothing_is_carried() {
-    let mut fixture = Fixture::connected(Connect::durable("c"), &[]);
-    assert_eq!(fixture.published_fences("a", 1, 1), []);
-    assert_eq!(fixture.published_fences("a", 2, 2), []);
-}
-
-#[test]
 fn mqtt_3_1_4_3_an_owner_behind_a_fence_acknowledges_nothing_and_is_closed() {
     for qos in [1, 2] {
-        let mut fixture = Fixture::connected(Connect::durable("c"), &[]);
+        let mut fixture = Fixture::connected(Connect::durable("c"));
         fixture.publish("a", qos, 1);
         fixture.publish("a", qos, 2);
-        assert_eq!(fixture.answer(&[])[0].records.count(), 2);
-        fixture.settled("a", Some(Refused::Fenced));
+        assert_eq!(fixture.answer()[0].records.count(), 2);
+        fixture.worker.event(Event::CloseConnection { connection: fixture.key, taken_over: true });
+        fixture.settled("a", None);
         let received = fixture.received();
         assert_eq!(received, [common::wire::DISCONNECT, 1, 0x8e], "{received:x?}");
         // Later results are ignored.
@@ -254,12 +180,12 @@ fn mqtt_3_1_4_3_an_owner_behind_a_fence_acknowledges_nothing_and_is_closed() {
 
 #[test]
 fn the_end_of_a_connection_is_told_behind_its_publishes() {
-    let mut fixture = Fixture::connected(Connect::durable("c"), &[]);
+    let mut fixture = Fixture::connected(Connect::durable("c"));
     let other = elsewhere("a");
     for (topic, qos, id) in [("a", 1, 1), (&other, 2, 2), ("a", 1, 3)] {
         fixture.publish(topic, qos, id);
     }
-    fixture.answer(&[]);
+    fixture.answer();
     fixture.settled("a", None);
     fixture.worker.remove(fixture.key);
     // The window is saved at once, so that the session does not follow the tail while it is disconnected.
@@ -272,9 +198,9 @@ fn the_end_of_a_connection_is_told_behind_its_publishes() {
 
 #[test]
 fn the_end_of_a_connection_with_nothing_under_way_is_told_at_once() {
-    let mut fixture = Fixture::connected(Connect::durable("c"), &[]);
+    let mut fixture = Fixture::connected(Connect::durable("c"));
     fixture.publish("a", 1, 1);
-    fixture.answer(&[]);
+    fixture.answer();
     fixture.settled("a", None);
     fixture.worker.remove(fixture.key);
     assert_eq!(fixture.reported(), ["detach 1"]);
@@ -283,34 +209,30 @@ fn the_end_of_a_connection_with_nothing_under_way_is_told_at_once() {
 #[test]
 fn an_old_owner_lets_go_when_nothing_of_it_is_under_way() {
     for closed_before in [false, true] {
-        let mut fixture = Fixture::connected(Connect::durable("c"), &[]);
+        let mut fixture = Fixture::connected(Connect::durable("c"));
         fixture.send(&Message::new("a", 0, b"x").retained().bytes(5));
         fixture.publish("a", 1, 1);
-        fixture.answer(&[]);
+        fixture.answer();
         if closed_before {
             fixture.worker.remove(fixture.key);
         }
-        fixture.worker.event(Event::CloseConnection {
-            connection: fixture.key,
-            client_id: "c".into(),
-            taken_over: true,
-        });
+        fixture.worker.event(Event::CloseConnection { connection: fixture.key, taken_over: true });
         assert_eq!(fixture.reported(), ["window live=false"]);
         fixture.settled("a", None);
         assert_eq!(fixture.reported(), [""; 0]);
-        fixture.settled("a", Some(Refused::Fenced));
+        fixture.settled("a", None);
         assert_eq!(fixture.reported(), ["detach 1", "released window=true"]);
     }
 }
 
 #[test]
 fn a_worker_that_stops_waits_for_what_is_under_way() {
-    let mut fixture = Fixture::connected(Connect::durable("c"), &[]);
+    let mut fixture = Fixture::connected(Connect::durable("c"));
     fixture.publish("a", 1, 1);
-    fixture.answer(&[]);
+    fixture.answer();
     fixture.worker.event(Event::Stop);
     fixture.worker.remove(fixture.key);
-    fixture.answer(&[]);
+    fixture.answer();
     assert!(!fixture.worker.has_ended());
     fixture.settled("a", None);
     assert!(!fixture.worker.has_ended(), "the end of the connection is still to be reported");
@@ -320,11 +242,11 @@ fn a_worker_that_stops_waits_for_what_is_under_way() {
 
 #[test]
 fn qos_0_that_was_routed_before_a_connect_is_not_for_the_session_that_it_began() {
-    let mut fixture = Fixture::connected(Connect::clean("c"), &[]);
+    let mut fixture = Fixture::connected(Connect::clean("c"));
     fixture.send(&common::wire::subscribe(5, 1, "a", 0));
-    fixture.answer(&[]);
+    fixture.answer();
     fixture.publish("a", 1, 1);
-    let batches = fixture.answer(&[]);
+    let batches = fixture.answer();
     assert_eq!(fixture.received()[0], common::wire::SUBACK);
     let connected = fixture.worker.now;
     assert!(
@@ -352,13 +274,13 @@ impl Fixture {
 #[test]
 fn a_client_is_not_silent_while_something_of_it_waits_to_be_read() {
     let connect = Connect { keep_alive: 10, ..Connect::clean("diver") };
-    let mut fixture = Fixture::connected(connect, &[]);
+    let mut fixture = Fixture::connected(connect);
     (2..=100).for_each(|second| fixture.tick(second, second > 5));
     assert!(fixture.is_open());
     (101..=150).for_each(|second| fixture.tick(second, false));
     assert!(!fixture.is_open(), "it was read, and then there was nothing more");
 
-    let mut fixture = Fixture::connected(connect, &[]);
+    let mut fixture = Fixture::connected(connect);
     fixture.worker.conn(fixture.key).expect("it is connected").output = vec![0; 5 << 20];
     (2..=20).for_each(|second| fixture.tick(second, true));
     assert!(!fixture.is_open(), "it does not take its answers");
@@ -366,7 +288,7 @@ fn a_client_is_not_silent_while_something_of_it_waits_to_be_read() {
 
 #[test]
 fn a_connect_that_this_node_is_slow_to_read_or_to_answer_has_its_time_all_the_same() {
-    let mut fixture = Fixture::connected(Connect::clean("first"), &[]);
+    let mut fixture = Fixture::connected(Connect::clean("first"));
     fixture.key = fixture.worker.accept("127.0.0.1:9".parse().expect("an address"));
     (2..=30).for_each(|second| fixture.tick(second, true));
     assert!(fixture.is_open());

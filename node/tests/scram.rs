@@ -20,6 +20,7 @@ use holdfast_node::metrics::Counters;
 use holdfast_node::routing::Routing;
 use holdfast_node::shared_state::SharedState;
 use holdfast_node::state::changes::Changes;
+use holdfast_node::state::session::op::Kind;
 use holdfast_node::state::session::{Outcome, Sessions};
 use holdfast_node::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
 
@@ -86,7 +87,10 @@ impl Fixture {
                     }
                     Request::SessionOp { from, op, .. } => {
                         let outcome = self.sessions.apply(0, &op, &mut Changes::default());
-                        let Outcome::Attached(attached) = outcome else { panic!("{outcome:?}") };
+                        let (Outcome::Attached, Kind::Attach(op)) = (&outcome, *op) else {
+                            panic!("{outcome:?}")
+                        };
+                        let attached = self.sessions.attached(&op.client_id).expect("it is attached");
                         self.worker.event(Event::Attached(from.connection, attached));
                     }
                     _ => {}

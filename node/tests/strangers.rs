@@ -69,7 +69,7 @@ fn a_node_that_may_open_too_few_files_says_how_many_it_needs() {
 fn a_takeover_of_one_client_id_shuts_out_no_client_id_that_was_made_to_look_like_it() {
     let mut cluster = Cluster::three_with(|cluster| {
         for number in 0..3 {
-            // The boot of the frozen node stays open, and with it the fences against its owners.
+            // The boot of the frozen node stays open, so the takeover needs a fence.
             cluster.home(number).configure("session_groups = 2\nworkers = 1\n[cluster]\nlease = \"60s\"\n");
         }
     });

@@ -28,7 +28,7 @@ use crate::access::Policy;
 use crate::history::{HistoryReply, HistoryRequest, Watch};
 use crate::limits::Limits;
 use crate::logins::Refusal;
-use crate::message::{Fences, Record};
+use crate::message::Record;
 use crate::metrics::Metrics;
 use crate::state::access::{
     AccessKind, AccessOp, AccessOutcome, AuditRecord, AuditedAction, AuditedChange, Author,
@@ -295,7 +295,6 @@ impl PublishedMessage {
             epoch: 0,
             expiry: self.expiry,
             token: None,
-            fences: Fences::default(),
             extension: Default::default(),
             topic: &self.topic,
             properties: &self.properties,

@@ -14,7 +14,7 @@ use super::*;
 use crate::config::{Config, NodeDescription, Sources};
 use crate::history::{HistoryDensity, HistoryPage, HistoryPosition, HistoryRequest, LoggedMessage};
 use crate::limits::Limits;
-use crate::message::{Fences, Record};
+use crate::message::Record;
 use crate::state::session::op::SubscriptionOutcome;
 use crate::topic_rates::{TopicLevel, TopicsAnswer};
 
@@ -278,7 +278,6 @@ fn logged_record<'a>(publisher: u64, topic: &'a str, properties: &'a [u8]) -> Re
         epoch: 0,
         expiry: Some(1),
         token: None,
-        fences: Fences::default(),
         topic,
         properties,
         payload: b"hi",

@@ -54,8 +54,6 @@ pub enum Event {
     },
     /// A CONNECT is committed, and no other connection holds the session any more.
     Attached(ConnectionKey, Box<Attached>),
-    /// Another connection took over the session before this one had it.
-    Superseded(ConnectionKey),
     /// The CONNECT is refused: the session of its client id belongs to another user, or there are too many sessions.
     ConnectRefused(ConnectionKey, ReasonCode),
     /// The secret of a client that connects was verified.
@@ -110,7 +108,7 @@ pub enum Event {
     /// Boot epoch under which the node serves from now on; 0: it does not serve. Connections of other boots are closed,
     /// and their requests are not answered any more.
     Boot(u64),
-    /// The state of a session group on this node is too old to serve clients: connections of its sessions are closed.
+    /// The leader of a session group has not answered for too long: connections of its sessions are closed.
     GroupStale(GroupId),
     /// Retained messages.
     Retained(Box<RetainedPage>),
@@ -118,8 +116,6 @@ pub enum Event {
     CloseConnection {
         /// The connection.
         connection: ConnectionKey,
-        /// Client Identifier.
-        client_id: String,
         /// Whether another connection takes over the session.
         taken_over: bool,
     },

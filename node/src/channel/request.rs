@@ -59,14 +59,7 @@ pub enum Request {
     },
     /// A CONNECT at a node or listener that has no room for another client. It is accepted if the client is connected to this node
     /// already, because that connection ends then.
-    Reconnect {
-        /// Worker and connection.
-        from: ReplyTo,
-        /// Group of the session.
-        group: GroupId,
-        /// The operation.
-        attach: Box<Attach>,
-    },
+    Reconnect(Box<Attach>),
     /// Requests the end of the partitions that a subscription covers. The worker receives all entries from now on.
     /// Answered by `BarrierPassed` when everything that any node acknowledged before is applied here, or by
     /// `BarrierFailed` if a partition has no leader.
@@ -133,7 +126,7 @@ impl Request {
             Self::Publish(_)
             | Self::FindCredentials { .. }
             | Self::SessionOp { .. }
-            | Self::Reconnect { .. }
+            | Self::Reconnect(_)
             | Self::UnansweredSessionOp { .. }
             | Self::Barrier(..)
             | Self::LogBarrier(_)
@@ -219,8 +212,6 @@ impl RetainedPosition {
 /// Last state of a session, from its previous owner.
 #[derive(Debug)]
 pub struct Released {
-    /// Client Identifier.
-    pub client_id: String,
     /// Connection of the previous owner.
     pub owner: Owner,
     /// Last cursor and window of a durable session.
@@ -245,6 +236,4 @@ pub struct ShareFlush {
 pub enum Refused {
     /// The disk or the quota is full.
     Full,
-    /// The session has a new owner, which has fenced this one.
-    Fenced,
 }

@@ -15,8 +15,10 @@ pub enum Fault {
     ForgetTokens,
     /// The messages of one turn of a worker are appended in reverse.
     ReverseBatch,
-    /// A new owner of a session neither waits for the old one on another node nor fences it.
+    /// A silent node is fenced in no partition.
     SkipFence,
+    /// A silent node is not fenced in one partition.
+    SkipOneFence,
     /// An old owner of a session does not learn that it has lost it.
     KeepOldOwner,
     /// Some retained messages are not replaced.
@@ -51,13 +53,14 @@ pub enum Fault {
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 21] = [
+    pub const ALL: [(&str, Fault); 22] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
         ("forget-tokens", Fault::ForgetTokens),
         ("reverse-batch", Fault::ReverseBatch),
         ("skip-fence", Fault::SkipFence),
+        ("skip-one-fence", Fault::SkipOneFence),
         ("keep-old-owner", Fault::KeepOldOwner),
         ("keep-retained", Fault::KeepRetained),
         ("skip-read-index", Fault::SkipReadIndex),

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_codec::ReasonCode;
 use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, Index, NodeId, Role, Term};
 
 use super::Hub;
@@ -18,9 +17,9 @@ use super::reads::ReadOutcome;
 use super::serving::Serving;
 use super::state_machines::Applied;
 use super::subscription_changes;
+use super::takeover_driver as takeover;
 use crate::admin::{AccessAnswer, AccessError};
 use crate::channel::{Event, MembersRequest, ReplyTo, ShareMessageKind};
-use crate::message::fenced_ordinals;
 use crate::routing::{Cover, META, Partition};
 use crate::state::access::{AccessOp, AccessOutcome};
 use crate::state::meta::{MetaKind, MetaOutcome};
@@ -38,7 +37,7 @@ impl Hub {
         self.groups.engine.persist(group, index, changes)?;
         let now = self.clock.now();
         self.peers.results.applied(group, entry.proposer);
-        let (tag, settled_after) = match self.serving.as_mut().filter(|_| !self.groups.needs_results(group)) {
+        let (tag, settled_after) = match self.serving.as_mut().filter(|_| self.groups.is_local(group)) {
             Some(serving) => serving.proposals.committed(committed, now),
             None => (None, Vec::new()),
         };
@@ -47,13 +46,12 @@ impl Hub {
                 self.workers.send_entry(partition, entry);
                 self.maintenance.space.written(entry.payload.len());
                 if let (Some(OnCommit::Publishes(runs)), Some(serving)) = (tag, &mut self.serving) {
-                    let fenced: Vec<u32> = fenced_ordinals(&entry.payload).collect();
-                    serving.proposals.settle(partition, runs, &fenced, &mut self.workers);
+                    serving.proposals.settle(partition, runs, &mut self.workers);
                 }
             }
-            Applied::Settled(partition, fenced) => {
+            Applied::Settled(partition) => {
                 if let (Some(OnCommit::Publishes(runs)), Some(serving)) = (tag, &mut self.serving) {
-                    serving.proposals.settle(partition, runs, &fenced, &mut self.workers);
+                    serving.proposals.settle(partition, runs, &mut self.workers);
                 }
             }
             Applied::Ops(outcomes) => {
@@ -61,6 +59,7 @@ impl Hub {
                     if let Some(OnCommit::Ops(tags)) = tag { tags } else { Vec::new() }.into_iter();
                 for (op, outcome) in outcomes {
                     self.observe_committed_op(&op, &outcome);
+                    takeover::applied(self, group, &op, &outcome);
                     if let Some(tag) = tags.next() {
                         self.op_applied((group, index), &op, outcome, tag);
                     }
@@ -81,10 +80,10 @@ impl Hub {
                 self.boot_closed(group, node, boot);
                 self.start_outbox(group);
             }
-            Applied::Nothing => self.command_applied(group, tag),
+            Applied::Nothing => self.command_applied(tag),
         }
         if let (Some(partition), Some(serving)) = (Partition::of_group(group), &mut self.serving) {
-            serving.proposals.settle(partition, settled_after, &[], &mut self.workers);
+            serving.proposals.settle(partition, settled_after, &mut self.workers);
         }
         Ok(())
     }
@@ -100,7 +99,7 @@ impl Hub {
                 self.update_peers();
             }
             tracing::info!(%group, "installed a snapshot");
-            if !self.groups.needs_results(group) {
+            if self.groups.is_local(group) {
                 self.stop_serving("a snapshot replaced its state");
             }
         }
@@ -190,31 +189,22 @@ impl Hub {
     }
 
     /// Handles a committed command for a partition that this node proposed.
-    pub(super) fn command_applied(&mut self, group: GroupId, tag: Option<OnCommit>) {
-        match (tag, Partition::of_group(group)) {
-            (Some(OnCommit::Outbox(group, numbers)), _) => {
+    pub(super) fn command_applied(&mut self, tag: Option<OnCommit>) {
+        match tag {
+            Some(OnCommit::Outbox(group, numbers)) => {
                 for number in numbers {
                     self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
                 }
             }
-            (Some(OnCommit::Fences(fenced)), Some(partition)) => self.fences_applied(partition, fenced),
+            Some(OnCommit::Fence(producer)) => takeover::partition_fenced(self, producer),
             _ => {}
         }
     }
 
     /// Handles a session operation as every node does, whichever proposed it.
     fn observe_committed_op(&mut self, op: &Kind, outcome: &Outcome) {
-        if let Kind::Attach(op) = op {
-            self.access.new_sessions.committed(&op.client_id);
-        }
         match (op, outcome) {
-            (Kind::Attach(op), Outcome::Attached(attached)) => {
-                self.session_taken_over(op.owner.node, attached)
-            }
-            (Kind::Forget(op), Outcome::SessionRemoved(Some(owner))) => {
-                self.close_connection(*owner, &op.client_id, false);
-            }
-            (_, Outcome::WillsPublished(client_id)) => self.try_finish_connect(client_id),
+            (Kind::Attach(op), _) => self.access.new_sessions.committed(&op.client_id),
             (Kind::ShareLeave(op), Outcome::Done) => {
                 if let Some(serving) = &mut self.serving {
                     serving.dispatchers.member_left(op, &self.groups, &mut self.workers);
@@ -227,15 +217,6 @@ impl Hub {
     /// Handles a session operation that this node proposed.
     pub(super) fn op_applied(&mut self, at: (GroupId, Index), op: &Kind, outcome: Outcome, tag: OnApplied) {
         match (tag, outcome) {
-            (OnApplied::Attach { from, waited }, Outcome::Attached(attached)) => {
-                self.connect_committed(from, attached, waited);
-            }
-            (OnApplied::Attach { from, .. }, Outcome::OwnedByAnother) => {
-                self.workers
-                    .send(from.worker, Event::ConnectRefused(from.connection, ReasonCode::NotAuthorized));
-            }
-            (OnApplied::HandedOver, _) => self.window_taken_over(op),
-            (OnApplied::Detach, Outcome::Stale) => self.detached_during_takeover(op),
             (OnApplied::Access(reply), Outcome::Access(outcome)) => self.access_changed(at.0, outcome, reply),
             (OnApplied::Reply(to), outcome) => self.workers.reply(to, Ok(outcome)),
             (OnApplied::ShareFlush { worker, tag }, _) => {
@@ -312,7 +293,6 @@ impl Hub {
                 }
                 tracing::warn!(node, boot, "the lease of a node has ended");
                 self.close_boots_in_led_groups();
-                self.retry_pending_connects();
             }
             MetaOutcome::SingleNode => {
                 tracing::warn!("this node continues as a single node: all others are removed");
@@ -370,6 +350,7 @@ impl Hub {
     fn boot_closed(&mut self, group: GroupId, node: NodeId, boot: BootEpoch) {
         self.lease.cluster.closed_in_group(group, node, boot);
         self.remove_share_members(node, boot.get());
+        takeover::group_changed(self, group);
     }
 
     /// Asks for the ends of the partitions that `cover` includes; `None`: of all, for a session that reads only the log.
@@ -433,14 +414,12 @@ impl Hub {
         if self.groups.is_local(group) {
             self.leader_changed(group);
         }
+        takeover::group_changed(self, group);
         if change.elected {
             tracing::debug!(%group, term = %role.term, "this node leads a group");
             self.peers.traffic.election_won(group_kind(group));
             if group == META {
                 self.lease.cluster.restart(now);
-            } else if Partition::of_group(group).is_none() {
-                // The other nodes serve the clients of the group only with recent news of its leader.
-                self.peers.send_status_soon();
             }
             self.start_leader_duties(group);
         }
@@ -452,6 +431,7 @@ impl Hub {
             return;
         }
         self.peers.queries.sent.resend(group);
+        takeover::leader_changed(self, group);
         if let Some(serving) = &mut self.serving {
             serving.proposals.resend(group);
         }

@@ -11,10 +11,11 @@ use super::error::HubError;
 use super::leaders::Leaders;
 use super::state_machines::StateMachines;
 use crate::config::Fault;
-use crate::metrics::{GroupKind, Latencies, count_lost_entries};
+use crate::metrics::{GroupKind, Latencies, count_lost_entries, count_producer_fences};
 use crate::routing::{META, Partition, Routing};
 use crate::state::meta::Meta;
 use crate::state::partition::PartitionState;
+use crate::state::producer::ProducerEpoch;
 use crate::state::session::{Sessions, Totals};
 use crate::sys_topics::Stored;
 
@@ -50,6 +51,7 @@ pub(super) struct LeaderChange {
 impl Groups {
     pub(super) fn new(engine: Engine, machines: StateMachines, leaders: Leaders, route: Routing) -> Self {
         count_lost_entries(0);
+        count_producer_fences(0);
         Self {
             node: leaders.node(),
             route,
@@ -85,13 +87,6 @@ impl Groups {
         self.leaders.shared().is_local(group)
     }
 
-    /// Whether proposals for `group` are completed by results of its leader.
-    pub(super) fn needs_results(&self, group: GroupId) -> bool {
-        // A takeover still reads its outcome and its fences from the entries of this node's replicas.
-        const TAKEOVER_READS_ENTRIES: bool = true;
-        !TAKEOVER_READS_ENTRIES && !self.is_local(group)
-    }
-
     /// Index up to which this node has applied `group`; 0 without a replica.
     pub(super) fn applied(&self, group: GroupId) -> Index {
         self.engine.status(group).map_or(Index::new(0), |status| status.applied)
@@ -106,8 +101,8 @@ impl Groups {
     ///
     /// # Errors
     /// The [`Refusal`] of the engine. The caller returns it to the proposer.
-    pub(super) fn admit(&mut self, proposal: Proposal) -> Result<(), Refusal> {
-        self.machines.admit(proposal, &mut self.engine)
+    pub(super) fn admit(&mut self, proposal: Proposal, producer: ProducerEpoch) -> Result<(), Refusal> {
+        self.machines.admit(proposal, producer, &mut self.engine)
     }
 
     /// Reports an entry that no replica can read.

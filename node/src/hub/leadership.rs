@@ -13,6 +13,9 @@ use super::leaders::{Announcement, BalanceView};
 use super::peer_message::PeerMessageKind;
 use super::stop_phase::HAND_OVER_MAX;
 
+/// Time without an answer to its request for a boot epoch after which a node gives its leaders away.
+const BOOT_WAIT_MILLIS: u64 = 600;
+
 /// Tells all nodes which groups this node leads, if that has changed. Each node status repeats it.
 pub(super) fn announce_changes(hub: &mut Hub) {
     let Some(announcement) = hub.groups.leaders.take_changed_announcement() else { return };
@@ -45,11 +48,16 @@ pub(super) fn balance_leaders(hub: &mut Hub) {
     }
     let Groups { engine, leaders, route, machines, node, .. } = &mut hub.groups;
     let state = machines.meta.member_state(node.get());
+    // A leader proposes the CONNECTs of all nodes, for which it needs a boot epoch.
+    let lacks_boot = hub.lease.requested_ago(now).is_some_and(|millis| millis > BOOT_WAIT_MILLIS);
     let view = BalanceView {
         members: &machines.meta.member_states(),
         replicas: hub.nodes.replicas(&machines.meta) as usize,
         // If another node lacks space, all nodes refuse messages, so the leaders can stay.
-        leave: hub.stop.is_leaving() || hub.maintenance.space.is_low() || state != MemberState::Full,
+        leave: hub.stop.is_leaving()
+            || hub.maintenance.space.is_low()
+            || state != MemberState::Full
+            || lacks_boot,
         may_lead: &|node| hub.peers.may_lead(node),
     };
     for (group, to) in leaders.transfers(now, *route, &view, |group| engine.status(group)) {

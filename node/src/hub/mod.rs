@@ -15,10 +15,8 @@ mod publishes;
 mod lease_renewal;
 mod leadership;
 mod committed;
-mod input_drains;
-mod outgoing_takeover;
-mod pending_connect;
-mod fences;
+mod takeover_driver;
+mod takeover;
 mod gauges;
 mod list;
 mod node_questions;
@@ -35,7 +33,6 @@ mod retention;
 mod end_offsets;
 mod disk_space;
 mod reads;
-mod freshness;
 mod dispatcher_terms;
 mod share;
 mod qos0;
@@ -53,7 +50,9 @@ mod outbox;
 mod credentials;
 mod proposals;
 mod peers;
+mod producer_gate;
 mod peer_message;
+mod takeover_message;
 mod leader_queries;
 mod result_queue;
 mod groups;
@@ -65,7 +64,7 @@ mod on_commit;
 mod stop_phase;
 mod error;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use holdfast_log::{GroupId, Refusal};
@@ -73,27 +72,24 @@ use holdfast_log::{GroupId, Refusal};
 use crate::admin::Query;
 use crate::channel::{Event, Request};
 use crate::metrics::Latencies;
-use crate::routing::{META, Partition};
+use crate::routing::META;
 use crate::state::meta::MetaKind;
-use crate::state::partition::Ended;
 use crate::state::session::op::Kind;
+use crate::state::session::record::Owner;
 use access_control::AccessControl;
 use cluster_view::ClusterView;
 pub use disk_space::StorageLimits;
 pub use error::HubError;
 use group_time::HubClock;
 use groups::Groups;
-use input_drains::InputDrains;
 use lease::BootLease;
 use maintenance::{Maintenance, MaintenanceAction, propose_expired};
 use members::ClusterNodes;
 use node_questions::NodeQuestions;
-use on_commit::{FencedFor, OnApplied, OnCommit};
+use on_commit::{OnApplied, OnCommit};
 pub use open::{HubConfig, OpenError, OpenedHub, open};
-use outgoing_takeover::OutgoingTakeover;
 pub use peers::NonMemberAnswer;
 use peers::Peers;
-use pending_connect::PendingConnect;
 use qos0::Qos0Exchange;
 use serving::Serving;
 use session_limit::NewSessions;
@@ -126,11 +122,6 @@ pub struct Hub {
     lists: VecDeque<Query>,
     stop: StopPhase,
     node_questions: NodeQuestions,
-    input_drains: InputDrains,
-    pending_connects: BTreeMap<String, PendingConnect>,
-    outgoing_takeovers: BTreeMap<String, OutgoingTakeover>,
-    /// Fences that are proposed with the next round.
-    pending_fences: BTreeMap<Partition, Vec<(FencedFor, Ended)>>,
 }
 
 impl Hub {
@@ -147,6 +138,11 @@ impl Hub {
     /// The current boot epoch.
     fn boot(&self) -> Option<u64> {
         self.serving.as_ref().map(|serving| serving.boot)
+    }
+
+    /// Whether the owner is a connection of this node and boot.
+    fn is_of_this_boot(&self, owner: Owner) -> bool {
+        owner.node == self.node() && self.boot() == Some(owner.boot)
     }
 
     fn view(&self) -> ClusterView<'_> {
@@ -222,23 +218,20 @@ impl Hub {
             self.role_changed(group, role);
         }
         leadership::balance_leaders(self);
-        self.stop_waiting_for_drains();
-        self.stop_waiting_for_owners();
+        takeover_driver::tick(self);
         credentials::advance(self);
         query_kinds::before_sync(self);
         self.run_until_idle()?;
         leadership::announce_changes(self);
         results::send(self);
         let answered = query_kinds::answer_ready(self);
-        self.check_freshness();
         if any {
             self.groups.latencies.commit.record(self.clock.monotonic() - start);
         }
         self.finish_reads();
         integrations::advance(self);
         self.confirm_access_changes();
-        self.answer_drain_requests();
-        self.send_released();
+        takeover_driver::flush(self);
         if let Some(serving) = &mut self.serving {
             serving.dispatchers.check_deadlines(self.clock.monotonic(), &mut self.workers);
         }
@@ -278,10 +271,9 @@ impl Hub {
 
     /// Sends the proposals of this turn to the leaders. Returns whether there were new ones.
     fn propose(&mut self) -> Result<bool, Refusal> {
-        let fences = self.propose_fences();
+        takeover_driver::flush(self);
         let Some(serving) = &mut self.serving else { return Ok(false) };
-        let new = serving.proposals.send(self.clock.now(), &mut self.groups, &mut self.peers)?;
-        Ok(new || fences)
+        serving.proposals.send(self.clock.now(), serving.takeovers.gate(), &mut self.groups, &mut self.peers)
     }
 
     /// Writes the log and applies committed entries. They may lead to new proposals.
@@ -330,7 +322,6 @@ impl Hub {
     /// Begins to serve: all earlier boots of this node are closed.
     fn start_serving(&mut self) {
         let Some(serving) = &mut self.serving else { return };
-        serving.freshness.restart(self.clock.monotonic());
         tracing::debug!(boot = serving.boot, "this node serves");
         for group in self.groups.route.all_groups() {
             self.start_leader_duties(group);
@@ -354,10 +345,6 @@ impl Hub {
                 self.workers.send_to_all(|| Event::DispatcherTerm(group, 0));
             }
         }
-        self.input_drains = InputDrains::default();
-        self.pending_connects.clear();
-        self.outgoing_takeovers.clear();
-        self.pending_fences.clear();
         self.access.new_sessions = NewSessions::default();
         self.workers.boot_changed(None);
     }
@@ -402,22 +389,6 @@ impl Hub {
         let level = self.nodes.local.level.proposal(self.clock.monotonic(), self.groups.meta());
         if let Some(level) = level {
             serving.proposals.push_meta(MetaKind::RaiseLevel(level), OnCommit::Nothing);
-        }
-    }
-
-    /// Disconnects the clients of session groups whose replica here is too old.
-    fn check_freshness(&mut self) {
-        if self.peers.is_single_node() || !self.lease.serving() {
-            return;
-        }
-        let Some(serving) = &mut self.serving else { return };
-        let change = serving.freshness.check(self.clock.monotonic(), &self.groups);
-        for group in change.stale {
-            tracing::warn!(%group, "no news of a session group for a lease: its clients are disconnected");
-            self.workers.send_to_all(|| Event::GroupStale(group));
-        }
-        if change.recovered {
-            self.retry_pending_connects();
         }
     }
 

@@ -1,12 +1,11 @@
 //! Actions of the hub when one of its proposals is committed. Each proposal carries its action as a tag.
 
-use std::time::Duration;
-
 use holdfast_log::GroupId;
 
 use super::confirmations::ChangeAnswer;
 use crate::admin::{NodeReply, PublishReply, SubscriptionReply};
 use crate::channel::{Refused, ReplyTo};
+use crate::state::producer::ProducerEpoch;
 
 /// Tag of one proposed entry.
 #[derive(Debug)]
@@ -17,8 +16,8 @@ pub(super) enum OnCommit {
     Ops(Vec<OnApplied>),
     /// The entry completes these entries of a session group's outbox.
     Outbox(GroupId, Vec<u64>),
-    /// The entry fences earlier owners, for these new ones.
-    Fences(Vec<FencedFor>),
+    /// The entry fences this producer epoch.
+    Fence(ProducerEpoch),
     /// Another tag, and records that are in no entry but are settled after this one.
     WithSettled(Box<OnCommit>, Vec<RecordRun>),
     /// An action on a node, with the reply for the operator.
@@ -27,14 +26,6 @@ pub(super) enum OnCommit {
     Access(ChangeAnswer),
     /// Nothing.
     Nothing,
-}
-
-/// A new session owner whose fences are in an entry.
-#[derive(Clone, Debug)]
-pub(super) struct FencedFor {
-    pub(super) client_id: String,
-    /// Epoch of the new owner.
-    pub(super) epoch: u64,
 }
 
 /// Consecutive records of an entry that have the same origin.
@@ -75,17 +66,6 @@ pub(super) enum OnApplied {
     Nothing,
     /// A worker gets the outcome.
     Reply(ReplyTo),
-    /// A CONNECT.
-    Attach {
-        /// The connection.
-        from: ReplyTo,
-        /// Time for which the CONNECT already waited for the old owner.
-        waited: Duration,
-    },
-    /// The window that the old owner of a session handed over.
-    HandedOver,
-    /// The end of a connection. Its last window counts if another owner took the session over.
-    Detach,
     /// The window of a shared subscription.
     ShareFlush {
         /// Worker that dispatches it.

@@ -1,6 +1,6 @@
 //! Opening a hub: replays the log of a data directory, and founds the cluster or takes a boot epoch.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -16,7 +16,6 @@ use super::error::HubError;
 use super::feature_level::KnownLevel;
 use super::group_time::HubClock;
 use super::groups::Groups;
-use super::input_drains::InputDrains;
 use super::leaders::Leaders;
 use super::lease::BootLease;
 use super::maintenance::Maintenance;
@@ -184,10 +183,6 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         lists: VecDeque::new(),
         stop: StopPhase::default(),
         node_questions: NodeQuestions::new(node, config.seed),
-        input_drains: InputDrains::default(),
-        pending_connects: BTreeMap::new(),
-        outgoing_takeovers: BTreeMap::new(),
-        pending_fences: BTreeMap::new(),
     };
     hub.nodes.local.level.check(hub.groups.meta())?;
     hub.access.load(hub.groups.meta(), &mut hub.workers);

@@ -16,17 +16,17 @@ use crate::admin::Time;
 use crate::config::Fault;
 use crate::event_message::EventMessage;
 use crate::events::EventKind;
-use crate::message::{Extension, ExtensionFields, Fences, Record, Token, low_epoch};
+use crate::message::{Extension, ExtensionFields, Record, Token};
 use crate::metrics::Dropped;
 use crate::routing::{Partition, Routing};
-use crate::state::partition::{Boot, Ended};
+use crate::state::partition::{CommandKind, Forget};
 use crate::state::session::event::{Connected, ConnectionEvent, TAKEN_OVER};
 use crate::state::session::op::{Kind, OutboxDone, ShareLeave};
-use crate::state::session::outbox::{ForgetTokens, Task};
+use crate::state::session::outbox::Task;
 use crate::state::session::record::Will;
 
 /// Sessions in one command to a partition, at most.
-pub(super) const FORGOTTEN_MAX: usize = 2_048;
+const FORGOTTEN_MAX: usize = 2_048;
 /// Shortest time between two starts of lifecycle events. Each start costs two syncs, and an entry in each group that it concerns.
 const EVENTS_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -96,7 +96,7 @@ impl OutboxProgress {
         let at = StateMachines::session_index(group);
         let outbox = groups.machines.sessions[at].outbox();
         let Some(lowest_open) = outbox.lowest_open() else { return };
-        let mut forgets: BTreeMap<u32, Vec<(u64, Ended)>> = BTreeMap::new();
+        let mut forgets: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
         for (number, entry) in outbox.entries_after(self.started[at]) {
             if self.wills.must_wait(group, number, entry.task.as_ref(), groups) {
                 break;
@@ -151,17 +151,21 @@ impl OutboxProgress {
                     proposals.push_op(to, Kind::ShareLeave(op), OnApplied::Outbox { group, number });
                 }
                 Some(Task::ForgetTokens(task)) => {
-                    let ended = ended_session(group, &entry.client_id, task, groups);
-                    forgets.entry(task.partition).or_default().push((number, ended));
+                    forgets.entry(task.partition).or_default().push((number, task.incarnation));
                 }
                 None => unreachable!("an entry of a future version stops the replica at decode"),
             }
         }
         for (partition, ended) in forgets {
+            proposals.push_closed_boots(groups.machines.sessions[at].owners().unfenced_boots(), groups);
             for ended in ended.chunks(FORGOTTEN_MAX) {
-                let (numbers, sessions) = ended.iter().cloned().unzip();
-                let on_commit = OnCommit::Outbox(group, numbers);
-                proposals.push_forget(numbered(partition, groups.route), sessions, on_commit);
+                let (numbers, incarnations) = ended.iter().copied().unzip();
+                let forget = CommandKind::Forget(Forget { incarnations });
+                proposals.push_command(
+                    numbered(partition, groups.route),
+                    forget,
+                    OnCommit::Outbox(group, numbers),
+                );
             }
         }
     }
@@ -176,7 +180,6 @@ fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Rec
         epoch: 0,
         expiry: will.expiry,
         token: Some(token),
-        fences: Fences::default(),
         extension: Default::default(),
         topic: &will.topic,
         properties: &will.properties,
@@ -226,16 +229,4 @@ fn event_message<'a>(client_id: &'a str, event: &'a ConnectionEvent) -> EventMes
 
 fn numbered(partition: u32, route: Routing) -> Partition {
     route.numbered(partition).expect("a worker wrote the number of a partition")
-}
-
-/// The ended session as its partition has to know it. Boots that are closed in the partition too need no fence there.
-fn ended_session(group: GroupId, client_id: &str, task: &ForgetTokens, groups: &Groups) -> Ended {
-    let machine = &groups.machines.partitions[numbered(task.partition, groups.route).index()];
-    let closed = groups.machines.sessions_of(group).closed().filter(|boot| !machine.is_closed(*boot));
-    Ended {
-        incarnation: task.incarnation,
-        publisher: groups.meta().publisher(client_id),
-        epoch: low_epoch(task.epoch + 1),
-        fences: closed.map(Boot::from).collect(),
-    }
 }

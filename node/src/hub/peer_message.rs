@@ -14,7 +14,7 @@ use crate::channel::ShareMessage;
 use crate::limits::{QuotaGrant, QuotaReport};
 use crate::routing::Partition;
 use crate::shared_state::LeaderView;
-use crate::state::session::record::{Owner, Window};
+use crate::state::session::record::Owner;
 use crate::sys_topics::Report;
 
 const MESSAGE: u8 = 1;
@@ -24,10 +24,7 @@ const BULK: u8 = 2;
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct PeerMessage {
     /// Kind of the message. `None` is a kind of a later version, which is ignored.
-    #[prost(
-        oneof = "PeerMessageKind",
-        tags = "1, 2, 3, 4, 5, 8, 10, 11, 12, 13, 14, 15, 30, 31, 40, 41, 42, 43"
-    )]
+    #[prost(oneof = "PeerMessageKind", tags = "1, 2, 3, 8, 10, 11, 12, 13, 14, 15, 30, 31, 40, 41, 42, 43")]
     pub(super) kind: Option<PeerMessageKind>,
 }
 
@@ -49,18 +46,12 @@ pub(super) enum PeerMessageKind {
     /// Proposals of the receiver are committed.
     #[prost(message, tag = "43")]
     ProposalResults(ProposalResults),
-    /// The old owner of a session has released it.
+    /// Messages about the owners of sessions.
     #[prost(message, tag = "2")]
-    Released(Released),
+    Takeover(super::takeover_message::Batch),
     /// An operator wants a connection closed.
     #[prost(message, tag = "3")]
-    Disconnect(Disconnect),
-    /// Read the input of a connection: its client has connected again.
-    #[prost(message, tag = "4")]
-    DrainInput(DrainInput),
-    /// The input is read, and the operations that followed from it are committed.
-    #[prost(message, tag = "5")]
-    InputDrained(InputDrained),
+    Disconnect(Owner),
     /// QoS 0 messages.
     #[prost(message, tag = "10")]
     Qos0Batches(Qos0Batches),
@@ -119,9 +110,6 @@ pub(super) struct NodeStatus {
     /// It is stopping, and should lead nothing.
     #[prost(bool, tag = "4")]
     pub(super) stopping: bool,
-    /// Committed indexes of the session groups that it leads. `None`: its version does not report them.
-    #[prost(message, optional, tag = "5")]
-    pub(super) marks: Option<CommitMarks>,
     /// Its figures for the `$SYS` topics. `None`: its version does not report them.
     #[prost(message, optional, tag = "6")]
     pub(super) report: Option<Report>,
@@ -174,72 +162,6 @@ pub(super) struct ReplicaLag {
     /// Number of the entries.
     #[prost(uint64, tag = "3")]
     pub(super) entries: u64,
-}
-
-/// Committed indexes of the session groups that a node leads.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(super) struct CommitMarks {
-    /// One mark for each group.
-    #[prost(message, repeated, tag = "1")]
-    pub(super) marks: Vec<CommitMark>,
-}
-
-/// Committed index of a session group.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(super) struct CommitMark {
-    /// Number of the group.
-    #[prost(uint32, tag = "1")]
-    pub(super) group: u32,
-    /// Committed index.
-    #[prost(uint64, tag = "2")]
-    pub(super) committed: u64,
-}
-
-/// The old owner of a session has released it.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Released {
-    /// Client Identifier.
-    #[prost(string, tag = "1")]
-    pub(super) client_id: String,
-    /// Epoch of the new owner.
-    #[prost(uint64, tag = "2")]
-    pub(super) epoch: u64,
-    /// The last cursor and window.
-    #[prost(message, optional, tag = "3")]
-    pub(super) window: Option<Window>,
-}
-
-/// Request of an operator to close a connection.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Disconnect {
-    /// Client Identifier.
-    #[prost(string, tag = "1")]
-    pub(super) client_id: String,
-    /// The connection.
-    #[prost(message, required, tag = "2")]
-    pub(super) owner: Owner,
-}
-
-/// Request to read the input of a connection.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct DrainInput {
-    /// Client Identifier.
-    #[prost(string, tag = "1")]
-    pub(super) client_id: String,
-    /// The connection.
-    #[prost(message, required, tag = "2")]
-    pub(super) owner: Owner,
-    /// Number of the request.
-    #[prost(uint64, tag = "3")]
-    pub(super) number: u64,
-}
-
-/// Answer to [`DrainInput`].
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(super) struct InputDrained {
-    /// Number of the request.
-    #[prost(uint64, tag = "1")]
-    pub(super) number: u64,
 }
 
 /// Request to confirm that a change of access control is in force.

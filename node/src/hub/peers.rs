@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError};
-use holdfast_log::{Bulk, GroupId, Message, NodeId, Proposal, Refusal};
+use holdfast_log::{BootEpoch, Bulk, GroupId, Message, NodeId, Proposal, Refusal};
 
 use super::groups::Groups;
 use super::leader_queries::LeaderQueries;
 use super::leaders::SILENCE_MAX;
 use super::peer_message::{self, NodeFigures, NodeStatus, PeerMessageKind};
+use super::producer_gate::producer_of;
 use super::result_queue::ResultQueue;
 use crate::metrics::{Direction, Traffic};
 
@@ -255,7 +256,7 @@ impl Peers {
     /// The [`Refusal`] of the leader if it is on this node, or [`Refusal::NotLeader`] or [`Refusal::Full`] if there
     /// is no way to it now. The refusal of a leader on another node arrives later as a frame.
     pub(super) fn route(&mut self, groups: &mut Groups, proposal: Proposal) -> Result<(), Refusal> {
-        let wants_result = groups.needs_results(proposal.group);
+        let wants_result = !groups.is_local(proposal.group);
         let frame = if wants_result { Frame::ProposeForResult } else { Frame::Propose };
         match groups.leaders.leader(proposal.group) {
             Some(node) if node == groups.node => self.admit(groups, proposal, wants_result),
@@ -277,11 +278,13 @@ impl Peers {
     pub(super) fn admit(
         &mut self,
         groups: &mut Groups,
-        proposal: Proposal,
+        mut proposal: Proposal,
         wants_result: bool,
     ) -> Result<(), Refusal> {
+        let producer = producer_of(&proposal);
+        proposal.boot = BootEpoch::new(producer.boot);
         let (group, by) = (proposal.group, proposal.proposer());
-        let admitted = groups.admit(proposal);
+        let admitted = groups.admit(proposal, producer);
         self.results.proposed(group, by, wants_result, admitted);
         admitted
     }

@@ -11,13 +11,15 @@ use super::group_time::Now;
 use super::groups::Groups;
 use super::on_commit::{OnApplied, OnCommit, RecordRun, runs};
 use super::peers::Peers;
+use super::producer_gate::ProducerGate;
 use super::worker_queues::WorkerQueues;
 use crate::admin::{PublishOutcome, PublishReply, PublishedMessage};
 use crate::channel::{Event, PublishBatch, Refused};
 use crate::message::{ENTRY_BYTES_MAX, PackedRecords, Record};
 use crate::routing::{META, Partition, Routing};
 use crate::state::meta::{MetaKind, MetaOp};
-use crate::state::partition::{Command, CommandKind, Ended, Forget};
+use crate::state::partition::{Command, CommandKind};
+use crate::state::producer::{HighestEpochs, ProducerEpoch};
 use crate::state::session::op::{Kind, Op, Ops, OutboxDone};
 
 /// Proposals of one boot epoch: those that are packed in this turn, and those that are not committed yet.
@@ -31,6 +33,8 @@ pub(super) struct ProposalQueue {
     ops: BTreeMap<GroupId, (Vec<Op>, Vec<OnApplied>)>,
     /// Partitions whose leader is asked for the tokens of a refused batch, with the batches that wait behind it.
     pub(super) deferred: BTreeMap<Partition, Vec<PublishBatch>>,
+    /// Boots of other nodes whose end was proposed to all partitions.
+    closed_boots: HighestEpochs,
     /// Batches that an injected fault has acknowledged and not proposed.
     delayed_by_fault: Vec<PublishBatch>,
 }
@@ -51,6 +55,7 @@ impl ProposalQueue {
             touched: Vec::new(),
             ops: BTreeMap::new(),
             deferred: BTreeMap::new(),
+            closed_boots: HighestEpochs::default(),
             delayed_by_fault: Vec::new(),
         }
     }
@@ -74,9 +79,18 @@ impl ProposalQueue {
         }
     }
 
-    /// Proposes that a partition forgets sessions that have ended, or fences owners that have lost them.
-    pub(super) fn push_forget(&mut self, partition: Partition, sessions: Vec<Ended>, on_commit: OnCommit) {
-        self.push_command(partition, CommandKind::Forget(Forget { sessions }), on_commit);
+    /// Proposes the end of boots to all partitions, so that their records cannot follow later proposals of this node. A
+    /// session group may close a boot before the partitions do.
+    pub(super) fn push_closed_boots(&mut self, boots: impl Iterator<Item = ProducerEpoch>, groups: &Groups) {
+        // The earlier boots of this node were closed by its first proposals.
+        for closed in boots.filter(|closed| closed.node != groups.node.get()) {
+            if self.closed_boots.raise(closed) {
+                let (node, boot) = (NodeId::new(closed.node), BootEpoch::new(closed.boot));
+                for partition in groups.route.all_partitions() {
+                    self.push(partition.group(), Body::CloseBoot { node, boot }, OnCommit::Nothing);
+                }
+            }
+        }
     }
 
     /// Proposes a command for a partition.
@@ -180,43 +194,24 @@ impl ProposalQueue {
                 let inner = std::mem::replace(tag, OnCommit::Nothing);
                 *tag = OnCommit::WithSettled(Box::new(inner), vec![run]);
             }
-            None => self.settle(partition, vec![run], &[], workers),
+            None => self.settle(partition, vec![run], workers),
         }
     }
 
-    /// Settles the records of a committed entry. `fenced` are the positions of those that a fence has refused.
-    pub(super) fn settle(
-        &mut self,
-        partition: Partition,
-        parts: Vec<RecordRun>,
-        fenced: &[u32],
-        workers: &mut WorkerQueues,
-    ) {
-        let mut first = 0;
+    /// Settles the records of a committed entry.
+    pub(super) fn settle(&mut self, partition: Partition, parts: Vec<RecordRun>, workers: &mut WorkerQueues) {
         for part in parts {
             match part {
-                RecordRun::Worker { worker, count } => {
-                    if fenced.is_empty() {
-                        workers.settle(worker, partition, count, None);
-                    } else {
-                        let refused = (first..first + count).map(|position| fenced.contains(&position));
-                        for (count, refused) in runs(refused) {
-                            workers.settle(worker, partition, count, refused.then_some(Refused::Fenced));
-                        }
-                    }
-                    first += count;
-                }
+                RecordRun::Worker { worker, count } => workers.settle(worker, partition, count, None),
                 RecordRun::WithoutEntry { worker, count, refused } => {
                     workers.settle(worker, partition, count, refused);
                 }
                 RecordRun::Published(reply) => {
                     // The receiver may have given up.
                     let _ = reply.send(PublishOutcome::Stored);
-                    first += 1;
                 }
                 RecordRun::Outbox { group, number } => {
                     self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
-                    first += 1;
                 }
             }
         }
@@ -242,7 +237,13 @@ impl ProposalQueue {
     /// # Errors
     /// A permanent [`Refusal`]. The caller gives up this boot if it is [`Refusal::Closed`], and ends the process
     /// otherwise.
-    pub(super) fn send(&mut self, now: Now, groups: &mut Groups, peers: &mut Peers) -> Result<bool, Refusal> {
+    pub(super) fn send(
+        &mut self,
+        now: Now,
+        gate: ProducerGate<'_>,
+        groups: &mut Groups,
+        peers: &mut Peers,
+    ) -> Result<bool, Refusal> {
         let new = !self.touched.is_empty() || !self.ops.is_empty();
         for partition in std::mem::take(&mut self.touched) {
             for EntryBuilder { records, parts } in std::mem::take(&mut self.partitions[partition.index()]) {
@@ -259,7 +260,7 @@ impl ProposalQueue {
             }
         }
         let stamp = Stamp::new(now.group);
-        self.pending.send(stamp, now.monotonic, |proposal| peers.route(groups, proposal))?;
+        self.pending.send(stamp, now.monotonic, |proposal| peers.route(groups, gate.pass(proposal)?))?;
         Ok(new)
     }
 

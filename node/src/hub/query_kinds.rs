@@ -24,6 +24,7 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<super::lease_renewal::RenewLease>(),
     kind::<super::publishes::FindTokens>(),
     // Session owners.
+    kind::<super::takeover_driver::FindOwner>(),
     // Feeds.
     // Positions.
     // Reads.

@@ -3,26 +3,23 @@
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
-use tokio::sync::oneshot;
 
 use super::Hub;
 use super::confirmations::{ChangeAnswer, Confirmed};
 use super::error::HubError;
-use super::freshness::commit_marks;
 use super::members::node_operation;
 use super::on_commit::{OnApplied, OnCommit};
-use super::peer_message::{
-    self, AppFrame, ChangeConfirmed, ConfirmChange, Disconnect, NodeStatus, PeerMessageKind,
-};
+use super::peer_message::{self, AppFrame, ChangeConfirmed, ConfirmChange, NodeStatus, PeerMessageKind};
 use super::quotas::QuotaView;
 use super::retained::retained_page;
 use super::share::member_event;
 use super::stop_phase::StopPhase;
+use super::takeover_driver as takeover;
 use super::{access_queries, credentials, leadership, publishes, query_kinds, results, subscription_changes};
 use crate::admin::{NodeAction, NodeRefusal, NodeReply, PublishOutcome, Query, ResetOutcome};
 use crate::channel::{Event, MembersRequest, Refused, Request, RetainedScan, ShareMessageKind, ShareReset};
 use crate::metrics::Direction;
-use crate::state::session::op::{Forget, Kind};
+use crate::state::session::op::Kind;
 use crate::state::session::record::Position;
 use crate::sys_topics::reads_sys_topics;
 
@@ -43,14 +40,11 @@ impl Hub {
                 Kind::Subscribe(_) if self.maintenance.space.refuses_writes() => {
                     self.workers.reply(from, Err(Refused::Full));
                 }
-                op @ Kind::Attach(_) => self.accept_connect(from, group, op),
+                Kind::Attach(attach) => takeover::connect(self, Box::new(attach), false),
                 op => self.push_op(group, op, OnApplied::Reply(from)),
             },
-            Request::Reconnect { from, group, attach } => self.accept_reconnect(from, group, *attach),
-            Request::UnansweredSessionOp { group, op } => {
-                let detach = matches!(*op, Kind::Detach(_));
-                self.push_op(group, *op, if detach { OnApplied::Detach } else { OnApplied::Nothing });
-            }
+            Request::Reconnect(attach) => takeover::connect(self, attach, true),
+            Request::UnansweredSessionOp { group, op } => self.push_op(group, *op, OnApplied::Nothing),
             Request::ShareMessage { to, message } => self.send_share_message(NodeId::new(to), *message),
             Request::MembersReported(report) => {
                 if let Some(node) = self.shares.worker_reported(&report) {
@@ -65,8 +59,8 @@ impl Hub {
             Request::Barrier(from, cover) => self.start_barrier(from, Some(cover)),
             Request::LogBarrier(from) => self.start_barrier(from, None),
             Request::Retained(scan) => self.scan_retained(&scan),
-            Request::Released(released) => self.local_owner_released(*released),
-            Request::InputDrained { by, open } => self.local_input_drained(by, open),
+            Request::Released(released) => takeover::released(self, *released),
+            Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
             Request::Query(query) => self.answer_query(query),
             Request::AccessFiles(files) => {
                 self.access.files_changed(files, self.groups.meta(), &mut self.workers);
@@ -113,7 +107,9 @@ impl Hub {
             | Query::Subscriptions { .. }
             | Query::SharedSubscriptions { .. }
             | Query::Retained { .. } => self.lists.push_back(query),
-            Query::Disconnect { client_id, forget, reply } => self.disconnect(client_id, forget, reply),
+            Query::Disconnect { client_id, forget, reply } => {
+                takeover::disconnect(self, client_id, forget, reply)
+            }
             Query::ChangeSubscription(request) => {
                 let (serving, now) = (self.serving.as_mut(), self.clock.monotonic());
                 subscription_changes::begin(request, serving, now, &mut self.groups, &mut self.workers);
@@ -173,27 +169,6 @@ impl Hub {
         ResetOutcome::Sent
     }
 
-    /// Disconnects a client for an operator, and removes its session with `forget`.
-    fn disconnect(&mut self, client_id: String, forget: bool, reply: oneshot::Sender<bool>) {
-        let Some(record) = self.groups.sessions(&client_id).get(&client_id) else {
-            let _ = reply.send(false);
-            return;
-        };
-        let owner = record.core.owner;
-        if forget {
-            let group = self.groups.route.session_group(&client_id);
-            return self.push_op(group, Kind::Forget(Forget { client_id }), OnApplied::Forget(reply));
-        }
-        if let Some(owner) = owner
-            && !self.close_connection(owner, &client_id, false)
-        {
-            let message = PeerMessageKind::Disconnect(Disconnect { client_id, owner });
-            // A node that cannot be reached has no connections of clients either.
-            let _ = self.peers.send(NodeId::new(owner.node), message);
-        }
-        let _ = reply.send(true);
-    }
-
     /// Handles everything that arrived from other nodes.
     pub(super) fn receive_from_peers(&mut self) -> Result<(), HubError> {
         let mut incoming = self.peers.receive(self.clock.monotonic());
@@ -228,6 +203,7 @@ impl Hub {
         self.peers.connected(node);
         self.qos0.peer_connected(node);
         self.peers.send_status_soon();
+        self.groups.leaders.led_by(node).into_iter().for_each(|group| takeover::leader_changed(self, group));
         let Some(serving) = &mut self.serving else { return };
         for group in self.groups.leaders.led_by(node) {
             serving.proposals.resend(group);
@@ -322,12 +298,8 @@ impl Hub {
             }
             PeerMessageKind::InterestUpdate(update) => self.qos0.receive_interest(from, update),
             PeerMessageKind::InterestAck(ack) => self.qos0.local.acknowledged(from, ack.version),
-            PeerMessageKind::Released(released) => self.remote_owner_released(released),
-            PeerMessageKind::Disconnect(disconnect) => {
-                self.close_connection(disconnect.owner, &disconnect.client_id, false);
-            }
-            PeerMessageKind::DrainInput(request) => self.receive_drain_request(from, request),
-            PeerMessageKind::InputDrained(drained) => self.remote_input_drained(drained.number),
+            PeerMessageKind::Takeover(batch) => takeover::receive(self, from, batch),
+            PeerMessageKind::Disconnect(owner) => takeover::close_for_operator(self, owner),
             PeerMessageKind::ConfirmChange(ConfirmChange { request, group, version }) => {
                 let by = Confirmed { node: from, request };
                 self.access.confirmations.wait(by, GroupId::new(group), version);
@@ -354,10 +326,6 @@ impl Hub {
         leadership::receive_announcement(self, from, &std::mem::take(&mut status.leads));
         let now = self.clock.now();
         self.clock.receive_clock(from, status.wall);
-        let marks = status.marks.take();
-        if let Some(serving) = &mut self.serving {
-            serving.freshness.receive_commit_marks(from, marks, now.monotonic, &self.groups);
-        }
         if let Some(report) = status.report.take() {
             self.sys_topics.receive(from, report, now);
         }
@@ -379,7 +347,6 @@ impl Hub {
             full: self.maintenance.space.is_low(),
             serving: boot.is_some(),
             stopping: self.stop.is_leaving(),
-            marks: Some(commit_marks(&self.groups)),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
             verified_secrets: self.groups.leaders.shared().logins.take_new_digests(),
             figures: Some(self.view().figures()),

@@ -9,6 +9,7 @@ use prost::Message;
 use super::Hub;
 use super::on_commit::OnCommit;
 use super::peer_message::PeerMessageKind;
+use super::producer_gate::producer_of;
 use super::result_queue::{GroupResult, ProposalResults};
 use crate::routing::Partition;
 use crate::state::session::op::Ops;
@@ -17,7 +18,8 @@ use crate::state::session::{EntryOutcomes, Outcome};
 /// Appends a proposal of another node. It gets the group time of this node.
 pub(super) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Proposal, wants_result: bool) {
     proposal.stamp = Stamp::new(hub.clock.now().group);
-    let Proposal { group, node, boot, seq, .. } = proposal;
+    let Proposal { group, node, seq, .. } = proposal;
+    let boot = BootEpoch::new(producer_of(&proposal).boot);
     if let Err(refusal) = hub.peers.admit(&mut hub.groups, proposal, wants_result) {
         let answer = Frame::Proposed(Proposed { group, node, boot, seq, result: Err(refusal) });
         // If the answer is lost, the proposer sends its proposal again.
@@ -64,7 +66,7 @@ fn complete(hub: &mut Hub, group: GroupId, tag: OnCommit, body: &Body, outcomes:
         }
         (OnCommit::Publishes(runs), _) => {
             if let (Some(partition), Some(serving)) = (Partition::of_group(group), &mut hub.serving) {
-                serving.proposals.settle(partition, runs, &[], &mut hub.workers);
+                serving.proposals.settle(partition, runs, &mut hub.workers);
             }
         }
         (OnCommit::Ops(tags), Body::Command(bytes)) => {
@@ -76,6 +78,6 @@ fn complete(hub: &mut Hub, group: GroupId, tag: OnCommit, body: &Body, outcomes:
                 hub.op_applied((group, index), &op, outcome, tag);
             }
         }
-        (tag, _) => hub.command_applied(group, Some(tag)),
+        (tag, _) => hub.command_applied(Some(tag)),
     }
 }

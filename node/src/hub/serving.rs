@@ -6,12 +6,12 @@ use holdfast_log::{Body, BootEpoch, GroupId};
 
 use super::credentials::CredentialView;
 use super::dispatcher_terms::DispatcherTerms;
-use super::freshness::GroupFreshness;
 use super::groups::Groups;
 use super::on_commit::{OnApplied, OnCommit};
 use super::outbox::OutboxProgress;
 use super::proposals::ProposalQueue;
 use super::reads::Reads;
+use super::takeover::Takeovers;
 use crate::channel::ShareFlush;
 use crate::routing::META;
 use crate::state::session::op::Kind;
@@ -26,7 +26,7 @@ pub(super) struct Serving {
     pub(super) reads: Reads,
     pub(super) outbox: OutboxProgress,
     pub(super) dispatchers: DispatcherTerms,
-    pub(super) freshness: GroupFreshness,
+    pub(super) takeovers: Takeovers,
 }
 
 impl Serving {
@@ -45,7 +45,7 @@ impl Serving {
             reads: Reads::default(),
             outbox: OutboxProgress::new(route),
             dispatchers: DispatcherTerms::default(),
-            freshness: GroupFreshness::new(lease, route.session_groups()),
+            takeovers: Takeovers::new(node.get(), boot, route, lease),
         }
     }
 

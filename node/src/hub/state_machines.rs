@@ -1,6 +1,7 @@
 //! The replicated state machines of all groups.
 
-use bytes::Bytes;
+use std::collections::BTreeSet;
+
 use holdfast_log::{
     Body, BootEpoch, CommittedEntry, Engine, GroupId, Kind, LogError, NodeId, Proposal, Proposer, Refusal,
     StateBatch,
@@ -9,11 +10,13 @@ use prost::Message;
 
 use crate::config::Fault;
 use crate::message::records;
+use crate::metrics::count_producer_fences;
 use crate::routing::{META, Partition, Routing};
 use crate::state::access::OperationTime;
 use crate::state::changes::Changes;
 use crate::state::meta::{Meta, MetaOp, MetaOutcome};
-use crate::state::partition::{Admission, Admitted, Command, CommandKind, PartitionState, Settle};
+use crate::state::partition::{Admission, Command, CommandKind, PartitionState};
+use crate::state::producer::ProducerEpoch;
 use crate::state::session::op::Ops;
 use crate::state::session::{EntryOutcomes, KeptOutcomes, Outcome, Sessions};
 
@@ -27,6 +30,8 @@ pub(super) struct StateMachines {
     pub(super) partitions: Vec<PartitionState>,
     /// Records that this node has admitted as leader and not applied.
     admissions: Vec<Admission>,
+    /// Fenced producer epochs whose records were refused, until their nodes are informed.
+    refused_producers: BTreeSet<ProducerEpoch>,
     /// Applied next offset of each partition.
     pub(super) next_offsets: Vec<u64>,
     /// Number of sessions of each session group that have expired since the last [`StateMachines::take_expired`].
@@ -40,8 +45,8 @@ pub(super) struct StateMachines {
 pub(super) enum Applied {
     /// Records of a partition.
     Records(Partition),
-    /// A proposal of which no record belongs in the log: the positions of the records that a fence has refused.
-    Settled(Partition, Vec<u32>),
+    /// A proposal of which no record belongs in the log.
+    Settled(Partition),
     /// Session operations with their outcomes.
     Ops(Vec<(crate::state::session::op::Kind, Outcome)>),
     /// An operation of the meta group.
@@ -79,6 +84,7 @@ impl StateMachines {
             outcomes: route.all_session_groups().map(|_| KeptOutcomes::default()).collect(),
             partitions: route.all_partitions().map(|_| PartitionState::default()).collect(),
             admissions: route.all_partitions().map(|_| Admission::default()).collect(),
+            refused_producers: BTreeSet::new(),
             next_offsets: vec![0; usize::from(route.partitions())],
             expired: vec![0; usize::from(route.session_groups())],
             fault: fault.filter(|fault| *fault != Fault::SkipApply || node.get() == 2),
@@ -153,17 +159,28 @@ impl StateMachines {
     ///
     /// # Errors
     /// The [`Refusal`] of the engine. The caller returns it to the proposer.
-    pub(super) fn admit(&mut self, proposal: Proposal, engine: &mut Engine) -> Result<(), Refusal> {
+    pub(super) fn admit(
+        &mut self,
+        proposal: Proposal,
+        producer: ProducerEpoch,
+        engine: &mut Engine,
+    ) -> Result<(), Refusal> {
         let Some(partition) = Partition::of_group(proposal.group) else { return engine.propose(proposal) };
         // Records that are not appended now must not count as pending, and another node may name an unknown group.
         engine.check(&proposal)?;
         let machine = &self.partitions[partition.index()];
         let admission = &mut self.admissions[partition.index()];
         let (count, bytes) = match &proposal.body {
+            Body::Records { .. } if admission.is_fenced(machine, producer) => {
+                self.refused_producers.insert(producer);
+                return Err(Refusal::NotReady);
+            }
             Body::Records { count, bytes } => (*count, bytes.clone()),
             Body::Command(bytes) => {
-                if let Ok(Command { kind: Some(CommandKind::Forget(forget)) }) = Command::decode(&**bytes) {
-                    admission.admit_forget(&forget);
+                if let Ok(Command { kind: Some(CommandKind::Fence(fenced)) }) = Command::decode(&**bytes) {
+                    let is_new = admission.admit_fence(machine, fenced);
+                    // Each partition gets each fence, so the first one counts for the cluster.
+                    count_producer_fences(u64::from(is_new && !fenced.is_last() && partition.get() == 0));
                 }
                 return engine.propose(proposal);
             }
@@ -172,14 +189,13 @@ impl StateMachines {
         if Fault::ForgetTokens.is_in(self.fault) {
             return engine.propose(proposal);
         }
-        let body = match admission.admit(machine, count, bytes) {
-            Admitted::Records { count, payload } => Body::Records { count, bytes: payload },
-            Admitted::Nothing { fenced } => {
-                let kind = Some(CommandKind::Settle(Settle { fenced }));
-                Body::Command(Bytes::from(Command { kind }.encode_to_vec()))
-            }
-        };
+        let body = admission.admit(machine, count, bytes).into_body();
         engine.propose(Proposal { body, ..proposal })
+    }
+
+    /// Fenced producer epochs whose records were refused since the last call.
+    pub(super) fn take_refused_producers(&mut self) -> BTreeSet<ProducerEpoch> {
+        std::mem::take(&mut self.refused_producers)
     }
 
     /// Forgets the pending records of a group: its leadership has changed.
@@ -233,21 +249,11 @@ impl StateMachines {
             Kind::Command => {
                 let command = Command::decode(&*entry.payload).ok().and_then(|command| command.kind);
                 let command = command.ok_or_else(|| unknown(entry.group))?;
-                let settled = if let CommandKind::Settle(settle) = &command {
-                    Some(settle.fenced.clone())
-                } else {
-                    None
-                };
-                if let CommandKind::Forget(forget) = &command {
-                    self.admissions[partition.index()].applied_forget(forget);
-                }
+                let settles = matches!(command, CommandKind::Settle(_));
                 machine.command(entry.stamp.get(), command, changes);
-                Ok(settled.map_or(Applied::Nothing, |fenced| Applied::Settled(partition, fenced)))
+                Ok(if settles { Applied::Settled(partition) } else { Applied::Nothing })
             }
-            Kind::CloseBoot { node, boot } => {
-                machine.close_boot(node.get(), boot.get(), changes);
-                Ok(Applied::BootClosed(node, boot))
-            }
+            Kind::CloseBoot { node, boot } => Ok(Applied::BootClosed(node, boot)),
             Kind::LogStart { .. } => Ok(Applied::Nothing),
         }
     }
@@ -280,7 +286,7 @@ impl StateMachines {
                 let mut outcomes = Vec::with_capacity(ops.ops.len());
                 for op in ops.ops {
                     let kind = op.kind.ok_or_else(|| unknown(entry.group))?;
-                    let outcome = if kind.counts_in(entry.term.get()) {
+                    let outcome = if kind.counts_in(entry.term.get()) && !machine.is_obsolete(&kind) {
                         machine.apply(entry.stamp.get(), &kind, changes)
                     } else {
                         Outcome::Stale

@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::row::{CLIENT_ID_PREFIX, client_id};
 use super::target::MessageId;
 use crate::history::LoggedMessage;
-use crate::message::{ExtensionFields, Fences, Record};
+use crate::message::{ExtensionFields, Record};
 use crate::routing::{Partition, Routing};
 
 /// Start of the topics of dead letters.
@@ -77,7 +77,6 @@ fn encode_for(topic: &str, record: Record<'_>) -> Vec<u8> {
         epoch: 0,
         expiry: None,
         token: None,
-        fences: Fences::default(),
         topic,
         extension: names.encode(&mut buffer),
         ..record

@@ -419,7 +419,7 @@ mod tests {
                 engine.commit(&mut effects).unwrap();
             }
             let Some(stamp) = time.map(Stamp::new) else { break };
-            let body = Body::Records { count, bytes: assemble(EntryFlags::default(), &[], &records).into() };
+            let body = Body::Records { count, bytes: assemble(EntryFlags::default(), &records).into() };
             engine
                 .propose(Proposal {
                     group,

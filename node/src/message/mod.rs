@@ -5,13 +5,12 @@
 //! | bytes | field |
 //! |---|---|
 //! | 4 | length of what follows |
-//! | 1 | flags: QoS in bits 0..=1, then retain, expiry, token, properties, fences, extension |
+//! | 1 | flags: QoS in bits 0..=1, then retain, expiry, token, properties, unused, extension |
 //! | 2 | slot of the topic name |
 //! | 8 | publisher: keyed hash of its client id |
 //! | 4 | owner epoch of the publisher, low half |
 //! | 4 | message expiry interval in seconds, if flagged |
 //! | 24 | token: incarnation, token, lowest open token, if flagged |
-//! | 2 + 16 n | fences: node and boot of each, if flagged |
 //! | 4 + n | [`Extension`], if flagged |
 //! | 2 + n | topic name |
 //! | 4 + n | properties to forward, as on the wire, if flagged |
@@ -21,24 +20,21 @@ mod excerpt;
 mod packed;
 mod entry;
 mod extension;
-mod fence;
 
 #[cfg(test)]
 mod tests;
 
 use holdfast_codec::Qos;
 
-pub use entry::{EntryFlags, Records, assemble, fenced_ordinals, records};
+pub use entry::{EntryFlags, Records, assemble, records};
 pub use excerpt::Excerpt;
 pub use extension::{Extension, ExtensionFields};
-pub use fence::{Fence, Fences, epoch_below, low_epoch};
 pub use packed::{ENTRY_BYTES_MAX, PackedRecords};
 
 const RETAIN: u8 = 0b0000_0100;
 const EXPIRY: u8 = 0b0000_1000;
 const TOKEN: u8 = 0b0001_0000;
 const PROPERTIES: u8 = 0b0010_0000;
-const FENCES: u8 = 0b0100_0000;
 const EXTENSION: u8 = 0b1000_0000;
 
 /// Identifies a QoS 2 publish or a will, so that its partition stores it only once.
@@ -81,8 +77,6 @@ pub struct Record<'a> {
     pub expiry: Option<u32>,
     /// Present if the message must be stored only once.
     pub token: Option<Token>,
-    /// From this record on, lower owner epochs of its publisher are refused in its partition.
-    pub fences: Fences<'a>,
     /// Data for integrations. Only the topics that they read have it.
     pub extension: Extension<'a>,
     /// Topic Name.
@@ -102,7 +96,7 @@ impl<'a> Record<'a> {
 
     /// Flags that an entry with this record needs.
     pub fn entry_flags(&self) -> EntryFlags {
-        let stateful = self.retain || self.token.is_some() || !self.fences.is_empty();
+        let stateful = self.retain || self.token.is_some();
         if stateful { EntryFlags::STATEFUL } else { EntryFlags::default() }
     }
 
@@ -115,7 +109,6 @@ impl<'a> Record<'a> {
             | if self.expiry.is_some() { EXPIRY } else { 0 }
             | if self.token.is_some() { TOKEN } else { 0 }
             | if self.properties.is_empty() { 0 } else { PROPERTIES }
-            | if self.fences.is_empty() { 0 } else { FENCES }
             | if self.extension.0.is_empty() { 0 } else { EXTENSION };
         let mut head = [0u8; 19];
         head[4] = flags;
@@ -131,7 +124,6 @@ impl<'a> Record<'a> {
             out.extend_from_slice(&token.token.to_le_bytes());
             out.extend_from_slice(&token.lowest_open.to_le_bytes());
         }
-        self.fences.encode(out);
         if !self.extension.0.is_empty() {
             let len = u32::try_from(self.extension.0.len()).expect("a block has three names");
             out.extend_from_slice(&len.to_le_bytes());
@@ -184,13 +176,6 @@ impl<'a> Record<'a> {
         } else {
             None
         };
-        let fences = if flags & FENCES != 0 {
-            let (fences, rest) = Fences::decode(body)?;
-            body = rest;
-            fences
-        } else {
-            Fences::default()
-        };
         let extension = if flags & EXTENSION != 0 {
             let (len, rest) = take_u32(body)?;
             let (block, rest) = rest.split_at_checked(len as usize)?;
@@ -220,13 +205,17 @@ impl<'a> Record<'a> {
             epoch: u32::from_le_bytes([head[11], head[12], head[13], head[14]]),
             expiry,
             token,
-            fences,
             extension,
             topic,
             properties,
             payload: body,
         })
     }
+}
+
+/// Lower half of an owner epoch, as in records.
+pub fn low_epoch(epoch: u64) -> u32 {
+    u32::try_from(epoch & 0xffff_ffff).expect("masked")
 }
 
 fn take_u16(bytes: &[u8]) -> Option<(u16, &[u8])> {

@@ -154,6 +154,11 @@ pub fn forget_peer(node: NodeId) {
     gauge!("holdfast_peer_up", "peer" => node.get().to_string()).set(f64::NAN);
 }
 
+/// Counts fences against silent nodes.
+pub fn count_producer_fences(fences: u64) {
+    counter!("holdfast_producer_fences_total").increment(fences);
+}
+
 /// Counts entries of the log that no replica can read.
 pub fn count_lost_entries(entries: u64) {
     counter!("holdfast_log_lost_entries_total").increment(entries);

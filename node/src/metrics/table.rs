@@ -169,6 +169,10 @@ pub const METRICS: &[Metric] = &[
         "Frames that found no room or were lost with the connection, by peer and lane.",
     ),
     total(
+        "holdfast_producer_fences_total",
+        "Fences against nodes that did not release a session in time. One node counts each.",
+    ),
+    total(
         "holdfast_log_lost_entries_total",
         "Entries of the log that no replica can read. Their messages are lost.",
     ),

@@ -84,8 +84,6 @@ pub struct DeferredPublish {
     pub record: Vec<u8>,
     /// Flags of the record.
     pub flags: EntryFlags,
-    /// Whether the record carries the fences of the session.
-    pub fences: bool,
     /// Its acknowledgement.
     pub ack: Ack,
     /// Packet Identifier, 0 at QoS 0.
@@ -99,7 +97,7 @@ impl DeferredPublish {
     pub fn qos0(message: &Record<'_>) -> Self {
         let (mut record, flags) = (Vec::new(), EntryFlags::default());
         message.encode(&mut record);
-        Self { partition: None, record, flags, fences: false, ack: Ack::None, packet_id: 0, intent: None }
+        Self { partition: None, record, flags, ack: Ack::None, packet_id: 0, intent: None }
     }
 }
 

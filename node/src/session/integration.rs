@@ -34,7 +34,7 @@ impl Feed {
     /// new session at the target, so no subscription is certain.
     pub fn resume(&mut self, attached: &Attached) {
         self.target = attached.record.core.target.as_deref().cloned().unwrap_or_default();
-        if self.target.epoch != attached.previous_epoch {
+        if self.target.epoch != attached.record.core.previous_epoch {
             self.target.filters.iter_mut().for_each(|filter| filter.qos = None);
         }
     }

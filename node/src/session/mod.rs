@@ -9,7 +9,6 @@ mod window_commit;
 mod delivery_window;
 mod subscriptions;
 mod open_requests;
-mod fencing;
 mod alias;
 mod client;
 mod integration;
@@ -18,19 +17,16 @@ mod integration;
 mod tests;
 
 use std::num::NonZeroU16;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::GroupId;
 
 use crate::message::ExtensionFields;
-use crate::routing::Partition;
 use crate::topic::matches_filter;
 pub use alias::{AliasesIn, AliasesOut, TopicAliases};
 pub use client::SessionClient;
 pub use delivery_window::DeliveryWindow;
-pub use fencing::FencesToCarry;
 pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
 pub use integration::{Feed, IntegrationClient};
 pub use lag::Lag;
@@ -60,8 +56,6 @@ pub struct Session {
     pub packet_max: u32,
     /// Lifetime of the session.
     pub lifetime: Lifetime,
-    /// Fences that its records still have to carry.
-    pub fencing: Option<Box<FencesToCarry>>,
     /// Subscriptions.
     pub subscriptions: Subscriptions,
     /// SUBSCRIBEs and UNSUBSCRIBEs that are not answered.
@@ -185,11 +179,6 @@ impl Session {
     pub fn ordered_replays(&self) -> impl Iterator<Item = &RetainedReplay> {
         let retained = self.client.integration.iter().flat_map(|_| &self.outbound.retained_replays);
         self.outbound.log_replays().chain(retained)
-    }
-
-    /// The fences that a record for this partition carries, if any.
-    pub fn fences_for(&self, partition: Partition) -> Option<Rc<[[u8; 16]]>> {
-        self.fencing.as_ref().and_then(|fencing| fencing.fences_for(partition))
     }
 
     /// The index of the subscription with exactly this filter.

@@ -274,7 +274,7 @@ impl Meta {
         self.key.as_ref().map(|key| key.derive(purpose)).unwrap_or_default()
     }
 
-    /// Hash of a client id that identifies the publisher in records and fences. Panics before the founding, when
+    /// Hash of a client id that identifies the publisher in records. Panics before the founding, when
     /// there are no publishers.
     pub fn publisher(&self, client_id: &str) -> u64 {
         self.key().publisher(client_id)

@@ -4,4 +4,5 @@ pub mod partition;
 pub mod session;
 pub mod meta;
 pub mod access;
+pub mod producer;
 pub mod changes;

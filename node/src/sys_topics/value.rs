@@ -6,7 +6,7 @@ use holdfast_codec::Qos;
 
 use super::load::PERIODS;
 use super::report::Report;
-use crate::message::{Fences, Record};
+use crate::message::Record;
 use crate::metrics::{Count, Counts};
 use crate::topic::matches_filter;
 
@@ -53,7 +53,6 @@ impl Value {
             epoch: 0,
             expiry: None,
             token: None,
-            fences: Fences::default(),
             extension: Default::default(),
             topic: &self.topic,
             properties: &[],

@@ -92,16 +92,10 @@ impl ClosingConnections {
 
     /// Another owner waits for the session of a connection that has ended; `window` is its last one. The owner is told
     /// when the publishes of the connection are settled.
-    pub(super) fn release(
-        &mut self,
-        env: &mut Environment,
-        key: ConnectionKey,
-        client_id: String,
-        window: Option<Window>,
-    ) {
+    pub(super) fn release(&mut self, env: &mut Environment, key: ConnectionKey, window: Option<Window>) {
         match self.connections.get_mut(&key) {
             Some(closing) => closing.owner_waits = true,
-            None => send_released(env, key, client_id, window),
+            None => send_released(env, key, window),
         }
     }
 
@@ -141,18 +135,18 @@ impl ClosingConnections {
 
 fn finish(env: &mut Environment, key: ConnectionKey, closing: ClosingConnection) {
     let ClosingConnection { detach, owner_waits, drains, .. } = closing;
-    let (client_id, window) = (detach.client_id.clone(), detach.window.clone());
-    let group = env.context.route.session_group(&client_id);
+    let window = owner_waits.then(|| detach.window.clone());
+    let group = env.context.route.session_group(&detach.client_id);
     env.send_unanswered_op(group, Kind::Detach(detach));
     env.out.requests.extend(drains.into_iter().map(|by| Request::InputDrained { by, open: false }));
-    if owner_waits {
-        send_released(env, key, client_id, window);
+    if let Some(window) = window {
+        send_released(env, key, window);
     }
 }
 
-fn send_released(env: &mut Environment, key: ConnectionKey, client_id: String, window: Option<Window>) {
+fn send_released(env: &mut Environment, key: ConnectionKey, window: Option<Window>) {
     let owner = env.owner(key);
-    env.out.requests.push(Request::Released(Box::new(Released { client_id, owner, window })));
+    env.out.requests.push(Request::Released(Box::new(Released { owner, window })));
 }
 
 #[cfg(test)]
@@ -166,7 +160,7 @@ mod tests {
         let key = ConnectionKey { slot: 0, generation: 1 };
         let detach = Detach { client_id: "diver".into(), epoch: 3, ..Detach::default() };
         closing.begin(&mut conns.env, key, detach, 2);
-        closing.release(&mut conns.env, key, "diver".into(), None);
+        closing.release(&mut conns.env, key, None);
         closing.drain_input(&mut conns, key, DrainId { node: 2, number: 7 });
         closing.publish_settled(&mut conns.env, key);
         assert!(conns.env.out.requests.is_empty() && !closing.is_empty());

@@ -19,9 +19,7 @@ use crate::config::Fault;
 use crate::history::without_position;
 use crate::integration::row::CLIENT_ID_PREFIX;
 use crate::metrics::Dropped;
-use crate::session::{
-    DeliveryWindow, FencesToCarry, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases,
-};
+use crate::session::{DeliveryWindow, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases};
 use crate::state::session::Attached;
 use crate::state::session::op::Attach;
 use crate::state::session::record::Will;
@@ -184,7 +182,6 @@ pub(super) fn session(env: &Environment, pending: &mut PendingConnack, attached:
             .with_mechanism(pending.scram.as_ref().map(|proof| proof.mechanism)),
         packet_max: pending.packet_max,
         lifetime: Lifetime { expiry: core.expiry, resumed: attached.session_present },
-        fencing: FencesToCarry::new(&attached.fences),
         subscriptions: Default::default(),
         requests: Default::default(),
         inbound: Inbound::resume(core, pending.version == Version::V5),

@@ -32,7 +32,6 @@ impl Worker {
             Event::FeedStarted(next) => delivery.tails.start(&next),
             Event::Settled { partition, count, refused } => self.publishes_settled(partition, count, refused),
             Event::Attached(key, attached) => self.connect_committed(key, &attached),
-            Event::Superseded(key) => self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver)),
             Event::ConnectRefused(key, reason) => self.refuse_connecting(key, reason),
             event @ (Event::SecretChecked { .. }
             | Event::ServiceAnswered { .. }
@@ -48,8 +47,8 @@ impl Worker {
             Event::Boot(boot) => self.boot_changed(boot),
             Event::GroupStale(group) => self.group_stale(group),
             Event::Retained(page) => delivery::retained_page(conns, delivery, *page),
-            Event::CloseConnection { connection, client_id, taken_over } => {
-                self.close_by_hub(connection, client_id, taken_over);
+            Event::CloseConnection { connection, taken_over } => {
+                self.close_by_hub(connection, taken_over);
             }
             Event::DrainInput { connection, by } => self.closing.drain_input(conns, connection, by),
             Event::Read(answer) => self.log_read(&answer),
@@ -342,13 +341,11 @@ impl Worker {
 
     /// The hub closes a connection: its session was taken over, or an operator ends it. The next owner of the session
     /// is told when this one has released it.
-    fn close_by_hub(&mut self, key: ConnectionKey, client_id: String, taken_over: bool) {
-        if !taken_over {
-            return self.close(key, Close::ByBroker(ReasonCode::AdministrativeAction));
-        }
+    fn close_by_hub(&mut self, key: ConnectionKey, taken_over: bool) {
+        let reason = if taken_over { ReasonCode::SessionTakenOver } else { ReasonCode::AdministrativeAction };
         let window = cursors::last_window(&mut self.conns, &self.delivery.tails, key);
-        self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
-        self.closing.release(&mut self.conns.env, key, client_id, window);
+        self.close(key, Close::ByBroker(reason));
+        self.closing.release(&mut self.conns.env, key, window);
     }
 
     fn stop(&mut self) {

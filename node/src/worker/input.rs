@@ -206,8 +206,7 @@ impl Worker {
         if listener_has_room && connected < env.settings.connections_max {
             env.send_session_op(key, 0, group, Kind::Attach(attach));
         } else {
-            let from = env.reply_to(key, 0);
-            env.out.requests.push(Request::Reconnect { from, group, attach: Box::new(attach) });
+            env.out.requests.push(Request::Reconnect(Box::new(attach)));
         }
         let cutoff = DeliveryCutoff::now(env.now);
         if let Some(conn) = self.conns.get(key) {

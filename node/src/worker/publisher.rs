@@ -15,7 +15,7 @@ use super::environment::Environment;
 use super::qos0::Qos0Path;
 use crate::channel::{ConnectionKey, PublishBatch, Refused, Request};
 use crate::history::without_position;
-use crate::message::{ENTRY_BYTES_MAX, EntryFlags, Fences, PackedRecords, Record, low_epoch};
+use crate::message::{ENTRY_BYTES_MAX, EntryFlags, PackedRecords, Record, low_epoch};
 use crate::metrics::{Dropped, Limited};
 use crate::routing::Partition;
 use crate::session::{Ack, DeferredPublish, ReadyAck};
@@ -63,8 +63,6 @@ pub(super) enum Waiter {
         key: ConnectionKey,
         /// Its number in the session's order of acknowledgements.
         number: u64,
-        /// Whether it carries the fences of its session.
-        fences: bool,
     },
     /// Nobody. A refused record is counted for this reason.
     Nobody(Dropped),
@@ -179,7 +177,6 @@ impl Publisher {
             epoch: low_epoch(session.epoch),
             expiry: publish.properties.message_expiry,
             token: None,
-            fences: Fences::default(),
             extension: Default::default(),
             topic,
             properties: &properties,
@@ -287,9 +284,6 @@ impl Publisher {
         record.slot = conns.env.context.route.topic_slot(record.topic);
         let partition = conns.env.context.route.partition_of_slot(record.slot);
         let session = conns.open_session(key);
-        let carried = session.fences_for(partition);
-        let fences = carried.is_some();
-        let record = Record { fences: Fences::of(carried.as_deref().unwrap_or_default()), ..record };
         let flags = record.entry_flags();
         if ack == Ack::None {
             session.inbound.logged_qos0 += 1;
@@ -298,12 +292,11 @@ impl Publisher {
             let mut bytes = Vec::new();
             record.encode(&mut bytes);
             let partition = Some(partition);
-            let deferred =
-                DeferredPublish { partition, record: bytes, flags, fences, ack, packet_id, intent: None };
+            let deferred = DeferredPublish { partition, record: bytes, flags, ack, packet_id, intent: None };
             return self.defer(conns, key, deferred);
         }
         let number = session.inbound.push(packet_id, ack);
-        let waiter = Waiter::Client { key, number, fences };
+        let waiter = Waiter::Client { key, number };
         self.add_record(partition, flags, waiter, |batch| record.encode(batch));
     }
 
@@ -316,7 +309,7 @@ impl Publisher {
         deferred: &DeferredPublish,
     ) {
         let number = conns.open_session(key).inbound.push(deferred.packet_id, deferred.ack);
-        let waiter = Waiter::Client { key, number, fences: deferred.fences };
+        let waiter = Waiter::Client { key, number };
         let record = &deferred.record;
         self.add_record(partition, deferred.flags, waiter, |batch| batch.extend_from_slice(record));
     }
@@ -385,8 +378,8 @@ impl Publisher {
             run.count = left;
             let batch = &mut self.batches[run.partition.index()];
             let record = batch.unsettled.pop_front().expect("as many are unsettled as were sent");
-            let (key, number, fences) = match record.waiter {
-                Waiter::Client { key, number, fences } => (key, number, fences),
+            let (key, number) = match record.waiter {
+                Waiter::Client { key, number } => (key, number),
                 Waiter::Nobody(dropped) => {
                     self.unawaited_bytes -= record.bytes as usize;
                     conns.env.counters.dropped_some(dropped, u32::from(run.refused.is_some()));
@@ -398,15 +391,7 @@ impl Publisher {
             let reason = match run.refused {
                 None => ReasonCode::Success,
                 Some(Refused::Full) => ReasonCode::QuotaExceeded,
-                Some(Refused::Fenced) => {
-                    // The session has another owner. The client gets no acknowledgement, and its connection ends.
-                    session.inbound.settle(number, ReasonCode::SessionTakenOver);
-                    return Some(SettleAction::Close(key, Close::ByBroker(ReasonCode::SessionTakenOver)));
-                }
             };
-            if let Some(fencing) = session.fencing.as_mut().filter(|_| fences && run.refused.is_none()) {
-                fencing.applied(run.partition);
-            }
             let forgotten = session.inbound.settle(number, reason);
             if let Some(packet_id) = forgotten.filter(|_| session.durable()) {
                 self.record_refusal(conns, key, packet_id);
@@ -535,16 +520,5 @@ mod tests {
         assert_eq!(publisher.settle(&mut conns, &mut run), Some(SettleAction::SettledAfterClose(old)));
         assert_eq!(publisher.settle(&mut conns, &mut run), None);
         assert_eq!(output(&mut conns, new), [0x40, 3, 0, 2, 0x97]);
-    }
-
-    #[test]
-    fn a_client_behind_a_fence_gets_no_acknowledgement() {
-        let (mut publisher, mut conns) = (Publisher::new(4), Connections::sample());
-        let key = conns.add_client("diver", Version::V5, 0);
-        let partition = publish(&mut publisher, &mut conns, &[key]);
-        let mut run = publisher.begin_settle(partition, 1, Some(Refused::Fenced));
-        let close = SettleAction::Close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
-        assert_eq!(publisher.settle(&mut conns, &mut run), Some(close));
-        assert!(output(&mut conns, key).is_empty());
     }
 }

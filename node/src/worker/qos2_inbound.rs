@@ -16,7 +16,7 @@ use super::publisher::{AckForm, Publisher};
 use super::qos0::Qos0Path;
 use super::tags;
 use crate::channel::ConnectionKey;
-use crate::message::{Fences, Record};
+use crate::message::Record;
 use crate::session::{Ack, DeferredPublish, Qos2Arrival, Session};
 use crate::state::session::op::{Intents, Kind, Release};
 use crate::state::session::record::Intent;
@@ -61,8 +61,6 @@ impl Publisher {
             Qos2Arrival::Propose(_) if !session.durable() => self.publish_logged(conns, key, record, form),
             Qos2Arrival::Propose(token) => {
                 record.token = Some(session.inbound.token(session.incarnation, token));
-                let carried = session.fences_for(partition);
-                let record = Record { fences: Fences::of(carried.as_deref().unwrap_or_default()), ..record };
                 let mut bytes = Vec::new();
                 record.encode(&mut bytes);
                 let intent = Intent {
@@ -75,8 +73,6 @@ impl Publisher {
                     partition: Some(partition),
                     record: bytes,
                     flags: record.entry_flags(),
-                    // The partition leaves a repeated record out, and its fences with it.
-                    fences: false,
                     ack: form.ack,
                     packet_id: form.packet_id,
                     intent: Some(intent),

@@ -58,7 +58,6 @@ impl Connections {
             client: Default::default(),
             packet_max: u32::MAX,
             lifetime: Lifetime { expiry, resumed: false },
-            fencing: None,
             subscriptions: Default::default(),
             requests: Default::default(),
             inbound: Inbound::default(),

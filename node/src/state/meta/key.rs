@@ -44,7 +44,7 @@ impl ClusterKey {
         hmac::sign(&key, purpose.as_bytes()).as_ref().to_vec()
     }
 
-    /// Hash of a client id that identifies the publisher in records and fences, and for No Local.
+    /// Hash of a client id that identifies the publisher in records, and for No Local.
     pub fn publisher(&self, client_id: &str) -> u64 {
         let key = self.bytes.first_chunk::<PUBLISHER_BYTES>().expect("a key that is in force is whole");
         let mut hasher = SipHasher24::new_with_key(key);

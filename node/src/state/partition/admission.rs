@@ -1,23 +1,24 @@
-//! Admission: the leader of a partition removes repeated messages from proposals, and messages of owners that lost
-//! their session.
+//! Admission: the leader of a partition removes repeated messages from proposals, and refuses fenced producer epochs.
 //!
 //! The leader checks each proposal before it appends it, in order, after it has applied the first entry of its own
 //! term. Admitted tokens and fences are remembered until they are applied. So all records in the log are valid, and
 //! applying them needs no check.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use bytes::Bytes;
+use holdfast_log::Body;
+use prost::Message as _;
 
-use super::{Forget, PartitionState};
-use crate::message::{EntryFlags, Record, assemble, epoch_below, records};
+use super::{Command, CommandKind, PartitionState, Settle};
+use crate::message::{EntryFlags, Record, assemble, records};
+use crate::state::producer::{HighestEpochs, ProducerEpoch};
 
 /// Tokens and fences that are admitted and not applied, in a partition that this node leads.
 #[derive(Debug, Default)]
 pub struct Admission {
     tokens: HashSet<(u64, u64)>,
-    /// Highest epoch of the fences of each publisher, and the number of records or commands that contain one.
-    fences: HashMap<u64, (u32, u32)>,
+    fenced: HighestEpochs,
 }
 
 /// The admitted part of a proposal.
@@ -30,138 +31,92 @@ pub enum Admitted {
         /// The payload.
         payload: Bytes,
     },
-    /// [`super::Settle`] is appended instead, so that the proposer is informed after the original messages are
-    /// committed.
-    Nothing {
-        /// Positions of the fenced records. The others are repeats.
-        fenced: Vec<u32>,
-    },
+    /// [`Settle`] is appended instead, so that the proposer is informed after the original messages are committed.
+    Nothing,
 }
 
-/// Reason why a record is not admitted.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Exclusion {
-    Fenced,
-    Repeat,
+impl Admitted {
+    /// The body of the entry.
+    pub fn into_body(self) -> Body {
+        match self {
+            Self::Records { count, payload } => Body::Records { count, bytes: payload },
+            Self::Nothing => {
+                Body::Command(Command { kind: Some(CommandKind::Settle(Settle {})) }.encode_to_vec().into())
+            }
+        }
+    }
 }
 
 impl Admission {
-    /// Checks a proposal of `count` records. Plain records are not read if there is no fence.
+    /// Checks a proposal of `count` records. Plain records are not read.
     pub fn admit(&mut self, state: &PartitionState, count: u32, payload: Bytes) -> Admitted {
-        let flags = payload.first().map(|byte| EntryFlags::from_byte(*byte)).unwrap_or_default();
-        if !flags.stateful() && !state.has_fences() && self.fences.is_empty() {
+        if !is_stateful(&payload) {
             return Admitted::Records { count, payload };
         }
-        // Usually all records are admitted, so the first pass copies nothing.
-        let mut left = Vec::new();
-        for (ordinal, record) in (0..).zip(records(&payload)) {
-            match self.refused(state, &record) {
-                Some(why) => left.push((ordinal, why)),
-                None => self.remember(&record),
-            }
-        }
-        if left.is_empty() {
-            return Admitted::Records { count, payload };
-        }
-        without(&payload, &left)
+        keep_records(&payload, |record| {
+            record.token.is_none_or(|token| !state.is_repeated(token) && self.tokens.insert(token.identity()))
+        })
     }
 
-    fn refused(&self, state: &PartitionState, record: &Record<'_>) -> Option<Exclusion> {
-        let (publisher, epoch) = (record.publisher, record.epoch);
-        let owned = record.token.is_none_or(|token| !token.of_outbox());
-        let pending = self.fences.get(&publisher).is_some_and(|fence| epoch_below(epoch, fence.0));
-        // Checked before repeats: an owner that lost its session acknowledges no message, not even a stored one.
-        if owned && (pending || state.is_fenced(publisher, epoch)) {
-            return Some(Exclusion::Fenced);
-        }
-        let token = record.token?;
-        (state.is_repeated(token) || self.tokens.contains(&token.identity())).then_some(Exclusion::Repeat)
+    /// Whether the records of a producer epoch are refused.
+    pub fn is_fenced(&self, state: &PartitionState, producer: ProducerEpoch) -> bool {
+        self.fenced.includes(producer) || state.fenced.includes(producer)
     }
 
-    fn remember(&mut self, record: &Record<'_>) {
-        if let Some(token) = record.token {
-            self.tokens.insert(token.identity());
-        }
-        if !record.fences.is_empty() {
-            // Lower epochs are refused, so this one is the highest.
-            let fence = self.fences.entry(record.publisher).or_default();
-            *fence = (record.epoch, fence.1 + 1);
-        }
+    /// Remembers a fence that is appended. It counts from now on. Returns whether it is new.
+    pub fn admit_fence(&mut self, state: &PartitionState, producer: ProducerEpoch) -> bool {
+        !state.fenced.includes(producer) && self.fenced.raise(producer)
     }
 
-    /// Remembers the fences of a command that is about to be appended. They count from now on.
-    pub fn admit_forget(&mut self, forget: &Forget) {
-        for ended in forget.sessions.iter().filter(|ended| !ended.fences.is_empty()) {
-            let fence = self.fences.entry(ended.publisher).or_insert((ended.epoch, 0));
-            if epoch_below(fence.0, ended.epoch) {
-                fence.0 = ended.epoch;
-            }
-            fence.1 += 1;
-        }
-    }
-
-    /// Forgets the fences of a command that is applied or was not appended.
-    pub fn applied_forget(&mut self, forget: &Forget) {
-        for ended in forget.sessions.iter().filter(|ended| !ended.fences.is_empty()) {
-            self.remove_pending_fence(ended.publisher);
-        }
-    }
-
-    /// Forgets the tokens and fences of records that are applied or were not appended.
+    /// Forgets the tokens of records that are applied or were not appended.
     pub fn applied(&mut self, payload: &[u8]) {
-        let flags = payload.first().map(|byte| EntryFlags::from_byte(*byte)).unwrap_or_default();
-        if !flags.stateful() || (self.tokens.is_empty() && self.fences.is_empty()) {
-            return;
-        }
-        for record in records(payload) {
-            if let Some(token) = record.token {
+        if is_stateful(payload) && !self.tokens.is_empty() {
+            for token in records(payload).filter_map(|record| record.token) {
                 self.tokens.remove(&token.identity());
             }
-            if record.fences.is_empty() {
-                continue;
-            }
-            self.remove_pending_fence(record.publisher);
         }
     }
 
-    /// Forgets one record or command with a fence of the publisher.
-    fn remove_pending_fence(&mut self, publisher: u64) {
-        if let Some(fence) = self.fences.get_mut(&publisher) {
-            fence.1 -= 1;
-            if fence.1 == 0 {
-                self.fences.remove(&publisher);
-            }
-        }
-    }
-
-    /// Number of pending tokens and fences.
+    /// Number of pending tokens.
     #[cfg(test)]
-    pub(super) fn pending(&self) -> (usize, usize) {
-        (self.tokens.len(), self.fences.len())
+    pub(super) fn pending(&self) -> usize {
+        self.tokens.len()
     }
 
     /// Forgets everything, because the leadership has changed. Admitted records are in the log or lost.
     pub fn clear(&mut self) {
-        self.tokens.clear();
-        self.fences.clear();
+        *self = Self::default();
     }
 }
 
-/// Removes records from a payload.
-fn without(payload: &[u8], left: &[(u32, Exclusion)]) -> Admitted {
-    let fenced: Vec<u32> =
-        left.iter().filter(|(_, why)| *why == Exclusion::Fenced).map(|(ordinal, _)| *ordinal).collect();
-    let (mut flags, mut count, mut kept) = (EntryFlags::default(), 0, Vec::with_capacity(payload.len()));
-    let mut left = left.iter().map(|(ordinal, _)| *ordinal).peekable();
-    for (ordinal, record) in (0..).zip(records(payload)) {
-        if left.next_if_eq(&ordinal).is_none() {
-            flags = flags.or(record.entry_flags());
+fn is_stateful(payload: &[u8]) -> bool {
+    payload.first().is_some_and(|byte| EntryFlags::from_byte(*byte).stateful())
+}
+
+/// The records of a payload for which `keep` is true. It is called once for each, in order.
+pub fn keep_records(payload: &Bytes, mut keep: impl FnMut(&Record<'_>) -> bool) -> Admitted {
+    // Usually all records are kept, so the first pass copies nothing.
+    let (mut count, mut left_out) = (0, Vec::new());
+    for (ordinal, record) in records(payload).enumerate() {
+        if keep(&record) {
             count += 1;
+        } else {
+            left_out.push(ordinal);
+        }
+    }
+    if left_out.is_empty() {
+        return Admitted::Records { count, payload: payload.clone() };
+    }
+    if count == 0 {
+        return Admitted::Nothing;
+    }
+    let (mut flags, mut kept) = (EntryFlags::default(), Vec::with_capacity(payload.len()));
+    let mut left_out = left_out.into_iter().peekable();
+    for (ordinal, record) in records(payload).enumerate() {
+        if left_out.next_if_eq(&ordinal).is_none() {
+            flags = flags.or(record.entry_flags());
             record.encode(&mut kept);
         }
     }
-    if count == 0 {
-        return Admitted::Nothing { fenced };
-    }
-    Admitted::Records { count, payload: assemble(flags, &fenced, &kept).into() }
+    Admitted::Records { count, payload: assemble(flags, &kept).into() }
 }

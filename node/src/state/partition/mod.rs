@@ -1,29 +1,27 @@
-//! The state machine of a partition: retained messages by topic, tokens against repeated messages, and fences against
-//! owners that lost their session.
+//! The state machine of a partition: retained messages by topic, tokens against repeated messages, and fenced
+//! producer epochs.
 //!
 //! Pure: an entry changes the state and returns [`Changes`]. The state depends only on the log.
 
 mod admission;
 mod scan;
 mod token;
-mod fence;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::message::{EntryFlags, Fence, Fences, Record, records};
+use crate::message::{EntryFlags, Record, records};
 use crate::state::changes::Changes;
-pub use admission::{Admission, Admitted};
-use fence::Boots;
+use crate::state::producer::{HighestEpochs, ProducerEpoch};
+pub use admission::{Admission, Admitted, keep_records};
 pub use scan::{Bounds, Match, Step};
 pub use token::Tokens;
 
 const RETAINED: u8 = b'r';
 const TOKENS: u8 = b'k';
 const FENCE: u8 = b'f';
-const CLOSED: u8 = b'b';
 
 /// State of one partition.
 #[derive(Debug, Default)]
@@ -32,7 +30,7 @@ pub struct PartitionState {
     /// Group time in milliseconds at which a retained message expires, and its topic.
     deadlines: BTreeSet<(u64, Box<str>)>,
     tokens: Tokens,
-    boots: Boots,
+    fenced: HighestEpochs,
     retained_bytes: u64,
 }
 
@@ -62,7 +60,7 @@ impl Retained {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Command {
     /// Kind of the command. `None` is a command of a later version: the replica stops.
-    #[prost(oneof = "CommandKind", tags = "1, 2, 3")]
+    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4")]
     pub kind: Option<CommandKind>,
 }
 
@@ -75,9 +73,12 @@ pub enum CommandKind {
     /// A proposal of which no record was admitted. It is settled like any other.
     #[prost(message, tag = "2")]
     Settle(Settle),
-    /// Remove the tokens of ended sessions, and set fences.
+    /// Remove the tokens of ended sessions.
     #[prost(message, tag = "3")]
     Forget(Forget),
+    /// Refuse records of this producer epoch, and of earlier ones of its node.
+    #[prost(message, tag = "4")]
+    Fence(ProducerEpoch),
 }
 
 /// Remove expired retained messages.
@@ -86,52 +87,14 @@ pub struct Purge {}
 
 /// Replaces a proposal of which no record was admitted. Changes no state.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Settle {
-    /// Positions of the fenced records, as in [`crate::message::fenced_ordinals`].
-    #[prost(uint32, repeated, tag = "1")]
-    pub fenced: Vec<u32>,
-}
+pub struct Settle {}
 
 /// Sessions whose tokens are removed.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Forget {
-    /// The sessions.
-    #[prost(message, repeated, tag = "1")]
-    pub sessions: Vec<Ended>,
-}
-
-/// A session that has ended, or one that was taken over, for which only the fences count.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Ended {
-    /// Incarnation of the session; 0: no tokens are removed.
-    #[prost(uint64, tag = "1")]
-    pub incarnation: u64,
-    /// Publisher, as in the session's records.
-    #[prost(uint64, tag = "2")]
-    pub publisher: u64,
-    /// Owner epoch as in records. Lower ones are refused.
-    #[prost(uint32, tag = "3")]
-    pub epoch: u32,
-    /// Boots of the session's owners that may not be closed here. The fence is removed when they are.
-    #[prost(message, repeated, tag = "4")]
-    pub fences: Vec<Boot>,
-}
-
-/// A boot of a node.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Boot {
-    /// The node.
-    #[prost(uint64, tag = "1")]
-    pub node: u64,
-    /// Boot epoch of the node.
-    #[prost(uint64, tag = "2")]
-    pub boot: u64,
-}
-
-impl From<Fence> for Boot {
-    fn from(Fence { node, boot }: Fence) -> Self {
-        Self { node, boot }
-    }
+    /// Incarnations of the sessions.
+    #[prost(uint64, repeated, tag = "1")]
+    pub incarnations: Vec<u64>,
 }
 
 impl PartitionState {
@@ -145,7 +108,6 @@ impl PartitionState {
             if let Some(token) = record.token {
                 self.tokens.apply(token, changes);
             }
-            self.boots.set_fences(record.publisher, record.epoch, record.fences.iter(), changes);
             if record.retain {
                 self.retain(offset, stamp, &record, changes);
             }
@@ -162,20 +124,11 @@ impl PartitionState {
                 }
             }
             CommandKind::Settle(_) => {}
-            CommandKind::Forget(Forget { sessions }) => {
-                for ended in sessions {
-                    self.tokens.forget(ended.incarnation, changes);
-                    let boots = ended.fences.iter();
-                    let fences = boots.map(|boot| Fence { node: boot.node, boot: boot.boot });
-                    self.boots.set_fences(ended.publisher, ended.epoch, fences, changes);
-                }
+            CommandKind::Forget(Forget { incarnations }) => {
+                incarnations.into_iter().for_each(|incarnation| self.tokens.forget(incarnation, changes));
             }
+            CommandKind::Fence(producer) => self.fenced.raise_stored(FENCE, producer, changes),
         }
-    }
-
-    /// Closes the boots of `node` up to `boot`, and removes the fences against their owners.
-    pub fn close_boot(&mut self, node: u64, boot: u64, changes: &mut Changes) {
-        self.boots.close(node, boot, changes);
     }
 
     /// Adds one stored row. Returns `false` if it cannot be decoded.
@@ -184,8 +137,7 @@ impl PartitionState {
         match key.split_first() {
             Some((&RETAINED, topic)) => self.load_retained(topic, value).is_some(),
             Some((&TOKENS, incarnation)) => self.tokens.load(incarnation, value).is_some(),
-            Some((&FENCE, place)) => self.boots.load_fence(place, value).is_some(),
-            Some((&CLOSED, node)) => self.boots.load_closed(node, value).is_some(),
+            Some((&FENCE, _)) => self.fenced.load(key, value),
             _ => false,
         }
     }
@@ -210,27 +162,6 @@ impl PartitionState {
     /// Whether a message with this token was applied or settled.
     pub fn is_repeated(&self, token: crate::message::Token) -> bool {
         self.tokens.repeats(token)
-    }
-
-    /// Whether a fence refuses this owner epoch of the publisher.
-    pub fn is_fenced(&self, publisher: u64, epoch: u32) -> bool {
-        self.boots.fenced(publisher, epoch)
-    }
-
-    /// Whether the messages of an owner under this boot and epoch are refused, by a fence or because its boot is
-    /// closed.
-    pub fn refuses_owner(&self, publisher: u64, boot: Fence, epoch: u32) -> bool {
-        self.boots.refuses_owner(publisher, boot, epoch)
-    }
-
-    /// Whether this boot is closed in the partition.
-    pub fn is_closed(&self, boot: Fence) -> bool {
-        self.boots.is_closed(boot)
-    }
-
-    /// Whether there is any fence.
-    pub fn has_fences(&self) -> bool {
-        self.boots.has_fences()
     }
 
     /// Whether a retained message has expired at `now`, group time in milliseconds.
@@ -260,7 +191,7 @@ impl PartitionState {
             return;
         }
         let mut bytes = Vec::new();
-        Record { token: None, fences: Fences::default(), ..*record }.encode(&mut bytes);
+        Record { token: None, ..*record }.encode(&mut bytes);
         let mut row = Vec::with_capacity(16 + bytes.len());
         row.extend_from_slice(&offset.to_le_bytes());
         row.extend_from_slice(&stamp.to_le_bytes());

@@ -1,7 +1,6 @@
 //! Retained messages, tokens and fences, compared with simple models.
 
 mod admission;
-mod fence;
 
 use std::collections::BTreeMap;
 
@@ -37,15 +36,8 @@ impl World {
         self.keep(changes);
     }
 
-    fn close_boot(&mut self, node: u64, boot: u64) {
+    fn command(&mut self, kind: CommandKind) {
         let mut changes = Changes::default();
-        self.machine.close_boot(node, boot, &mut changes);
-        self.keep(changes);
-    }
-
-    fn forget(&mut self, ended: Ended) {
-        let mut changes = Changes::default();
-        let kind = CommandKind::Forget(Forget { sessions: vec![ended] });
         self.machine.command(0, kind, &mut changes);
         self.keep(changes);
     }
@@ -62,7 +54,7 @@ impl World {
         assert_eq!(reloaded.deadlines, self.machine.deadlines);
         assert_eq!(reloaded.retained_bytes, self.machine.retained_bytes);
         assert_eq!(reloaded.tokens, self.machine.tokens);
-        assert_eq!(reloaded.boots, self.machine.boots);
+        assert_eq!(reloaded.fenced, self.machine.fenced);
     }
 
     fn reloaded(&self) -> PartitionState {

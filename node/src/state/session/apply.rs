@@ -13,7 +13,7 @@ use super::op::{
     Attach, ChangeSubscription, Detach, Kind, RequestNumber, Subscribe, SubscriptionOutcome, Unsubscribe,
 };
 use super::outbox::{ForgetTokens, LeaveShare, Outbox, Task};
-use super::outcome::{Attached, Outcome};
+use super::outcome::Outcome;
 use super::previous_owners::{EndedSession, OwnerHistory};
 use super::publishers::PublisherIndex;
 use super::record::{Core, Position, SessionRecord, Subscription, Window, put_replay};
@@ -103,6 +103,7 @@ impl Sessions {
                 if let Some(owner) = owner {
                     self.previous_owners.add(&op.client_id, owner, epoch, changes);
                 }
+                self.previous_owners.changed_by_operator(&op.client_id, changes);
                 self.end_session(&op.client_id, changes);
                 Outcome::SessionRemoved(owner)
             }
@@ -114,10 +115,9 @@ impl Sessions {
             Kind::ShareJoin(op) => done_or_stale(self.shares.join(op, changes)),
             Kind::ShareLeave(op) => done_or_stale(self.shares.leave(op, changes)),
             Kind::ShareWindow(op) => done_or_stale(self.shares.set_window(op, changes)),
-            Kind::OwnerReleased(op) => {
-                self.owner_released(&op.client_id, op.epoch, changes);
-                Outcome::Done
-            }
+            Kind::OwnerReleased(op) => self.owner_released(&op.client_id, op.epoch, changes),
+            Kind::ProducerFenced(producer) => self.previous_owners.fence(*producer, changes),
+            Kind::RegisterProducer(producer) => self.previous_owners.register(*producer, changes),
             Kind::Access(op) => {
                 self.counter += 1;
                 changes.put_counter(self.counter);
@@ -139,6 +139,7 @@ impl Sessions {
             .map(|record| record.core.client_id.clone())
             .collect();
         for client_id in closed {
+            self.previous_owners.interrupt(node, boot, changes);
             self.add_event(&client_id, changes, |core| ConnectionEvent::ended(stamp, core, NODE_LOST));
             self.freeze_tail(&client_id, changes);
             self.disconnect(stamp, &client_id, changes);
@@ -170,7 +171,6 @@ impl Sessions {
         self.counter += 1;
         let epoch = self.counter;
         let before = self.sessions.get(id).map(|record| (record.core.owner, record.core.epoch));
-        let previous = before.and_then(|(owner, _)| owner);
         if let Some((Some(owner), epoch)) = before {
             self.previous_owners.add(id, owner, epoch, changes);
             self.freeze_tail(id, changes);
@@ -192,7 +192,7 @@ impl Sessions {
             ..SessionRecord::default()
         });
         let core = &mut record.core;
-        core.epoch = epoch;
+        core.previous_epoch = std::mem::replace(&mut core.epoch, epoch);
         core.owner = Some(op.owner);
         self.totals.connected += 1;
         core.expiry = op.expiry;
@@ -210,18 +210,10 @@ impl Sessions {
         }
         changes.put(key::core(id), &record.core);
         changes.put_counter(self.counter);
-        let record = record.clone();
         if let Some(event) = ConnectionEvent::attached(&record.core, op, session_present) {
             self.add_task(id, Task::Event(Box::new(event)), changes);
         }
-        Outcome::Attached(Box::new(Attached {
-            record,
-            session_present,
-            previous,
-            previous_epoch: before.map_or(0, |(_, epoch)| epoch),
-            publisher: 0,
-            fences: Vec::new(),
-        }))
+        Outcome::Attached
     }
 
     /// Removes the owner of a session that another connection takes over. Its will is published, unless the session
@@ -241,6 +233,15 @@ impl Sessions {
     }
 
     fn detach(&mut self, stamp: u64, op: &Detach, changes: &mut Changes) -> Outcome {
+        if let Some(window) = op.window.as_ref().filter(|window| !window.follows_tail)
+            && self.previous_owners.hands_over(&op.client_id, op.epoch)
+            && let Some(record) = self.sessions.get(&op.client_id)
+            && record.core.incarnation <= self.number | op.epoch
+        {
+            // New identifiers start after the block that the CONNECT reserved.
+            let window = Window { reserved: record.window.reserved, ..window.clone() };
+            self.set_window(&op.client_id, window, changes);
+        }
         self.owner_released(&op.client_id, op.epoch, changes);
         self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
             match op.window.clone() {
@@ -428,9 +429,10 @@ impl Sessions {
     }
 
     /// Removes an owner whose messages are all settled.
-    fn owner_released(&mut self, id: &str, epoch: u64, changes: &mut Changes) {
+    fn owner_released(&mut self, id: &str, epoch: u64, changes: &mut Changes) -> Outcome {
         let tokens = self.previous_owners.released(id, epoch, changes);
         self.forget_tokens(id, tokens, changes);
+        Outcome::Done
     }
 
     fn forget_tokens(&mut self, id: &str, tokens: Vec<ForgetTokens>, changes: &mut Changes) {

@@ -43,6 +43,7 @@ impl Sessions {
                 self.freeze_tail(id, changes);
                 self.disconnect(stamp, id, changes);
             }
+            self.previous_owners.changed_by_operator(id, changes);
             if configured < op.created {
                 // It belongs to a deleted integration with the same name.
                 self.end_session(id, changes);

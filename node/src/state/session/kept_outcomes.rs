@@ -65,7 +65,7 @@ impl StoredOutcome {
     fn new(outcome: &Outcome) -> Option<Self> {
         let of = |kind| Self { kind: Some(kind), ..Self::default() };
         Some(match outcome {
-            Outcome::Done | Outcome::Attached(_) | Outcome::WillsPublished(_) => return None,
+            Outcome::Done | Outcome::Attached | Outcome::WillsPublished(_) => return None,
             Outcome::Stale | Outcome::OwnedByAnother => Self::default(),
             Outcome::SessionRemoved(owner) => Self { owner: *owner, ..of(StoredKind::SessionRemoved(())) },
             Outcome::Subscription(outcome, join) => {

@@ -12,8 +12,16 @@
 //! | `u` client id | `PreviousOwners`: owners that lost the session, and ended sessions whose tokens are kept |
 //! | `c` node, big endian | highest closed boot |
 //! | `O` node, boot, sequence, big endian | `EntryOutcomes` that their proposer may still ask for |
+//! | `p`, `q`, `i` node, big endian | `ProducerEpoch`: registered, fenced, closed while it had owners |
 //! | `n` | counter, big endian |
 //! | `a` kind, name; `j` version | credentials and audit records, see [`crate::state::access`] |
+
+/// First byte of the key of a registered producer epoch.
+pub(super) const REGISTERED: u8 = b'p';
+/// First byte of the key of a fenced producer epoch.
+pub(super) const FENCED: u8 = b'q';
+/// First byte of the key of a boot that was closed while it had owners.
+pub(super) const INTERRUPTED: u8 = b'i';
 
 /// Core of a session.
 pub(super) fn core(client_id: &str) -> Vec<u8> {

@@ -4,13 +4,14 @@ use prost::Message;
 
 use super::apply::Sessions;
 use super::key;
+use super::op::Kind;
 use super::op::Tail;
 use super::outbox::{Entry, Outbox};
-use super::previous_owners::PreviousOwners;
+use super::outcome::Attached;
+use super::previous_owners::{OwnerHistory, PreviousOwners};
 use super::record::{Core, Owner, PendingRetained, SessionRecord, Subscription, Window};
 use super::share::{Share, ShareRow};
 use super::totals::Totals;
-use crate::message::Fence;
 use crate::state::access::{self, AccessTable};
 use crate::state::meta::ClusterKey;
 
@@ -102,6 +103,7 @@ impl Sessions {
                 self.counter = u64::from_be_bytes(value.try_into().map_err(|_| invalid())?)
             }
             &(access::ROW | access::AUDIT) if self.access.load(key, value) => {}
+            _ if self.previous_owners.load_producer(key, value) => {}
             _ => return Err(invalid()),
         }
         Ok(())
@@ -196,28 +198,25 @@ impl Sessions {
         self.tails.get(&(owner.node, owner.worker)).map(Vec::as_slice)
     }
 
-    /// Boots whose owners of a client id may still have pending messages, and those that are closed here but perhaps
-    /// not yet in a partition. The owner of epoch `released` is known to have none.
-    pub fn boots_to_fence(&self, client_id: &str, released: Option<u64>) -> Vec<Fence> {
-        let mut boots: Vec<Fence> = self.unfenced_owners(client_id, released).map(|(boot, _)| boot).collect();
-        boots.extend(self.closed());
-        boots.sort_unstable();
-        boots.dedup();
-        boots
+    /// Previous owners of the sessions, and producer epochs.
+    pub fn owners(&self) -> &OwnerHistory {
+        &self.previous_owners
     }
 
-    /// Boots and epochs of previous owners of a client id that may still be active, except the owner of epoch
-    /// `released`.
-    pub fn unfenced_owners(
-        &self,
-        client_id: &str,
-        released: Option<u64>,
-    ) -> impl Iterator<Item = (Fence, u64)> {
-        self.previous_owners.unfenced(client_id, released)
+    /// The answer to the CONNECT of the owner of a session. Every leader gives the same one.
+    pub fn attached(&self, client_id: &str) -> Option<Box<Attached>> {
+        let record = self.get(client_id)?.clone();
+        let session_present = record.core.incarnation != self.number | record.core.epoch;
+        let unfenced_boots = self.previous_owners.unfenced_boots().collect();
+        Some(Box::new(Attached { record, session_present, publisher: 0, unfenced_boots }))
     }
 
-    /// Highest closed boot of each node.
-    pub fn closed(&self) -> impl Iterator<Item = Fence> {
-        self.previous_owners.closed()
+    /// Whether an operation is a CONNECT that was applied before, or whose boot is closed. A leader proposes it for
+    /// another node, so the sequences of the log do not prevent that.
+    pub fn is_obsolete(&self, op: &Kind) -> bool {
+        let Kind::Attach(op) = op else { return false };
+        self.previous_owners.is_closed(op.owner.node, op.owner.boot)
+            || self.previous_owners.of(&op.client_id).iter().any(|previous| previous.owner == op.owner)
+            || self.get(&op.client_id).is_some_and(|record| record.core.owner == Some(op.owner))
     }
 }

@@ -30,6 +30,7 @@ pub use kept_outcomes::{EntryOutcomes, KeptOutcomes};
 pub use lag::{Backlog, BacklogCount, SLOW_BEHIND};
 pub use merge::by_client_id;
 pub use outcome::{Attached, Outcome};
+pub use previous_owners::{OwnerHistory, PreviousOwner};
 pub use record::position;
 pub use share::{Membership, Share};
 pub use totals::Totals;

@@ -5,6 +5,7 @@ mod subscription_change;
 pub use subscription_change::{ChangeSubscription, SubscriptionChange, SubscriptionOutcome};
 
 use crate::state::access::AccessOp;
+use crate::state::producer::ProducerEpoch;
 
 use super::record::{
     Intent, Owner, PendingRetained, Position, Subscription, TargetSession, WantedEvents, Will, Window,
@@ -25,7 +26,10 @@ pub struct Ops {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Op {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23")]
+    #[prost(
+        oneof = "Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 50, 51"
+    )]
     pub kind: Option<Kind>,
 }
 
@@ -83,6 +87,12 @@ pub enum Kind {
     /// The messages of an owner that lost its session are all settled.
     #[prost(message, tag = "15")]
     OwnerReleased(OwnerReleased),
+    /// All partitions refuse this producer epoch.
+    #[prost(message, tag = "50")]
+    ProducerFenced(ProducerEpoch),
+    /// A node that was fenced is about to use this producer epoch.
+    #[prost(message, tag = "51")]
+    RegisterProducer(ProducerEpoch),
     /// An operator changes a subscription of an absent client.
     #[prost(message, tag = "20")]
     ChangeSubscription(ChangeSubscription),
@@ -145,6 +155,9 @@ pub struct Attach {
     /// A user that no longer exists, whose session the client replaces.
     #[prost(string, tag = "11")]
     pub replaced_user: String,
+    /// Term of the leader that was asked. The operation counts only in entries of that term.
+    #[prost(uint64, optional, tag = "12")]
+    pub term: Option<u64>,
     /// Lifecycle events to write; `None`: none.
     #[prost(message, optional, boxed, tag = "20")]
     pub events: Option<Box<WantedEvents>>,
@@ -157,13 +170,13 @@ impl Attach {
     }
 }
 
-/// The end of a connection whose messages are all settled. For an owner that lost its session it only reports that.
+/// The end of a connection whose messages are all settled. An owner that lost its session hands over its window.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Detach {
     /// Client Identifier.
     #[prost(string, tag = "1")]
     pub client_id: String,
-    /// Epoch of the connection. If it is no longer the owner, the session does not change.
+    /// Epoch of the connection.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
     /// The client sent DISCONNECT without requesting its will.
@@ -458,6 +471,7 @@ impl Kind {
     pub fn counts_in(&self, term: u64) -> bool {
         match self {
             Self::ShareWindow(window) => window.term == term,
+            Self::Attach(attach) => attach.term.is_none_or(|asked| asked == term),
             _ => true,
         }
     }

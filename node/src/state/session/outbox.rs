@@ -64,9 +64,6 @@ pub struct ForgetTokens {
     /// Incarnation of the session.
     #[prost(uint64, tag = "1")]
     pub incarnation: u64,
-    /// Epoch of its last owner.
-    #[prost(uint64, tag = "2")]
-    pub epoch: u64,
     /// The partition.
     #[prost(uint32, tag = "3")]
     pub partition: u32,

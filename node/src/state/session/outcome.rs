@@ -2,14 +2,14 @@
 
 use super::op::{ShareJoin, SubscriptionOutcome};
 use super::record::{Owner, SessionRecord};
-use crate::message::Fence;
 use crate::state::access::AccessOutcome;
+use crate::state::producer::ProducerEpoch;
 
 /// Result of an operation for its proposer.
 #[derive(Debug, PartialEq)]
 pub enum Outcome {
     /// The CONNECT owns its session now.
-    Attached(Box<Attached>),
+    Attached,
     /// The session of the CONNECT belongs to another user, so nothing changed.
     OwnedByAnother,
     /// The operation is applied.
@@ -26,19 +26,19 @@ pub enum Outcome {
     Access(AccessOutcome),
 }
 
-/// Result of a CONNECT.
-#[derive(Debug, PartialEq)]
+/// Answer to a CONNECT.
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct Attached {
     /// The session.
+    #[prost(message, required, tag = "1")]
     pub record: SessionRecord,
     /// Session Present. MQTT 5.0, 3.2.2.1.1.
+    #[prost(bool, tag = "2")]
     pub session_present: bool,
-    /// The connection that owned the client id until now.
-    pub previous: Option<Owner>,
-    /// Epoch of the last owner; 0 if there was none.
-    pub previous_epoch: u64,
-    /// Hash of the client id, as records contain it. The hub sets it before it answers the CONNECT.
+    /// Hash of the client id, as records contain it. The hub of the connection sets it.
+    #[prost(uint64, tag = "3")]
     pub publisher: u64,
-    /// Boots that the connection has to fence with its first messages. The hub sets them before it answers the CONNECT.
-    pub fences: Vec<Fence>,
+    /// Boots that have to be closed in a partition before the connection publishes there.
+    #[prost(message, repeated, tag = "4")]
+    pub unfenced_boots: Vec<ProducerEpoch>,
 }

@@ -4,14 +4,18 @@
 //! messages is pending. Until then, or until its boot is closed, the owner is kept here, even if the session has
 //! ended. The tokens of an ended session are removed from the partitions when no owner is left that can propose one
 //! of them again.
+//!
+//! A previous owner cannot publish when its producer epoch is fenced. It stays on the list all the same: before its
+//! node uses another epoch, it registers that here and then reads the list.
 
 use std::collections::BTreeMap;
 
 use super::key;
 use super::outbox::ForgetTokens;
+use super::outcome::Outcome;
 use super::record::Owner;
-use crate::message::Fence;
 use crate::state::changes::Changes;
+use crate::state::producer::{HighestEpochs, ProducerEpoch};
 
 /// Previous owners of one client id, and what waits for their end.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -26,16 +30,26 @@ pub(super) struct PreviousOwners {
 
 /// An owner that lost its session.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(super) struct PreviousOwner {
-    /// Node of the connection.
-    #[prost(uint64, tag = "1")]
-    pub(super) node: u64,
-    /// Boot of the node.
-    #[prost(uint64, tag = "2")]
-    pub(super) boot: u64,
+pub struct PreviousOwner {
+    /// The connection.
+    #[prost(message, required, tag = "1")]
+    pub owner: Owner,
     /// Epoch of the owner.
-    #[prost(uint64, tag = "3")]
-    pub(super) epoch: u64,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Number of the producer epoch that its node had registered when it lost the session.
+    #[prost(uint32, tag = "3")]
+    pub number: u32,
+    /// An operator has removed or changed the session since, so the last window of this owner does not count.
+    #[prost(bool, tag = "4")]
+    pub by_operator: bool,
+}
+
+impl PreviousOwner {
+    /// The last producer epoch under which its records are proposed.
+    pub fn producer(self) -> ProducerEpoch {
+        ProducerEpoch { node: self.owner.node, boot: self.owner.boot, number: self.number }
+    }
 }
 
 /// A session that has ended.
@@ -52,12 +66,17 @@ pub(super) struct EndedSession {
     pub(super) partitions: Vec<u32>,
 }
 
-/// Previous owners of all client ids of a session group, and the closed boots.
+/// Previous owners of all client ids of a session group, and the producer epochs of the nodes.
 #[derive(Debug, Default)]
-pub(super) struct OwnerHistory {
+pub struct OwnerHistory {
     clients: BTreeMap<String, PreviousOwners>,
     /// Highest closed boot of each node.
     closed: BTreeMap<u64, u64>,
+    registered: HighestEpochs,
+    /// Producer epochs that all partitions refuse.
+    fenced: HighestEpochs,
+    /// Boots that were closed here while one of their owners could still publish.
+    interrupted: HighestEpochs,
 }
 
 impl OwnerHistory {
@@ -77,29 +96,91 @@ impl OwnerHistory {
         self.closed.insert(node, boot);
     }
 
-    /// Boots and epochs of previous owners that may still be active, except the owner of epoch `released`.
-    pub(super) fn unfenced(
-        &self,
-        client_id: &str,
-        released: Option<u64>,
-    ) -> impl Iterator<Item = (Fence, u64)> {
-        let owners = self.clients.get(client_id).into_iter().flat_map(|previous| &previous.owners);
-        let owners = owners.filter(move |owner| Some(owner.epoch) != released);
-        owners.map(|owner| (Fence { node: owner.node, boot: owner.boot }, owner.epoch))
+    /// Adds a stored row of a producer epoch. Returns `false` if it is none, or damaged.
+    pub(super) fn load_producer(&mut self, key: &[u8], value: &[u8]) -> bool {
+        match key.first() {
+            Some(&key::REGISTERED) => self.registered.load(key, value),
+            Some(&key::FENCED) => self.fenced.load(key, value),
+            Some(&key::INTERRUPTED) => self.interrupted.load(key, value),
+            _ => false,
+        }
     }
 
-    /// Highest closed boot of each node.
-    pub(super) fn closed(&self) -> impl Iterator<Item = Fence> {
-        self.closed.iter().map(|(node, boot)| Fence { node: *node, boot: *boot })
+    /// Previous owners of a client id.
+    pub fn of(&self, client_id: &str) -> &[PreviousOwner] {
+        self.clients.get(client_id).map_or(&[], |previous| &previous.owners)
+    }
+
+    /// Previous owners on a node, with their client ids.
+    pub fn on_node(&self, node: u64) -> impl Iterator<Item = (&str, PreviousOwner)> {
+        let all = self.clients.iter().flat_map(|(id, all)| all.owners.iter().map(|one| (id.as_str(), *one)));
+        all.filter(move |(_, previous)| previous.owner.node == node)
+    }
+
+    /// Whether a boot is closed in this group.
+    pub fn is_closed(&self, node: u64, boot: u64) -> bool {
+        self.closed.get(&node).is_some_and(|closed| boot <= *closed)
+    }
+
+    /// The highest producer epoch under which a boot may propose records.
+    pub fn registered(&self, node: u64, boot: u64) -> ProducerEpoch {
+        let first = ProducerEpoch::first(node, boot);
+        self.registered.get(node).map_or(first, |epoch| epoch.clamp(first, ProducerEpoch::last(node, boot)))
+    }
+
+    /// Whether all partitions refuse a producer epoch.
+    pub fn is_fenced(&self, producer: ProducerEpoch) -> bool {
+        self.fenced.includes(producer)
+    }
+
+    /// Boots that are closed here, and of which some partition may still accept records of an owner.
+    pub fn unfenced_boots(&self) -> impl Iterator<Item = ProducerEpoch> {
+        self.interrupted.iter().filter(|boot| !self.is_fenced(*boot))
+    }
+
+    pub(super) fn register(&mut self, producer: ProducerEpoch, changes: &mut Changes) -> Outcome {
+        if !self.is_closed(producer.node, producer.boot) {
+            self.registered.raise_stored(key::REGISTERED, producer, changes);
+        }
+        Outcome::Done
+    }
+
+    pub(super) fn fence(&mut self, producer: ProducerEpoch, changes: &mut Changes) -> Outcome {
+        self.fenced.raise_stored(key::FENCED, producer, changes);
+        Outcome::Done
+    }
+
+    /// Notes that the end of a boot has removed owners.
+    pub(super) fn interrupt(&mut self, node: u64, boot: u64, changes: &mut Changes) {
+        if !self.is_fenced(self.registered(node, boot)) {
+            self.interrupted.raise_stored(key::INTERRUPTED, ProducerEpoch::last(node, boot), changes);
+        }
+    }
+
+    /// Whether the last window of a previous owner counts. After a fence it does not: a later owner may have used the
+    /// session.
+    pub(super) fn hands_over(&self, id: &str, epoch: u64) -> bool {
+        self.of(id)
+            .iter()
+            .any(|one| one.epoch == epoch && !one.by_operator && !self.is_fenced(one.producer()))
+    }
+
+    /// Notes that an operator has removed or changed a session.
+    pub(super) fn changed_by_operator(&mut self, id: &str, changes: &mut Changes) {
+        if let Some(previous) = self.clients.get_mut(id) {
+            previous.owners.iter_mut().for_each(|one| one.by_operator = true);
+            changes.put(key::past(id), previous);
+        }
     }
 
     /// Adds an owner that lost its session and may not know it.
     pub(super) fn add(&mut self, id: &str, owner: Owner, epoch: u64, changes: &mut Changes) {
-        if self.closed.get(&owner.node).is_some_and(|closed| owner.boot <= *closed) {
+        if self.is_closed(owner.node, owner.boot) {
             return;
         }
+        let number = self.registered(owner.node, owner.boot).number;
         let previous = self.clients.entry(id.to_owned()).or_default();
-        previous.owners.push(PreviousOwner { node: owner.node, boot: owner.boot, epoch });
+        previous.owners.push(PreviousOwner { owner, epoch, number, by_operator: false });
         changes.put(key::past(id), previous);
     }
 
@@ -123,9 +204,12 @@ impl OwnerHistory {
             self.closed.insert(node, boot);
             changes.put_bytes(key::closed(node), boot.to_le_bytes().to_vec());
         }
-        let closed = |owner: &PreviousOwner| owner.node == node && owner.boot <= boot;
+        let closed = |one: &PreviousOwner| one.owner.node == node && one.owner.boot <= boot;
         let changed = self.clients.iter().filter(|(_, previous)| previous.owners.iter().any(closed));
         let changed: Vec<String> = changed.map(|(id, _)| id.clone()).collect();
+        if !changed.is_empty() {
+            self.interrupt(node, boot, changes);
+        }
         let tokens = changed.into_iter().map(|id| {
             if let Some(previous) = self.clients.get_mut(&id) {
                 previous.owners.retain(|owner| !closed(owner));
@@ -160,8 +244,8 @@ impl OwnerHistory {
         } else {
             changes.put(key::past(id), previous);
         }
-        let tokens = ready.into_iter().flat_map(|EndedSession { incarnation, epoch, partitions }| {
-            partitions.into_iter().map(move |partition| ForgetTokens { incarnation, epoch, partition })
+        let tokens = ready.into_iter().flat_map(|EndedSession { incarnation, partitions, .. }| {
+            partitions.into_iter().map(move |partition| ForgetTokens { incarnation, partition })
         });
         tokens.collect()
     }

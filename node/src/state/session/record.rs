@@ -9,7 +9,7 @@ use holdfast_codec::{RetainHandling, SubscribeOptions};
 pub const NEVER: u32 = u32::MAX;
 
 /// The connection that owns a session.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Owner {
     /// Node of the connection.
     #[prost(uint64, tag = "1")]
@@ -23,6 +23,13 @@ pub struct Owner {
     /// Key of the connection within the worker.
     #[prost(uint64, tag = "4")]
     pub connection: u64,
+}
+
+impl Owner {
+    /// Whether both connections belong to one boot of one node.
+    pub fn has_boot_of(self, other: Self) -> bool {
+        (self.node, self.boot) == (other.node, other.boot)
+    }
 }
 
 /// A Will Message. MQTT 5.0, 3.1.3.2.
@@ -261,6 +268,9 @@ pub struct Core {
     /// Epoch of the owner. It rises with each committed CONNECT of the client id.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
+    /// Epoch of the owner before; 0: there was none.
+    #[prost(uint64, tag = "16")]
+    pub previous_epoch: u64,
     /// Unique number of the session. It distinguishes a new session from a resumed one.
     #[prost(uint64, tag = "3")]
     pub incarnation: u64,
@@ -351,13 +361,16 @@ pub struct WantedEvents {
 }
 
 /// A session.
-#[derive(Clone, PartialEq, Debug, Default)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct SessionRecord {
     /// Identity, owner, will and incoming QoS 2.
+    #[prost(message, required, tag = "1")]
     pub core: Core,
     /// Subscriptions in byte order of their filters, so that every replica ends them in the same order.
+    #[prost(message, repeated, tag = "2")]
     pub subscriptions: Vec<Subscription>,
     /// Cursor and window.
+    #[prost(message, required, tag = "3")]
     pub window: Window,
 }
 

@@ -65,10 +65,8 @@ impl World {
     }
 
     fn attach(&mut self, stamp: u64, attach: Attach) -> Attached {
-        match self.apply(stamp, attach) {
-            Outcome::Attached(attached) => *attached,
-            other => panic!("a CONNECT came to {other:?}"),
-        }
+        assert_eq!(self.apply(stamp, attach.clone()), Outcome::Attached);
+        *self.machine.attached(&attach.client_id).unwrap()
     }
 
     fn record(&self) -> &SessionRecord {
@@ -266,7 +264,7 @@ fn mqtt_3_2_2_3_session_present_says_whether_there_was_a_session() {
         assert_eq!(attached.session_present, present, "{case:?}");
         let first = 3 << 48 | 1;
         assert_eq!(attached.record.core.incarnation == first, present, "{case:?}");
-        assert_eq!(attached.previous.is_some(), case.end == End::TakenOver, "{case:?}");
+        assert_eq!(!world.machine.owners().of(ID).is_empty(), case.end == End::TakenOver, "{case:?}");
     }
 }
 
@@ -659,7 +657,9 @@ fn a_session_belongs_to_its_user() {
         let mut world = World::new();
         let first = world.attach(0, connect(owner));
         match world.apply(1, connect(user)) {
-            Outcome::Attached(attached) => assert!(may && attached.session_present, "{owner} {user}"),
+            Outcome::Attached => {
+                assert!(may && world.machine.attached(ID).unwrap().session_present, "{owner} {user}")
+            }
             outcome => assert!(!may && outcome == Outcome::OwnedByAnother, "{owner} {user}"),
         }
         assert!(may || *world.record() == first.record, "nothing has changed");

@@ -141,7 +141,7 @@ proptest! {
             prop_assert_eq!(&run(&mut cut_off, stamp, step), &outcome);
             prop_assert_eq!(format!("{:?}", cut_off.machine), format!("{:?}", whole.machine));
             // Only a CONNECT adds a will, so none is published twice.
-            let connect = matches!(outcome, Some(Outcome::Attached(_)));
+            let connect = matches!(outcome, Some(Outcome::Attached));
             prop_assert!(wills(&whole) <= before + usize::from(connect));
             for record in whole.machine.sessions_after(None) {
                 let epoch = epochs.entry(record.core.client_id.clone()).or_insert(0);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::message::Fence;
+use crate::state::producer::ProducerEpoch;
 use crate::state::session::outbox::ForgetTokens;
 
 const OTHER: u64 = 2;
@@ -14,13 +14,15 @@ fn on(node: u64, boot: u64, connection: u64) -> Attach {
     Attach { owner: Owner { node, ..owner(boot, connection) }, ..attach(60) }
 }
 
-fn boot(node: u64, boot: u64) -> Fence {
-    Fence { node, boot }
+fn boot(node: u64, boot: u64) -> ProducerEpoch {
+    ProducerEpoch::last(node, boot)
 }
 
 impl World {
-    fn unsettled(&self) -> Vec<Fence> {
-        self.machine.boots_to_fence(ID, None)
+    fn unsettled(&self) -> Vec<ProducerEpoch> {
+        let owners = self.machine.owners();
+        let previous = owners.of(ID).iter().map(|previous| boot(previous.owner.node, previous.owner.boot));
+        owners.unfenced_boots().chain(previous).collect()
     }
 
     /// Uses a token for a partition, as the owner does.
@@ -49,7 +51,6 @@ fn an_owner_that_lost_its_session_is_unsettled_until_it_confirms_its_end() {
     // The second owner confirms its end to the third one. The first has not done so.
     world.attach(2, on(3, 1, 1));
     assert_eq!(world.unsettled(), [boot(NODE, 1), boot(OTHER, 5)]);
-    assert_eq!(world.machine.boots_to_fence(ID, Some(second)), [boot(NODE, 1)]);
     assert_eq!(world.apply(3, detach(second)), Outcome::Stale);
     assert_eq!(world.unsettled(), [boot(NODE, 1)]);
     world.apply(4, OwnerReleased { client_id: ID.into(), epoch: first });
@@ -93,14 +94,16 @@ fn a_closed_boot_stays_to_be_shut_out_since_partitions_may_close_it_later() {
     world.attach(0, on(NODE, 2, 1));
     world.attach(1, on(OTHER, 1, 1));
     world.close_boot(2, NODE, 1);
-    assert_eq!(world.unsettled(), [boot(NODE, 1), boot(NODE, 2)]);
+    assert_eq!(world.unsettled(), [boot(NODE, 2)]);
     world.close_boot(3, NODE, 2);
     assert_eq!(world.unsettled(), [boot(NODE, 2)]);
     // Also of sessions that had no other owner since.
     world.close_boot(4, OTHER, 1);
     assert_eq!(world.unsettled(), [boot(NODE, 2), boot(OTHER, 1)]);
     assert!(world.machine.previous_owners.is_empty());
-    assert_eq!(world.machine.closed().collect::<Vec<_>>(), [boot(NODE, 2), boot(OTHER, 1)]);
+    world.apply(5, Kind::ProducerFenced(boot(NODE, 2)));
+    world.apply(5, Kind::RegisterProducer(ProducerEpoch { node: NODE, boot: 3, number: 1 }));
+    assert_eq!(world.unsettled(), [boot(OTHER, 1)]);
 }
 
 #[test]
@@ -114,8 +117,8 @@ fn tokens_of_a_session_that_ends_are_owed_to_each_partition_once() {
     assert_eq!(world.forgets(), []);
     world.apply(61_002, Expire {});
     assert!(world.machine.get(ID).is_none());
-    let (incarnation, epoch) = (core.incarnation, core.epoch);
-    let owed = [3, 7].map(|partition| ForgetTokens { incarnation, epoch, partition });
+    let incarnation = core.incarnation;
+    let owed = [3, 7].map(|partition| ForgetTokens { incarnation, partition });
     assert_eq!(world.forgets(), owed);
 }
 
@@ -148,7 +151,7 @@ fn tokens_wait_for_the_owners_that_may_still_propose_them_and_for_no_others() {
             world.apply(5, detach(first.epoch));
         }
         let incarnation = first.incarnation;
-        assert_eq!(world.forgets(), [ForgetTokens { incarnation, epoch: last, partition: 0 }]);
+        assert_eq!(world.forgets(), [ForgetTokens { incarnation, partition: 0 }]);
     }
 }
 
@@ -201,24 +204,23 @@ struct Connection {
     told: bool,
 }
 
-/// A partition: stored messages, remembered tokens, and fenced owners.
+/// A partition: stored messages, remembered tokens, and closed boots.
 #[derive(Default)]
 struct Partition {
     stored: Vec<(u64, u64)>,
     remembered: BTreeSet<(u64, u64)>,
     closed: BTreeMap<u64, u64>,
-    fences: Vec<(Fence, u64)>,
 }
 
 impl Partition {
-    fn closed(&self, fence: Fence) -> bool {
-        self.closed.get(&fence.node).is_some_and(|boot| fence.boot <= *boot)
+    fn close_boots(&mut self, sessions: &Sessions) {
+        self.closed.extend(sessions.owners().unfenced_boots().map(|closed| (closed.node, closed.boot)));
     }
 
     fn offer(&mut self, from: &Connection, incarnation: u64, token: u64) {
-        let boot = Fence { node: from.owner.node, boot: from.owner.boot };
-        let fenced = self.fences.iter().any(|(fence, epoch)| !self.closed(*fence) && from.epoch < *epoch);
-        if !self.closed(boot) && !fenced && self.remembered.insert((incarnation, token)) {
+        if self.closed.get(&from.owner.node) < Some(&from.owner.boot)
+            && self.remembered.insert((incarnation, token))
+        {
             self.stored.push((incarnation, token));
         }
     }
@@ -248,9 +250,7 @@ impl Storm {
             }
             Step::Crash(node) => self.crash(node),
             Step::ClosePartition(partition) => {
-                let closed = self.world.machine.closed();
-                let closed = closed.map(|fence| (fence.node, fence.boot)).collect();
-                self.partitions[partition as usize].closed = closed;
+                self.partitions[partition as usize].close_boots(&self.world.machine);
             }
             Step::Expire => {
                 self.stamp += 60_001;
@@ -331,9 +331,7 @@ impl Storm {
         let Some((number, task)) = debts.get(at % debts.len().max(1)) else { return };
         let partition = &mut self.partitions[task.partition as usize];
         partition.remembered.retain(|(incarnation, _)| *incarnation != task.incarnation);
-        let fences: Vec<Fence> =
-            self.world.machine.closed().filter(|fence| !partition.closed(*fence)).collect();
-        partition.fences.extend(fences.into_iter().map(|fence| (fence, task.epoch + 1)));
+        partition.close_boots(&self.world.machine);
         self.world.apply(self.stamp, OutboxDone { number: *number });
     }
 }

@@ -61,7 +61,7 @@ fn groups_never_give_the_same_incarnation() {
     let incarnation = |group| {
         let mut machine = Sessions::new(group);
         match machine.apply(0, &attach(0).into(), &mut Changes::default()) {
-            Outcome::Attached(attached) => attached.record.core.incarnation,
+            Outcome::Attached => machine.get(ID).unwrap().core.incarnation,
             other => panic!("{other:?}"),
         }
     };

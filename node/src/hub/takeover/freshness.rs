@@ -1,0 +1,173 @@
+//! Freshness queries: a node asks the leaders of the session groups each second which sessions it has lost.
+//!
+//! Its lease does not tell that: it is renewed in the meta group, whose leader may be reachable while another one is
+//! not. A group that has answered no query younger than nine tenths of a lease is stale. Its clients are disconnected,
+//! and new ones wait.
+//!
+//! The same query registers a new producer epoch after a fence. Invariant: a node proposes records under an epoch only
+//! after every group has registered it and has then reported the lost sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_log::GroupId;
+
+use super::context::{Action, Context, REPEAT_INTERVAL, Route};
+use crate::hub::group_time::millis;
+use crate::hub::takeover_message::{FreshnessQuery, GroupReport, MessageKind, SessionLost};
+use crate::state::producer::ProducerEpoch;
+use crate::state::session::op::Kind;
+
+/// Longest interval between two queries.
+const QUERY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Freshness of the session groups, and the producer epoch of this node.
+#[derive(Debug)]
+pub(super) struct Freshness {
+    producer: ProducerEpoch,
+    /// Groups that have not reported the producer epoch as registered.
+    unregistered: BTreeSet<GroupId>,
+    /// Time at which the producer epoch began.
+    producer_since: Duration,
+    /// Age at which a group is stale.
+    age_max: Duration,
+    /// Time of the last query that each group has answered.
+    fresh_at: BTreeMap<GroupId, Duration>,
+    stale: BTreeSet<GroupId>,
+    next_query: Duration,
+    next_check: Duration,
+}
+
+impl Freshness {
+    pub(super) fn new(producer: ProducerEpoch, lease: Duration) -> Self {
+        Self {
+            producer,
+            unregistered: BTreeSet::new(),
+            producer_since: Duration::ZERO,
+            age_max: lease * 9 / 10,
+            fresh_at: BTreeMap::new(),
+            stale: BTreeSet::new(),
+            next_query: Duration::ZERO,
+            next_check: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn producer(&self) -> ProducerEpoch {
+        self.producer
+    }
+
+    /// Number of the producer epoch, if records may be proposed under it.
+    pub(super) fn usable_number(&self) -> Option<u32> {
+        self.unregistered.is_empty().then_some(self.producer.number)
+    }
+
+    pub(super) fn is_stale(&self, group: GroupId) -> bool {
+        self.stale.contains(&group)
+    }
+
+    /// Sends the queries that are due, and looks for groups that have become stale.
+    pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
+        if cx.now >= self.next_query {
+            self.query_all(cx);
+        }
+        if !self.unregistered.is_empty() && cx.now > self.producer_since + self.age_max {
+            cx.actions.push(Action::StopServing);
+        }
+        if cx.now < self.next_check {
+            return;
+        }
+        self.next_check = cx.now + self.age_max;
+        for group in cx.route.all_session_groups() {
+            // A new boot has no clients that could have lost their session.
+            let fresh_at = self.fresh_at.entry(group).or_insert(cx.now);
+            if cx.view.led(group).is_some() {
+                // A majority follows the leader, or it would have stepped down.
+                *fresh_at = cx.now;
+            }
+            if cx.now < *fresh_at + self.age_max {
+                self.next_check = self.next_check.min(*fresh_at + self.age_max);
+            } else if self.stale.insert(group) {
+                cx.actions.push(Action::GroupStale(group));
+            }
+        }
+    }
+
+    fn query_all(&mut self, cx: &mut Context<'_>) {
+        let usual = QUERY_INTERVAL.min(self.age_max / 4);
+        self.next_query = cx.now + if self.unregistered.is_empty() { usual } else { REPEAT_INTERVAL };
+        for node in cx.view.connected().into_iter().chain([cx.own.node]) {
+            let query = FreshnessQuery { producer: self.producer, asked_at: millis(cx.now) };
+            cx.send(Route::direct(node), MessageKind::FreshnessQuery(query));
+        }
+    }
+
+    /// Asks the new leader of a group soon, if the last query was not answered.
+    pub(super) fn leader_changed(&mut self, group: GroupId, cx: &Context<'_>) {
+        if self.fresh_at.get(&group).is_some_and(|at| cx.now > *at + QUERY_INTERVAL) {
+            self.next_query = self.next_query.min(cx.now + REPEAT_INTERVAL);
+        }
+    }
+
+    /// Begins the next producer epoch if the current one is fenced.
+    pub(super) fn fenced(&mut self, producer: ProducerEpoch, cx: &mut Context<'_>) {
+        if producer == self.producer {
+            self.producer.number += 1;
+            cx.own = self.producer;
+            self.producer_since = cx.now;
+            self.unregistered = cx.route.all_session_groups().collect();
+            self.query_all(cx);
+        }
+    }
+
+    /// Handles the report of a group. The caller has handled the lost sessions in it.
+    pub(super) fn reported(&mut self, report: &GroupReport, cx: &mut Context<'_>) {
+        let group = GroupId::new(report.group);
+        let is_own = report.registered.boot == self.producer.boot;
+        let Some(fresh_at) = self.fresh_at.get_mut(&group).filter(|_| is_own) else { return };
+        if let Some(asked_at) = report.asked_at {
+            *fresh_at = Duration::from_millis(asked_at).min(cx.now).max(*fresh_at);
+        }
+        if cx.now < *fresh_at + self.age_max && self.stale.remove(&group) {
+            self.next_check = cx.now;
+        }
+        if report.is_fenced {
+            self.fenced(report.registered, cx);
+        } else if report.registered == self.producer {
+            self.unregistered.remove(&group);
+        }
+    }
+}
+
+/// Answers a query for each session group that this node leads.
+pub(super) fn answer(query: FreshnessQuery, cx: &mut Context<'_>) {
+    let FreshnessQuery { producer, asked_at } = query;
+    for group in cx.route.all_session_groups() {
+        let Some((_, sessions)) = cx.view.led(group) else { continue };
+        if sessions.owners().registered(producer.node, producer.boot) < producer {
+            cx.propose(group, Kind::RegisterProducer(producer));
+        }
+        report(group, producer, Some(asked_at), cx);
+    }
+}
+
+/// Sends the state of the boot of `producer` in a group to its node.
+pub(super) fn report(group: GroupId, producer: ProducerEpoch, asked_at: Option<u64>, cx: &mut Context<'_>) {
+    let Some((_, sessions)) = cx.view.led(group) else { return };
+    let owners = sessions.owners();
+    if owners.is_closed(producer.node, producer.boot) {
+        // The group no longer knows which sessions the boot has lost.
+        return;
+    }
+    let registered = owners.registered(producer.node, producer.boot);
+    let lost = owners.on_node(producer.node);
+    let lost =
+        lost.map(|(client_id, previous)| SessionLost { client_id: client_id.to_owned(), previous }).collect();
+    let report = GroupReport {
+        group: group.get(),
+        asked_at,
+        registered,
+        is_fenced: owners.is_fenced(registered),
+        lost,
+    };
+    cx.send(Route::direct(producer.node), MessageKind::GroupReport(report));
+}
