@@ -108,6 +108,11 @@ pub enum Event {
     /// Boot epoch under which the node serves from now on; 0: it does not serve. Connections of other boots are closed,
     /// and their requests are not answered any more.
     Boot(u64),
+    /// The hub asks for the next offsets of the partitions that durable sessions read, for the delivery watermark.
+    ReportDelivery {
+        /// Boot epoch, for the answer.
+        boot: u64,
+    },
     /// The leader of a session group has not answered for too long: connections of its sessions are closed.
     GroupStale(GroupId),
     /// Retained messages.

@@ -19,8 +19,8 @@ pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
 pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
 pub use mailbox::{Mailbox, Wake};
 pub use request::{
-    DrainId, FilterChange, FlushResult, PublishBatch, Refused, Released, ReplyTo, Request, RetainedPosition,
-    RetainedScan, ShareFlush,
+    DeliveryProgress, DrainId, FilterChange, FlushResult, PublishBatch, Refused, Released, ReplyTo, Request,
+    RetainedPosition, RetainedScan, ShareFlush,
 };
 pub use secret_check::{Secret, SecretCheck, SecretResult, TokenCheck};
 pub use service_call::{ServiceCall, ServiceQuestion};

@@ -10,7 +10,7 @@ use crate::admin::Query;
 use crate::message::PackedRecords;
 use crate::routing::{Cover, Partition};
 use crate::state::session::op::{Attach, Kind, ShareWindow};
-use crate::state::session::record::{Owner, Window};
+use crate::state::session::record::{Owner, Positions, Window};
 
 /// Connection that waits for an answer, and the number of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +89,8 @@ pub enum Request {
     MembersReported(MembersRequest),
     /// Cursor and assignments of a shared subscription, to be committed.
     ShareWindow(Box<ShareFlush>),
+    /// Progress of a worker, for the delivery watermark.
+    Delivery(DeliveryProgress),
     /// A query of the admin API.
     Query(Query),
     /// The files of users and rules have changed.
@@ -133,9 +135,24 @@ impl Request {
             | Self::Retained(_)
             | Self::Released(_)
             | Self::InputDrained { .. }
+            | Self::Delivery(_)
             | Self::ShareWindow(_) => true,
         }
     }
+}
+
+/// Progress of the delivery to the durable sessions of a worker.
+#[derive(Debug)]
+pub enum DeliveryProgress {
+    /// The worker has other offsets than it has reported.
+    Advanced,
+    /// Answer to the hub. It follows the windows of all sessions with unfinished messages below the offsets.
+    Report {
+        /// Boot epoch of the request.
+        boot: u64,
+        /// Next offsets of the partitions that durable sessions read.
+        next: Positions,
+    },
 }
 
 /// A Topic Filter that a worker has begun or ceased to use.

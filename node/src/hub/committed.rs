@@ -266,7 +266,8 @@ impl Hub {
                 self.lease.cluster.granted(node, boot, now);
                 self.update_peers();
                 if node == own && self.lease.granted(&nonce) {
-                    self.serving = Some(Serving::new(boot, self.lease.length(), &self.groups));
+                    self.serving =
+                        Some(Serving::new(boot, self.lease.length(), &self.groups, &self.nodes.watermarks));
                 }
             }
             MetaOutcome::OtherDirectory { node, nonce, uuid } => {
@@ -342,6 +343,7 @@ impl Hub {
             return;
         };
         for (node, boot) in self.lease.cluster.to_close(group, self.groups.meta()) {
+            self.nodes.watermarks.copy_before_close(group, node, &mut serving.proposals);
             serving.proposals.push(group, Body::CloseBoot { node, boot }, OnCommit::Nothing);
         }
     }

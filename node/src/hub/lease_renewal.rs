@@ -46,6 +46,7 @@ pub(super) fn advance_lease(hub: &mut Hub) {
     let view = LeaseView {
         may_request: hub.lease.is_requesting()
             && hub.groups.meta().member_state(hub.node()) == MemberState::Full
+            && hub.nodes.watermarks.is_loaded()
             && hub.groups.has_all_data(),
         earlier_closed: !hub.lease.serving()
             && hub.serving.as_ref().is_some_and(|serving| serving.earlier_boots_closed(&hub.groups)),

@@ -16,6 +16,7 @@ use super::groups::Groups;
 use super::on_commit::OnCommit;
 use super::peers::Peers;
 use super::proposals::ProposalQueue;
+use super::watermarks::KnownWatermarks;
 use crate::admin::{NodeAction, NodeRefusal};
 use crate::metrics::forget_peer;
 use crate::routing::{META, Routing};
@@ -50,6 +51,7 @@ pub(super) struct LocalNode {
 #[derive(Debug)]
 pub(super) struct ClusterNodes {
     pub(super) local: LocalNode,
+    pub(super) watermarks: KnownWatermarks,
     /// Members that the data directory names. They count until the meta group knows them.
     initial_members: Vec<Member>,
     /// Nodes to which the link keeps connections.
@@ -65,6 +67,7 @@ impl ClusterNodes {
     pub(super) fn new(local: LocalNode, initial_members: Vec<Member>) -> Self {
         Self {
             local,
+            watermarks: KnownWatermarks::default(),
             initial_members,
             peers: Vec::new(),
             joins: BTreeMap::new(),

@@ -23,6 +23,7 @@ mod node_questions;
 mod cluster_view;
 mod subscription_changes;
 mod serving;
+mod watermarks;
 mod lease;
 mod cluster_leases;
 mod members;
@@ -229,6 +230,7 @@ impl Hub {
             self.groups.latencies.commit.record(self.clock.monotonic() - start);
         }
         self.finish_reads();
+        watermarks::advance(self);
         integrations::advance(self);
         self.confirm_access_changes();
         takeover_driver::flush(self);
@@ -272,6 +274,7 @@ impl Hub {
     /// Sends the proposals of this turn to the leaders. Returns whether there were new ones.
     fn propose(&mut self) -> Result<bool, Refusal> {
         takeover_driver::flush(self);
+        watermarks::copy_before_takeovers(self);
         let Some(serving) = &mut self.serving else { return Ok(false) };
         serving.proposals.send(self.clock.now(), serving.takeovers.gate(), &mut self.groups, &mut self.peers)
     }

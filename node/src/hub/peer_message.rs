@@ -24,7 +24,10 @@ const BULK: u8 = 2;
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct PeerMessage {
     /// Kind of the message. `None` is a kind of a later version, which is ignored.
-    #[prost(oneof = "PeerMessageKind", tags = "1, 2, 3, 8, 10, 11, 12, 13, 14, 15, 30, 31, 40, 41, 42, 43")]
+    #[prost(
+        oneof = "PeerMessageKind",
+        tags = "1, 2, 3, 8, 10, 11, 12, 13, 14, 15, 30, 31, 40, 41, 42, 43, 70"
+    )]
     pub(super) kind: Option<PeerMessageKind>,
 }
 
@@ -34,6 +37,9 @@ pub(super) enum PeerMessageKind {
     /// Status of the sender, once a second.
     #[prost(message, tag = "1")]
     NodeStatus(NodeStatus),
+    /// The delivery watermark of the sender, when it has advanced.
+    #[prost(message, tag = "70")]
+    Watermark(crate::state::session::op::Watermark),
     /// The groups that the sender leads have changed.
     #[prost(message, tag = "40")]
     Announcement(Announcement),

@@ -106,6 +106,22 @@ impl ProposalQueue {
         tags.push(on_applied);
     }
 
+    /// Proposes an operation in an entry of its own, before the other operations of this turn.
+    pub(super) fn push_op_first(&mut self, group: GroupId, op: Kind) {
+        let ops = Ops { ops: vec![op.into()], received: self.completed_entries(group) };
+        self.push(group, Body::Command(ops.encode_to_vec().into()), OnCommit::Ops(vec![OnApplied::Nothing]));
+    }
+
+    /// The operations of this turn.
+    pub(super) fn queued_ops(&self) -> impl Iterator<Item = &Kind> {
+        self.ops.values().flat_map(|(ops, _)| ops).filter_map(|op| op.kind.as_ref())
+    }
+
+    /// Number of proposals of `group` that are committed.
+    pub(super) fn completed_entries(&self, group: GroupId) -> u64 {
+        self.pending.completed(group).get()
+    }
+
     /// Adds a will or an event from the outbox of a session group to the next entry of its partition.
     pub(super) fn push_from_outbox(
         &mut self,

@@ -27,6 +27,7 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<super::takeover_driver::FindOwner>(),
     // Feeds.
     // Positions.
+    kind::<super::watermarks::ReadWatermark>(),
     // Reads.
     // Floors and lists.
     // Access control.

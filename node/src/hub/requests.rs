@@ -51,6 +51,7 @@ impl Hub {
                     self.send_share_message(node, ShareMessageKind::MembersReported(report));
                 }
             }
+            Request::Delivery(progress) => super::watermarks::worker_progressed(self, progress),
             Request::ShareWindow(flush) => {
                 if let Some(serving) = &mut self.serving {
                     serving.propose_share_window(*flush, &self.groups);
@@ -280,6 +281,7 @@ impl Hub {
     fn receive_peer_message(&mut self, from: NodeId, message: PeerMessageKind) {
         match message {
             PeerMessageKind::NodeStatus(status) => self.receive_status(from, status),
+            PeerMessageKind::Watermark(watermark) => super::watermarks::receive(self, watermark),
             PeerMessageKind::Announcement(led) => leadership::receive_announcement(self, from, &led),
             PeerMessageKind::LeaderQueries(queries) => query_kinds::receive_queries(self, from, queries),
             PeerMessageKind::LeaderAnswers(answers) => query_kinds::receive_answers(self, answers),

@@ -12,6 +12,7 @@ use super::outbox::OutboxProgress;
 use super::proposals::ProposalQueue;
 use super::reads::Reads;
 use super::takeover::Takeovers;
+use super::watermarks::{KnownWatermarks, WatermarkCommits};
 use crate::channel::ShareFlush;
 use crate::routing::META;
 use crate::state::session::op::Kind;
@@ -23,6 +24,7 @@ pub(super) struct Serving {
     pub(super) boot: u64,
     pub(super) credentials: CredentialView,
     pub(super) proposals: ProposalQueue,
+    pub(super) watermarks: WatermarkCommits,
     pub(super) reads: Reads,
     pub(super) outbox: OutboxProgress,
     pub(super) dispatchers: DispatcherTerms,
@@ -31,10 +33,11 @@ pub(super) struct Serving {
 
 impl Serving {
     /// Begins the boot epoch, and proposes to close the earlier ones in every group.
-    pub(super) fn new(boot: u64, lease: Duration, groups: &Groups) -> Self {
+    pub(super) fn new(boot: u64, lease: Duration, groups: &Groups, known: &KnownWatermarks) -> Self {
         let (node, route) = (groups.node, groups.route);
         let mut proposals = ProposalQueue::new(node, boot, route);
         for group in route.all_groups().filter(|group| *group != META) {
+            known.copy_before_close(group, node, &mut proposals);
             let body = Body::CloseBoot { node, boot: BootEpoch::new(boot - 1) };
             proposals.push(group, body, OnCommit::Nothing);
         }
@@ -42,6 +45,7 @@ impl Serving {
             boot,
             credentials: CredentialView::new(lease),
             proposals,
+            watermarks: WatermarkCommits::default(),
             reads: Reads::default(),
             outbox: OutboxProgress::new(route),
             dispatchers: DispatcherTerms::default(),

@@ -14,7 +14,7 @@ use crate::channel::{ConnectionKey, Event};
 use crate::routing::Routing;
 use crate::state::meta::CLIENT_ACTIONS_LEVEL;
 use crate::state::session::op::{ChangeSubscription, Kind, SubscriptionOutcome};
-use crate::state::session::record::Position;
+use crate::state::session::record::Positions;
 
 /// Begins a change. `serving` is `None` while this node does not serve.
 pub(super) fn begin(
@@ -51,10 +51,7 @@ pub(super) fn begin(
 pub(super) fn propose(request: SubscriptionRequest, ends: &[u64], serving: &mut Serving, route: Routing) {
     let SubscriptionRequest { change, reply } = request;
     let (group, cover) = (route.session_group(&change.client_id), route.covers(change.plain_filter()));
-    let ends: Vec<Position> =
-        (0..).zip(ends).map(|(partition, &next)| Position { partition, next }).collect();
-    let covered = route.all_partitions().zip(&ends).filter(|(partition, _)| cover.contains(*partition));
-    let starts = covered.map(|(_, end)| *end).collect();
-    let op = Kind::ChangeSubscription(ChangeSubscription { change, starts, ends });
+    let starts = Positions::from_dense(ends).covered(cover);
+    let op = Kind::ChangeSubscription(ChangeSubscription { change, starts });
     serving.proposals.push_op(group, op, OnApplied::Subscription(reply));
 }

@@ -23,6 +23,7 @@ use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::GroupId;
 
 use crate::message::ExtensionFields;
+use crate::state::session::record::Positions;
 use crate::topic::matches_filter;
 pub use alias::{AliasesIn, AliasesOut, TopicAliases};
 pub use client::SessionClient;
@@ -96,8 +97,8 @@ pub struct Subscription {
     pub options: SubscribeOptions,
     /// Subscription Identifier.
     pub id: Option<u32>,
-    /// Nothing below these offsets, one for each partition, is delivered. `None`: its SUBSCRIBE waits for them.
-    pub starts: Option<Arc<[u64]>>,
+    /// Nothing below these offsets of the covered partitions is delivered. `None`: its SUBSCRIBE waits for them.
+    pub starts: Option<Positions>,
     /// Value of `holdfast-from` for which the log was replayed last.
     pub replayed_from: Option<Box<str>>,
 }

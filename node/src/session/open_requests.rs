@@ -1,7 +1,7 @@
 //! SUBSCRIBEs and UNSUBSCRIBEs of a session that are not answered, as far as they hold up later packets.
 
 use super::Subscription;
-use crate::state::session::record::Position;
+use crate::state::session::record::Positions;
 
 /// Unanswered requests of one session.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub struct RestoringSession {
     /// Subscriptions.
     pub subscriptions: Vec<Subscription>,
     /// Next offset in each partition where the record has one.
-    pub positions: Vec<Position>,
+    pub positions: Positions,
 }
 
 impl OpenRequests {

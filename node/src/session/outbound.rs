@@ -19,7 +19,7 @@ use super::flights::Flights;
 use super::{DeliveryWindow, Lag, WindowCommit};
 use crate::channel::{Assign, RetainedHit, RetainedPosition};
 use crate::history::{HistoryCursor, HistoryPosition};
-use crate::state::session::record::{self, PendingRetained, Position, Stage, Window};
+use crate::state::session::record::{self, PendingRetained, Position, Positions, Stage, Window};
 
 /// Packet Identifiers that one commit reserves at least. A crash makes them unusable for a while.
 const BLOCK: u64 = 4_096;
@@ -113,8 +113,8 @@ pub enum Source {
 pub struct RetainedReplay {
     /// The subscription's filter.
     pub filter: Arc<str>,
-    /// Offsets, one for each partition: only messages below them are sent.
-    pub below: Vec<u64>,
+    /// Offsets of the covered partitions: only messages below them are sent.
+    pub below: Positions,
     /// Messages that wait for room.
     pub hits: VecDeque<RetainedHit>,
     /// Start of the next page; `None`: the last page is here.
@@ -378,22 +378,19 @@ impl Outbound {
     }
 
     /// Cursor and window for the session group. `tail` returns the next offset of a partition; `read` are the
-    /// partitions that the session reads. With `own` the window has positions even if the session is caught up.
+    /// partitions that the session reads. With `own` the window does not follow the watermark.
     pub fn record(&self, read: impl Iterator<Item = u16>, tail: impl Fn(u16) -> u64, own: bool) -> Window {
         let reserved = self.reserved.max(self.counter + self.block());
         let waiting = self.replays_after_suback.iter().map(|(_, replay)| replay);
         let owed = self.retained_replays.front().into_iter().chain(waiting).map(|replay| replay.number);
         let replays_from = owed.min().unwrap_or(self.last_replay + 1);
-        if !own && self.is_caught_up() {
-            return Window { follows_tail: true, reserved, replays_from, ..Window::default() };
-        }
         let next = read.map(|partition| {
             let lag = self.lags.iter().find(|lag| lag.partition == partition);
             let next = lag.map_or_else(|| tail(partition), |lag| lag.next);
             Position { partition: u32::from(partition), next }
         });
         Window {
-            follows_tail: false,
+            follows_tail: !own && self.is_caught_up(),
             next: next.collect(),
             flights: self.flights().map(Flight::record).collect(),
             // Only the first one has begun. The others are stored as they were when their SUBSCRIBE was committed.
@@ -425,7 +422,7 @@ impl Flight {
 
 impl RetainedReplay {
     /// From the start, for a new subscription.
-    pub fn new(filter: Arc<str>, below: Vec<u64>, number: u64) -> Self {
+    pub fn new(filter: Arc<str>, below: Positions, number: u64) -> Self {
         Self {
             filter,
             below,
@@ -438,12 +435,12 @@ impl RetainedReplay {
     }
 
     /// Replays the log after `start`.
-    pub fn of_log(filter: Arc<str>, below: Vec<u64>, number: u64, start: HistoryPosition) -> Self {
+    pub fn of_log(filter: Arc<str>, below: Positions, number: u64, start: HistoryPosition) -> Self {
         Self { log: Some(start.into()), ..Self::new(filter, below, number) }
     }
 
     fn from_record(owed: &PendingRetained) -> Self {
-        let below = owed.below.iter().map(|position| position.next).collect();
+        let below = owed.below.clone();
         let next = Some(RetainedPosition::from_text(&owed.position));
         let (filter, number) = (owed.filter.as_str().into(), owed.number);
         let log = owed.log.parse::<HistoryPosition>().ok().map(LogReplay::from);
@@ -462,10 +459,9 @@ impl RetainedReplay {
             (None, Some(next)) => next.clone(),
             (None, None) => RetainedPosition { partition: u16::MAX, topic: String::new() },
         };
-        let below = (0..).zip(&self.below).map(|(partition, next)| Position { partition, next: *next });
         PendingRetained {
             filter: self.filter.to_string(),
-            below: below.collect(),
+            below: self.below.clone(),
             position: after.to_text(),
             number: self.number,
             log: self.log.as_ref().map_or_else(String::new, |log| log.sent.to_string()),

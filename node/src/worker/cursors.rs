@@ -1,49 +1,39 @@
 //! Commits of the cursors and windows of durable sessions: in batches at an interval, and at the end of the turn where
 //! a QoS 2 packet waits for one.
 //!
-//! A session that is caught up follows its worker's tail vector. Invariant: a tail vector is committed only after every
-//! session that has received messages and not finished them has a window of its own committed, and before any session
-//! returns to following it.
+//! A session that is caught up follows the delivery watermark of its node. Invariants: offsets are reported for the
+//! watermark only behind the windows of all sessions with unfinished messages below them. A session that returns to
+//! following commits the offsets that it has reached, because the watermark may be older.
 
 use super::connections::Connections;
+use super::delivery::Delivery;
 use super::tags;
 use super::tail::Tails;
-use crate::channel::ConnectionKey;
+use crate::channel::{ConnectionKey, DeliveryProgress, Request};
 use crate::routing::Cover;
-use crate::session::Session;
-use crate::state::session::op::{Kind, Tail, WindowOp};
-use crate::state::session::record::Window;
+use crate::state::session::op::{Kind, WindowOp};
+use crate::state::session::record::{Positions, Window};
 
-/// Milliseconds between commits of windows that no packet waits for. A crash repeats at most that much QoS 1.
+/// Milliseconds between commits of windows that no packet waits for.
 const WINDOW_INTERVAL: u64 = 100;
-/// Milliseconds between commits of tail vectors.
-const TAIL_INTERVAL: u64 = 500;
 
 /// Commits of cursors and windows.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Cursors {
-    /// Number of durable sessions here, by session group.
-    durable_sessions: Vec<u32>,
     /// Monotonic time of the last commits of windows, ms.
     windows_committed_at: u64,
-    /// Monotonic time of the last commits of tail vectors, ms.
-    tails_committed_at: u64,
+    /// Next offsets of the partitions that durable sessions read, when the hub asked last.
+    reported: Positions,
+    /// Boot epoch of the hub's request, until it is answered.
+    report_for: Option<u64>,
 }
 
 impl Cursors {
-    pub(super) fn new(session_groups: u16) -> Self {
-        let durable_sessions = vec![0; usize::from(session_groups)];
-        Self { durable_sessions, windows_committed_at: 0, tails_committed_at: 0 }
-    }
-
-    /// A connection has got a session.
-    pub(super) fn session_opened(&mut self, session: &Session) {
-        self.durable_sessions[row(session)] += u32::from(session.durable());
-    }
-
-    /// The connection of a session ends.
-    pub(super) fn session_closed(&mut self, session: &Session) {
-        self.durable_sessions[row(session)] -= u32::from(session.durable());
+    /// The hub asks for the offsets of this moment. They are sent behind the next commits of windows.
+    pub(super) fn report_requested(&mut self, conns: &Connections, delivery: &Delivery, boot: u64) {
+        let read = &delivery.subscriptions.durable_reads;
+        self.reported = read.positions(conns.env.context.route, &delivery.tails).collect();
+        self.report_for = Some(boot);
     }
 
     /// End of turn: commits windows that a packet waits for.
@@ -59,63 +49,35 @@ impl Cursors {
         }
     }
 
-    /// Commits changed windows and tail vectors if their interval has passed.
-    pub(super) fn commit_due(&mut self, conns: &mut Connections, tails: &mut Tails) {
-        let now = conns.env.now.monotonic;
+    /// Commits changed windows if their interval has passed, and tells the hub how far delivery has come.
+    pub(super) fn commit_due(&mut self, conns: &mut Connections, delivery: &Delivery) {
+        let (now, tails) = (conns.env.now.monotonic, &delivery.tails);
         if now < self.windows_committed_at + WINDOW_INTERVAL {
             return;
         }
         self.windows_committed_at = now;
-        let mut caught_up = Vec::new();
         for key in conns.take_changed_windows() {
             let Some(session) = conns.session(key) else { continue };
-            session.outbound.commit.listed = false;
-            if !session.outbound.commit.changed || session.outbound.commit.restoring {
+            let outbound = &mut session.outbound;
+            outbound.commit.listed = false;
+            if !outbound.commit.changed || outbound.commit.restoring {
                 continue;
             }
-            if session.outbound.is_caught_up() {
-                caught_up.push(key);
-            } else {
-                commit_window(conns, tails, key, true);
-            }
-        }
-        let all_tails = now >= self.tails_committed_at + TAIL_INTERVAL && tails.take_changed();
-        if all_tails {
-            self.tails_committed_at = now;
-        }
-        self.commit_tails(conns, tails, &caught_up, all_tails);
-        for key in caught_up {
-            let session = conns.open_session(key);
-            if session.outbound.commit.follows_tail && !session.outbound.needs_reservation() {
-                // It follows the tail as before. Messages that it has received and finished since need no record.
-                session.outbound.commit.changed = false;
+            if outbound.is_caught_up() && outbound.commit.follows_tail && !outbound.needs_reservation() {
+                // It follows the watermark as before. Messages that it has received and finished since need no record.
+                outbound.commit.changed = false;
             } else {
                 commit_window(conns, tails, key, false);
             }
         }
+        let current = delivery.subscriptions.durable_reads.positions(conns.env.context.route, tails);
+        let progress = match self.report_for.take() {
+            Some(boot) => DeliveryProgress::Report { boot, next: self.reported.clone() },
+            None if conns.env.context.boot == 0 || current.eq(self.reported.iter()) => return,
+            None => DeliveryProgress::Advanced,
+        };
+        conns.env.out.requests.push(Request::Delivery(progress));
     }
-
-    /// Commits tail vectors: with `all` for every group with durable sessions, else for those where a session returns
-    /// to following it.
-    fn commit_tails(&self, conns: &mut Connections, tails: &Tails, caught_up: &[ConnectionKey], all: bool) {
-        let mut wanted: Vec<bool> = self.durable_sessions.iter().map(|count| all && *count > 0).collect();
-        for key in caught_up {
-            let session = conns.open_session(*key);
-            if !session.outbound.commit.follows_tail {
-                wanted[row(session)] = true;
-            }
-        }
-        let env = &mut conns.env;
-        let groups = env.context.route.all_session_groups();
-        for (group, _) in groups.zip(wanted).filter(|(_, wanted)| *wanted) {
-            let (node, worker) = (env.context.node, env.context.worker);
-            env.send_unanswered_op(group, Kind::Tail(Tail { node, worker, next: tails.all_next() }));
-        }
-    }
-}
-
-fn row(session: &Session) -> usize {
-    session.group.get() as usize - 1
 }
 
 /// Commits the window of a session; see [`window`].
@@ -127,7 +89,7 @@ fn commit_window(conns: &mut Connections, tails: &Tails, key: ConnectionKey, own
     conns.env.send_session_op(key, tag, group, Kind::Window(WindowOp { client_id, epoch, window }));
 }
 
-/// Cursor and window of a session as they are now. With `own` they hold positions even if the session is caught up.
+/// Cursor and window of a session as they are now. With `own` the session does not follow the watermark.
 fn window(conns: &mut Connections, tails: &Tails, key: ConnectionKey, own: bool) -> Window {
     let route = conns.env.context.route;
     let session = conns.open_session(key);
@@ -159,48 +121,95 @@ pub(super) fn last_window(conns: &mut Connections, tails: &Tails, key: Connectio
 
 #[cfg(test)]
 mod tests {
-    use holdfast_codec::Version;
+    use holdfast_codec::{SubscribeOptions, TopicFilter, Version};
 
     use super::*;
-    use crate::channel::Request;
+    use crate::session::Subscription;
 
-    /// Operations that were sent to session groups since the last call.
-    fn ops(conns: &mut Connections) -> Vec<Kind> {
-        let requests = std::mem::take(&mut conns.env.out.requests).into_iter();
-        let ops = requests.filter_map(|request| match request {
-            Request::SessionOp { op, .. } | Request::UnansweredSessionOp { op, .. } => Some(*op),
-            _ => None,
-        });
-        ops.collect()
+    /// A worker whose tails are at offset 7.
+    struct Parts {
+        conns: Connections,
+        delivery: Delivery,
+        cursors: Cursors,
     }
 
-    #[test]
-    fn a_tail_vector_is_committed_before_a_session_returns_to_following_it() {
-        let (mut conns, mut tails, mut cursors) =
-            (Connections::sample(), Tails::new(4, u64::MAX), Cursors::new(1));
-        let lagging = conns.add_client("lagging", Version::V5, 60);
-        let caught_up = conns.add_client("caught up", Version::V5, 60);
-        cursors.session_opened(conns.open_session(lagging));
-        cursors.session_opened(conns.open_session(caught_up));
-        conns.window_changed(caught_up.slot);
-        conns.start_lag(lagging.slot, 0, 0);
-        cursors.commit_due(&mut conns, &mut tails);
-        let ops = ops(&mut conns);
-        let [Kind::Window(first), Kind::Tail(_), Kind::Window(last)] = &ops[..] else { panic!("{ops:?}") };
-        assert_eq!((&*first.client_id, first.window.follows_tail), ("lagging", false));
-        assert_eq!((&*last.client_id, last.window.follows_tail), ("caught up", true));
-    }
-
-    #[test]
-    fn a_session_that_still_follows_the_tail_is_not_committed_again() {
-        let (mut conns, mut tails, mut cursors) =
-            (Connections::sample(), Tails::new(4, u64::MAX), Cursors::new(1));
-        let key = conns.add_client("diver", Version::V5, 60);
-        for expected in [2, 0] {
-            conns.window_changed(key.slot);
-            conns.env.now.monotonic += WINDOW_INTERVAL;
-            cursors.commit_due(&mut conns, &mut tails);
-            assert_eq!(ops(&mut conns).len(), expected);
+    impl Parts {
+        fn new() -> Self {
+            let conns = Connections::sample();
+            let mut parts = Self { delivery: Delivery::new(&conns.env), conns, cursors: Cursors::default() };
+            parts.move_tails(7);
+            parts
         }
+
+        fn move_tails(&mut self, next: u64) {
+            self.delivery.tails.start(&[next; 4]);
+        }
+
+        fn subscribe(&mut self, filter: &str, expiry: u32) -> ConnectionKey {
+            let key = self.conns.add_client(filter, Version::V5, expiry);
+            let filter = TopicFilter::parse(filter, &self.conns.env.settings.limits).unwrap();
+            let subscription = Subscription::new(&filter, SubscribeOptions::default(), None);
+            self.delivery.subscriptions.announce(&self.conns.env, &subscription);
+            self.delivery.subscriptions.add(&mut self.conns, key, subscription);
+            self.conns.window_changed(key.slot);
+            key
+        }
+
+        fn request_report(&mut self) {
+            self.cursors.report_requested(&self.conns, &self.delivery, 1);
+        }
+
+        /// The requests of the next interval, as text.
+        fn requests(&mut self) -> Vec<String> {
+            self.conns.env.now.monotonic += WINDOW_INTERVAL;
+            self.cursors.commit_due(&mut self.conns, &self.delivery);
+            let text = |kind, next: &Positions| {
+                format!("{kind} {:?}", Vec::from_iter(next.iter().map(|one| one.next)))
+            };
+            let requests = self.conns.env.out.requests.drain(..).map(|request| match request {
+                Request::Delivery(DeliveryProgress::Advanced) => "advanced".to_owned(),
+                Request::Delivery(DeliveryProgress::Report { next, .. }) => text("report", &next),
+                Request::SessionOp { op, .. } => {
+                    let Kind::Window(WindowOp { window, .. }) = *op else { panic!("{op:?}") };
+                    text(if window.follows_tail { "follows" } else { "own" }, &window.next)
+                }
+                other => panic!("{other:?}"),
+            });
+            requests.collect()
+        }
+    }
+
+    #[test]
+    fn offsets_are_reported_as_of_the_request_and_behind_the_windows_of_lagging_sessions() {
+        let mut parts = Parts::new();
+        let key = parts.subscribe("#", 60);
+        parts.conns.start_lag(key.slot, 1, 3);
+        parts.request_report();
+        parts.move_tails(8);
+        assert_eq!(parts.requests(), ["own [8, 3, 8, 8]", "report [7, 7, 7, 7]"]);
+        assert_eq!(parts.requests(), ["advanced"]);
+    }
+
+    #[test]
+    fn a_session_that_returns_to_following_commits_its_offsets_once() {
+        let mut parts = Parts::new();
+        let key = parts.subscribe("a", 60);
+        parts.request_report();
+        assert_eq!(parts.requests(), ["follows [7]", "report [7]"]);
+        parts.conns.window_changed(key.slot);
+        assert!(parts.requests().is_empty());
+    }
+
+    #[test]
+    fn a_worker_without_durable_subscriptions_reports_no_progress() {
+        let mut parts = Parts::new();
+        parts.subscribe("#", 0);
+        for filter in ["a", "+"] {
+            let key = parts.subscribe(filter, 60);
+            parts.requests();
+            parts.delivery.forget_subscriptions(&mut parts.conns, key);
+        }
+        parts.move_tails(9);
+        assert!(parts.requests().is_empty());
     }
 }

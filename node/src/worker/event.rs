@@ -44,6 +44,7 @@ impl Worker {
                 self.barrier_answered(connection, tag, Some(&starts));
             }
             Event::BarrierFailed { connection, tag } => self.barrier_answered(connection, tag, None),
+            Event::ReportDelivery { boot } => self.cursors.report_requested(conns, delivery, boot),
             Event::Boot(boot) => self.boot_changed(boot),
             Event::GroupStale(group) => self.group_stale(group),
             Event::Retained(page) => delivery::retained_page(conns, delivery, *page),
@@ -179,7 +180,6 @@ impl Worker {
             return self.detach_unused(key, attached);
         };
         let session = connect::session(&self.conns.env, &mut pending, attached);
-        self.cursors.session_opened(&session);
         let durable = session.durable();
         let conn = self.conns.get(key).expect("it was there before");
         conn.phase = Phase::Open(Box::new(session));
@@ -301,7 +301,8 @@ impl Worker {
     /// The hub has answered with the next offset of each partition; `None`: some partition has no leader.
     fn barrier_answered(&mut self, key: ConnectionKey, tag: u64, starts: Option<&Arc<[u64]>>) {
         let (conns, delivery) = (&mut self.conns, &mut self.delivery);
-        match (tag == tags::RESTORE, starts) {
+        let starts = starts.map(|starts| delivery.start_positions(starts));
+        match (tag == tags::RESTORE, starts.as_ref()) {
             (true, Some(starts)) => delivery::finish_restore(conns, delivery, key, starts),
             (true, None) => self.close(key, Close::ByBroker(ReasonCode::ServerBusy)),
             (false, starts) => {
@@ -398,7 +399,7 @@ impl Worker {
         }
         self.conns.resume_limited();
         self.conns.resume_totals();
-        self.cursors.commit_due(&mut self.conns, &mut self.delivery.tails);
+        self.cursors.commit_due(&mut self.conns, &self.delivery);
         self.delivery.remove_watchers(&self.conns.env, false);
         let env = &mut self.conns.env;
         env.out.topic_counts = env.topic_counts.take_complete(env.now.wall).or(env.out.topic_counts.take());

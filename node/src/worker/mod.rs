@@ -38,6 +38,7 @@ mod event_queue;
 mod local_demand;
 mod topic_counts;
 mod settle_times;
+mod read_partitions;
 mod tail;
 mod encoded;
 mod origin;
@@ -108,7 +109,7 @@ impl Worker {
             delivery: Delivery::new(&env),
             catch_up: CatchUp::default(),
             dispatcher: Dispatcher::new(route.session_groups()),
-            cursors: Cursors::new(route.session_groups()),
+            cursors: Cursors::default(),
             requests: Requests::default(),
             publisher: Publisher::new(route.partitions()),
             qos0: Qos0Router::new(&env),
@@ -286,7 +287,6 @@ impl Worker {
         let (client_id, epoch) = (session.client_id.to_string(), session.epoch);
         let (unsettled, unanswered) = (session.inbound.unsettled(), session.requests.unanswered > 0);
         self.publisher.drop_deferred(session);
-        self.cursors.session_closed(session);
         self.conns.env.update_demand();
         let event = client_events::of_detach(&mut self.conns, key, &client_id, close);
         let detach = Detach { client_id, epoch, discard_will, expiry, window, event };

@@ -121,6 +121,7 @@ fn cursor(session: &Session, tails: &Tails, topic: Option<&str>) -> SessionCurso
     for lag in &outbound.lags {
         next[usize::from(lag.partition)] = lag.next;
     }
+    let partitions = u16::try_from(next.len()).expect("few partitions");
     let wanted =
         session.subscriptions.iter().flatten().filter(|one| SessionCursor::includes(&one.filter, topic));
     let subscriptions = wanted.filter_map(|one| {
@@ -128,7 +129,7 @@ fn cursor(session: &Session, tails: &Tails, topic: Option<&str>) -> SessionCurso
         Some(CursorSubscription {
             filter: one.filter.to_string(),
             options: one.options.to_u8(),
-            starts: one.starts.as_ref()?.to_vec(),
+            starts: one.starts.as_ref()?.to_dense(partitions),
             replayed_from: one.replayed_from.as_deref().map(str::to_owned),
             replayed_to: replay.and_then(|replay| Some(replay.log.as_ref()?.sent)),
         })

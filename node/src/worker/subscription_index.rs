@@ -238,7 +238,7 @@ pub(super) fn receiver_in_slot(
     let mut receiver: Option<Receiver> = None;
     for subscription in session.plain_subscriptions() {
         let Some(starts) = &subscription.starts else { continue };
-        let start = starts.get(usize::from(position.partition)).copied().unwrap_or(0);
+        let start = starts.get(position.partition.into()).unwrap_or(0);
         if position.offset < start || !ignore_filters && !matches_filter(subscription.plain(), record.topic) {
             continue;
         }

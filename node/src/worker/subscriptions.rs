@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::connections::Connections;
 use super::environment::Environment;
 use super::filter_counts::FilterCounts;
+use super::read_partitions::ReadPartitions;
 use super::subscription_index::{Receiver, SubscriptionIndex};
 use crate::channel::{ConnectionKey, Request};
 use crate::session::Subscription;
@@ -22,6 +23,8 @@ pub(super) struct LocalSubscriptions {
     filters: FilterCounts,
     /// Slot and index of the subscriptions of integrations. They get QoS 0 messages from the log, not from other workers.
     of_integrations: BTreeSet<(u32, usize)>,
+    /// Partitions that the plain subscriptions of durable sessions cover.
+    pub(super) durable_reads: ReadPartitions,
 }
 
 impl LocalSubscriptions {
@@ -82,7 +85,7 @@ impl LocalSubscriptions {
             if conns.open_session(key).client.integration.is_some() {
                 self.of_integrations.insert((key.slot, at));
             }
-            count_plain(conns, key.slot, 1);
+            self.count_plain(conns, key.slot, &filter, 1);
             self.publish_flags(&conns.env);
         }
     }
@@ -124,7 +127,7 @@ impl LocalSubscriptions {
     ) {
         self.index.remove(subscription.plain(), slot, at);
         self.of_integrations.remove(&(slot, at));
-        count_plain(conns, slot, -1);
+        self.count_plain(conns, slot, subscription.plain(), -1);
         self.withdraw(&conns.env, subscription);
     }
 
@@ -152,11 +155,13 @@ impl LocalSubscriptions {
         shared.set_subscribed(worker, self.wants_qos0());
         shared.set_reads_sys_topics(worker, self.index.reads_sys_topics());
     }
-}
 
-/// Counts a plain subscription that was added or removed, unless its session group keeps and counts it.
-fn count_plain(conns: &mut Connections, slot: u32, change: i64) {
-    if conns.session_at(slot).is_some_and(|session| !session.durable()) {
-        conns.env.context.shared.totals().change_unrecorded_subscriptions(change);
+    /// Counts a plain subscription that was added or removed. The totals lack those that a session group counts.
+    fn count_plain(&mut self, conns: &mut Connections, slot: u32, filter: &str, change: i64) {
+        match conns.session_at(slot).map(|session| session.durable()) {
+            Some(true) => self.durable_reads.count(conns.env.context.route.covers(filter), change),
+            Some(false) => conns.env.context.shared.totals().change_unrecorded_subscriptions(change),
+            None => {}
+        }
     }
 }

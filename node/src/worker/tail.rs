@@ -15,8 +15,6 @@ pub(super) struct Tails {
     bytes: u64,
     /// Bytes of entries that are kept at most. The log's own cache shares them.
     bytes_max: u64,
-    /// Whether an entry came since tail vectors were committed.
-    changed: bool,
     /// Partition whose oldest entry was evicted last.
     evict: usize,
 }
@@ -31,7 +29,7 @@ pub(super) struct Tail {
 
 impl Tails {
     pub(super) fn new(partitions: usize, bytes_max: u64) -> Self {
-        let mut tails = Self { partitions: Vec::new(), bytes: 0, bytes_max, changed: false, evict: 0 };
+        let mut tails = Self { partitions: Vec::new(), bytes: 0, bytes_max, evict: 0 };
         tails.partitions.resize_with(partitions, Tail::default);
         tails
     }
@@ -56,14 +54,8 @@ impl Tails {
         self.partitions.iter().map(|tail| tail.next).collect()
     }
 
-    /// Whether an entry came since the last call that returned true.
-    pub(super) fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.changed)
-    }
-
     /// Adds the next entry of a partition.
     pub(super) fn push(&mut self, partition: Partition, entry: Arc<Entry>) {
-        self.changed = true;
         self.bytes += entry.bytes();
         let tail = &mut self.partitions[partition.index()];
         debug_assert_eq!(tail.next, entry.base.get(), "entries come without gaps");

@@ -15,25 +15,22 @@ pub(super) fn session(
     client: Client,
     topic: Option<&str>,
 ) -> SessionStatus {
-    let (window, partitions) = (&record.window, 0..u32::from(groups.route.partitions()));
-    let offsets = |positions| partitions.clone().map(|at| position(positions, at).unwrap_or(0)).collect();
+    let (window, partitions) = (&record.window, groups.route.partitions());
     let wanted = record.subscriptions.iter().filter(|one| SessionCursor::includes(&one.filter, topic));
     let subscriptions = wanted.take(SessionCursor::SUBSCRIPTIONS_MAX).map(|one| {
         let mut replays = window.retained_replays.iter().filter(|replay| replay.filter == one.filter);
         CursorSubscription {
             filter: one.filter.clone(),
             options: u8::try_from(one.options).unwrap_or_default(),
-            starts: offsets(&one.starts),
+            starts: one.starts.to_dense(partitions),
             replayed_from: Some(one.replayed_from.clone()).filter(|from| !from.is_empty()),
             replayed_to: replays.find_map(|replay| replay.log.parse().ok()),
         }
     });
-    let owner = record.core.owner.filter(|_| window.follows_tail);
-    let tail = owner.and_then(|owner| groups.sessions(&record.core.client_id).tail(owner));
     let flights = topic.iter().flat_map(|_| &window.flights);
     let cursor = SessionCursor {
         subscriptions: subscriptions.collect(),
-        next: tail.map_or_else(|| offsets(&window.next), <[u64]>::to_vec),
+        next: groups.sessions(&record.core.client_id).positions(record).to_dense(partitions),
         flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
         allowed: topic.and_then(|topic| is_allowed(groups, record, topic)),
     };

@@ -13,7 +13,7 @@ use crate::integration::settings::IntegrationSettings;
 use crate::integration::status::IntegrationLag;
 use crate::routing::Partition;
 use crate::state::session::cursor;
-use crate::state::session::record::{Position, SessionRecord};
+use crate::state::session::record::SessionRecord;
 
 /// Samples of the ends of the partitions that are kept.
 const SAMPLES_MAX: usize = 256;
@@ -77,11 +77,7 @@ impl Backlog {
     pub(super) fn of(client_id: &str, groups: &Groups) -> Self {
         let Some(record) = session(groups, client_id) else { return Self::default() };
         let (window, ends) = (&record.window, &groups.machines.next_offsets);
-        let owner = record.core.owner.filter(|_| window.follows_tail);
-        let tail = owner.and_then(|owner| groups.sessions(client_id).tail(owner)).unwrap_or_default();
-        let tail: Vec<_> = (0..).zip(tail).map(|(partition, &next)| Position { partition, next }).collect();
-        let mut floors: BTreeMap<u32, u64> =
-            cursor(record, if window.follows_tail { &tail } else { &window.next });
+        let mut floors: BTreeMap<u32, u64> = cursor(record, &groups.sessions(client_id).positions(record));
         let unread: u64 = record.lag(groups.route, ends).iter().map(|(_, messages)| messages).sum();
         for flight in window.flights.iter().filter(|flight| flight.retained.is_none()) {
             let floor = floors.entry(flight.partition).or_insert(flight.offset);

@@ -167,12 +167,20 @@ fn mqtt_4_4_0_1_a_resumed_session_sends_again_in_order_what_was_not_received_bef
 }
 
 #[test]
-fn a_session_that_keeps_up_records_no_positions_unless_they_are_its_own() {
+fn a_session_that_keeps_up_follows_the_watermark_from_the_offsets_that_it_has_reached() {
     let mut outbound = Outbound::resume(10, &window(4_096));
     let live = outbound.record([0, 1].into_iter(), |_| 7, false);
-    assert_eq!(live, Window { follows_tail: true, replays_from: 1, ..window(4_096) });
+    assert_eq!(
+        live,
+        Window {
+            follows_tail: true,
+            next: record::Positions::from_dense(&[7, 7]),
+            replays_from: 1,
+            ..window(4_096)
+        }
+    );
     let own = outbound.record([0, 1].into_iter(), |partition| 7 + u64::from(partition), true);
-    let next = [(0, 7), (1, 8)].map(|(partition, next)| record::Position { partition, next }).to_vec();
+    let next = record::Positions::from_dense(&[7, 8]);
     assert_eq!(own, Window { next, replays_from: 1, ..window(4_096) });
     send(&mut outbound, 3);
     assert!(!outbound.record([0].into_iter(), |_| 7, false).follows_tail, "something is in flight");
@@ -185,10 +193,10 @@ fn a_session_that_keeps_up_records_no_positions_unless_they_are_its_own() {
             && !outbound.is_caught_up()
             && !lagging.follows_tail
     );
-    assert_eq!(lagging.next[1].next, 4, "where it lags it stands behind the tail");
-    assert_eq!(lagging.next[0].next, 7);
+    assert_eq!(lagging.next.get(1), Some(4), "where it lags it stands behind the tail");
+    assert_eq!(lagging.next.get(0), Some(7));
     outbound.lag(1).unwrap().next = 5;
-    assert_eq!(outbound.record([1].into_iter(), |_| 7, false).next[0].next, 5);
+    assert_eq!(outbound.record([1].into_iter(), |_| 7, false).next.get(1), Some(5));
 }
 
 #[test]
@@ -228,14 +236,14 @@ fn hit(topic: &str) -> RetainedHit {
 #[test]
 fn retained_messages_that_are_owed_go_on_from_the_first_that_waits() {
     let after = |partition, topic: &str| RetainedPosition { partition, topic: topic.into() };
-    let mut job = RetainedReplay::new("a/#".into(), vec![5, 6], 1);
+    let mut job = RetainedReplay::new("a/#".into(), record::Positions::from_dense(&[5, 6]), 1);
     assert!(!job.is_done());
     let resumed = |job: &RetainedReplay| {
         let record = Window { retained_replays: vec![job.record()], ..window(4_096) };
         let mut outbound = Outbound::resume(10, &record);
         assert!(!outbound.is_caught_up());
         let again = outbound.retained_replays.pop_front().unwrap();
-        assert_eq!((&*again.filter, &again.below), ("a/#", &vec![5, 6]));
+        assert_eq!((&*again.filter, &again.below), ("a/#", &record::Positions::from_dense(&[5, 6])));
         again.next
     };
     assert_eq!(resumed(&job), Some(after(0, "")));

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::event::{BY_OPERATOR, ConnectionEvent, NODE_LOST};
 use super::intents;
 use super::key;
+use super::offset_vectors::{OffsetVectors, put_row};
 use super::op::{
     Attach, ChangeSubscription, Detach, Kind, RequestNumber, Subscribe, SubscriptionOutcome, Unsubscribe,
 };
@@ -16,10 +17,12 @@ use super::outbox::{ForgetTokens, LeaveShare, Outbox, Task};
 use super::outcome::Outcome;
 use super::previous_owners::{EndedSession, OwnerHistory};
 use super::publishers::PublisherIndex;
-use super::record::{Core, Position, SessionRecord, Subscription, Window, put_replay};
+use super::record::{Core, SessionRecord, Subscription, Window};
 use super::share::Shares;
 use super::subscription_change::{ClientOps, client_ops};
 use super::totals::Totals;
+use super::watermarks::Watermarks;
+use super::windows::{add_replay, put_window, replace_window};
 use crate::state::access::{AccessTable, OperationTime};
 use crate::state::changes::Changes;
 
@@ -37,8 +40,8 @@ pub struct Sessions {
     pub(super) publishers: PublisherIndex,
     /// Group time in milliseconds at which sessions end or wills are due, and the client id.
     pub(super) deadlines: BTreeSet<(u64, String)>,
-    /// Next offsets of the caught-up sessions of (node, worker).
-    pub(super) tails: BTreeMap<(u64, u32), Vec<u64>>,
+    pub(super) watermarks: Watermarks,
+    pub(super) vectors: OffsetVectors,
     pub(super) shares: Shares,
     pub(super) outbox: Outbox,
     pub(super) previous_owners: OwnerHistory,
@@ -47,17 +50,10 @@ pub struct Sessions {
     pub(super) access: AccessTable,
 }
 
-/// Writes a window without its replays, which have rows of their own.
-fn put_window(id: &str, window: &mut Window, changes: &mut Changes) {
-    let replays = std::mem::take(&mut window.retained_replays);
-    changes.put(key::window(id), window);
-    window.retained_replays = replays;
-}
-
 impl Sessions {
     /// An empty session group.
     pub fn new(number: u32) -> Self {
-        Self { number: u64::from(number) << 48, ..Self::default() }
+        Self { number: u64::from(number) << 48, watermarks: Watermarks::new(number), ..Self::default() }
     }
 
     /// Applies one operation. `stamp`: group time of its entry in milliseconds.
@@ -107,9 +103,8 @@ impl Sessions {
                 self.end_session(&op.client_id, changes);
                 Outcome::SessionRemoved(owner)
             }
-            Kind::Tail(op) => {
-                changes.put(key::tail(op.node, op.worker), op);
-                self.tails.insert((op.node, op.worker), op.next.clone());
+            Kind::Watermark(op) => {
+                self.watermarks.advance(op, changes);
                 Outcome::Done
             }
             Kind::ShareJoin(op) => done_or_stale(self.shares.join(op, changes)),
@@ -144,21 +139,8 @@ impl Sessions {
             self.freeze_tail(&client_id, changes);
             self.disconnect(stamp, &client_id, changes);
         }
-        self.drop_tails(node, changes);
+        self.watermarks.close_boot(node, boot, changes);
         self.expire(stamp, changes);
-    }
-
-    /// Removes the tail vectors of a node, unless sessions of a later boot may follow them.
-    fn drop_tails(&mut self, node: u64, changes: &mut Changes) {
-        let followed = |record: &SessionRecord| record.core.owner.is_some_and(|owner| owner.node == node);
-        if self.sessions.values().any(followed) {
-            return;
-        }
-        let gone: Vec<_> = self.tails.keys().filter(|key| key.0 == node).copied().collect();
-        for (node, worker) in gone {
-            self.tails.remove(&(node, worker));
-            changes.delete(key::tail(node, worker));
-        }
     }
 
     fn attach(&mut self, stamp: u64, op: &Attach, changes: &mut Changes) -> Outcome {
@@ -308,8 +290,10 @@ impl Sessions {
             if let Some(old) = &old {
                 // A replaced subscription keeps its start, so no message is lost.
                 new.starts.clone_from(&old.starts);
+            } else {
+                self.vectors.acquire(&mut new.starts, changes);
             }
-            changes.put(key::subscription(&op.client_id, filter), &new);
+            put_row(key::subscription(&op.client_id, filter), &mut new, changes);
             match old {
                 Some(old) => *old = new,
                 None => drop(added.insert(filter, new)),
@@ -317,23 +301,21 @@ impl Sessions {
         }
         self.totals.subscriptions += added.len() as u64;
         record.add(added.into_values());
-        if !op.owed.is_empty() {
-            for owed in &op.owed {
-                changes.put(key::replay(&op.client_id, owed.number), owed);
-                put_replay(&mut record.window.retained_replays, owed.clone());
-            }
+        for owed in &op.owed {
+            add_replay(&op.client_id, &mut record.window, owed.clone(), &mut self.vectors, changes);
         }
     }
 
     fn unsubscribe(&mut self, op: &Unsubscribe, changes: &mut Changes) {
         let id = &op.client_id;
         let filters: BTreeSet<&str> = op.filters.iter().map(String::as_str).collect();
-        let record = self.session(id);
+        let record = self.sessions.get_mut(id).expect("the caller looked it up");
         let mut left = Vec::new();
         record.subscriptions.retain(|subscription| {
             let gone = filters.contains(subscription.filter.as_str());
             if gone {
                 changes.delete(key::subscription(id, &subscription.filter));
+                self.vectors.release(&subscription.starts, changes);
                 left.push(subscription.filter.clone());
             }
             !gone
@@ -342,6 +324,7 @@ impl Sessions {
             let gone = filters.contains(owed.filter.as_str());
             if gone {
                 changes.delete(key::replay(id, owed.number));
+                self.vectors.release(&owed.below, changes);
             }
             !gone
         });
@@ -352,30 +335,22 @@ impl Sessions {
         }
     }
 
-    /// Replaces a window. Of its replays only those that have changed are written.
-    pub(super) fn set_window(&mut self, id: &str, mut window: Window, changes: &mut Changes) {
-        let stored = std::mem::take(&mut self.session(id).window.retained_replays);
-        for done in stored.iter().take_while(|replay| replay.number < window.replays_from) {
-            changes.delete(key::replay(id, done.number));
+    /// Replaces the window of a session.
+    pub(super) fn set_window(&mut self, id: &str, window: Window, changes: &mut Changes) {
+        let record = self.sessions.get_mut(id).expect("the caller looked it up");
+        if let Some(owner) = record.core.owner.filter(|_| window.follows_tail) {
+            self.watermarks.follow(owner, changes);
         }
-        for changed in &window.retained_replays {
-            changes.put(key::replay(id, changed.number), changed);
-        }
-        window.keep_replays(stored);
-        put_window(id, &mut window, changes);
-        self.session(id).window = window;
+        replace_window(id, &mut record.window, window, &mut self.vectors, changes);
     }
 
-    /// Gives a session that follows the tail vector of its worker a cursor of its own.
+    /// Gives a session that follows the delivery watermark of its owner's node a cursor of its own.
     pub(super) fn freeze_tail(&mut self, id: &str, changes: &mut Changes) {
-        let record = self.sessions.get_mut(id).expect("the caller looked it up");
-        let (true, Some(owner)) = (record.window.follows_tail, record.core.owner) else { return };
-        record.window.follows_tail = false;
-        if let Some(tail) = self.tails.get(&(owner.node, owner.worker)) {
-            record.window.next =
-                (0..).zip(tail).map(|(partition, &next)| Position { partition, next }).collect();
+        let record = &self.sessions[id];
+        if record.window.follows_tail {
+            let (next, reserved) = (self.watermarks.positions(record), record.window.reserved);
+            self.set_window(id, Window { next, reserved, ..Window::default() }, changes);
         }
-        put_window(id, &mut record.window, changes);
     }
 
     /// Publishes due wills and ends due sessions.
@@ -402,6 +377,7 @@ impl Sessions {
         self.remove_deadlines(id);
         let Some(record) = self.sessions.remove(id) else { return };
         self.totals.remove(&record);
+        self.vectors.release_record(&record, changes);
         self.publishers.remove(id);
         if let Some(will) = record.core.will {
             self.add_task(id, Task::Will(will), changes);

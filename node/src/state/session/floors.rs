@@ -1,7 +1,7 @@
 //! Search for the oldest message of each partition that a durable session or a shared subscription may still need.
 
 use super::apply::Sessions;
-use super::record::{Position, SessionRecord, position};
+use super::record::{Position, SessionRecord};
 use crate::routing::{Partition, Routing};
 
 /// Searches the sessions of all groups in steps.
@@ -54,7 +54,7 @@ impl FloorSearch {
 }
 
 fn lower_for_session(group: &Sessions, record: &SessionRecord, route: Routing, floors: &mut [u64]) {
-    let owner_tail = record.core.owner.and_then(|owner| group.tail(owner));
+    let watermark = group.watermarks.followed_by(record);
     for flight in record.window.flights.iter().filter(|flight| flight.retained.is_none()) {
         lower_one(floors, flight.partition, flight.offset);
     }
@@ -68,17 +68,13 @@ fn lower_for_session(group: &Sessions, record: &SessionRecord, route: Routing, f
     // A shared subscription has a window of its own.
     for subscription in record.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
         let covers = route.covers(&subscription.filter);
-        for start in &subscription.starts {
+        for start in subscription.starts.iter() {
             let Ok(number) = u16::try_from(start.partition) else { continue };
             if !covers.contains(Partition::new(number)) {
                 continue;
             }
-            let at = start.partition as usize;
-            let next = if record.window.follows_tail {
-                owner_tail.and_then(|tail| tail.get(at).copied())
-            } else {
-                position(&record.window.next, start.partition)
-            };
+            let delivered = watermark.and_then(|watermark| watermark.get(start.partition));
+            let next = record.window.next.get(start.partition).max(delivered);
             lower_one(floors, start.partition, next.unwrap_or(0).max(start.next));
         }
     }

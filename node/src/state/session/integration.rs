@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 
 use super::apply::Sessions;
 use super::key;
+use super::offset_vectors::put_row;
 use super::op::{Configure, RecordTarget};
 use super::outcome::Outcome;
-use super::record::{Core, NEVER, PendingRetained, Position, SessionRecord, Stage, Subscription, position};
+use super::record::{
+    Core, NEVER, PendingRetained, Position, Positions, SessionRecord, Stage, Subscription, position,
+};
 use crate::state::changes::Changes;
 
 /// The next offset of each partition that a session reads. `next` are the positions of its window.
-pub fn cursor(record: &SessionRecord, next: &[Position]) -> BTreeMap<u32, u64> {
+pub fn cursor(record: &SessionRecord, next: &Positions) -> BTreeMap<u32, u64> {
     let mut cursor = BTreeMap::new();
-    for start in record.subscriptions.iter().flat_map(|subscription| &subscription.starts) {
-        let from = position(next, start.partition).unwrap_or(0).max(start.next);
+    for start in record.subscriptions.iter().flat_map(|subscription| subscription.starts.iter()) {
+        let from = next.get(start.partition).unwrap_or(0).max(start.next);
         let lowest = cursor.entry(start.partition).or_insert(from);
         *lowest = from.min(*lowest);
     }
@@ -67,9 +70,13 @@ impl Sessions {
         self.totals.subscriptions -= record.subscriptions.len() as u64;
         record.subscriptions.iter().for_each(|old| changes.delete(key::subscription(id, &old.filter)));
         record.window.retained_replays.iter().for_each(|old| changes.delete(key::replay(id, old.number)));
+        self.vectors.release_record(record, changes);
         change_record(record, op);
         self.totals.subscriptions += record.subscriptions.len() as u64;
-        record.subscriptions.iter().for_each(|new| changes.put(key::subscription(id, &new.filter), new));
+        for new in &mut record.subscriptions {
+            self.vectors.acquire(&mut new.starts, changes);
+            put_row(key::subscription(id, &new.filter), new, changes);
+        }
         changes.put(key::core(id), &record.core);
         let window = std::mem::take(&mut record.window);
         self.set_window(id, window, changes);
@@ -107,8 +114,8 @@ fn change_record(record: &mut SessionRecord, op: &Configure) {
             let (filter, below) = (filter.clone(), window.next.clone());
             window.retained_replays.push(PendingRetained { filter, below, number, ..Default::default() });
         }
-        let is_read = |next: &&Position| wanted.partition.is_none_or(|one| one == next.partition);
-        let starts = window.next.iter().filter(is_read).copied().collect();
+        let is_read = |next: &Position| wanted.partition.is_none_or(|one| one == next.partition);
+        let starts = window.next.iter().filter(is_read).collect();
         record.subscriptions.push(Subscription {
             filter,
             options: wanted.options,

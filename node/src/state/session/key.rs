@@ -2,12 +2,13 @@
 //!
 //! | key | value |
 //! |---|---|
+//! | `V` number, big endian | offset vector; it sorts before the rows that refer to it |
 //! | `s` client id | `Core` |
 //! | `w` client id | `Window` without replays |
 //! | `r` client id, 0, number, big endian | `PendingRetained` |
 //! | `f` client id, 0, filter | `Subscription` |
 //! | `o` number, big endian | outbox `Entry` |
-//! | `t` node, worker, big endian | `Tail` |
+//! | `t` node, big endian | `Watermark` |
 //! | `h` share | members and window |
 //! | `u` client id | `PreviousOwners`: owners that lost the session, and ended sessions whose tokens are kept |
 //! | `c` node, big endian | highest closed boot |
@@ -54,11 +55,14 @@ pub(super) fn outbox(number: u64) -> Vec<u8> {
     tagged(b'o', &number.to_be_bytes())
 }
 
-/// A tail vector.
-pub(super) fn tail(node: u64, worker: u32) -> Vec<u8> {
-    let mut key = tagged(b't', &node.to_be_bytes());
-    key.extend_from_slice(&worker.to_be_bytes());
-    key
+/// The delivery watermark of a node.
+pub(super) fn watermark(node: u64) -> Vec<u8> {
+    tagged(b't', &node.to_be_bytes())
+}
+
+/// An offset vector.
+pub(super) fn offset_vector(number: u64) -> Vec<u8> {
+    tagged(b'V', &number.to_be_bytes())
 }
 
 /// A shared subscription.

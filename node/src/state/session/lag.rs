@@ -1,7 +1,9 @@
 //! Backlog: messages between the committed cursors and the ends of the partitions.
 
+use std::collections::BTreeMap;
+
 use super::apply::Sessions;
-use super::record::{Position, SessionRecord, position};
+use super::record::{Position, SessionRecord};
 use super::share::Share;
 use crate::routing::{Cover, Routing};
 
@@ -28,24 +30,22 @@ impl SessionRecord {
         if !self.core.durable() || self.window.follows_tail {
             return Vec::new();
         }
-        let mut firsts: Vec<Option<u64>> = vec![None; ends.len()];
+        let mut firsts: BTreeMap<u32, u64> = BTreeMap::new();
         // A shared subscription has a cursor of its own.
         for subscription in self.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
-            let starts = |first: &mut Option<u64>, partition: usize| {
-                let partition = u32::try_from(partition).expect("few partitions");
-                let start = position(&subscription.starts, partition).unwrap_or(0);
-                *first = Some(first.map_or(start, |first| first.min(start)));
+            let covered = match route.covers(&subscription.filter) {
+                Cover::None => 0..0,
+                Cover::One(one) => one.get()..one.get() + 1,
+                Cover::All => 0..route.partitions(),
             };
-            match route.covers(&subscription.filter) {
-                Cover::None => {}
-                Cover::One(one) => starts(&mut firsts[one.index()], one.index()),
-                Cover::All => firsts.iter_mut().enumerate().for_each(|(at, first)| starts(first, at)),
+            for partition in covered.map(u32::from) {
+                let start = subscription.starts.get(partition).unwrap_or(0);
+                firsts.entry(partition).and_modify(|first| *first = start.min(*first)).or_insert(start);
             }
         }
-        let read = (0..).zip(firsts).zip(ends).filter_map(|((number, first), end)| {
-            let first = first?;
-            let next = position(&self.window.next, number).unwrap_or(first).max(first);
-            Some((number, end.saturating_sub(next)))
+        let read = firsts.into_iter().filter_map(|(partition, first)| {
+            let next = self.window.next.get(partition).unwrap_or(first).max(first);
+            Some((partition, ends.get(partition as usize)?.saturating_sub(next)))
         });
         read.collect()
     }

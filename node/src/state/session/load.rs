@@ -4,12 +4,12 @@ use prost::Message;
 
 use super::apply::Sessions;
 use super::key;
-use super::op::Kind;
-use super::op::Tail;
+use super::offset_vectors::PositionRow;
+use super::op::{Kind, Watermark};
 use super::outbox::{Entry, Outbox};
 use super::outcome::Attached;
 use super::previous_owners::{OwnerHistory, PreviousOwners};
-use super::record::{Core, Owner, PendingRetained, SessionRecord, Subscription, Window};
+use super::record::{Core, PendingRetained, Positions, SessionRecord, Subscription, Window};
 use super::share::{Share, ShareRow};
 use super::totals::Totals;
 use crate::state::access::{self, AccessTable};
@@ -43,6 +43,10 @@ impl Sessions {
         let (tag, rest) = key.split_first().ok_or_else(invalid)?;
         let text = || std::str::from_utf8(rest).map_err(|_| invalid());
         match tag {
+            b'V' => {
+                let number = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);
+                self.vectors.load(number, Positions::decode(value).map_err(damaged)?);
+            }
             b's' => {
                 let core = Core::decode(value).map_err(damaged)?;
                 if core.client_id != text()? {
@@ -51,18 +55,19 @@ impl Sessions {
                 self.loading(text()?).core = core;
             }
             b'r' => {
-                let replay = PendingRetained::decode(value).map_err(damaged)?;
+                let replay = self.decode_row::<PendingRetained>(key, value)?;
                 let client_id = client_of_replay(rest, replay.number).ok_or_else(invalid)?;
                 self.loading(client_id).window.retained_replays.push(replay);
             }
             b'w' => {
-                let window = &mut self.loading(text()?).window;
-                let retained_replays = std::mem::take(&mut window.retained_replays);
-                *window = Window { retained_replays, ..Window::decode(value).map_err(damaged)? };
+                let mut window = self.decode_row::<Window>(key, value)?;
+                let stored = &mut self.loading(text()?).window;
+                window.retained_replays = std::mem::take(&mut stored.retained_replays);
+                *stored = window;
             }
             b'f' => {
                 let (client_id, filter) = text()?.split_once('\0').ok_or_else(invalid)?;
-                let subscription = Subscription::decode(value).map_err(damaged)?;
+                let subscription = self.decode_row::<Subscription>(key, value)?;
                 if subscription.filter != filter {
                     return Err(invalid());
                 }
@@ -76,20 +81,14 @@ impl Sessions {
                 }
                 self.outbox.insert(number, entry);
             }
-            b't' => {
-                let tail = Tail::decode(value).map_err(damaged)?;
-                if key::tail(tail.node, tail.worker) != key {
-                    return Err(invalid());
-                }
-                self.tails.insert((tail.node, tail.worker), tail.next);
-            }
-            b'h' => {
-                let row = ShareRow::decode(value).map_err(damaged)?;
-                if row.window.share != text()? {
-                    return Err(invalid());
-                }
-                self.shares.load(text()?, row);
-            }
+            b't' => match Watermark::decode(value).map_err(damaged)? {
+                watermark if key::watermark(watermark.node) == key => self.watermarks.load(watermark),
+                _ => return Err(invalid()),
+            },
+            b'h' => match ShareRow::decode(value).map_err(damaged)? {
+                row if row.window.share == text()? => self.shares.load(text()?, row),
+                _ => return Err(invalid()),
+            },
             b'u' => {
                 let owners = PreviousOwners::decode(value).map_err(damaged)?;
                 self.previous_owners.load(text()?, owners);
@@ -107,6 +106,12 @@ impl Sessions {
             _ => return Err(invalid()),
         }
         Ok(())
+    }
+
+    /// Decodes a row that may refer to an offset vector.
+    fn decode_row<R: PositionRow + Default>(&mut self, key: &[u8], value: &[u8]) -> Result<R, Damaged> {
+        let row = R::decode(value).map_err(|source| Damaged { key: key.to_vec(), source: Some(source) })?;
+        self.vectors.resolve(row).ok_or_else(|| Damaged { key: key.to_vec(), source: None })
     }
 
     /// Computes the state that is not stored. Called after the last row.
@@ -193,9 +198,19 @@ impl Sessions {
         self.deadlines.first().is_some_and(|(at, _)| *at <= now)
     }
 
-    /// Next offsets of the caught-up sessions of an owner's worker.
-    pub fn tail(&self, owner: Owner) -> Option<&[u64]> {
-        self.tails.get(&(owner.node, owner.worker)).map(Vec::as_slice)
+    /// The positions of a session, with the delivery watermark that it follows.
+    pub fn positions(&self, record: &SessionRecord) -> Positions {
+        self.watermarks.positions(record)
+    }
+
+    /// The last delivery watermark of a node that was committed in this group.
+    pub fn watermark(&self, node: u64) -> Option<&Watermark> {
+        self.watermarks.get(node)
+    }
+
+    /// Whether committing this watermark would change the group.
+    pub fn needs_watermark(&self, watermark: &Watermark) -> bool {
+        self.watermarks.needs(watermark)
     }
 
     /// Previous owners of the sessions, and producer epochs.

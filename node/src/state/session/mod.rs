@@ -10,6 +10,8 @@ mod kept_outcomes;
 mod outcome;
 mod subscription_change;
 mod intents;
+mod windows;
+mod offset_vectors;
 mod share;
 mod totals;
 mod publishers;
@@ -17,7 +19,9 @@ mod previous_owners;
 pub mod outbox;
 pub mod event;
 pub mod op;
+mod watermarks;
 pub mod record;
+mod positions;
 mod key;
 
 #[cfg(test)]

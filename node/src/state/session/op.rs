@@ -2,6 +2,7 @@
 
 mod subscription_change;
 
+pub use super::watermarks::Watermark;
 pub use subscription_change::{ChangeSubscription, SubscriptionChange, SubscriptionOutcome};
 
 use crate::state::access::AccessOp;
@@ -72,9 +73,9 @@ pub enum Kind {
     /// The removal of a session by an operator.
     #[prost(message, tag = "10")]
     Forget(Forget),
-    /// Next offsets of the caught-up sessions of a worker.
+    /// Next offsets of the caught-up sessions of a node.
     #[prost(message, tag = "11")]
-    Tail(Tail),
+    Watermark(Watermark),
     /// A member joins a shared subscription.
     #[prost(message, tag = "12")]
     ShareJoin(ShareJoin),
@@ -371,20 +372,6 @@ pub struct Forget {
     pub client_id: String,
 }
 
-/// The tail vector of a worker.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Tail {
-    /// Node.
-    #[prost(uint64, tag = "1")]
-    pub node: u64,
-    /// Worker of the node.
-    #[prost(uint32, tag = "2")]
-    pub worker: u32,
-    /// Next offset, one for each partition.
-    #[prost(uint64, repeated, tag = "3")]
-    pub next: Vec<u64>,
-}
-
 /// A member joins.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ShareJoin {
@@ -448,13 +435,13 @@ pub struct Assignment {
     pub incarnation: u64,
 }
 
-/// Cursor and assignments of a shared subscription, replaced as a whole.
+/// Cursor and assignments of a shared subscription.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ShareWindow {
     /// `$share/name/filter`.
     #[prost(string, tag = "1")]
     pub share: String,
-    /// Next offset to dispatch, for each partition.
+    /// Next offset to dispatch, for each partition that the filter covers.
     #[prost(message, repeated, tag = "2")]
     pub next: Vec<Position>,
     /// Unfinished messages, most of them below `next`.
@@ -463,6 +450,9 @@ pub struct ShareWindow {
     /// Term in which the dispatcher's node leads the group. The window counts only in entries of that term.
     #[prost(uint64, tag = "4")]
     pub term: u64,
+    /// In an operation: `next` has only the positions that have changed.
+    #[prost(bool, tag = "5")]
+    pub changes_only: bool,
 }
 
 impl Kind {

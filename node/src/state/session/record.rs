@@ -5,6 +5,8 @@
 
 use holdfast_codec::{RetainHandling, SubscribeOptions};
 
+pub use super::positions::{Position, Positions, position};
+
 /// Session Expiry Interval that means "never". MQTT 5.0, 3.1.2.11.2.
 pub const NEVER: u32 = u32::MAX;
 
@@ -17,7 +19,7 @@ pub struct Owner {
     /// Boot epoch of that node.
     #[prost(uint64, tag = "2")]
     pub boot: u64,
-    /// Worker thread of that node, which owns the tail vector that the session follows.
+    /// Worker thread of that node.
     #[prost(uint32, tag = "3")]
     pub worker: u32,
     /// Key of the connection within the worker.
@@ -81,25 +83,6 @@ pub struct WillClient {
     pub rules: Option<String>,
 }
 
-/// A partition and the first offset in it that has not been sent yet.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Position {
-    /// Partition number.
-    #[prost(uint32, tag = "1")]
-    pub partition: u32,
-    /// Next offset.
-    #[prost(uint64, tag = "2")]
-    pub next: u64,
-}
-
-/// The next offset for `partition`, if there is a position for it.
-pub fn position(positions: &[Position], partition: u32) -> Option<u64> {
-    // The positions of a session that reads all partitions are in order.
-    let own = positions.get(partition as usize).filter(|position| position.partition == partition);
-    let found = own.or_else(|| positions.iter().find(|position| position.partition == partition));
-    found.map(|position| position.next)
-}
-
 /// A subscription of a session.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Subscription {
@@ -113,8 +96,8 @@ pub struct Subscription {
     #[prost(uint32, tag = "3")]
     pub id: u32,
     /// First offset that is delivered, in each partition that the filter covers.
-    #[prost(message, repeated, tag = "4")]
-    pub starts: Vec<Position>,
+    #[prost(message, required, tag = "4")]
+    pub starts: Positions,
     /// Value of `holdfast-from` for which the log was replayed last; empty: none.
     #[prost(string, tag = "5")]
     pub replayed_from: String,
@@ -175,8 +158,8 @@ pub struct PendingRetained {
     #[prost(string, tag = "1")]
     pub filter: String,
     /// Offsets below which retained messages are sent. Later ones are delivered from the log.
-    #[prost(message, repeated, tag = "2")]
-    pub below: Vec<Position>,
+    #[prost(message, required, tag = "2")]
+    pub below: Positions,
     /// Position after the last sent topic; empty at the start.
     #[prost(string, tag = "3")]
     pub position: String,
@@ -191,12 +174,13 @@ pub struct PendingRetained {
 /// Cursor and window of a durable session.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Window {
-    /// The session is caught up and follows the tail vector of its worker. Then `next` and `flights` are empty.
+    /// The session is caught up and has no flights. Its position is the higher of `next` and the delivery watermark of
+    /// its node.
     #[prost(bool, tag = "1")]
     pub follows_tail: bool,
     /// Next offset to deliver, for each partition that the session reads.
-    #[prost(message, repeated, tag = "2")]
-    pub next: Vec<Position>,
+    #[prost(message, required, tag = "2")]
+    pub next: Positions,
     /// Unfinished messages below `next`, in the order in which they were sent.
     #[prost(message, repeated, tag = "3")]
     pub flights: Vec<Flight>,
@@ -212,22 +196,17 @@ pub struct Window {
     pub replays_from: u64,
 }
 
-impl Window {
-    /// Completes the window of an operation by the stored replays that are not done.
-    pub fn keep_replays(&mut self, mut stored: Vec<PendingRetained>) {
-        let changed = std::mem::take(&mut self.retained_replays);
-        let from = std::mem::take(&mut self.replays_from);
-        stored.drain(..stored.partition_point(|replay| replay.number < from));
-        changed.into_iter().for_each(|replay| put_replay(&mut stored, replay));
-        self.retained_replays = stored;
-    }
-}
-
-/// Adds a replay to a list that is sorted by number, or replaces the one with the same number.
-pub(super) fn put_replay(replays: &mut Vec<PendingRetained>, replay: PendingRetained) {
+/// Adds a replay to a list that is sorted by number. Returns the one with the same number, which it replaces.
+pub(super) fn put_replay(
+    replays: &mut Vec<PendingRetained>,
+    replay: PendingRetained,
+) -> Option<PendingRetained> {
     match replays.binary_search_by_key(&replay.number, |other| other.number) {
-        Ok(at) => replays[at] = replay,
-        Err(at) => replays.insert(at, replay),
+        Ok(at) => Some(std::mem::replace(&mut replays[at], replay)),
+        Err(at) => {
+            replays.insert(at, replay);
+            None
+        }
     }
 }
 

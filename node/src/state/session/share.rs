@@ -108,7 +108,12 @@ impl Shares {
     /// Replaces cursor and unfinished messages. Returns `false` if the shared subscription has no members any more.
     pub(super) fn set_window(&mut self, op: &ShareWindow, changes: &mut Changes) -> bool {
         let Some(share) = self.shares.get_mut(&op.share) else { return false };
-        share.window = op.clone();
+        let old = std::mem::replace(&mut share.window, ShareWindow { changes_only: false, ..op.clone() });
+        if op.changes_only {
+            let all: BTreeMap<_, _> =
+                old.next.iter().chain(&op.next).map(|one| (one.partition, *one)).collect();
+            share.window.next = all.into_values().collect();
+        }
         put(share, &op.share, changes);
         true
     }

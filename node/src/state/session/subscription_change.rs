@@ -44,14 +44,14 @@ pub(super) fn client_ops(
         share: filter.clone(),
         client_id: client_id.clone(),
         incarnation: record.core.incarnation,
-        starts: op.starts.clone(),
+        starts: op.starts.iter().collect(),
         at: RequestNumber { epoch, number },
     });
     let replays = &record.window.retained_replays;
     let is_owed = replays.iter().any(|replay| replay.filter == filter && replay.log.is_empty());
     let owed = (join.is_none() && !is_owed && retained_wanted(options, exists)).then(|| PendingRetained {
         filter: filter.clone(),
-        below: op.ends.clone(),
+        below: op.starts.clone(),
         number: replays.last().map_or(1, |last| last.number + 1),
         ..PendingRetained::default()
     });

@@ -1,6 +1,7 @@
 //! The state machine of sessions: its guarantees as tables, and comparison with a reloaded copy.
 
 mod law;
+mod offsets;
 mod past;
 mod reload;
 mod share;
@@ -94,7 +95,7 @@ macro_rules! into_kind {
 }
 into_kind!(Attach => Attach, Detach => Detach, Subscribe => Subscribe, Unsubscribe => Unsubscribe,
     WindowOp => Window, Intents => Intents, Release => Release, Expire => Expire, OutboxDone => OutboxDone,
-    Forget => Forget, Tail => Tail, ShareJoin => ShareJoin, ShareLeave => ShareLeave, ShareWindow => ShareWindow, OwnerReleased => OwnerReleased);
+    Forget => Forget, Watermark => Watermark, ShareJoin => ShareJoin, ShareLeave => ShareLeave, ShareWindow => ShareWindow, OwnerReleased => OwnerReleased);
 
 fn owner(boot: u64, connection: u64) -> Owner {
     Owner { node: NODE, boot, worker: 0, connection }
@@ -112,7 +113,7 @@ fn detach(epoch: u64) -> Detach {
     Detach { client_id: ID.into(), epoch, ..Detach::default() }
 }
 
-fn positions(next: &[u64]) -> Vec<Position> {
+fn positions<T: FromIterator<Position>>(next: &[u64]) -> T {
     (0..).zip(next).map(|(partition, next)| Position { partition, next: *next }).collect()
 }
 
@@ -134,8 +135,9 @@ fn window_op(epoch: u64, window: Window) -> WindowOp {
     WindowOp { client_id: ID.into(), epoch, window }
 }
 
-fn tail(next: &[u64]) -> Tail {
-    Tail { node: NODE, worker: 0, next: next.to_vec() }
+/// A watermark of boot 1. Its number rises with its first offset.
+fn watermark(next: &[u64]) -> Watermark {
+    Watermark { node: NODE, boot: 1, number: next[0], next: positions(next), ..Watermark::default() }
 }
 
 fn intent(packet_id: u32, hash: u64, token: u64) -> Intent {
@@ -419,14 +421,15 @@ fn a_caught_up_session_keeps_the_committed_tail_when_its_connection_ends() {
     let live = || {
         let mut world = World::new();
         world.attach(0, attach(60));
-        world.apply(1, tail(&[7, 9]));
-        world.apply(1, Tail { worker: 1, ..tail(&[90, 90]) });
-        world.apply(1, Tail { node: 2, ..tail(&[91, 91]) });
+        world.apply(1, subscribe(world.epoch(), vec![subscription("#", &[0, 0])]));
         world.apply(
             1,
             window_op(world.epoch(), Window { follows_tail: true, reserved: 5_000, ..Window::default() }),
         );
-        world.apply(2, tail(&[8, 9]));
+        world.apply(2, watermark(&[8, 9, 10]));
+        world.apply(2, watermark(&[7, 9]));
+        world.apply(2, Watermark { boot: 0, ..watermark(&[90, 90]) });
+        world.apply(2, Watermark { node: 2, home_group: 3, ..watermark(&[91, 91]) });
         world
     };
     for (end, world) in every_end(live) {
@@ -448,7 +451,7 @@ fn a_session_with_unfinished_messages_stays_where_it_stands_however_far_the_tail
         let mut world = World::new();
         world.attach(0, attach(60));
         world.apply(1, window_op(world.epoch(), own.clone()));
-        world.apply(2, tail(&[80, 90]));
+        world.apply(2, Watermark { home_group: 3, ..watermark(&[80, 90]) });
         world
     };
     for (end, world) in every_end(standing) {
@@ -534,12 +537,13 @@ fn closing_a_boot_ends_its_connections_and_no_others() {
 fn closing_an_old_boot_leaves_the_tail_that_sessions_of_the_new_one_follow() {
     let mut world = World::new();
     world.attach(0, Attach { owner: owner(2, 1), ..attach(60) });
-    world.apply(1, tail(&[7]));
+    world.apply(1, subscribe(world.epoch(), vec![subscription("#", &[0])]));
     world.apply(1, window_op(world.epoch(), Window { follows_tail: true, ..Window::default() }));
+    world.apply(1, Watermark { boot: 2, ..watermark(&[7]) });
     world.close_boot(2, NODE, 1);
     world.close_boot(3, NODE, 2);
     assert_eq!(world.record().window.next, positions(&[7]));
-    assert!(world.machine.tails.is_empty(), "nobody follows it any more");
+    assert!(world.machine.watermark(NODE).is_none(), "nobody follows it any more");
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::channel::{ConnectionKey, ReplayPage, ReplayRequest, RetainedHit};
 use crate::history::{HistoryFilter, HistoryQuery, LoggedMessage, POSITION};
 use crate::message::Record;
 use crate::routing::Partition;
+use crate::state::session::record::Positions;
 use crate::worker::close::Close;
 use crate::worker::connections::Connections;
 
@@ -40,6 +41,7 @@ pub(in crate::worker) fn hold_newer_messages(conns: &mut Connections, delivery: 
 pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
     let tag = conns.env.next_request();
     let from = conns.env.reply_to(conns.key_at(slot), tag);
+    let partitions = conns.env.context.route.partitions();
     let Some(session) = conns.session_at(slot) else { return };
     if session.outbound.commit.restoring {
         // Its subscriptions are not in place yet.
@@ -58,7 +60,7 @@ pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
         filter: HistoryFilter::topics(&topics),
         from: log.next.clone(),
         until: u64::MAX,
-        below: replay.below.clone(),
+        below: replay.below.to_dense(partitions),
         messages_max: PAGE_MESSAGES,
         bytes_max: PAGE_BYTES,
         read_max: PAGE_READ_BYTES,
@@ -112,11 +114,11 @@ pub(in crate::worker) fn positions(
     conns: &mut Connections,
     delivery: &Delivery,
     key: ConnectionKey,
-) -> Vec<u64> {
+) -> Positions {
     let outbound = &conns.open_session(key).outbound;
     let mut next = delivery.tails.all_next();
     for lag in &outbound.lags {
         next[usize::from(lag.partition)] = lag.next;
     }
-    next
+    Positions::from_dense(&next)
 }

@@ -32,6 +32,7 @@ use crate::message::{Record, records};
 use crate::metrics::Dropped;
 use crate::routing::Partition;
 use crate::session::{Flight, Source, Step};
+use crate::state::session::record::Positions;
 
 pub(super) use assigned::{TAG_ASSIGNED, assigned_read};
 pub(super) use catch_up::{CatchUp, log_read};
@@ -47,6 +48,8 @@ pub(super) struct Delivery {
     pub(super) members: MemberSide,
     pub(super) watchers: Watchers,
     encoded: EncodedPublishes,
+    /// Offsets of the last barrier, in both forms.
+    last_starts: (Arc<[u64]>, Positions),
 }
 
 /// Result of offering a message to a session.
@@ -67,7 +70,16 @@ impl Delivery {
             members: MemberSide::new(route.session_groups()),
             watchers: Watchers::default(),
             encoded: EncodedPublishes::default(),
+            last_starts: Default::default(),
         }
+    }
+
+    /// The offsets of a barrier as positions. Subscriptions with the same starts share them.
+    pub(super) fn start_positions(&mut self, starts: &Arc<[u64]>) -> Positions {
+        if self.last_starts.0 != *starts {
+            self.last_starts = (Arc::clone(starts), Positions::from_dense(starts));
+        }
+        self.last_starts.1.clone()
     }
 
     /// Delivers a committed entry to every session that follows the tail, and adds it to the tail.

@@ -1,6 +1,7 @@
 //! A durable session on a new connection: its subscriptions are put in place, unfinished messages are sent again, and
 //! it reads on from the positions of its record.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_codec::{SubscribeOptions, TopicFilter};
@@ -12,7 +13,8 @@ use crate::channel::{ConnectionKey, Request};
 use crate::config::Fault;
 use crate::routing::Cover;
 use crate::session::{RestoringSession, Subscription};
-use crate::state::session::{Attached, position};
+use crate::state::session::Attached;
+use crate::state::session::record::Positions;
 use crate::worker::connections::Connections;
 use crate::worker::environment::Environment;
 use crate::worker::{shared, tags};
@@ -49,16 +51,14 @@ pub(in crate::worker) fn begin_restore(
 
 /// The subscriptions of a session's record.
 fn subscriptions(env: &Environment, attached: &Attached) -> Vec<Subscription> {
-    let partitions = u32::from(env.context.route.partitions());
     let recorded = attached.record.subscriptions.iter();
     let parsed = recorded.filter_map(|recorded| {
         let filter = TopicFilter::parse(&recorded.filter, &env.settings.limits)?;
         let options = SubscribeOptions::from_u8(u8::try_from(recorded.options).ok()?).ok()?;
         let id = (recorded.id > 0).then_some(recorded.id);
-        let starts = (0..partitions).map(|partition| position(&recorded.starts, partition).unwrap_or(0));
         let replayed_from = Some(&*recorded.replayed_from).filter(|value| !value.is_empty()).map(Box::from);
         let new = Subscription::new(&filter, options, id);
-        Some(Subscription { starts: Some(starts.collect()), replayed_from, ..new })
+        Some(Subscription { starts: Some(recorded.starts.clone()), replayed_from, ..new })
     });
     parsed.collect()
 }
@@ -68,13 +68,13 @@ pub(in crate::worker) fn finish_restore(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,
-    starts: &Arc<[u64]>,
+    starts: &Positions,
 ) {
     let Some(session) = conns.session(key) else { return };
     let Some(restoring) = session.requests.restoring.take() else { return };
     let RestoringSession { subscriptions, positions } = *restoring;
     let route = conns.env.context.route;
-    let mut next: Vec<Option<u64>> = vec![None; starts.len()];
+    let mut next: BTreeMap<u16, u64> = BTreeMap::new();
     for subscription in subscriptions {
         if subscription.is_shared() {
             let filter = Arc::clone(&subscription.filter);
@@ -83,19 +83,17 @@ pub(in crate::worker) fn finish_restore(
             continue;
         }
         let covers = route.covers(subscription.plain());
-        for (partition, next) in route.all_partitions().zip(&mut next) {
-            if covers.contains(partition) {
-                let starts = subscription.starts.as_ref();
-                let start = starts.and_then(|starts| starts.get(partition.index())).copied().unwrap_or(0);
-                let from = position(&positions, u32::from(partition.get())).unwrap_or(0).max(start);
-                *next = Some(next.map_or(from, |next| next.min(from)));
+        for start in subscription.starts.iter().flat_map(Positions::iter) {
+            if let Some(partition) = route.numbered(start.partition).filter(|one| covers.contains(*one)) {
+                let from = positions.get(start.partition).unwrap_or(0).max(start.next);
+                next.entry(partition.get()).and_modify(|next| *next = from.min(*next)).or_insert(from);
             }
         }
         delivery.subscriptions.put(conns, key, subscription);
     }
     let forget = Fault::ForgetCursor.is_in(conns.env.settings.fault);
-    for (partition, next) in (0u16..).zip(next) {
-        if let Some(next) = next.filter(|next| !forget && *next < delivery.tails.next(partition)) {
+    for (partition, next) in next {
+        if !forget && next < delivery.tails.next(partition) {
             conns.start_lag(key.slot, partition, next);
         }
     }

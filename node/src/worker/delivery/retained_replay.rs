@@ -61,11 +61,17 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
 fn request_page(conns: &mut Connections, slot: u32) {
     let tag = TAG_REPLAY | conns.env.next_request();
     let from = conns.env.reply_to(conns.key_at(slot), tag);
+    let partitions = conns.env.context.route.partitions();
     let Some(session) = conns.session_at(slot) else { return };
     let Some(replay) = session.outbound.retained_replays.front_mut() else { return };
     let (None, Some(after)) = (replay.requested, replay.next.clone()) else { return };
     replay.requested = Some(tag);
-    let scan = RetainedScan { from, filter: replay.filter.to_string(), below: replay.below.clone(), after };
+    let scan = RetainedScan {
+        from,
+        filter: replay.filter.to_string(),
+        below: replay.below.to_dense(partitions),
+        after,
+    };
     conns.env.out.requests.push(Request::Retained(Box::new(scan)));
 }
 

@@ -33,6 +33,7 @@ use crate::channel::{ConnectionKey, Refused};
 use crate::events::EventKind;
 use crate::session::{Session, Subscription};
 use crate::state::session::op::{Kind, Unsubscribe};
+use crate::state::session::record::Positions;
 pub(super) use operator::change_subscription;
 
 /// SUBSCRIBEs and UNSUBSCRIBEs that are not answered.
@@ -88,7 +89,7 @@ enum Stage {
     /// SUBSCRIBE: the next offset of each partition.
     Starts { filters: Vec<RequestedFilter> },
     /// SUBSCRIBE: earlier SUBSCRIBEs of the connection. `starts` is `None` if some partition has no leader.
-    Earlier { filters: Vec<RequestedFilter>, starts: Option<Arc<[u64]>> },
+    Earlier { filters: Vec<RequestedFilter>, starts: Option<Positions> },
     /// SUBSCRIBE: commits of the subscriptions, which are in place. Then the session joins the shared ones. `accepted`: one of the
     /// commits is done.
     Commits { left: usize, accepted: bool, added: Vec<Arc<str>>, joining: Vec<Subscription> },

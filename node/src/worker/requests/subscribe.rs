@@ -9,10 +9,10 @@ use super::replay::{REPLAYS_MAX, replay_start, requested_start};
 use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::channel::{self, ConnectionKey};
 use crate::client_log::ClientLogKind;
-use crate::routing::{Cover, Partition, Routing};
+use crate::routing::{Cover, Routing};
 use crate::session::{RetainedReplay, Subscription};
 use crate::state::session::op::{self, Kind};
-use crate::state::session::record::{self, Position};
+use crate::state::session::record::{self, Positions};
 use crate::worker::client_events::named_filters;
 use crate::worker::client_log;
 use crate::worker::connections::Connections;
@@ -26,7 +26,7 @@ struct Started {
     key: RequestKey,
     filters: Vec<RequestedFilter>,
     /// Next offset of each partition; `None`: some partition has no leader.
-    starts: Option<Arc<[u64]>>,
+    starts: Option<Positions>,
 }
 
 impl Requests {
@@ -116,11 +116,11 @@ impl Requests {
         conns: &mut Connections,
         delivery: &mut Delivery,
         key: RequestKey,
-        starts: Option<&Arc<[u64]>>,
+        starts: Option<&Positions>,
     ) {
         let Some(request) = self.open.get_mut(&key) else { return };
         if let Stage::Starts { filters } = &mut request.stage {
-            let (filters, starts) = (std::mem::take(filters), starts.map(Arc::clone));
+            let (filters, starts) = (std::mem::take(filters), starts.cloned());
             request.stage = Stage::Earlier { filters, starts };
         }
         while let Some(started) = self.next_started(key.connection) {
@@ -269,7 +269,7 @@ fn put_in_place(
     delivery: &mut Delivery,
     key: RequestKey,
     filters: Vec<RequestedFilter>,
-    starts: &Arc<[u64]>,
+    starts: &Positions,
 ) -> Stage {
     let route = conns.env.context.route;
     let (mut added, mut joining) = (Vec::new(), Vec::new());
@@ -277,7 +277,9 @@ fn put_in_place(
     let names = filters.iter().map(|requested| &*requested.subscription.filter);
     client_log::filters_changed(conns, key.connection, ClientLogKind::Subscribed, names);
     for requested in filters {
-        let mut subscription = Subscription { starts: Some(Arc::clone(starts)), ..requested.subscription };
+        let cover = route.covers(requested.subscription.plain());
+        let starts = starts.covered(cover);
+        let mut subscription = Subscription { starts: Some(starts.clone()), ..requested.subscription };
         let now = conns.env.now.wall;
         let session = conns.open_session(key.connection);
         let old = session.subscription(&subscription.filter);
@@ -286,18 +288,19 @@ fn put_in_place(
         if !existed {
             added.push(Arc::clone(&subscription.filter));
         }
-        records.push(to_record(route, &subscription, starts));
+        records.push(to_record(&subscription, starts.clone()));
         if subscription.is_shared() {
             joining.push(subscription);
             continue;
         }
         if record::retained_wanted(subscription.options, existed) {
             let number = conns.open_session(key.connection).outbound.next_replay();
-            replays.push(RetainedReplay::new(Arc::clone(&subscription.filter), starts.to_vec(), number));
+            replays.push(RetainedReplay::new(Arc::clone(&subscription.filter), starts.clone(), number));
         }
         if let Some(start) = replay_start {
             // An existing subscription goes on from where the session is.
-            let below = if existed { positions(conns, delivery, key.connection) } else { starts.to_vec() };
+            let below =
+                if existed { positions(conns, delivery, key.connection).covered(cover) } else { starts };
             let outbound = &mut conns.open_session(key.connection).outbound;
             // The newest replay of a filter takes the place of the others.
             outbound.drop_log_replays(&subscription.filter);
@@ -355,16 +358,12 @@ fn cover(route: Routing, filters: &[RequestedFilter]) -> Cover {
 }
 
 /// A subscription as its session group keeps it.
-fn to_record(route: Routing, subscription: &Subscription, starts: &[u64]) -> record::Subscription {
-    let covers = route.covers(subscription.plain());
-    let starts = (0u16..).zip(starts).filter(|(partition, _)| covers.contains(Partition::new(*partition)));
+fn to_record(subscription: &Subscription, starts: Positions) -> record::Subscription {
     record::Subscription {
         filter: subscription.filter.to_string(),
         options: u32::from(subscription.options.to_u8()),
         id: subscription.id.unwrap_or(0),
-        starts: starts
-            .map(|(partition, next)| Position { partition: u32::from(partition), next: *next })
-            .collect(),
+        starts,
         replayed_from: subscription.replayed_from.as_deref().unwrap_or_default().to_owned(),
     }
 }

@@ -38,7 +38,7 @@ impl Client {
     }
 
     fn starts_known(&mut self, request: RequestKey) {
-        let starts = Arc::from([0; 4]);
+        let starts = Positions::from_dense(&[0; 4]);
         self.requests.starts_known(&mut self.conns, &mut self.delivery, request, Some(&starts));
     }
 

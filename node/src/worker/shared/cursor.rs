@@ -20,6 +20,8 @@ pub(super) struct ShareCursor {
     assigned_earlier: BTreeSet<LogPosition>,
     /// Next offsets as they were committed last.
     committed: Vec<Position>,
+    /// Whether this cursor has committed all its offsets once, so that later commits need only the changed ones.
+    pub(super) has_committed: bool,
 }
 
 impl ShareCursor {
@@ -39,7 +41,13 @@ impl ShareCursor {
                 ahead_of_tail.push(LogPosition::new(partition, next));
             }
         }
-        Self { lags, ahead_of_tail, assigned_earlier: BTreeSet::new(), committed: committed.to_vec() }
+        Self {
+            lags,
+            ahead_of_tail,
+            assigned_earlier: BTreeSet::new(),
+            committed: committed.to_vec(),
+            has_committed: false,
+        }
     }
 
     /// The next offset in a partition.
@@ -85,7 +93,7 @@ impl ShareCursor {
         })
     }
 
-    /// The next offsets of these partitions, which are to be committed.
+    /// The next offsets of these partitions that are to be committed: at first all, then those that have changed.
     pub(super) fn commit(
         &mut self,
         partitions: impl Iterator<Item = Partition>,
@@ -93,8 +101,11 @@ impl ShareCursor {
     ) -> Vec<Position> {
         let next =
             |partition| Position { partition: u32::from(partition), next: self.next(partition, tails) };
-        let next: Vec<Position> = partitions.map(Partition::get).map(next).collect();
-        self.committed.clone_from(&next);
+        let mut next: Vec<Position> = partitions.map(Partition::get).map(next).collect();
+        let old = std::mem::replace(&mut self.committed, next.clone());
+        if std::mem::replace(&mut self.has_committed, true) {
+            next.retain(|new| position(&old, new.partition) != Some(new.next));
+        }
         next
     }
 }
@@ -118,7 +129,8 @@ mod tests {
         assert!(cursor.is_assigned_already(LogPosition::new(1, 11)), "below the committed window");
         assert!(!cursor.is_assigned_already(LogPosition::new(1, 12)));
         assert!(cursor.is_behind(&tails(9)) && cursor.is_behind(&tails(10)));
-        cursor.commit(partitions(), &tails(9));
+        assert_eq!(cursor.commit(partitions(), &tails(9)).len(), 3);
+        assert_eq!(cursor.commit(partitions(), &tails(9)), [], "nothing has changed");
         assert!(cursor.is_behind(&tails(9)), "the lag of partition 0 is behind the tail");
     }
 

@@ -13,7 +13,7 @@ use crate::channel::{
 use crate::routing::dispatcher;
 use crate::session::{Outbound, Session, Step, Subscription};
 use crate::state::session::op::{Kind, RequestNumber, ShareJoin};
-use crate::state::session::record::Position;
+use crate::state::session::record::Positions;
 use crate::worker::conn::Phase;
 use crate::worker::connections::Connections;
 use crate::worker::environment::Environment;
@@ -190,13 +190,7 @@ pub(in crate::worker) fn join(
     tag: u64,
 ) {
     let route = conns.env.context.route;
-    let covers = route.covers(subscription.plain());
-    let starts = route
-        .all_partitions()
-        .zip(subscription.starts.iter().flat_map(|starts| &**starts))
-        .filter(|(partition, _)| covers.contains(*partition))
-        .map(|(partition, next)| Position { partition: u32::from(partition.get()), next: *next })
-        .collect();
+    let starts = subscription.starts.iter().flat_map(Positions::iter).collect();
     let session = conns.open_session(key);
     let op = Kind::ShareJoin(ShareJoin {
         share: subscription.filter.to_string(),
@@ -213,12 +207,12 @@ pub(in crate::worker) fn rejoin(
     conns: &mut Connections,
     key: ConnectionKey,
     share: &str,
-    starts: &Arc<[u64]>,
+    starts: &Positions,
 ) {
     let session = conns.open_session(key);
     let Some(at) = session.place_of(share) else { return };
     let Some(mut subscription) = session.subscriptions[at].clone() else { return };
-    subscription.starts = Some(Arc::clone(starts));
+    subscription.starts = Some(starts.covered(conns.env.context.route.covers(subscription.plain())));
     join(conns, key, &subscription, 0, tags::REJOIN | at as u64);
 }
 
@@ -266,7 +260,7 @@ mod tests {
         let mut members = MemberSide::new(1);
         let key = conns.add_client("diver", Version::V5, 0);
         let share: Arc<str> = SHARE.into();
-        let starts = Some(Arc::from([0; 4]));
+        let starts = Some(Positions::from_dense(&[0; 4]));
         let (filter, filter_at) = (Arc::clone(&share), SHARE.len() - 1);
         let subscription = Subscription {
             filter,

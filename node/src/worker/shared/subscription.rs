@@ -123,12 +123,13 @@ impl SharedSubscription {
 
     /// The window as it is now, which is to be committed.
     pub(super) fn take_window(&mut self, route: Routing, tails: &Tails) -> ShareWindow {
+        let changes_only = self.cursor.has_committed;
         let next = self.cursor.commit(partitions(route, &self.name[self.filter_at..]), tails);
         let held = self.held.iter().map(|(position, by)| (position, by.bound.then_some(&by.session)));
         let free = self.free.iter().map(|(position, to)| (position, to.as_ref()));
         let assignments = held.chain(free).map(|(position, to)| assignment(*position, to)).collect();
         self.dirty = false;
-        ShareWindow { share: self.name.to_string(), next, assignments, term: self.term.term }
+        ShareWindow { share: self.name.to_string(), next, assignments, term: self.term.term, changes_only }
     }
 
     /// A member has joined, has joined again, or was asked to report itself. Returns the number of messages that were

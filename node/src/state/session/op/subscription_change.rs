@@ -3,7 +3,7 @@
 use holdfast_codec::SubscribeOptions;
 use serde::{Deserialize, Serialize};
 
-use crate::state::session::record::Position;
+use crate::state::session::record::Positions;
 
 /// An operator changes a subscription. The session of a connected client does not change.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -11,12 +11,9 @@ pub struct ChangeSubscription {
     /// The change.
     #[prost(message, required, tag = "1")]
     pub change: SubscriptionChange,
-    /// Start of a new subscription in the partitions that its filter covers.
-    #[prost(message, repeated, tag = "2")]
-    pub starts: Vec<Position>,
-    /// Next offset of every partition. A new subscription gets the retained messages below them.
-    #[prost(message, repeated, tag = "3")]
-    pub ends: Vec<Position>,
+    /// Start of a new subscription in the partitions that its filter covers. It gets the retained messages below.
+    #[prost(message, required, tag = "2")]
+    pub starts: Positions,
 }
 
 /// A subscription that an operator adds, replaces or removes.

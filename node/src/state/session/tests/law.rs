@@ -19,21 +19,41 @@ fn filters(bits: u8) -> impl Iterator<Item = &'static str> {
     order.into_iter().enumerate().filter(move |(at, _)| bits >> at & 1 == 1).map(|(_, filter)| filter)
 }
 
+/// Few offsets, or enough for an offset vector. Some lists are near each other.
+fn offsets(x: u8) -> Vec<u64> {
+    let count = if x % 4 == 3 { 2 } else { 17 };
+    (0..count).map(|partition| u64::from(x / 64) * 100_000 + u64::from(x >> (partition % 8))).collect()
+}
+
 fn window(x: u8, y: u8) -> Window {
     let next = u64::from(y);
     let own = Window {
         follows_tail: false,
-        next: positions(&[next, next + 1]),
+        next: positions(&offsets(y)),
         flights: (0..u32::from(x % 3)).map(|id| flight(id + 1, 0, u64::from(id))).collect(),
         retained_replays: (0..x % 2).map(|_| owed(FILTERS[0], y)).collect(),
         reserved: 4_096 + next,
         replays_from: u64::from(x % 5),
     };
-    if x > 127 { Window { follows_tail: true, reserved: own.reserved, ..Window::default() } } else { own }
+    if x > 127 {
+        Window { follows_tail: true, next: own.next, reserved: own.reserved, ..Window::default() }
+    } else {
+        own
+    }
+}
+
+fn some_watermark(x: u8, y: u8) -> Watermark {
+    let (node, boot) = (u64::from(x % 2), u64::from(x / 2 % 2));
+    Watermark { node, boot, home_group: 3 + u32::from(x % 2), ..watermark(&offsets(y)) }
 }
 
 fn owed(filter: &str, number: u8) -> PendingRetained {
-    PendingRetained { filter: filter.into(), number: u64::from(number % 4), ..PendingRetained::default() }
+    PendingRetained {
+        filter: filter.into(),
+        below: positions(&offsets(number)),
+        number: u64::from(number % 4),
+        ..PendingRetained::default()
+    }
 }
 
 /// The operation of a step, usually by the owner. `None`: a boot is closed.
@@ -71,7 +91,7 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
         6..=8 => Kind::Subscribe(Subscribe {
             client_id,
             epoch,
-            subscriptions: filters(y).map(|filter| subscription(filter, &[u64::from(x), 3])).collect(),
+            subscriptions: filters(y).map(|filter| subscription(filter, &offsets(x))).collect(),
             owed: filters(y).take(1).map(|filter| owed(filter, x)).collect(),
         }),
         9 => {
@@ -97,12 +117,13 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
         14..=15 => Kind::Expire(Expire {}),
         16 => Kind::OutboxDone(OutboxDone { number: machine.outbox().lowest_open().unwrap_or(0) }),
         17 if x > 200 => Kind::Forget(Forget { client_id }),
-        17 | 18 => Kind::Tail(Tail { node: u64::from(x % 2), worker: 0, next: vec![u64::from(y), 5] }),
+        17 | 18 => Kind::Watermark(some_watermark(x, y)),
         19 => Kind::ShareJoin(ShareJoin { share, client_id, incarnation, starts: positions(&[1, 2]), at }),
         20 => Kind::ShareLeave(ShareLeave { share, client_id, at }),
         21 => {
             let assignments = vec![Assignment { partition: 0, offset: u64::from(y), client_id, incarnation }];
-            Kind::ShareWindow(ShareWindow { share, next: positions(&[9]), assignments, term: 1 })
+            let (next, changes_only) = (positions(&[9]), x > 127);
+            Kind::ShareWindow(ShareWindow { share, next, assignments, term: 1, changes_only })
         }
         _ => return None,
     })

@@ -7,7 +7,7 @@ fn damaged_rows_are_errors() {
     let mut good = World::new();
     good.attach(0, Attach { will: Some(will(0)), ..attach(60) });
     good.apply(1, subscribe(good.epoch(), vec![subscription("a", &[1])]));
-    good.apply(1, tail(&[1]));
+    good.apply(1, Watermark { home_group: 3, ..watermark(&[1]) });
     good.apply(1, ShareJoin { share: "$share/g/a".into(), client_id: ID.into(), ..ShareJoin::default() });
     good.apply(2, detach(good.epoch()));
     let tags: Vec<u8> = good.rows.keys().map(|key| key[0]).collect();

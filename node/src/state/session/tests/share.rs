@@ -37,7 +37,7 @@ fn the_first_member_determines_the_start_of_a_shared_subscription() {
     assert_eq!(world.apply(1, join("a", 1, &[5])), Outcome::Done);
     assert_eq!(world.apply(2, join("b", 2, &[9])), Outcome::Done);
     assert_eq!(members(&world), [("a", 1), ("b", 2)]);
-    assert_eq!(world.machine.share(SHARE).unwrap().window.next, positions(&[5]));
+    assert_eq!(world.machine.share(SHARE).unwrap().window.next, positions::<Vec<_>>(&[5]));
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn the_last_member_takes_the_shared_subscription_along() {
     let window = ShareWindow { share: SHARE.into(), ..ShareWindow::default() };
     assert_eq!(world.apply(4, window), Outcome::Stale);
     world.apply(5, join("a", 3, &[9]));
-    assert_eq!(world.machine.share(SHARE).unwrap().window.next, positions(&[9]), "it starts anew");
+    assert_eq!(world.machine.share(SHARE).unwrap().window.next, positions::<Vec<_>>(&[9]), "it starts anew");
 }
 
 #[test]
@@ -160,13 +160,13 @@ fn a_new_subscription_needs_everything_from_its_start() {
 #[test]
 fn a_caught_up_session_needs_what_its_tail_has_not_passed() {
     let mut world = reader(&[10, 20, 30, 40]);
-    world.apply(2, tail(&[50, 50, 25, 500]));
     world.apply(3, window_op(world.epoch(), Window { follows_tail: true, ..Window::default() }));
+    world.apply(3, watermark(&[50, 50, 25, 500]));
     assert_eq!(floors(&world), [50, 50, 30, 100]);
-    world.apply(4, tail(&[60, 60, 60, 60]));
+    world.apply(4, watermark(&[60, 60, 60, 60]));
     assert_eq!(floors(&world), [60; 4]);
     world.apply(5, detach(world.epoch()));
-    world.apply(6, tail(&[90, 90, 90, 90]));
+    world.apply(6, watermark(&[90, 90, 90, 90]));
     assert_eq!(floors(&world), [60; 4], "the tail goes on without it");
 }
 
