@@ -143,8 +143,11 @@ fn replace_under_load(cluster: &mut Cluster, clients: [(&str, &str); 2], (name, 
             })
             .collect();
         (0..20_000).for_each(|_| assert_eq!(subscriber.expect_message().payload, b"soon"));
-        done(cluster.node(0), "PUT", &format!("roles/{name}"), closed);
+        let (status, answer) =
+            request(cluster.node(0), "PUT", &format!("/api/v1/access/roles/{name}"), closed);
+        // The floods have to end also if the test fails.
         is_answered.store(true, Ordering::SeqCst);
+        assert!(matches!(status, 200 | 204), "{status} {answer}");
         scope.spawn(move || {
             floods.into_iter().for_each(|flood| flood.join().expect("it ends"));
             last.store("end", b"end");
