@@ -11,5 +11,5 @@ if [ "${1:-}" = all ]; then
     scripts/clients.sh
 else
     # shellcheck disable=SC2046 # the names are words
-    scripts/clients.sh $(cd node/tests/clients && grep -l 'import.*Cluster' ./*.py)
+    scripts/clients.sh $(cd node/tests/clients && grep -il 'import.*cluster' ./*.py)
 fi
