@@ -14,6 +14,7 @@ use holdfast_node::config::Fault;
 const FAULTS: &[(Fault, &str, u8)] = &[
     (Fault::AckBeforeSync, "acked_is_delivered", 1),
     (Fault::ForgetCursor, "acked_is_delivered", 3),
+    (Fault::FloorIgnoresSession, "acked_is_delivered", 3),
     (Fault::ForgetTokens, "qos2_once", 3),
     (Fault::ReverseBatch, "order_per_publisher", 3),
     (Fault::SkipFence, "order_per_publisher", 3),

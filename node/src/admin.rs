@@ -106,7 +106,9 @@ pub use call::{ApiArgs, ApiClient, CallError};
 pub use findings::{Finding, Health, Level};
 pub use hosts::Hosts;
 pub use integration_commands::{IntegrationCommand, IntegrationCommandError};
-pub use integration_query::{FileDigests, IntegrationFacts, IntegrationQuery, IntegrationSetup};
+pub use integration_query::{
+    FileDigests, IntegrationFacts, IntegrationQuery, IntegrationSession, IntegrationSetup,
+};
 pub use local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
 pub use message_commands::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
 pub use monitor::Monitor;
@@ -124,7 +126,9 @@ pub use status_query::{
     Connection, ConnectionStatus, CursorQuestion, CursorSubscription, LeaderChange, NodeSample,
     SessionCursor, SessionStatus, SlowConsumerSearch, StatusQuery,
 };
-pub use subscription_query::{SubscriptionReply, SubscriptionRequest};
+pub use subscription_query::{
+    RecordedSubscriptions, SubscriptionReply, SubscriptionRequest, SubscriptionSearch, UnrecordedSearch,
+};
 
 #[cfg(test)]
 mod tests;

@@ -42,17 +42,32 @@ pub struct Sample {
     pub unrecorded_subscriptions: u64,
 }
 
-/// Totals of all replicated groups.
-#[derive(Clone, Copy, Debug, Default)]
+/// Totals of one or more replicated groups.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Stored {
     /// Sessions with a connection.
+    #[prost(uint64, tag = "1")]
     pub connected: u64,
     /// Sessions without one.
+    #[prost(uint64, tag = "2")]
     pub disconnected: u64,
     /// Subscriptions that session groups have recorded.
+    #[prost(uint64, tag = "3")]
     pub subscriptions: u64,
     /// Retained messages.
+    #[prost(uint64, tag = "4")]
     pub retained: u64,
+}
+
+impl std::iter::Sum for Stored {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |sum, one| Self {
+            connected: sum.connected.saturating_add(one.connected),
+            disconnected: sum.disconnected.saturating_add(one.disconnected),
+            subscriptions: sum.subscriptions.saturating_add(one.subscriptions),
+            retained: sum.retained.saturating_add(one.retained),
+        })
+    }
 }
 
 /// The `$SYS` topics of one node.

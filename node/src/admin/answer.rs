@@ -219,7 +219,7 @@ pub struct Client {
 }
 
 /// Selects sessions.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientFilter {
     /// Only client ids with this prefix; empty for all.
     pub prefix: String,
@@ -268,7 +268,7 @@ pub struct Subscription {
 }
 
 /// A shared subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedSubscription {
     /// Share Name.
     pub share: String,
@@ -287,7 +287,7 @@ pub struct SharedSubscription {
 }
 
 /// A member of a shared subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareMemberView {
     /// Client Identifier.
     pub client_id: String,
@@ -322,7 +322,7 @@ pub struct Retained {
 }
 
 /// What has become of a message for a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeliveryState {
     /// The client has acknowledged it, or got it at QoS 0.

@@ -21,6 +21,7 @@ use super::problem::Problem;
 use super::rights::{Least, METRICS, OPERATOR, VIEWER};
 use super::routes::Routes;
 use super::status_query::SessionStatus;
+use super::subscription_query::SubscriptionSearch;
 use super::{
     access, administrators, audit, backup, client_actions, integrations, live, login, messages, mqtt,
     publish, rates, settings, shared_subscriptions, tokens, topics,
@@ -96,8 +97,18 @@ async fn metrics(State(setup): Shared) -> Result<Response, Problem> {
     Ok((kind, metrics.render()).into_response())
 }
 
-async fn cluster(State(setup): Shared) -> Answer<Cluster> {
-    let cluster = setup.cluster().await?;
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ClusterQuery {
+    partitions: Option<bool>,
+}
+
+async fn cluster(State(setup): Shared, url: Url<ClusterQuery>) -> Answer<Cluster> {
+    let mut cluster = setup.cluster().await?;
+    if checked(url)?.partitions == Some(false) {
+        cluster.partitions.clear();
+        cluster.session_groups.clear();
+    }
     Ok(Json(Cluster { integration_files_differ: integrations::differing_files(&setup), ..cluster }))
 }
 
@@ -190,7 +201,8 @@ async fn client_subscriptions(
 ) -> Answer<PageAnswer<Subscription>> {
     let client_id = checked_id(id)?;
     let page = checked_page(url)?;
-    let found = setup.client_subscriptions(&client_id, page).await?;
+    let search = SubscriptionSearch { client_id: Some(client_id.clone()), ..SubscriptionSearch::default() };
+    let found = setup.subscriptions(&search, page).await?;
     found.map(|page| Json(page.into())).ok_or_else(|| Problem::no_client(&client_id))
 }
 
@@ -209,7 +221,7 @@ async fn subscriptions(
 ) -> Answer<PageAnswer<Subscription>> {
     let SubscriptionsQuery { limit, cursor, filter, topic } = checked(url)?;
     let page = PageQuery::new(limit, cursor.as_deref())?;
-    Ok(Json(setup.subscriptions(filter, topic, page).await?.into()))
+    paged(setup.subscriptions(&SubscriptionSearch { client_id: None, filter, topic }, page).await?)
 }
 
 #[derive(Deserialize)]

@@ -8,9 +8,7 @@ use holdfast_codec::Qos;
 use tokio::sync::oneshot;
 
 use super::Hosts;
-use super::answer::{
-    Client, ClientFilter, Cluster, Reason, Retained, SharedSubscription, Subscription, Time,
-};
+use super::answer::{Client, ClientFilter, Cluster, Reason, Retained, SharedSubscription, Time};
 use super::backup_query::{BackupQuery, BackupReader};
 use super::integration_query::{IntegrationQuery, IntegrationSetup};
 use super::local_node::LocalNodeCell;
@@ -23,7 +21,7 @@ use super::publish_outcome::PublishReply;
 use super::readers::LiveReaders;
 use super::secret::SecretDigest;
 use super::status_query::StatusQuery;
-use super::subscription_query::SubscriptionRequest;
+use super::subscription_query::{RecordedSubscriptions, SubscriptionRequest, SubscriptionSearch};
 use crate::access::Policy;
 use crate::history::{HistoryReply, HistoryRequest, Watch};
 use crate::limits::Limits;
@@ -66,7 +64,8 @@ pub enum NodeRefusal {
 /// Reply to an action, sent when it is committed.
 pub type NodeReply = oneshot::Sender<Result<(), NodeRefusal>>;
 
-/// A query to the broker, with the channel for its reply. The broker drops the channel if it is stopping.
+/// A query to the broker, with the channel for its reply. The broker drops the channel if it is stopping, or
+/// if the leader of a group does not answer.
 #[derive(Debug)]
 pub enum Query {
     /// Reasons why this node is not ready. Empty if it is.
@@ -120,13 +119,6 @@ pub enum Query {
         /// Channel for the reply.
         reply: PublishReply,
     },
-    /// One session.
-    Client {
-        /// Client Identifier.
-        client_id: String,
-        /// Channel for the reply; `None` if there is no such session.
-        reply: oneshot::Sender<Option<Client>>,
-    },
     /// Disconnect a client.
     Disconnect {
         /// Client Identifier.
@@ -136,29 +128,16 @@ pub enum Query {
         /// Channel for the reply when it is done; `false` if there is no such session.
         reply: oneshot::Sender<bool>,
     },
-    /// Subscriptions of one session in the order of their filters, with lag.
-    ClientSubscriptions {
-        /// Client Identifier.
-        client_id: String,
-        /// Part of the list. The broker chooses the key.
-        page: PageQuery,
-        /// Channel for the reply; `None` if there is no such session.
-        reply: oneshot::Sender<Option<Page<Subscription>>>,
-    },
     /// Add a subscription to a session, or remove one.
     ChangeSubscription(Box<SubscriptionRequest>),
-    /// Subscriptions of all sessions.
+    /// Subscriptions in the order of client id and filter, as the session groups know them.
     Subscriptions {
-        /// Only this Topic Filter, without Share Name.
-        filter: Option<String>,
-        /// Only filters that match this topic.
-        topic: Option<String>,
-        /// Only those that no session group has: of sessions on this node that end with their connections.
-        unrecorded: bool,
+        /// Selects the subscriptions.
+        search: SubscriptionSearch,
         /// Part of the list. The broker chooses the key.
         page: PageQuery,
-        /// Channel for the reply.
-        reply: oneshot::Sender<Page<Subscription>>,
+        /// Channel for the reply; `None` if the search names a client without a session.
+        reply: oneshot::Sender<Option<RecordedSubscriptions>>,
     },
     /// The present state of this node or of single sessions.
     Status(StatusQuery),
@@ -476,7 +455,9 @@ impl Setup {
         (self.broker.send)(query(reply));
         match tokio::time::timeout(longest, answer).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => Err(Problem::unavailable("the broker is overloaded or stopping")),
+            Ok(Err(_)) => {
+                Err(Problem::unavailable("a leader does not answer, or the broker is overloaded or stopping"))
+            }
             Err(_) => Err(Problem::unavailable("the broker did not answer in time")),
         }
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot};
 
@@ -15,6 +16,7 @@ use crate::integration::assignment::StartRun;
 use crate::integration::outbound::Outbound;
 use crate::integration::row::MessagePosition;
 use crate::integration::status::Status;
+use crate::state::session::record::SessionRecord;
 
 /// A query to the hub about integrations.
 #[derive(Debug)]
@@ -37,10 +39,15 @@ pub enum IntegrationQuery {
     },
     /// Facts that a change of an integration depends on.
     Facts {
+        /// Channel for the reply.
+        reply: oneshot::Sender<IntegrationFacts>,
+    },
+    /// The session of an integration, as the leader of its group knows it.
+    Session {
         /// Name of the integration, which need not exist.
         name: String,
         /// Channel for the reply.
-        reply: oneshot::Sender<IntegrationFacts>,
+        reply: oneshot::Sender<IntegrationSession>,
     },
 }
 
@@ -51,10 +58,23 @@ pub struct IntegrationFacts {
     pub leads_meta: bool,
     /// The roles in force.
     pub policy: Option<Arc<Policy>>,
+}
+
+/// The committed session of an integration.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct IntegrationSession {
     /// Version of the row that the session has applied; `None`: there is no session.
     pub configured: Option<u64>,
     /// Unfinished messages of the session.
     pub unfinished: Vec<MessagePosition>,
+}
+
+impl From<&SessionRecord> for IntegrationSession {
+    fn from(record: &SessionRecord) -> Self {
+        let flights = record.window.flights.iter();
+        let unfinished = flights.map(|one| MessagePosition { partition: one.partition, offset: one.offset });
+        Self { configured: Some(record.core.configured), unfinished: unfinished.collect() }
+    }
 }
 
 /// State of the HTTP server for integrations.

@@ -35,15 +35,28 @@ impl Setup {
     /// Like [`Setup::page`]; the page also ends when the `bytes` of its items add up to a megabyte.
     pub(super) async fn page_of_large_items<T, R: Into<Option<Page<T>>>>(
         &self,
-        mut wanted: PageQuery,
+        wanted: PageQuery,
         bytes: fn(&T) -> usize,
         query: impl Fn(PageQuery, oneshot::Sender<R>) -> Query,
+    ) -> Result<Option<Page<T>>, Problem> {
+        let query = &query;
+        self.collect_page(wanted, bytes, |part| async move {
+            Ok(self.ask(|reply| query(part, reply)).await?.into())
+        })
+        .await
+    }
+
+    /// Like [`Setup::page_of_large_items`]; `fetch` gets each part of the page.
+    pub(super) async fn collect_page<T, F: Future<Output = Result<Option<Page<T>>, Problem>>>(
+        &self,
+        mut wanted: PageQuery,
+        bytes: fn(&T) -> usize,
+        fetch: impl Fn(PageQuery) -> F,
     ) -> Result<Option<Page<T>>, Problem> {
         let began = Instant::now();
         let mut items = Vec::new();
         for answers in 1..=ANSWERS_MAX {
-            let answer = self.ask(|reply| query(wanted.clone(), reply)).await?;
-            let Some(page) = answer.into() else { return Ok(None) };
+            let Some(page) = fetch(wanted.clone()).await? else { return Ok(None) };
             wanted.limit -= page.items.len().min(wanted.limit);
             items.extend(page.items);
             wanted.after = page.next;

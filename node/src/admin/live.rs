@@ -153,7 +153,8 @@ impl Reader {
             return Err(Gone);
         }
         let hashes: BTreeSet<u64> = records.iter().map(|(_, record)| record.publisher).collect();
-        let names = self.setup.publisher_names(hashes).await.map_err(|_| Gone)?;
+        // The stream goes on without names while a session group has no leader.
+        let names = self.setup.publisher_names(hashes).await.unwrap_or_default();
         for (watched, record) in &records {
             let message = Message::watched(watched, record, &names);
             self.events.send("message", &message).await?;

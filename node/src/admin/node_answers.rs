@@ -44,8 +44,8 @@ async fn answer(setup: &Setup, question: NodeQuestion) -> Result<Bytes, Problem>
             json(&setup.read(|reply| HistoryRequest::Arriving(filters, reply)).await?)
         }
         NodeQuestion::Monitor(reported) => json(&setup.monitor.state().report(&reported)),
-        NodeQuestion::Connections { client_ids, cursor } => {
-            json(&setup.local_connections(client_ids, cursor).await?)
+        NodeQuestion::Connections { clients, cursor } => {
+            json(&setup.local_connections(clients, cursor).await?)
         }
         NodeQuestion::ClientEvents(client_id) => {
             json(&setup.ask(|reply| Query::Status(StatusQuery::ClientLog { reply })).await?.of(&client_id))
@@ -55,11 +55,8 @@ async fn answer(setup: &Setup, question: NodeQuestion) -> Result<Bytes, Problem>
             state.clients.request(&client_id, waiting, state.sample.time);
             json(&state.clients.steps(&client_id))
         }
-        NodeQuestion::ClientSubscriptions { client_id, page } => {
-            json(&setup.local_client_subscriptions(&client_id, page).await?)
-        }
-        NodeQuestion::Subscriptions { filter, topic, page } => {
-            json(&setup.local_subscriptions(filter, topic, page, true).await?)
+        NodeQuestion::Subscriptions(search) => {
+            json(&setup.ask(|reply| Query::Status(StatusQuery::Subscriptions { search, reply })).await?)
         }
         NodeQuestion::Description => json(&setup.node.get()?.description),
         NodeQuestion::Refusals { forget } => json(&refusals::of_this_node(setup, forget).await?),

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::broker::{Query, Setup};
 use super::nodes_query::{NodeAnswers, NodesQuery};
-use super::page::PageQuery;
 use super::problem::Problem;
 use super::status_query::CursorQuestion;
+use super::subscription_query::UnrecordedSearch;
 use crate::state::session::op::SubscriptionChange;
 use crate::topic_rates::TopicsQuestion;
 
@@ -31,16 +31,14 @@ pub(super) enum NodeQuestion {
     Arriving(Vec<String>),
     /// Rates and events that are newer than the last report of each node.
     Monitor(BTreeMap<u64, u64>),
-    /// The status of those clients that are connected to it.
-    Connections { client_ids: Vec<String>, cursor: Option<CursorQuestion> },
+    /// The status of those clients that are connected to it. Each client id comes with the number of its node.
+    Connections { clients: Vec<(String, u64)>, cursor: Option<CursorQuestion> },
     /// The events of a client.
     ClientEvents(String),
     /// The steps of a client, which it samples from now on. `waiting` is the count of the node that asks.
     ClientSteps { client_id: String, waiting: Option<u64> },
-    /// The subscriptions of a client.
-    ClientSubscriptions { client_id: String, page: PageQuery },
     /// The subscriptions that only its workers know.
-    Subscriptions { filter: Option<String>, topic: Option<String>, page: PageQuery },
+    Subscriptions(UnrecordedSearch),
     /// Its status of one integration, or of all.
     IntegrationStatus(Option<String>),
     /// Its files in `integrations.dir`, and its addresses.

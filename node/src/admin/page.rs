@@ -92,6 +92,11 @@ impl Subscription {
         }
     }
 
+    /// A key after all subscriptions of a client and before those of the next one.
+    pub fn end_of(client_id: &str) -> String {
+        format!("{client_id}\u{1}")
+    }
+
     /// One page of the subscriptions after the key `after`, up to `through`.
     pub fn page(found: Vec<Self>, after: &str, through: Option<String>, limit: usize) -> Page<Self> {
         let keyed = found.into_iter().map(|subscription| (subscription.key(), subscription));

@@ -138,7 +138,7 @@ async fn sample_clients(setup: Arc<Setup>, sample: Arc<NodeSample>) -> Result<()
     }
     let clients: BTreeMap<_, _> = found.iter().map(|client| (&client.client_id, client)).collect();
     let here = clients.values().filter(|client| client.node == Some(sample.cluster.node_id));
-    let local = setup.local_connections(here.map(|client| client.client_id.clone()).collect(), None).await?;
+    let local = setup.local_connections(here.filter_map(|client| client.with_node()).collect(), None).await?;
     let local: BTreeMap<_, _> = local.iter().map(|status| (&status.client_id, status)).collect();
     let rates = &mut setup.monitor.state().clients;
     for (client_id, client) in clients {

@@ -11,6 +11,7 @@ use super::nodes::NodeQuestion;
 use super::page::{Page, PageQuery};
 use super::problem::Problem;
 use super::status_query::{ConnectionStatus, CursorQuestion, SessionStatus, StatusQuery};
+use super::subscription_query::{RecordedSubscriptions, SubscriptionSearch, UnrecordedSearch};
 
 /// Connections of one query, so that no turn of the hub or of a worker takes long.
 const CONNECTIONS_MAX: usize = 256;
@@ -21,13 +22,18 @@ impl Client {
         self.node.is_some() && self.session_expiry_seconds == Some(0)
     }
 
+    /// Client id and number of the node, while it is connected.
+    pub(super) fn with_node(&self) -> Option<(String, u64)> {
+        Some((self.client_id.clone(), self.node?))
+    }
+
     fn update(&mut self, status: &ConnectionStatus) {
         (self.subscriptions, self.inflight, self.backlog) =
             (status.subscriptions, status.inflight, status.behind);
     }
 }
 
-/// All functions return a [`Problem`] with status 503 if the broker of this node does not answer.
+/// All functions return a [`Problem`] with status 503 if the broker of this node or a leader does not answer.
 impl Setup {
     /// Sessions as the session groups know them. With a topic, their cursors have only the subscriptions that match.
     pub(super) async fn recorded_sessions(
@@ -46,11 +52,11 @@ impl Setup {
         topic: Option<&str>,
     ) -> Result<SessionStatus, Problem> {
         let client_ids = vec![client_id.to_owned()];
-        let found = self.recorded_sessions(client_ids.clone(), topic).await?.pop();
+        let found = self.recorded_sessions(client_ids, topic).await?.pop();
         let mut session = found.ok_or_else(|| Problem::no_client(client_id))?;
         let Some(node) = session.client.node else { return Ok(session) };
         let cursor = Some(CursorQuestion { topic: topic.map(str::to_owned) });
-        let question = NodeQuestion::Connections { client_ids, cursor };
+        let question = NodeQuestion::Connections { clients: vec![(client_id.to_owned(), node)], cursor };
         let answers = self.ask_members::<Vec<ConnectionStatus>>(Some(node), &question).await?.answers;
         for status in answers.into_iter().flat_map(|(_, found)| found) {
             session.client.update(&status);
@@ -68,8 +74,10 @@ impl Setup {
         if clients.is_empty() {
             return Ok(());
         }
-        let question =
-            NodeQuestion::Connections { client_ids: clients.keys().cloned().collect(), cursor: None };
+        let question = NodeQuestion::Connections {
+            clients: clients.values().filter_map(|client| client.with_node()).collect(),
+            cursor: None,
+        };
         let answers = self.ask_nodes::<Vec<ConnectionStatus>>(&question).await?.answers;
         for status in answers.iter().flat_map(|(_, found)| found) {
             if let Some(client) = clients.get_mut(&status.client_id) {
@@ -82,13 +90,13 @@ impl Setup {
     /// The status of those clients that are connected to this node.
     pub(super) async fn local_connections(
         &self,
-        client_ids: Vec<String>,
+        clients: Vec<(String, u64)>,
         cursor: Option<CursorQuestion>,
     ) -> Result<Vec<ConnectionStatus>, Problem> {
         let mut all = Vec::new();
-        for part in client_ids.chunks(CONNECTIONS_MAX) {
+        for part in clients.chunks(CONNECTIONS_MAX) {
             let (found, mut statuses) = mpsc::unbounded_channel();
-            let query = StatusQuery::Connections { client_ids: part.to_vec(), cursor: cursor.clone(), found };
+            let query = StatusQuery::Connections { clients: part.to_vec(), cursor: cursor.clone(), found };
             (self.broker.send)(Query::Status(query));
             let receive = async { while statuses.recv_many(&mut all, CONNECTIONS_MAX).await > 0 {} };
             let received = tokio::time::timeout(self.answer_max, receive).await;
@@ -103,72 +111,57 @@ impl Setup {
         Ok(all)
     }
 
-    /// The subscriptions of a client; `None` if it has no session. Status 503 also if only a silent node knows them.
-    pub(super) async fn client_subscriptions(
-        &self,
-        client_id: &str,
-        page: PageQuery,
-    ) -> Result<Option<Page<Subscription>>, Problem> {
-        let client = self.ask(|reply| Query::Client { client_id: client_id.to_owned(), reply }).await?;
-        let Some(node) = client.filter(Client::is_unrecorded).and_then(|client| client.node) else {
-            return self.local_client_subscriptions(client_id, page).await;
-        };
-        let question = NodeQuestion::ClientSubscriptions { client_id: client_id.to_owned(), page };
-        let answer = self.ask_members(Some(node), &question).await?.answers.pop().map(|(_, page)| page);
-        answer
-            .ok_or_else(|| Problem::unavailable(&format!("node {node} has the client, and does not answer")))
-    }
-
-    /// The same as far as this node knows them.
-    pub(super) async fn local_client_subscriptions(
-        &self,
-        client_id: &str,
-        page: PageQuery,
-    ) -> Result<Option<Page<Subscription>>, Problem> {
-        self.page(page, |page, reply| Query::ClientSubscriptions {
-            client_id: client_id.to_owned(),
-            page,
-            reply,
-        })
-        .await
-    }
-
-    /// The subscriptions of all sessions with this filter, or that match this topic.
+    /// The subscriptions that a search selects. If it names a client: `None` if that has no session, and status 503 also
+    /// if only a silent node knows them.
     pub(super) async fn subscriptions(
         &self,
-        filter: Option<String>,
-        topic: Option<String>,
+        search: &SubscriptionSearch,
         page: PageQuery,
-    ) -> Result<Page<Subscription>, Problem> {
-        let question =
-            NodeQuestion::Subscriptions { filter: filter.clone(), topic: topic.clone(), page: page.clone() };
-        let (Page { mut items, mut next }, unrecorded) = tokio::try_join!(
-            self.local_subscriptions(filter, topic, page.clone(), false),
-            self.ask_nodes::<Page<Subscription>>(&question),
-        )?;
-        for (_, part) in unrecorded.answers {
-            items.extend(part.items);
-            // The page ends where the first of its parts does.
-            next = next.into_iter().chain(part.next).min();
-        }
-        Ok(Subscription::page(items, page.after.as_deref().unwrap_or_default(), next, page.limit))
+    ) -> Result<Option<Page<Subscription>>, Problem> {
+        self.collect_page(page, |_| 0, |part| self.part_of_subscriptions(search.clone(), part)).await
     }
 
-    /// The same as far as this node knows them. With `unrecorded` it leaves out those of the session groups.
-    pub(super) async fn local_subscriptions(
+    /// The committed subscriptions that match a topic.
+    pub(super) async fn recorded_subscriptions(
         &self,
-        filter: Option<String>,
-        topic: Option<String>,
+        topic: &str,
         page: PageQuery,
-        unrecorded: bool,
     ) -> Result<Page<Subscription>, Problem> {
-        let query = |page, reply| Query::Subscriptions {
-            filter: filter.clone(),
-            topic: topic.clone(),
-            unrecorded,
-            page,
-            reply,
+        let fetch = |page| async move {
+            let search =
+                SubscriptionSearch { topic: Some(topic.to_owned()), ..SubscriptionSearch::default() };
+            Ok(self.ask(|reply| Query::Subscriptions { search, page, reply }).await?.map(|found| found.page))
         };
-        Ok(self.page(page, query).await?.unwrap_or_default())
+        Ok(self.collect_page(page, |_| 0, fetch).await?.unwrap_or_default())
+    }
+
+    /// Asks the session groups, and then the nodes of the connections that these name.
+    async fn part_of_subscriptions(
+        &self,
+        search: SubscriptionSearch,
+        page: PageQuery,
+    ) -> Result<Option<Page<Subscription>>, Problem> {
+        let query = |reply| Query::Subscriptions { search: search.clone(), page: page.clone(), reply };
+        let Some(found) = self.ask(query).await? else { return Ok(None) };
+        let RecordedSubscriptions { page: Page { mut items, mut next }, connections, lag } = found;
+        if let Some((_, first)) = connections.first() {
+            let only = search.client_id.as_ref().map(|_| first.node);
+            let connections = connections.iter().map(|(_, owner)| *owner).collect();
+            let question =
+                NodeQuestion::Subscriptions(UnrecordedSearch { search, connections, page: page.clone() });
+            let answers = self.ask_members::<Page<Subscription>>(only, &question).await?.answers;
+            if let Some(node) = only.filter(|_| answers.is_empty()) {
+                return Err(Problem::unavailable(&format!(
+                    "node {node} has the client, and does not answer"
+                )));
+            }
+            for (_, part) in answers {
+                items.extend(part.items);
+                // The page ends where the first of its parts does.
+                next = next.into_iter().chain(part.next).min();
+            }
+        }
+        items.iter_mut().for_each(|item| item.lag.clone_from(&lag));
+        Ok(Some(Subscription::page(items, page.after.as_deref().unwrap_or_default(), next, page.limit)))
     }
 }

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-use super::answer::{Client, Cluster, DeliveryState};
+use super::answer::{Client, Cluster, DeliveryState, Subscription};
+use super::page::Page;
+use super::subscription_query::UnrecordedSearch;
 use crate::client_log::ClientLog;
 use crate::history::HistoryPosition;
 use crate::limits::ClientLimits;
 use crate::metrics::Activity;
+use crate::state::session::record::Position;
 use crate::topic::matches_filter;
 
 /// A query to the hub.
@@ -36,12 +39,26 @@ pub enum StatusQuery {
     },
     /// Connections to this node, as their workers know them.
     Connections {
-        /// Client Identifiers.
-        client_ids: Vec<String>,
+        /// Client Identifiers, each with the number of its node.
+        clients: Vec<(String, u64)>,
         /// Also asks for their cursors.
         cursor: Option<CursorQuestion>,
         /// Receives those that are connected here. It is closed after the last one.
         found: mpsc::UnboundedSender<ConnectionStatus>,
+    },
+    /// Subscriptions of connections to this node, as their workers know them.
+    Subscriptions {
+        /// Selects the connections and their subscriptions.
+        search: UnrecordedSearch,
+        /// Channel for the reply.
+        reply: oneshot::Sender<Page<Subscription>>,
+    },
+    /// The offsets that each partition has, as its leader knows them.
+    LogBounds {
+        /// A cursor will be set to these positions, so retention has to keep them.
+        hold: Vec<Position>,
+        /// Channel for the reply.
+        reply: oneshot::Sender<Vec<std::ops::Range<u64>>>,
     },
     /// Slow consumers of this node whose sessions end with their connections.
     SlowConsumers(SlowConsumerSearch),

@@ -128,21 +128,17 @@ fn answer(query: Query, ready: bool) {
                 |id: &str| id.starts_with(&prefix) && state.is_none_or(|state| client(id).state == state);
             drop(reply.send(page_of_ids(&page, keep, client)));
         }
-        Query::Client { client_id, reply } => {
-            drop(reply.send(IDS.contains(&client_id.as_str()).then(|| client(&client_id))));
-        }
         Query::Disconnect { client_id, forget, reply } => drop(reply.send(client_id == "b/c d" && forget)),
-        Query::ClientSubscriptions { client_id, page, reply } => {
-            let found = IDS.contains(&client_id.as_str());
-            drop(
-                reply.send(
-                    found.then(|| page_of_ids(&page, |id| id == client_id, |id| subscription(id, true))),
-                ),
-            );
-        }
-        Query::Subscriptions { filter, topic, page, reply, .. } => {
-            let keep = |_: &str| filter.as_deref() != Some("none") && topic.as_deref() != Some("none");
-            drop(reply.send(page_of_ids(&page, keep, |id| subscription(id, false))));
+        Query::Subscriptions { search: SubscriptionSearch { client_id, filter, topic }, page, reply } => {
+            let is_wanted = |id: &str| client_id.as_ref().is_none_or(|wanted| wanted == id);
+            let keep = |id: &str| {
+                is_wanted(id) && filter.as_deref() != Some("none") && topic.as_deref() != Some("none")
+            };
+            let mut page = page_of_ids(&page, keep, |id| subscription(id, false));
+            page.next = page.next.as_deref().map(Subscription::end_of);
+            let lag = subscription("", client_id.is_some()).lag;
+            let found = RecordedSubscriptions { page, connections: Vec::new(), lag };
+            drop(reply.send(IDS.into_iter().any(is_wanted).then_some(found)));
         }
         Query::Retained { filter, reply, .. } => {
             let items = if filter.as_deref() == Some("none") { vec![] } else { vec![retained()] };
@@ -176,6 +172,7 @@ fn answer_status(query: StatusQuery) {
     let cursor = SessionCursor { subscriptions, ..SessionCursor::default() };
     match query {
         StatusQuery::Sample { .. } | StatusQuery::SlowConsumers(_) | StatusQuery::Share { .. } => {}
+        StatusQuery::Subscriptions { .. } | StatusQuery::LogBounds { .. } => {}
         StatusQuery::ClientLog { reply } => drop(reply.send(Arc::default())),
         StatusQuery::Sessions { client_ids, reply, .. } => {
             let session = |id: &String| SessionStatus {

@@ -332,8 +332,7 @@ impl Setup {
     ) -> Result<(Vec<Receiver>, bool), Problem> {
         let (topic, message) = (found.record().topic, found.position());
         let page = PageQuery { limit: 4 * RECEIVERS_MAX, after: None };
-        let Page { items, next } =
-            self.local_subscriptions(None, Some(topic.to_owned()), page, false).await?;
+        let Page { items, next } = self.recorded_subscriptions(topic, page).await?;
         let clients: BTreeSet<String> = items.into_iter().map(|one| one.client_id).collect();
         let sessions = self.recorded_sessions(clients.into_iter().collect(), Some(topic)).await?;
         let mut receivers = sessions.into_iter().filter_map(|SessionStatus { client, cursor, .. }| {

@@ -11,6 +11,8 @@ pub enum Fault {
     NeverSync,
     /// A resumed session continues at the end of the log, not at its cursor.
     ForgetCursor,
+    /// The floors of a session group leave out new sessions, so retention removes their messages.
+    FloorIgnoresSession,
     /// A leader accepts repeated messages.
     ForgetTokens,
     /// The messages of one turn of a worker are appended in reverse.
@@ -53,10 +55,11 @@ pub enum Fault {
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 22] = [
+    pub const ALL: [(&str, Fault); 23] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
+        ("floor-ignores-session", Fault::FloorIgnoresSession),
         ("forget-tokens", Fault::ForgetTokens),
         ("reverse-batch", Fault::ReverseBatch),
         ("skip-fence", Fault::SkipFence),

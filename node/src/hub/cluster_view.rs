@@ -1,29 +1,30 @@
 //! The cluster as this node sees it, for the admin API and the gauges.
 
-mod status;
-mod trace;
+use holdfast_log::{GroupId, NodeId};
 
-use holdfast_log::{GroupId, GroupStatus, Index, NodeId, ReplicaStatus, Standing};
-
+use super::group_reports::GroupReport;
 use super::group_time::{Now, millis};
 use super::groups::Groups;
 use super::lease::BootLease;
 use super::maintenance::Maintenance;
 use super::members::{ClusterNodes, NodeUsage};
-use super::peer_message::{NodeFigures, ReplicaLag};
+use super::peer_message::NodeFigures;
 use super::peers::Peers;
 use super::serving::Serving;
+use super::session_questions::client;
 use crate::admin::{
-    Client, Cluster, Group, NO_LEASE, Node, NodeLoad, NodeState, Page, PageQuery, Partition as PartitionView,
-    Query, Reason, Replica, ReplicaState, SessionCounts, Time,
+    Client, Cluster, Group, LeaderChange, NO_LEASE, Node, NodeLoad, NodeSample, NodeState,
+    Partition as PartitionView, Query, Reason, Replica, ReplicaState, SessionCounts, Time,
 };
 use crate::routing::{META, Partition};
 use crate::state::meta::Node as Row;
-use crate::state::session::record::Owner;
+use crate::state::session::SLOW_BEHIND;
 use holdfast_cluster::placement::{MemberState, choose_voters, voter_count};
 
-/// Sessions that are furthest behind, in one answer.
-const BEHIND_MAX: usize = 100;
+/// Age in ms up to which a sample has the changes of leaders.
+const CHANGE_AGE_MAX: u64 = 60_000;
+/// Slow consumers of a sample.
+const SLOW_MAX: usize = 64;
 
 /// A read-only view of the hub.
 pub(super) struct ClusterView<'a> {
@@ -44,17 +45,6 @@ impl ClusterView<'_> {
         match query {
             Query::Ready { reply } => drop(reply.send(self.not_ready_reasons())),
             Query::Cluster { reply } => drop(reply.send(self.cluster())),
-            Query::Client { client_id, reply } => {
-                let record = self.groups.sessions(&client_id).get(&client_id);
-                drop(reply.send(record.map(|record| self.client(record))));
-            }
-            Query::FurthestBehind { page, reply } => drop(reply.send(self.furthest_behind(&page))),
-            Query::Publishers { hashes, reply } => {
-                let groups = &self.groups.machines.sessions;
-                let find =
-                    |hash| groups.iter().find_map(|group| Some((hash, group.client_id_of(hash)?.to_owned())));
-                drop(reply.send(hashes.into_iter().filter_map(find).collect()));
-            }
             Query::Policy { reply } => drop(reply.send(self.groups.leaders.shared().policy())),
             Query::PublisherHash { client_id, reply } => {
                 let _ = reply.send(self.groups.meta().publisher(&client_id));
@@ -63,20 +53,38 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Sessions that were furthest behind at the last count. The key of the next page is the number of those before it.
-    fn furthest_behind(&self, page: &PageQuery) -> Page<Client> {
-        let begin = page.after.as_deref().and_then(|after| after.parse().ok()).unwrap_or(0);
-        let end = begin + page.limit.min(BEHIND_MAX);
-        let all = self.maintenance.furthest_behind();
-        let records = all.iter().skip(begin).take(end - begin);
-        let records = records.filter_map(|client_id| self.groups.sessions(client_id).get(client_id));
-        let items = records.map(|record| self.client(record)).collect();
-        Page { items, next: (end < all.len()).then(|| end.to_string()) }
+    /// The state of this node and of the cluster for the monitor.
+    pub(super) fn sample(&self) -> NodeSample {
+        let (time, started) = (self.now.group, self.started());
+        let changes = self.groups.leaders.changes();
+        let changes =
+            changes.map(|one| LeaderChange { from: started + one.from, to: started + one.to, ..*one });
+        let others = self.peers.connected_nodes().filter_map(|node| self.peers.node_figures(node));
+        let reported = others
+            .flat_map(|figures| &figures.slow_consumers)
+            .filter_map(|json| serde_json::from_str(json).ok());
+        let mut slow: Vec<Client> = self.slow_consumers().chain(reported).take(SLOW_MAX).collect();
+        // The last and the new leader of a group may both report a client.
+        slow.sort_by(|one, other| one.client_id.cmp(&other.client_id));
+        slow.dedup_by(|one, other| one.client_id == other.client_id);
+        NodeSample {
+            time,
+            is_serving: self.lease.serving(),
+            cluster: self.cluster(),
+            activity: self.groups.leaders.shared().totals().activity(),
+            leader_changes: changes.take_while(|change| change.to + CHANGE_AGE_MAX > time).collect(),
+            slow,
+        }
     }
 
-    /// Whether a session owner is a connection of this node and boot.
-    pub(super) fn is_of_this_boot(&self, owner: Owner) -> bool {
-        owner.node == self.groups.node.get() && self.serving.is_some_and(|serving| serving.boot == owner.boot)
+    /// Slow consumers in the session groups that this node leads.
+    fn slow_consumers(&self) -> impl Iterator<Item = Client> {
+        let (groups, ends) = (self.groups, self.groups.ends());
+        let led = self.maintenance.slow_consumers().filter(|id| groups.leads(groups.route.session_group(id)));
+        let clients = led
+            .take(SLOW_MAX)
+            .filter_map(move |id| Some(client(groups.sessions(id).get(id)?, groups, &ends)));
+        clients.filter(|client| client.node.is_some() && client.backlog > SLOW_BEHIND)
     }
 
     /// State of a node that an operator wants to drain or remove.
@@ -98,8 +106,10 @@ impl ClusterView<'_> {
         if let Some(detail) = self.not_serving_reason() {
             reasons.push(Reason { code: NO_LEASE.into(), detail });
         }
-        for status in self.groups.statuses().filter(|status| status.role.leader.is_none()) {
-            let detail = format!("group {} has no leader", status.group);
+        for group in
+            self.groups.route.all_groups().filter(|group| self.groups.leaders.leader(*group).is_none())
+        {
+            let detail = format!("group {group} has no leader");
             reasons.push(Reason { code: "no_leader".into(), detail });
         }
         reasons
@@ -124,13 +134,6 @@ impl ClusterView<'_> {
     /// Figures of this node for the others.
     pub(super) fn figures(&self) -> NodeFigures {
         let usage = self.maintenance.space.usage();
-        let mut lags = Vec::new();
-        for status in self.groups.statuses().filter(|status| status.role.leads) {
-            for replica in &status.replicas {
-                let (group, node, entries) = (status.group.get(), replica.node.get(), lag(&status, replica));
-                lags.extend((entries > 0).then_some(ReplicaLag { group, node, entries }));
-            }
-        }
         NodeFigures {
             retention_bytes: self.maintenance.space.retention_bytes(),
             clients: self.groups.leaders.shared().totals().clients(),
@@ -138,7 +141,10 @@ impl ClusterView<'_> {
             disk_free_bytes: usage.free,
             stored_bytes: usage.used,
             started: self.started(),
-            lags,
+            slow_consumers: self
+                .slow_consumers()
+                .filter_map(|client| serde_json::to_string(&client).ok())
+                .collect(),
         }
     }
 
@@ -151,7 +157,7 @@ impl ClusterView<'_> {
     pub(super) fn cluster(&self) -> Cluster {
         let meta = self.groups.meta();
         let (route, stored) = (self.groups.route, self.groups.stored());
-        let group = |(id, group)| Some(self.group(id, &self.groups.engine.status(group)?));
+        let group = |(id, group)| self.group(id, group, &self.groups.figures(group).unwrap_or_default());
         Cluster {
             integration_files_differ: Vec::new(),
             cluster_id: self.nodes.local.identity.cluster_id.clone(),
@@ -167,42 +173,40 @@ impl ClusterView<'_> {
                 .enumerate()
                 .filter_map(|(at, group)| self.partition(at, group))
                 .collect(),
-            session_groups: (0..).zip(route.all_session_groups()).filter_map(group).collect(),
-            meta_group: group((0, META)),
+            session_groups: (0..).zip(route.all_session_groups()).map(group).collect(),
+            meta_group: Some(group((0, META))),
             sessions: SessionCounts { connected: stored.connected, disconnected: stored.disconnected },
         }
     }
 
     /// Leader and replicas of a group. `id` is its number among the groups of its kind.
-    fn group(&self, id: u32, status: &GroupStatus) -> Group {
-        // The leader of the status and not of `Leaders`, so that it belongs to the term.
-        let leads = |leader| status.replicas.iter().find(|replica| replica.replica == leader);
-        let leader = status.role.leader.and_then(leads).map(|replica| replica.node);
-        let reported = |node: NodeId| {
-            let mut lags = self.peers.node_figures(leader?)?.lags.iter();
-            lags.find(|lag| (lag.group, lag.node) == (status.group.get(), node.get())).map(|lag| lag.entries)
-        };
-        let replicas = status.replicas.iter().map(|replica| Replica {
-            node: replica.node.get(),
-            state: match replica.standing {
+    fn group(&self, id: u32, group: GroupId, figures: &GroupReport) -> Group {
+        let leaders = &self.groups.leaders;
+        let (leader, term) = (leaders.leader(group).map(NodeId::get), leaders.lead(group).term());
+        // Only the leader knows the progress of all replicas.
+        let reported =
+            self.groups.reports.get(group).filter(|report| report.term == term && !leaders.leads(group));
+        let replicas = figures.replicas.iter().map(|replica| Replica {
+            node: replica.node,
+            state: match replica.votes {
                 _ if leader == Some(replica.node) => ReplicaState::Leader,
-                Standing::Learner | Standing::Leaving => ReplicaState::Learner,
-                _ => ReplicaState::Follower,
+                true => ReplicaState::Follower,
+                false => ReplicaState::Learner,
             },
-            behind: reported(replica.node).unwrap_or_else(|| lag(status, replica)),
-            r#match: replica.matched.map(Index::get),
+            behind: reported.unwrap_or(figures).behind(replica.node).unwrap_or(0),
+            r#match: replica.matched,
         });
-        Group { id, leader: leader.map(NodeId::get), term: status.term().get(), replicas: replicas.collect() }
+        Group { id, leader, term, replicas: replicas.collect() }
     }
 
     /// `ordinal` is the position of the group among all groups.
     fn partition(&self, ordinal: usize, group: GroupId) -> Option<PartitionView> {
         let (partition, meta) = (Partition::of_group(group)?, self.groups.meta());
-        let status = self.groups.engine.status(group)?;
-        let Group { id, leader, term, replicas } = self.group(partition.get().into(), &status);
-        let voters = status.replicas.iter().filter(|replica| replica.standing == Standing::Voter);
+        let figures = self.groups.figures(group).unwrap_or_default();
+        let Group { id, leader, term, replicas } = self.group(partition.get().into(), group, &figures);
+        let voters = figures.replicas.iter().filter(|replica| replica.votes);
         let (voting, members): (Vec<NodeId>, _) =
-            (voters.map(|replica| replica.node).collect(), meta.member_states());
+            (voters.map(|replica| NodeId::new(replica.node)).collect(), meta.member_states());
         let wanted = voter_count(self.nodes.replicas(meta) as usize, false, &members);
         Some(PartitionView {
             id,
@@ -212,10 +216,10 @@ impl ClusterView<'_> {
                 .map(|node| node.get()),
             term,
             replicas,
-            first_offset: status.first_offset.get(),
-            next_offset: status.next_offset.get(),
-            committed: status.committed.get(),
-            lost_entries: self.groups.lost_entries(group),
+            first_offset: figures.first_offset,
+            next_offset: figures.next_offset,
+            committed: figures.committed,
+            lost_entries: figures.lost_entries.max(self.groups.lost_entries(group)),
         })
     }
 
@@ -248,9 +252,4 @@ impl ClusterView<'_> {
         });
         Some(Node { id, address, state, version, feature_level, replicas, votes, leads, disk_full, load })
     }
-}
-
-/// Committed entries that a replica lacks, as far as this node knows.
-fn lag(status: &GroupStatus, replica: &ReplicaStatus) -> u64 {
-    replica.matched.map_or(0, |matched| status.committed.get().saturating_sub(matched.get()))
 }

@@ -218,6 +218,11 @@ impl Hub {
     pub(super) fn op_applied(&mut self, at: (GroupId, Index), op: &Kind, outcome: Outcome, tag: OnApplied) {
         match (tag, outcome) {
             (OnApplied::Access(reply), Outcome::Access(outcome)) => self.access_changed(at.0, outcome, reply),
+            (OnApplied::Replay(to, replays), outcome) => {
+                super::log_bounds::hold_replays(self, &replays, move |hub| {
+                    hub.workers.reply(to, Ok(outcome))
+                });
+            }
             (OnApplied::Reply(to), outcome) => self.workers.reply(to, Ok(outcome)),
             (OnApplied::ShareFlush { worker, tag }, _) => {
                 // The window of an earlier term is ignored, and so is one for which the worker does not wait.
@@ -366,7 +371,7 @@ impl Hub {
         }
     }
 
-    /// Ends read rounds: subscriptions start or fail, and retention continues.
+    /// Ends read rounds: subscriptions start or fail.
     pub(super) fn finish_reads(&mut self) {
         let Some(serving) = &mut self.serving else { return };
         for outcome in serving.reads.finish(self.clock.monotonic(), &mut self.groups, &self.qos0) {
@@ -385,14 +390,6 @@ impl Hub {
                 ReadOutcome::OperatorSubscribe(request, ends) => {
                     subscription_changes::propose(*request, &ends, serving, self.groups.route);
                     self.workers.wake_hub();
-                }
-                ReadOutcome::SessionsRead => {
-                    for leave in self.shares.orphans(serving.dispatchers.groups(), &self.groups) {
-                        let group = self.groups.route.session_group(&leave.share);
-                        serving.proposals.push_op(group, Kind::ShareLeave(leave), OnApplied::Nothing);
-                    }
-                    let kept = self.access.integrations.floors(self.clock.now().group, &self.groups);
-                    self.maintenance.retention.begin(&kept);
                 }
                 // The backup may have been given up.
                 ReadOutcome::BackupRead(reply, complete) => drop(reply.send(complete)),

@@ -9,6 +9,7 @@ use super::maintenance::Maintenance;
 use crate::metrics::{
     ClusterGauges, Levels, PartitionLevels, set_cluster_gauges, set_levels, set_partition, set_peer,
 };
+use crate::sys_topics::Stored;
 use holdfast_cluster::placement::MemberState;
 
 /// Sets all gauges.
@@ -22,7 +23,8 @@ pub(super) fn update_gauges(view: &ClusterView<'_>, maintenance: &Maintenance) -
             set_partition(u32::from(partition.get()), &levels(&status));
         }
     }
-    let stored = groups.stored();
+    // Only the leader counts a group, so that sums over the nodes are right.
+    let stored: Stored = groups.led().map(|(group, _)| groups.stored_in(group)).sum();
     let [log, state] = groups.reader.figures()?;
     let (backlog, usage) = (maintenance.backlog(), maintenance.space.usage());
     set_levels(&Levels {

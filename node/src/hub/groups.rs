@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 
 use holdfast_log::{
-    Change, Effects, Engine, GroupId, GroupStatus, Index, LostEntry, NodeId, Proposal, Reader, Refusal,
-    ReplicaId, Role, Standing,
+    Body, Change, Effects, Engine, GroupId, GroupStatus, Index, LostEntry, NodeId, Proposal, Reader, Refusal,
+    ReplicaId, Role, Standing, Term,
 };
+use prost::Message;
 
 use super::error::HubError;
+use super::group_reports::{GroupReport, GroupReports};
 use super::leaders::Leaders;
 use super::state_machines::StateMachines;
 use crate::config::Fault;
 use crate::metrics::{GroupKind, Latencies, count_lost_entries, count_producer_fences};
 use crate::routing::{META, Partition, Routing};
 use crate::state::meta::Meta;
-use crate::state::partition::PartitionState;
+use crate::state::partition::{Command, CommandKind, Purge};
 use crate::state::producer::ProducerEpoch;
 use crate::state::session::{Sessions, Totals};
 use crate::sys_topics::Stored;
@@ -37,6 +39,8 @@ pub(super) struct Groups {
     last_read: u64,
     /// Number of entries that no replica can read, by group.
     lost_entries: BTreeMap<GroupId, u64>,
+    /// Figures of the groups, as their leaders report them.
+    pub(super) reports: GroupReports,
 }
 
 /// Change of the leader of a group.
@@ -64,6 +68,7 @@ impl Groups {
             fault: None,
             last_read: 0,
             lost_entries: BTreeMap::new(),
+            reports: GroupReports::default(),
         }
     }
 
@@ -102,7 +107,19 @@ impl Groups {
     /// # Errors
     /// The [`Refusal`] of the engine. The caller returns it to the proposer.
     pub(super) fn admit(&mut self, proposal: Proposal, producer: ProducerEpoch) -> Result<(), Refusal> {
-        self.machines.admit(proposal, producer, &mut self.engine)
+        self.machines.admit(self.without_outdated_cut(proposal), producer, &mut self.engine)
+    }
+
+    /// Replaces the log start of a former leader by a harmless command. It does not respect the holds of this leader, and
+    /// may be below the present start. A refusal would stop the later proposals of its node.
+    fn without_outdated_cut(&self, mut proposal: Proposal) -> Proposal {
+        if matches!(proposal.body, Body::LogStart(_))
+            && (proposal.node != self.node || matches!(self.engine.check(&proposal), Err(Refusal::Range)))
+        {
+            proposal.body =
+                Body::Command(Command { kind: Some(CommandKind::Purge(Purge {})) }.encode_to_vec().into());
+        }
+        proposal
     }
 
     /// Reports an entry that no replica can read.
@@ -228,15 +245,80 @@ impl Groups {
         self.route.all_groups().filter_map(|group| self.engine.status(group))
     }
 
-    /// Totals of what the replicated groups hold. This node has a replica of each group; a node without one would
-    /// have to ask another node here.
+    /// The groups that this node leads, with their terms.
+    pub(super) fn led(&self) -> impl Iterator<Item = (GroupId, Term)> {
+        self.leaders
+            .led_by(self.node)
+            .into_iter()
+            .filter_map(|group| Some((group, self.leaders.leads_in(group)?)))
+    }
+
+    /// The session groups that this node leads.
+    pub(super) fn led_session_groups(&self) -> impl Iterator<Item = GroupId> {
+        self.led().map(|(group, _)| group).filter(|group| self.is_session_group(*group))
+    }
+
+    /// Whether the figures of a group come from the replica of this node, and not from the last report of its leader.
+    fn has_figures(&self, group: GroupId) -> bool {
+        self.is_local(group) || self.leads(group)
+    }
+
+    /// The figures of a group. Without a local replica they are about a second old, and `None` before the first report.
+    pub(super) fn figures(&self, group: GroupId) -> Option<GroupReport> {
+        if !self.has_figures(group) {
+            return self.reports.get(group).cloned();
+        }
+        Some(GroupReport::new(&self.engine.status(group)?, self.stored_in(group), self.lost_entries(group)))
+    }
+
+    /// The reports of the groups that this node leads, for the other nodes.
+    pub(super) fn make_reports(&mut self) -> Vec<GroupReport> {
+        let reports: Vec<_> = self.led().filter_map(|(group, _)| self.figures(group)).collect();
+        self.receive_reports(reports.clone());
+        reports
+    }
+
+    /// Notes the reports of a leader.
+    pub(super) fn receive_reports(&mut self, reports: Vec<GroupReport>) {
+        for report in reports {
+            let group = GroupId::new(report.group);
+            let is_partition =
+                Partition::of_group(group).is_some_and(|one| one.get() < self.route.partitions());
+            if group == META || is_partition || self.is_session_group(group) {
+                self.reports.insert(report);
+            }
+        }
+    }
+
+    /// The next offset of each partition, as old as [`Groups::figures`].
+    pub(super) fn ends(&self) -> Vec<u64> {
+        let end = |partition: Partition| match partition.group() {
+            group if self.has_figures(group) => self.machines.next_offsets[partition.index()],
+            group => self.reports.get(group).map_or(0, |report| report.next_offset),
+        };
+        self.route.all_partitions().map(end).collect()
+    }
+
+    /// Totals of all groups, as old as [`Groups::figures`].
     pub(super) fn stored(&self) -> Stored {
-        let sessions = &self.machines.sessions;
-        let Totals { connected, subscriptions } = sessions.iter().map(Sessions::totals).sum();
-        let count = sessions.iter().map(Sessions::len).sum::<usize>() as u64;
-        let retained =
-            self.machines.partitions.iter().map(PartitionState::retained_len).sum::<usize>() as u64;
-        Stored { connected, disconnected: count - connected, subscriptions, retained }
+        self.route.all_groups().map(|group| self.stored_in(group)).sum()
+    }
+
+    /// Totals of one group, as old as [`Groups::figures`].
+    pub(super) fn stored_in(&self, group: GroupId) -> Stored {
+        let none = Stored::default();
+        match Partition::of_group(group) {
+            _ if !self.has_figures(group) => self.reports.get(group).map_or(none, |report| report.stored),
+            Some(one) => {
+                Stored { retained: self.machines.partitions[one.index()].retained_len() as u64, ..none }
+            }
+            None if group == META => none,
+            None => {
+                let sessions = self.machines.sessions_of(group);
+                let Totals { connected, subscriptions } = sessions.totals();
+                Stored { connected, disconnected: sessions.len() as u64 - connected, subscriptions, ..none }
+            }
+        }
     }
 }
 

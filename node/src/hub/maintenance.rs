@@ -1,9 +1,10 @@
 //! Maintenance by the clock: deadlines of sessions and retained messages, disk space, retention, and flushes of derived
 //! state.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_log::{GroupId, Offset};
+use holdfast_log::GroupId;
 
 use super::access_queries::delete_ended_blocks;
 use super::backup::Backups;
@@ -15,10 +16,9 @@ use super::on_commit::{OnApplied, OnCommit};
 use super::peers::Peers;
 use super::proposals::ProposalQueue;
 use super::retention::Retention;
-use super::state_machines::StateMachines;
 use super::worker_queues::WorkerQueues;
 use crate::channel::{FlushResult, Request};
-use crate::routing::META;
+use crate::routing::{META, Partition};
 use crate::state::meta::MetaKind;
 use crate::state::partition::{CommandKind, Purge};
 use crate::state::session::op::{Expire, Kind};
@@ -32,12 +32,14 @@ const COUNTED_MAX: usize = 512;
 /// Maintenance of one node.
 #[derive(Debug)]
 pub(super) struct Maintenance {
-    limits: StorageLimits,
+    pub(super) limits: StorageLimits,
     pub(super) space: DiskSpace,
     pub(super) retention: Retention,
     pub(super) backups: Backups,
-    /// Messages that the sessions have still to get. Counting looks at each session, so it is done in steps.
-    backlog: BacklogCount,
+    /// Backlog of each session group that this node leads. Counting looks at each session, so it is done in steps.
+    backlogs: BTreeMap<GroupId, BacklogCount>,
+    /// Groups that have still to be counted in this pass. The last one is counted now.
+    uncounted: Vec<GroupId>,
     backlog_at: Duration,
     deadlines_at: Duration,
     /// A flush is running.
@@ -52,10 +54,8 @@ pub(super) enum MaintenanceAction {
     ProposeExpired,
     /// Update the gauges.
     UpdateGauges,
-    /// Read all session groups, then continue with [`Retention::begin`]; and compact the logs.
-    CheckRetention,
-    /// Propose new starts of logs.
-    CutLogs(Vec<(GroupId, Offset)>),
+    /// Compact the logs, and check the members of shared subscriptions.
+    CleanUp,
 }
 
 impl Maintenance {
@@ -67,7 +67,8 @@ impl Maintenance {
             space: DiskSpace::default(),
             retention: Retention::new(subscribe_time_max),
             backups: Backups::default(),
-            backlog: BacklogCount::default(),
+            backlogs: BTreeMap::new(),
+            uncounted: Vec::new(),
             backlog_at: Duration::ZERO,
             deadlines_at: Duration::ZERO,
             flushing: false,
@@ -75,19 +76,19 @@ impl Maintenance {
         }
     }
 
-    /// Messages that the sessions have still to get.
+    /// Messages that the sessions have still to get, in the groups that this node leads.
     pub(super) fn backlog(&self) -> Backlog {
-        self.backlog.total()
+        self.backlogs.values().map(BacklogCount::total).fold(Backlog::default(), Backlog::plus)
     }
 
-    /// Client ids of the sessions that are furthest behind, in this order.
-    pub(super) fn furthest_behind(&self) -> Vec<&str> {
-        self.backlog.furthest()
+    /// Backlog and client id of the sessions of a group that are furthest behind, in this order.
+    pub(super) fn furthest_behind(&self, group: GroupId) -> impl Iterator<Item = &(u64, String)> {
+        self.backlogs.get(&group).into_iter().flat_map(BacklogCount::furthest)
     }
 
     /// Client ids of connected clients that were far behind at the last count.
     pub(super) fn slow_consumers(&self) -> impl Iterator<Item = &String> {
-        self.backlog.slow()
+        self.backlogs.values().flat_map(BacklogCount::slow)
     }
 
     /// Does what is due by the clock and appends actions for the rest.
@@ -104,6 +105,10 @@ impl Maintenance {
         if now.monotonic >= self.deadlines_at {
             self.deadlines_at = now.monotonic + super::TICK;
             actions.push(MaintenanceAction::ProposeExpired);
+            self.backlogs.retain(|group, _| groups.leads(*group));
+            if self.retention.tick(now.monotonic, groups) {
+                actions.push(MaintenanceAction::CleanUp);
+            }
         }
         self.count_backlog(now.monotonic, groups);
         if self.space.is_check_due(now.monotonic, &self.limits) {
@@ -118,27 +123,24 @@ impl Maintenance {
             }
             actions.push(MaintenanceAction::UpdateGauges);
         }
-        if self.retention.is_check_due(now.monotonic, &groups.machines.next_offsets) {
-            actions.push(MaintenanceAction::CheckRetention);
-        }
-        if !self.retention.is_searching() {
-            return Ok(());
-        }
-        // All replicas of a partition begin at the same offset, so the smallest disk decides.
-        let node_bytes = self.space.retention_bytes().into_iter().chain(peers.retention_bytes()).min();
-        let starts = self.retention.search(now, &StorageLimits { node_bytes, ..self.limits }, groups);
-        if !starts.is_empty() {
-            actions.push(MaintenanceAction::CutLogs(starts));
-        }
         Ok(())
     }
 
     /// Counts the backlog of one session group after the other, in steps.
     fn count_backlog(&mut self, now: Duration, groups: &Groups) {
-        if now >= self.backlog_at {
-            let StateMachines { sessions, next_offsets: next, .. } = &groups.machines;
-            let done = self.backlog.step(sessions, (groups.route, next.as_slice()), COUNTED_MAX);
-            self.backlog_at = now + if done { BACKLOG_INTERVAL } else { super::TICK };
+        if now < self.backlog_at {
+            return;
+        }
+        self.backlog_at = now + BACKLOG_INTERVAL;
+        self.uncounted.retain(|group| groups.leads(*group));
+        if self.uncounted.is_empty() {
+            self.uncounted.extend(groups.led_session_groups());
+        }
+        let Some(group) = self.uncounted.pop() else { return };
+        let count = self.backlogs.entry(group).or_default();
+        if !count.step(groups.machines.sessions_of(group), groups.route, &groups.ends(), COUNTED_MAX) {
+            self.uncounted.push(group);
+            self.backlog_at = now + super::TICK;
         }
     }
 
@@ -196,14 +198,13 @@ impl Maintenance {
 /// Proposes the end of sessions, retained messages and blocks whose time is over, in the groups that this node leads.
 /// `now` is group time in milliseconds.
 pub(super) fn propose_expired(now: u64, groups: &Groups, proposals: &mut ProposalQueue) {
-    for group in groups.route.all_session_groups() {
-        if groups.machines.sessions_of(group).is_deadline_due(now) && groups.leads(group) {
+    for (group, _) in groups.led() {
+        if let Some(partition) = Partition::of_group(group) {
+            if groups.machines.partitions[partition.index()].due(now) {
+                proposals.push_command(partition, CommandKind::Purge(Purge {}), OnCommit::Nothing);
+            }
+        } else if group != META && groups.machines.sessions_of(group).is_deadline_due(now) {
             proposals.push_op(group, Kind::Expire(Expire {}), OnApplied::Nothing);
-        }
-    }
-    for partition in groups.route.all_partitions() {
-        if groups.machines.partitions[partition.index()].due(now) && groups.leads(partition.group()) {
-            proposals.push_command(partition, CommandKind::Purge(Purge {}), OnCommit::Nothing);
         }
     }
     if groups.leads(META)

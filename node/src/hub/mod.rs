@@ -22,6 +22,8 @@ mod list;
 mod node_questions;
 mod cluster_view;
 mod subscription_changes;
+mod lookups;
+mod log_bounds;
 mod serving;
 mod watermarks;
 mod lease;
@@ -31,17 +33,18 @@ mod feature_level;
 mod maintenance;
 mod backup;
 mod retention;
-mod end_offsets;
 mod disk_space;
 mod reads;
 mod dispatcher_terms;
 mod share;
+mod orphans;
 mod qos0;
 mod interest;
 mod sys_topics;
 mod retained;
 mod access_control;
 mod integrations;
+mod session_questions;
 mod access_queries;
 mod confirmations;
 mod connect_checks;
@@ -57,6 +60,7 @@ mod takeover_message;
 mod leader_queries;
 mod result_queue;
 mod groups;
+mod group_reports;
 mod leaders;
 mod state_machines;
 mod worker_queues;
@@ -240,7 +244,7 @@ impl Hub {
         self.shares.flush(&mut self.peers);
         self.workers.flush();
         self.lease.publish_serving();
-        self.answer_list();
+        list::answer_next(self);
         self.node_questions.check_deadlines(self.clock.monotonic());
         session_limit::advance(self);
         query_kinds::send_queries(self);
@@ -363,14 +367,9 @@ impl Hub {
                     propose_expired(now.group, &self.groups, &mut serving.proposals);
                     serving.proposals.push_delayed();
                 }
-                (MaintenanceAction::CutLogs(starts), Some(serving)) => {
-                    serving.proposals.push_log_starts(starts);
-                }
-                (MaintenanceAction::ProposeExpired | MaintenanceAction::CutLogs(_), None) => {}
-                (MaintenanceAction::CheckRetention, serving) => {
-                    if let Some(serving) = serving {
-                        serving.reads.start_retention(now.monotonic, &mut self.groups);
-                    }
+                (MaintenanceAction::ProposeExpired, None) => {}
+                (MaintenanceAction::CleanUp, _) => {
+                    orphans::check(self);
                     self.maintenance.cut_logs(&mut self.groups)?;
                 }
                 (MaintenanceAction::UpdateGauges, serving) => {
@@ -380,9 +379,7 @@ impl Hub {
                 }
             }
         }
-        if self.maintenance.retention.is_searching() {
-            self.workers.wake_hub();
-        }
+        retention::advance(self, now.monotonic);
         self.maintenance.flush_if_due(&mut self.groups, &self.workers)
     }
 
@@ -393,15 +390,6 @@ impl Hub {
         if let Some(level) = level {
             serving.proposals.push_meta(MetaKind::RaiseLevel(level), OnCommit::Nothing);
         }
-    }
-
-    /// Answers one query for a list.
-    fn answer_list(&mut self) {
-        let Some(query) = self.lists.pop_front() else { return };
-        if !self.lists.is_empty() {
-            self.workers.wake_hub();
-        }
-        self.view().answer_list(query, &self.workers);
     }
 
     /// Syncs and flushes everything before the process ends.

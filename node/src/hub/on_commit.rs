@@ -66,6 +66,8 @@ pub(super) enum OnApplied {
     Nothing,
     /// A worker gets the outcome.
     Reply(ReplyTo),
+    /// A worker gets the outcome when the logs are held for these replays: Topic Filter, and group time of the start.
+    Replay(ReplyTo, Vec<(String, u64)>),
     /// The window of a shared subscription.
     ShareFlush {
         /// Worker that dispatches it.

@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_log::{Bulk, BulkError};
 use prost::Message;
 
+use super::group_reports::GroupReport;
 use super::leader_queries::QueryParts;
 use super::leaders::Announcement;
 use super::result_queue::ProposalResults;
@@ -128,6 +129,9 @@ pub(super) struct NodeStatus {
     /// Its figures for operators. `None`: its version neither reports them nor answers questions.
     #[prost(message, optional, tag = "20")]
     pub(super) figures: Option<NodeFigures>,
+    /// Figures of the groups that it leads.
+    #[prost(message, repeated, tag = "90")]
+    pub(super) groups: Vec<GroupReport>,
 }
 
 /// Figures of a node.
@@ -151,23 +155,9 @@ pub(super) struct NodeFigures {
     /// Group time at which its process started, ms since 1970.
     #[prost(uint64, tag = "6")]
     pub(super) started: u64,
-    /// Replicas that lack committed entries, in the groups that it leads.
-    #[prost(message, repeated, tag = "7")]
-    pub(super) lags: Vec<ReplicaLag>,
-}
-
-/// A replica that lacks committed entries.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(super) struct ReplicaLag {
-    /// Number of the group.
-    #[prost(uint32, tag = "1")]
-    pub(super) group: u32,
-    /// Node of the replica.
-    #[prost(uint64, tag = "2")]
-    pub(super) node: u64,
-    /// Number of the entries.
-    #[prost(uint64, tag = "3")]
-    pub(super) entries: u64,
+    /// Slow consumers in the session groups that it leads, each as the JSON of the admin API.
+    #[prost(string, repeated, tag = "8")]
+    pub(super) slow_consumers: Vec<String>,
 }
 
 /// Request to confirm that a change of access control is in force.

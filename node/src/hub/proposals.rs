@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use holdfast_cluster::{PendingProposal, Proposals};
-use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Offset, Refusal, Sequence, Stamp};
+use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Sequence, Stamp};
 use prost::Message;
 
 use super::group_time::Now;
@@ -68,15 +68,6 @@ impl ProposalQueue {
     /// Proposes an operation for the meta group.
     pub(super) fn push_meta(&mut self, kind: MetaKind, on_commit: OnCommit) {
         self.push(META, meta_command(kind), on_commit);
-    }
-
-    /// Proposes that groups forget what is before these offsets, unless they are busy.
-    pub(super) fn push_log_starts(&mut self, starts: Vec<(GroupId, Offset)>) {
-        for (group, start) in starts {
-            if self.pending(group) == 0 {
-                self.push(group, Body::LogStart(start), OnCommit::Nothing);
-            }
-        }
     }
 
     /// Proposes the end of boots to all partitions, so that their records cannot follow later proposals of this node. A

@@ -30,6 +30,11 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<super::watermarks::ReadWatermark>(),
     // Reads.
     // Floors and lists.
+    kind::<super::retention::ReadFloors>(),
+    kind::<super::log_bounds::ReadBounds>(),
+    kind::<super::session_questions::SessionDocuments>(),
+    kind::<super::list::ListRetained>(),
+    kind::<super::integrations::MeasureLog>(),
     // Access control.
     kind::<super::credentials::ReadCredential>(),
     kind::<super::credentials::FollowCredentials>(),

@@ -61,8 +61,6 @@ enum Purpose {
     Subscribe(Vec<ReplyTo>),
     /// An operator adds a subscription for a client that is not connected here.
     OperatorSubscribe(Box<SubscriptionRequest>),
-    /// Retention needs the current sessions.
-    Retention,
     /// A backup needs everything that was acknowledged before. The reply is `false` if a group cannot be read.
     Backup(oneshot::Sender<bool>),
 }
@@ -76,8 +74,6 @@ pub(super) enum ReadOutcome {
     Failed(Vec<ReplyTo>),
     /// The subscription of an operator starts at these offsets, one for each partition.
     OperatorSubscribe(Box<SubscriptionRequest>, Vec<u64>),
-    /// All session groups are up to date, so retention can begin.
-    SessionsRead,
     /// The reply to a backup: whether its groups are up to date.
     BackupRead(oneshot::Sender<bool>, bool),
 }
@@ -117,14 +113,6 @@ impl Reads {
     pub(super) fn start_without_interest(&mut self, from: ReplyTo, now: Duration, groups: &mut Groups) {
         let read = groups.route.all_partitions().map(Partition::group).collect();
         self.rounds.push(ReadRound::start(Purpose::Subscribe(vec![from]), read, 0, now, groups));
-    }
-
-    /// Starts a round over all session groups for retention, unless there is one.
-    pub(super) fn start_retention(&mut self, now: Duration, groups: &mut Groups) {
-        if self.rounds.iter().all(|round| !matches!(round.purpose, Purpose::Retention)) {
-            let read = groups.route.all_session_groups().collect();
-            self.rounds.push(ReadRound::start(Purpose::Retention, read, 0, now, groups));
-        }
     }
 
     /// Starts a round over `read` for a backup.
@@ -171,14 +159,12 @@ impl Reads {
                     Purpose::OperatorSubscribe(request) => {
                         ReadOutcome::OperatorSubscribe(request, round.starts)
                     }
-                    Purpose::Retention => ReadOutcome::SessionsRead,
                     Purpose::Backup(reply) => ReadOutcome::BackupRead(reply, true),
                 });
             } else if now > round.started_at + READ_TIMEOUT {
                 match round.purpose {
                     Purpose::Subscribe(from) => outcomes.push(ReadOutcome::Failed(from)),
                     Purpose::OperatorSubscribe(request) => request.answer(SubscriptionOutcome::Unavailable),
-                    Purpose::Retention => {}
                     Purpose::Backup(reply) => outcomes.push(ReadOutcome::BackupRead(reply, false)),
                 }
             } else {

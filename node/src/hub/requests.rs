@@ -7,6 +7,7 @@ use holdfast_log::{GroupId, Message, NodeId};
 use super::Hub;
 use super::confirmations::{ChangeAnswer, Confirmed};
 use super::error::HubError;
+use super::lookups;
 use super::members::node_operation;
 use super::on_commit::{OnApplied, OnCommit};
 use super::peer_message::{self, AppFrame, ChangeConfirmed, ConfirmChange, NodeStatus, PeerMessageKind};
@@ -16,11 +17,10 @@ use super::share::member_event;
 use super::stop_phase::StopPhase;
 use super::takeover_driver as takeover;
 use super::{access_queries, credentials, leadership, publishes, query_kinds, results, subscription_changes};
-use crate::admin::{NodeAction, NodeRefusal, NodeReply, PublishOutcome, Query, ResetOutcome};
-use crate::channel::{Event, MembersRequest, Refused, Request, RetainedScan, ShareMessageKind, ShareReset};
+use crate::admin::{NodeAction, NodeRefusal, NodeReply, PublishOutcome, Query};
+use crate::channel::{Event, MembersRequest, Refused, Request, RetainedScan, ShareMessageKind};
 use crate::metrics::Direction;
 use crate::state::session::op::Kind;
-use crate::state::session::record::Position;
 use crate::sys_topics::reads_sys_topics;
 
 impl Hub {
@@ -41,6 +41,10 @@ impl Hub {
                     self.workers.reply(from, Err(Refused::Full));
                 }
                 Kind::Attach(attach) => takeover::connect(self, Box::new(attach), false),
+                Kind::Subscribe(op) if op.owed.iter().any(|replay| !replay.log.is_empty()) => {
+                    let tag = OnApplied::Replay(from, super::log_bounds::replays_of(&op));
+                    self.push_op(group, Kind::Subscribe(op), tag);
+                }
                 op => self.push_op(group, op, OnApplied::Reply(from)),
             },
             Request::Reconnect(attach) => takeover::connect(self, attach, true),
@@ -104,17 +108,14 @@ impl Hub {
                 self.maintenance.backups.answer(query, reads, self.clock.monotonic(), &mut self.groups);
             }
             Query::Clients { .. }
-            | Query::ClientSubscriptions { .. }
+            | Query::FurthestBehind { .. }
             | Query::Subscriptions { .. }
             | Query::SharedSubscriptions { .. }
             | Query::Retained { .. } => self.lists.push_back(query),
             Query::Disconnect { client_id, forget, reply } => {
                 takeover::disconnect(self, client_id, forget, reply)
             }
-            Query::ChangeSubscription(request) => {
-                let (serving, now) = (self.serving.as_mut(), self.clock.monotonic());
-                subscription_changes::begin(request, serving, now, &mut self.groups, &mut self.workers);
-            }
+            Query::ChangeSubscription(request) => subscription_changes::begin(self, request),
             Query::Publish { message, reply } => {
                 let full = self.maintenance.space.refuses_writes();
                 match &mut self.serving {
@@ -124,8 +125,9 @@ impl Hub {
                 }
             }
             Query::Integration(query) => super::integrations::answer(self, query),
-            Query::ResetShare { share, next, reply } => drop(reply.send(self.reset_share(share, next))),
-            Query::Status(query) => self.view().answer_status(query, &self.workers),
+            Query::ResetShare { share, next, reply } => lookups::reset_share(self, share, next, reply),
+            Query::Publishers { hashes, reply } => lookups::publishers(self, hashes, reply),
+            Query::Status(query) => lookups::answer_status(self, query),
             Query::Nodes(query) => self.node_questions.handle(query, self.groups.meta(), &mut self.peers),
             Query::Subscribers { topics, reply } => self.workers.count_subscribers(topics, reply),
             Query::Watch(watch) if self.lease.serving() => {
@@ -157,17 +159,6 @@ impl Hub {
             }
             (operation, _) => drop(reply.send(operation.map(|_| ()))),
         }
-    }
-
-    /// Lets the dispatcher of a shared subscription continue at these offsets. Without offsets it continues with new messages.
-    fn reset_share(&mut self, share: String, next: Vec<Position>) -> ResetOutcome {
-        let group = self.groups.route.session_group(&share);
-        if self.groups.machines.sessions_of(group).share(&share).is_none() {
-            return ResetOutcome::Unknown;
-        }
-        let Some(leader) = self.groups.leaders.leader(group) else { return ResetOutcome::NoDispatcher };
-        self.send_share_message(leader, ShareMessageKind::Reset(ShareReset { share, next }));
-        ResetOutcome::Sent
     }
 
     /// Handles everything that arrived from other nodes.
@@ -328,6 +319,7 @@ impl Hub {
         leadership::receive_announcement(self, from, &std::mem::take(&mut status.leads));
         let now = self.clock.now();
         self.clock.receive_clock(from, status.wall);
+        self.groups.receive_reports(std::mem::take(&mut status.groups));
         if let Some(report) = status.report.take() {
             self.sys_topics.receive(from, report, now);
         }
@@ -351,6 +343,7 @@ impl Hub {
             stopping: self.stop.is_leaving(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
             verified_secrets: self.groups.leaders.shared().logins.take_new_digests(),
+            groups: self.groups.make_reports(),
             figures: Some(self.view().figures()),
             quota: self.access.quotas.report(&self.groups, now.monotonic),
         };

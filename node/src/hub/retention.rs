@@ -1,106 +1,176 @@
 //! Retention: removes the start of the partitions' logs, as far as age and size allow it and no session needs it.
+//!
+//! The leader of a partition decides. It asks the leaders of all session groups for their floors, in rounds.
 
+mod reports;
+mod floors;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_log::{GroupId, Offset, Stamp};
+use holdfast_log::{Body, GroupId, Offset, Stamp, Term};
 
-use super::disk_space::StorageLimits;
-use super::end_offsets::EndOffsetHistory;
-use super::group_time::{Now, millis};
+use super::group_time::millis;
 use super::groups::Groups;
-use crate::state::session::FloorSearch;
+use super::on_commit::OnCommit;
+use super::{Hub, leader_queries};
+use crate::routing::Partition;
+use floors::PartitionFloor;
+pub(super) use reports::ReadFloors;
+use reports::{FloorReport, FloorSearches};
 
-/// Interval between two checks.
+/// Interval between two rounds.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(10);
-/// Sessions that are searched in one turn, so that the search delays nothing else.
-const SEARCHED_MAX: usize = 512;
+/// Interval between two queries to a group that is searching its sessions.
+const ASK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after which a round goes on with the last report of a silent group.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The state of retention.
 #[derive(Debug)]
 pub(super) struct Retention {
-    next_check: Duration,
-    /// Search for the lowest offsets that the sessions need. The logs are cut when it is done.
-    search: Option<FloorSearch>,
-    end_offsets: EndOffsetHistory,
+    subscribe_time_max: Duration,
+    next_round: Duration,
+    partitions: BTreeMap<Partition, LedPartition>,
+    searches: FloorSearches,
+    /// Session groups that have not reported in this round.
+    missing: BTreeSet<GroupId>,
+    /// Session groups with an open query.
+    asked: BTreeSet<GroupId>,
+    ask_at: Duration,
+    is_cut_due: bool,
+}
+
+/// A partition that this node leads.
+#[derive(Debug)]
+struct LedPartition {
+    term: Term,
+    floor: PartitionFloor,
+    /// The last start of the log that was proposed in this term.
+    proposed_start: u64,
 }
 
 impl Retention {
     /// `subscribe_time_max`: longest time from a SUBSCRIBE to its SUBACK.
     pub(super) fn new(subscribe_time_max: Duration) -> Self {
         Self {
-            next_check: RETENTION_INTERVAL,
-            search: None,
-            end_offsets: EndOffsetHistory::new(subscribe_time_max),
+            subscribe_time_max,
+            next_round: RETENTION_INTERVAL,
+            partitions: BTreeMap::new(),
+            searches: FloorSearches::default(),
+            missing: BTreeSet::new(),
+            asked: BTreeSet::new(),
+            ask_at: Duration::ZERO,
+            is_cut_due: false,
         }
     }
 
-    /// Makes the next check due at once.
+    /// Makes the next round due at once.
     pub(super) fn check_soon(&mut self) {
-        self.next_check = Duration::ZERO;
+        self.next_round = Duration::ZERO;
     }
 
-    /// Notes the next offsets of the partitions. Returns whether a check is due: the caller reads all session groups,
-    /// then calls [`Retention::begin`].
-    pub(super) fn is_check_due(&mut self, now: Duration, next_offsets: &[u64]) -> bool {
-        self.end_offsets.sample(now, next_offsets);
-        let due = now >= self.next_check;
-        if due {
-            self.next_check = now + RETENTION_INTERVAL;
+    /// Notes which groups this node leads, and the ends of its partitions. Returns whether a round begins.
+    pub(super) fn tick(&mut self, now: Duration, groups: &Groups) -> bool {
+        self.searches.follow_leaders(now, groups);
+        self.partitions.retain(|partition, led| groups.leaders.leads_in(partition.group()) == Some(led.term));
+        for (group, term) in groups.led() {
+            let Some(partition) = Partition::of_group(group) else { continue };
+            let new =
+                LedPartition { term, floor: PartitionFloor::new(self.subscribe_time_max), proposed_start: 0 };
+            let led = self.partitions.entry(partition).or_insert(new);
+            led.floor.sample(now, groups.machines.next_offsets[partition.index()]);
         }
-        due
+        if now < self.next_round {
+            return false;
+        }
+        self.next_round = now + RETENTION_INTERVAL;
+        // The hard limit does not wait for a round that has not ended.
+        self.is_cut_due |= !self.missing.is_empty();
+        self.missing = groups.route.all_session_groups().filter(|_| !self.partitions.is_empty()).collect();
+        true
     }
 
-    /// Begins to search for the offsets that the sessions need. The session groups are up to date, so a subscription
-    /// that is not committed yet starts at one of the recent end offsets or later.
-    /// `kept` are the floors of the integrations, one for each partition.
-    pub(super) fn begin(&mut self, kept: &[u64]) {
-        let ends = self.end_offsets.oldest().map(<[u64]>::to_vec);
-        let ends = ends.unwrap_or_else(|| vec![0; kept.len()]).into_iter().zip(kept);
-        self.search = Some(FloorSearch::new(ends.map(|(end, kept)| end.min(*kept)).collect()));
+    /// Number of the partitions that this node leads.
+    pub(super) fn led_partitions(&self) -> usize {
+        self.partitions.len()
     }
 
-    /// Whether a search is not finished.
-    pub(super) fn is_searching(&self) -> bool {
-        self.search.is_some()
+    /// Keeps a log from `offset` until the session groups report the positions that are chosen now.
+    pub(super) fn hold(&mut self, partition: Partition, offset: u64) {
+        if let Some(led) = self.partitions.get_mut(&partition) {
+            led.floor.hold(offset);
+        }
     }
 
-    /// Continues the search. When it is done, returns the new log start of each group that this node leads and whose
-    /// log can be cut.
-    pub(super) fn search(
-        &mut self,
-        now: Now,
-        limits: &StorageLimits,
-        groups: &Groups,
-    ) -> Vec<(GroupId, Offset)> {
-        let Some(mut search) = self.search.take() else { return Vec::new() };
-        let sessions = &groups.machines.sessions;
-        let Some(floors) = search.step(sessions, groups.route, SEARCHED_MAX) else {
-            self.search = Some(search);
-            return Vec::new();
-        };
-        log_starts(floors, now, limits, groups)
+    /// The offset below which this node has proposed to remove a log.
+    pub(super) fn proposed_start(&self, partition: Partition) -> u64 {
+        self.partitions.get(&partition).map_or(0, |led| led.proposed_start)
+    }
+
+    /// Handles the answer to a query that began at `asked_at`; `None`: the group is silent.
+    fn reported(&mut self, group: GroupId, report: Option<FloorReport>, asked_at: Duration, groups: &Groups) {
+        self.asked.remove(&group);
+        if let Some(report) = report {
+            let Some(age) = report.age else { return };
+            let searched_at = asked_at.saturating_sub(Duration::from_millis(age));
+            for (partition, led) in &mut self.partitions {
+                let number = u32::from(partition.get());
+                let Some(floor) = report.floors.get(&number) else { continue };
+                let integrations = report.integrations.iter().filter(|one| one.partition == number);
+                let floor = integrations.map(|one| one.kept_from(*partition, groups)).fold(*floor, u64::min);
+                led.floor.report(group, floor, searched_at);
+            }
+        }
+        self.is_cut_due |= self.missing.remove(&group) && self.missing.is_empty();
     }
 }
 
-/// New starts of the logs by age and size. A log is not cut beyond what a session needs, except by the hard limit.
-fn log_starts(floors: &[u64], now: Now, limits: &StorageLimits, groups: &Groups) -> Vec<(GroupId, Offset)> {
-    let engine = &groups.engine;
-    let older_than = Stamp::new(now.group.saturating_sub(millis(limits.age)));
-    let statuses = groups.route.all_partitions().filter_map(|partition| engine.status(partition.group()));
-    let sizes = statuses.map(|status| status.log_bytes).collect();
-    let bytes = limits.bytes.min(partition_bytes_max(sizes, limits.node_bytes.unwrap_or(u64::MAX)));
-    let mut starts = Vec::new();
-    for partition in groups.route.all_partitions() {
+/// Continues searches and the round, once in each turn of the hub.
+pub(super) fn advance(hub: &mut Hub, now: Duration) {
+    if std::mem::take(&mut hub.maintenance.retention.is_cut_due) {
+        propose_log_starts(hub);
+    }
+    let own = &mut hub.maintenance.retention;
+    if own.searches.step(now, &hub.groups) {
+        hub.workers.wake_hub();
+    }
+    if own.missing.is_empty() || now < own.ask_at {
+        return;
+    }
+    own.ask_at = now + ASK_INTERVAL;
+    let query =
+        ReadFloors { partitions: own.partitions.keys().map(|partition| partition.get().into()).collect() };
+    let due: Vec<GroupId> = own.missing.iter().copied().filter(|group| own.asked.insert(*group)).collect();
+    for group in due {
+        leader_queries::ask(hub, group, &query, ANSWER_MAX, move |hub, report| {
+            hub.maintenance.retention.reported(group, report, now, &hub.groups);
+        });
+    }
+}
+
+/// Proposes new starts of the logs by age and size. A log is not cut beyond its floor, except by the hard limit.
+fn propose_log_starts(hub: &mut Hub) {
+    let Hub { groups, peers, maintenance, clock, serving: Some(serving), .. } = hub else { return };
+    let (engine, limits) = (&groups.engine, maintenance.limits);
+    let older_than = Stamp::new(clock.now().group.saturating_sub(millis(limits.age)));
+    // All replicas of a partition begin at the same offset, so the smallest disk decides.
+    let node_bytes = maintenance.space.retention_bytes().into_iter().chain(peers.retention_bytes()).min();
+    let on_disk = groups.statuses().filter(|status| Partition::of_group(status.group).is_some());
+    let sizes = on_disk.map(|status| status.log_bytes).collect();
+    let bytes = limits.bytes.min(partition_bytes_max(sizes, node_bytes.unwrap_or(u64::MAX)));
+    for (partition, led) in &mut maintenance.retention.partitions {
         let group = partition.group();
         let soft = engine.log_start_for(group, older_than, bytes).map_or(0, Offset::get);
         let hard = engine.log_start_for(group, Stamp::new(0), limits.hard_bytes).map_or(0, Offset::get);
-        let start = soft.min(floors[partition.index()]).max(hard);
+        let start = soft.min(led.floor.floor(groups.route.session_groups())).max(hard);
         let first = engine.status(group).map_or(0, |status| status.first_offset.get());
-        if start > first && groups.leads(group) {
-            starts.push((group, Offset::new(start)));
+        // The log refuses a start below that of an earlier entry.
+        if start > first && start >= led.proposed_start && groups.leaders.leads_in(group) == Some(led.term) {
+            led.proposed_start = start;
+            serving.proposals.push(group, Body::LogStart(Offset::new(start)), OnCommit::Nothing);
         }
     }
-    starts
 }
 
 /// The size to which the largest partitions are cut so that all together have `total` bytes (max-min fairness).

@@ -3,7 +3,7 @@
 //! Messages between two nodes arrive in order, or are lost with the connection. Then the dispatcher drops the members
 //! there, and requests them again when the node is connected.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use holdfast_cluster::link::{Frame, Lane, SendError};
@@ -11,6 +11,7 @@ use holdfast_log::{GroupId, NodeId};
 use prost::Message;
 
 use super::groups::Groups;
+use super::orphans::Orphans;
 use super::peer_message::{PeerMessageKind, ShareMessages};
 use super::peers::Peers;
 use super::worker_queues::WorkerQueues;
@@ -19,7 +20,6 @@ use crate::channel::{
     ShareMessageKind,
 };
 use crate::routing::{Partition, Routing};
-use crate::state::session::op::{RequestNumber, ShareLeave};
 use crate::state::session::record::Owner;
 
 /// Bytes of messages in one frame, unless a single message is larger.
@@ -32,8 +32,7 @@ pub(super) struct ShareExchange {
     reports: BTreeMap<GroupId, MemberReport>,
     /// Messages to other nodes. They are limited by the number of members here and by what these may hold.
     outgoing: BTreeMap<NodeId, Outgoing>,
-    /// Members that had no matching subscription at the last check: name, client id, request.
-    orphans: BTreeSet<(String, String, RequestNumber)>,
+    pub(super) orphans: Orphans,
 }
 
 #[derive(Debug)]
@@ -113,35 +112,6 @@ impl ShareExchange {
             return None;
         }
         self.reports.remove(&group).map(|report| report.node)
-    }
-
-    /// Members of the `dispatched` groups that have no matching subscription: a join may be committed after the leave
-    /// that followed it. Called after the session groups were read. Returns members that had none at the last call
-    /// either.
-    pub(super) fn orphans(
-        &mut self,
-        dispatched: impl Iterator<Item = GroupId>,
-        groups: &Groups,
-    ) -> Vec<ShareLeave> {
-        let mut found = BTreeSet::new();
-        for group in dispatched {
-            for (name, share) in groups.machines.sessions_of(group).shares() {
-                for (client_id, member) in &share.members {
-                    let subscribed = groups.sessions(client_id).get(client_id).is_some_and(|record| {
-                        record.core.incarnation == member.incarnation
-                            && record.subscriptions.iter().any(|subscription| subscription.filter == name)
-                    });
-                    if !subscribed {
-                        found.insert((name.to_owned(), client_id.clone(), member.at));
-                    }
-                }
-            }
-        }
-        let before = std::mem::take(&mut self.orphans);
-        let (confirmed, new): (BTreeSet<_>, BTreeSet<_>) =
-            found.into_iter().partition(|orphan| before.contains(orphan));
-        self.orphans = new;
-        confirmed.into_iter().map(|(share, client_id, at)| ShareLeave { share, client_id, at }).collect()
     }
 }
 

@@ -3,29 +3,24 @@
 //! A connection of this node gets the change from its worker. Otherwise the session group decides: it changes the
 //! session of an absent client, or names the node of a connected one.
 
-use std::time::Duration;
-
-use super::groups::Groups;
+use super::Hub;
+use super::lookups::is_connected_here;
 use super::on_commit::OnApplied;
 use super::serving::Serving;
-use super::worker_queues::WorkerQueues;
+use super::session_questions::{SessionQuestion, ask_one};
 use crate::admin::SubscriptionRequest;
 use crate::channel::{ConnectionKey, Event};
 use crate::routing::Routing;
 use crate::state::meta::CLIENT_ACTIONS_LEVEL;
 use crate::state::session::op::{ChangeSubscription, Kind, SubscriptionOutcome};
-use crate::state::session::record::Positions;
+use crate::state::session::record::{Owner, Positions};
 
-/// Begins a change. `serving` is `None` while this node does not serve.
-pub(super) fn begin(
-    request: Box<SubscriptionRequest>,
-    serving: Option<&mut Serving>,
-    now: Duration,
-    groups: &mut Groups,
-    workers: &mut WorkerQueues,
-) {
-    let Some(serving) = serving else { return request.answer(SubscriptionOutcome::Unavailable) };
-    let meta = groups.meta();
+/// Begins a change: it asks for the owner of the session.
+pub(super) fn begin(hub: &mut Hub, request: Box<SubscriptionRequest>) {
+    if hub.serving.is_none() {
+        return request.answer(SubscriptionOutcome::Unavailable);
+    }
+    let meta = hub.groups.meta();
     if meta.level() < CLIENT_ACTIONS_LEVEL {
         // If all nodes know the level, the leader of the meta group raises it now.
         let is_near = meta.common_level() >= CLIENT_ACTIONS_LEVEL;
@@ -35,9 +30,18 @@ pub(super) fn begin(
             SubscriptionOutcome::FeatureLevel
         });
     }
-    let client_id = &request.change.client_id;
-    let owner = groups.sessions(client_id).get(client_id).and_then(|record| record.core.owner);
-    match owner.filter(|owner| owner.node == groups.node.get() && owner.boot == serving.boot) {
+    ask_one(hub, request.change.client_id.clone(), SessionQuestion::Owner, |hub, owner| {
+        pass_on(hub, request, owner)
+    });
+}
+
+/// Passes a change to the worker of its connection, or to the session group.
+fn pass_on(hub: &mut Hub, request: Box<SubscriptionRequest>, owner: Option<Owner>) {
+    let (owner, now) = (owner.filter(|owner| is_connected_here(hub, *owner)), hub.clock.monotonic());
+    let Hub { serving: Some(serving), groups, workers, .. } = hub else {
+        return request.answer(SubscriptionOutcome::Unavailable);
+    };
+    match owner {
         Some(owner) => {
             let connection = ConnectionKey::from_number(owner.connection);
             workers.send(owner.worker, Event::ChangeSubscription(connection, request));

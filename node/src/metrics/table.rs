@@ -82,7 +82,10 @@ pub const METRICS: &[Metric] = &[
         "Age of the oldest message that is unfinished or behind the cursor, by integration.",
     ),
     total("holdfast_disconnects_total", "Connections that ended, by reason."),
-    level("holdfast_sessions", "Sessions, by state (connected, disconnected)."),
+    level(
+        "holdfast_sessions",
+        "Sessions in the groups that this node leads, by state (connected, disconnected).",
+    ),
     total("holdfast_packets_total", "MQTT packets, by type and direction (in, out)."),
     bytes(
         "holdfast_packet_bytes_total",
@@ -95,11 +98,11 @@ pub const METRICS: &[Metric] = &[
         "holdfast_limited_total",
         "Times that a limit held up a client, or refused a packet or a connect, by limit.",
     ),
-    level("holdfast_subscriptions", "Subscriptions of all sessions."),
-    level("holdfast_retained_messages", "Retained messages."),
+    level("holdfast_subscriptions", "Subscriptions in the session groups that this node leads."),
+    level("holdfast_retained_messages", "Retained messages in the partitions that this node leads."),
     level(
         "holdfast_backlog_messages",
-        "Messages behind the committed cursors of durable sessions, or of shared subscriptions, whether they match or not.",
+        "Messages behind the committed cursors of durable sessions, or of shared subscriptions, whether they match or not, in the groups that this node leads.",
     ),
     seconds("holdfast_append_seconds", "Time to gather one batch for the log from all groups."),
     seconds(

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use super::rows::{StoredIntegration, audited, existing, facts, log_bounds, offsets_at, update};
+use super::rows::{StoredIntegration, audited, existing, hold_logs, log_bounds, offsets_at, session, update};
 use crate::admin::broker::{AccessAnswer, Query, Setup};
 use crate::admin::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::admin::integration_query::IntegrationQuery;
@@ -70,6 +70,7 @@ pub(super) async fn seek(
         Value::String(position) => (0..).zip(offsets_at(&setup, &position).await?).collect(),
         other => checked_offsets(&setup, other).await?,
     };
+    let offsets = hold_logs(&setup, offsets).await?;
     update(&setup, &author, &checked_id(id)?, "seek", add_command(CursorCommand::Seek(offsets))).await
 }
 
@@ -111,7 +112,7 @@ pub(super) async fn skip(
 /// Whether the committed window has a message. The runner can name one before it commits its window, so it waits a second.
 async fn is_unfinished(setup: &Setup, name: &str, position: MessagePosition) -> Result<bool, Problem> {
     for _ in 0..10 {
-        if facts(setup, name).await?.unfinished.contains(&position) {
+        if session(setup, name).await?.unfinished.contains(&position) {
             return Ok(true);
         }
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;

@@ -59,7 +59,7 @@ pub(super) async fn put(
     let old = find(&setup, &name).await?;
     let version = changeable_version(&setup, &name, old.as_ref(), &headers).await?;
     let new = NewSettings::of_request(&setup, body, old.as_ref())?;
-    IntegrationRole::of(&name, &new.parsed, facts(&setup, &name).await?.policy)
+    IntegrationRole::of(&name, &new.parsed, facts(&setup).await?.policy)
         .map_err(|reason| InvalidSetting::new("role", reason))?;
     let row = IntegrationRow { in_file: false, ..new.into_row(&setup, old.as_ref()).await? };
     setup.change(Some(&author), vec![document_change(KIND, &name, &row).expecting(Some(version))]).await

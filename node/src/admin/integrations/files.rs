@@ -174,7 +174,7 @@ async fn changes(
             .iter()
             .filter_map(|(_, node)| *node.files.as_ref()?.get(&name)?)
             .all(|other| other == own);
-        if is_agreed || facts(setup, &name).await?.leads_meta {
+        if is_agreed || facts(setup).await?.leads_meta {
             let row = IntegrationRow { in_file: true, ..new.into_row(setup, old).await? };
             changes
                 .push(document_change(KIND, &name, &row).expecting(Some(old.map_or(0, |old| old.version))));

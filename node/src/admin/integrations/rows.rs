@@ -1,5 +1,6 @@
 //! Reads and writes the rows of integrations.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use axum::http::StatusCode;
@@ -8,10 +9,11 @@ use serde_json::{Map, Value};
 use crate::admin::answer::Time;
 use crate::admin::broker::{AccessAnswer, AccessDocument, Query, Setup};
 use crate::admin::changes::document_change;
-use crate::admin::integration_query::{IntegrationFacts, IntegrationQuery};
+use crate::admin::integration_query::{IntegrationFacts, IntegrationQuery, IntegrationSession};
 use crate::admin::page::PageQuery;
 use crate::admin::problem::Problem;
 use crate::admin::requester::now_ms;
+use crate::admin::status_query::StatusQuery;
 use crate::history::{HistoryPosition, HistoryRequest, parse_time};
 use crate::integration::failure::InvalidSetting;
 use crate::integration::outbound::Outbound;
@@ -19,6 +21,7 @@ use crate::integration::row::IntegrationRow;
 use crate::integration::sealing::seal;
 use crate::integration::settings::IntegrationSettings;
 use crate::state::access::{AccessKind, AccessOp, AuditedAction, Author};
+use crate::state::session::record::Position;
 
 pub(super) const KIND: AccessKind = AccessKind::Integration;
 /// Fields that answers add to the settings. A change ignores them, so that an answer can be sent back.
@@ -81,8 +84,13 @@ pub(super) async fn all(setup: &Setup) -> Result<Vec<StoredIntegration>, Problem
     Ok(found.items.into_iter().map(Into::into).collect())
 }
 
-pub(super) async fn facts(setup: &Setup, name: &str) -> Result<IntegrationFacts, Problem> {
-    setup.ask(|reply| Query::Integration(IntegrationQuery::Facts { name: name.to_owned(), reply })).await
+pub(super) async fn facts(setup: &Setup) -> Result<IntegrationFacts, Problem> {
+    setup.ask(|reply| Query::Integration(IntegrationQuery::Facts { reply })).await
+}
+
+/// The session of an integration, or a problem with status 503 if its group has no leader.
+pub(super) async fn session(setup: &Setup, name: &str) -> Result<IntegrationSession, Problem> {
+    setup.ask(|reply| Query::Integration(IntegrationQuery::Session { name: name.to_owned(), reply })).await
 }
 
 pub(super) fn outbound(setup: &Setup) -> Result<&Outbound, Problem> {
@@ -91,8 +99,21 @@ pub(super) fn outbound(setup: &Setup) -> Result<&Outbound, Problem> {
 
 /// The offsets that the log has, by partition.
 pub(super) async fn log_bounds(setup: &Setup) -> Result<Vec<Range<u64>>, Problem> {
-    let cluster = setup.ask(|reply| Query::Cluster { reply }).await?;
-    Ok(cluster.partitions.iter().map(|one| one.first_offset..one.next_offset).collect())
+    setup.ask(|reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply })).await
+}
+
+/// Lets the leaders keep the logs from these offsets until an integration has them as its cursor. Returns the offsets by
+/// partition, raised to the start of their logs.
+pub(super) async fn hold_logs(
+    setup: &Setup,
+    offsets: BTreeMap<u32, u64>,
+) -> Result<BTreeMap<u32, u64>, Problem> {
+    let hold = offsets.iter().map(|(&partition, &next)| Position { partition, next }).collect();
+    let bounds = setup.ask(|reply| Query::Status(StatusQuery::LogBounds { hold, reply })).await?;
+    Ok((0..)
+        .zip(bounds)
+        .filter_map(|(number, has)| Some((number, has.start.max(*offsets.get(&number)?))))
+        .collect())
 }
 
 /// The offset of each partition at `now`, `earliest` or a time.
@@ -166,10 +187,13 @@ impl NewSettings {
         old: Option<&StoredIntegration>,
     ) -> Result<IntegrationRow, Problem> {
         let starts = match old {
-            None => offsets_at(setup, &self.parsed.start).await?,
+            None => {
+                let starts = (0..).zip(offsets_at(setup, &self.parsed.start).await?).collect();
+                hold_logs(setup, starts).await?.into_values().collect()
+            }
             // The session has still to begin there.
             Some(old)
-                if facts(setup, &old.name).await?.configured < Some(old.version)
+                if session(setup, &old.name).await?.configured < Some(old.version)
                     && !old.row.starts.is_empty() =>
             {
                 old.row.starts.clone()
@@ -200,7 +224,8 @@ pub(super) async fn update(
     let mut attempts = 1..ATTEMPTS_MAX;
     loop {
         let mut stored = existing(setup, name).await?;
-        let configured = facts(setup, name).await?.configured;
+        // While the session group has no leader, all commands stay.
+        let configured = session(setup, name).await.unwrap_or_default().configured;
         stored.row.commands.retain(|after, _| Some(*after) >= configured);
         change(&mut stored)?;
         let row = document_change(KIND, name, &stored.row).expecting(Some(stored.version));

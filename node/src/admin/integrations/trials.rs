@@ -116,7 +116,7 @@ pub(super) async fn preview(
     body: Body<PreviewRequest>,
 ) -> Result<Json<Value>, Problem> {
     let (settings, context) = prepare(&setup, id, checked_body(body)?.settings).await?;
-    let policy = facts(&setup, &context.integration).await?.policy;
+    let policy = facts(&setup).await?.policy;
     let role = IntegrationRole::of(&context.integration, &settings, policy);
     let rights = role.map_err(|reason| InvalidSetting::new("role", reason))?.map(|role| role.context());
     let selects = |record: &Record<'_>| {

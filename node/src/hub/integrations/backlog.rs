@@ -1,13 +1,15 @@
 //! The part of the log that an integration has still to send: its lag, and the offsets that it keeps from retention.
 //!
-//! Only this file reads sessions and partitions for integrations. A node without their replicas would ask another node here.
+//! The leader of its session group knows its cursor. The leaders of the partitions know sizes and times.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_log::{GroupId, Offset, Stamp};
 
+use crate::hub::Hub;
 use crate::hub::group_time::millis;
 use crate::hub::groups::Groups;
+use crate::hub::leader_queries::{LeaderQuery, QueryOrigin};
 use crate::integration::row::CLIENT_ID_PREFIX;
 use crate::integration::settings::IntegrationSettings;
 use crate::integration::status::IntegrationLag;
@@ -18,7 +20,7 @@ use crate::state::session::record::SessionRecord;
 /// Samples of the ends of the partitions that are kept.
 const SAMPLES_MAX: usize = 256;
 
-/// The committed record of a session.
+/// The committed record of a session whose group this node leads.
 pub(super) fn session<'a>(groups: &'a Groups, client_id: &str) -> Option<&'a SessionRecord> {
     groups.sessions(client_id).get(client_id)
 }
@@ -55,6 +57,76 @@ impl EndSamples {
     }
 }
 
+/// Asks a partition about its log from an offset on.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(in crate::hub) struct MeasureLog {
+    #[prost(uint64, tag = "1")]
+    from: u64,
+}
+
+/// Answer to [`MeasureLog`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(in crate::hub) struct LogSize {
+    /// Next offset of the partition.
+    #[prost(uint64, tag = "1")]
+    end: u64,
+    /// Bytes from the offset on, about.
+    #[prost(uint64, tag = "2")]
+    bytes: u64,
+    /// The message at the offset is not older than this group time, ms.
+    #[prost(uint64, tag = "3")]
+    since: u64,
+}
+
+/// The last answer of each partition about the backlog of one integration.
+pub(super) type LogSizes = BTreeMap<GroupId, LogSize>;
+
+impl LeaderQuery for MeasureLog {
+    const KIND: u32 = 94;
+    const LINEARIZABLE: bool = false;
+    type Answer = LogSize;
+
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> LogSize {
+        self.read(origin.group, &hub.groups)
+    }
+}
+
+impl MeasureLog {
+    /// Measures the replica of this node.
+    fn read(&self, group: GroupId, groups: &Groups) -> LogSize {
+        LogSize {
+            end: groups.reader.bounds(group).map_or(0, |(_, next)| next.get()),
+            bytes: bytes_from(groups, group, self.from).unwrap_or(0),
+            since: groups.reader.stamp_before(group, Offset::new(self.from)).map_or(0, Stamp::get),
+        }
+    }
+}
+
+/// The floor of an integration in one partition. The leader of the partition applies the limits.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(in crate::hub) struct LimitedFloor {
+    /// Number of the partition.
+    #[prost(uint32, tag = "1")]
+    pub(in crate::hub) partition: u32,
+    #[prost(uint64, tag = "2")]
+    floor: u64,
+    /// Messages before this group time are not kept, ms.
+    #[prost(uint64, tag = "3")]
+    older_than: u64,
+    /// Bytes of the log that are kept.
+    #[prost(uint64, tag = "4")]
+    bytes_max: u64,
+}
+
+impl LimitedFloor {
+    /// The lowest offset that the integration keeps. This node leads `partition`.
+    pub(in crate::hub) fn kept_from(&self, partition: Partition, groups: &Groups) -> u64 {
+        let released =
+            groups.engine.log_start_for(partition.group(), Stamp::new(self.older_than), self.bytes_max);
+        self.floor.max(released.map_or(0, Offset::get))
+    }
+}
+
 /// The backlog of one integration.
 #[derive(Default)]
 pub(super) struct Backlog {
@@ -66,41 +138,63 @@ struct PartitionBacklog {
     partition: Partition,
     /// Lowest offset that the integration needs.
     floor: u64,
-    /// Bytes of the log from there on, about.
-    bytes: u64,
-    /// The oldest message is not older than this group time, ms. `None`: there is no message.
-    since: Option<u64>,
+    /// The log from there on. `None`: there is no message, or the leader has not answered yet.
+    size: Option<LogSize>,
+}
+
+/// The lowest offset that a session needs of each partition.
+fn needed_offsets(record: &SessionRecord, groups: &Groups) -> impl Iterator<Item = (Partition, u64)> {
+    let window = &record.window;
+    let mut floors = cursor(record, &groups.sessions(&record.core.client_id).positions(record));
+    for flight in window.flights.iter().filter(|flight| flight.retained.is_none()) {
+        let floor = floors.entry(flight.partition).or_insert(flight.offset);
+        *floor = flight.offset.min(*floor);
+    }
+
+    floors.into_iter().filter_map(|(number, floor)| Some((groups.route.numbered(number)?, floor)))
+}
+
+/// The queries for the partitions without a local replica in which a session may be behind.
+pub(super) fn size_queries(client_id: &str, groups: &Groups) -> Vec<(GroupId, MeasureLog)> {
+    let record = session(groups, client_id).filter(|record| !record.window.follows_tail);
+    let needed = record.into_iter().flat_map(|record| needed_offsets(record, groups));
+    let queries = needed.map(|(partition, from)| (partition.group(), MeasureLog { from }));
+    queries.filter(|(group, _)| !groups.is_local(*group)).collect()
 }
 
 impl Backlog {
-    /// The backlog by the committed record of a session.
-    pub(super) fn of(client_id: &str, groups: &Groups) -> Self {
+    /// The backlog by the committed record of a session. `sizes` are the answers to [`size_queries`].
+    pub(super) fn of(client_id: &str, sizes: &LogSizes, groups: &Groups) -> Self {
         let Some(record) = session(groups, client_id) else { return Self::default() };
-        let (window, ends) = (&record.window, &groups.machines.next_offsets);
-        let mut floors: BTreeMap<u32, u64> = cursor(record, &groups.sessions(client_id).positions(record));
-        let unread: u64 = record.lag(groups.route, ends).iter().map(|(_, messages)| messages).sum();
-        for flight in window.flights.iter().filter(|flight| flight.retained.is_none()) {
-            let floor = floors.entry(flight.partition).or_insert(flight.offset);
-            *floor = flight.offset.min(*floor);
-        }
-        let partitions = floors.into_iter().filter_map(|(number, floor)| {
-            let partition = groups.route.numbered(number)?;
-            let (group, is_behind) =
-                (partition.group(), !window.follows_tail && floor < ends[partition.index()]);
-            let since = is_behind.then(|| groups.reader.stamp_before(group, Offset::new(floor))).flatten();
-            let bytes = if is_behind { bytes_from(groups, group, floor)? } else { 0 };
-            Some(PartitionBacklog { partition, floor, bytes, since: since.map(Stamp::get) })
+        let mut ends = groups.ends();
+        let partitions = needed_offsets(record, groups).map(|(partition, floor)| {
+            let size = match partition.group() {
+                _ if record.window.follows_tail => None,
+                group if groups.is_local(group) => Some(MeasureLog { from: floor }.read(group, groups)),
+                group => sizes.get(&group).copied(),
+            };
+            let end = &mut ends[partition.index()];
+            *end = size.map_or(0, |size| size.end).max(*end);
+            PartitionBacklog { partition, floor, size: size.filter(|size| floor < size.end) }
         });
-        Self { partitions: partitions.collect(), messages: unread + window.flights.len() as u64 }
+        let partitions = partitions.collect();
+        let unread: u64 = record.lag(groups.route, &ends).iter().map(|(_, messages)| messages).sum();
+        Self { partitions, messages: unread + record.window.flights.len() as u64 }
+    }
+
+    /// Adds an offset at which the session will continue when it has applied its row.
+    pub(super) fn add_pending(&mut self, partition: Partition, floor: u64) {
+        self.partitions.push(PartitionBacklog { partition, floor, size: None });
     }
 
     fn bytes(&self) -> u64 {
-        self.partitions.iter().map(|one| one.bytes).sum()
+        self.partitions.iter().filter_map(|one| Some(one.size?.bytes)).fold(0, u64::saturating_add)
     }
 
     /// The lag at the group time `now`, ms.
     pub(super) fn lag(&self, samples: &EndSamples, now: u64) -> IntegrationLag {
-        let since = |one: &PartitionBacklog| Some(one.since?).max(samples.before(one.partition, one.floor));
+        let since =
+            |one: &PartitionBacklog| Some(one.size?.since).max(samples.before(one.partition, one.floor));
         let oldest = self.partitions.iter().filter_map(since).filter(|since| *since > 0).min().unwrap_or(now);
         IntegrationLag {
             messages: self.messages,
@@ -109,27 +203,19 @@ impl Backlog {
         }
     }
 
-    /// Lowers `floors` to the offsets that the integration keeps. Above `backlog_max` each partition keeps the same
-    /// fraction of its backlog. Without `settings` it keeps all.
-    pub(super) fn lower(
-        &self,
-        floors: &mut [u64],
-        settings: Option<&IntegrationSettings>,
-        now: u64,
-        groups: &Groups,
-    ) {
-        let all = self.bytes();
-        for one in &self.partitions {
-            let released = settings.and_then(|settings| {
-                let share =
-                    || (u128::from(one.bytes) * u128::from(settings.backlog_max) / u128::from(all)) as u64;
-                let bytes_max = if all > settings.backlog_max { share() } else { u64::MAX };
-                let older_than = Stamp::new(now.saturating_sub(millis(settings.backlog_age)));
-                groups.engine.log_start_for(one.partition.group(), older_than, bytes_max)
-            });
-            let floor = &mut floors[one.partition.index()];
-            *floor = one.floor.max(released.map_or(0, Offset::get)).min(*floor);
-        }
+    /// The floors at the group time `now`, ms. Above `backlog_max` each partition keeps the same fraction of its backlog.
+    /// Without `settings` it keeps all.
+    pub(super) fn floors(&self, settings: Option<&IntegrationSettings>, now: u64) -> Vec<LimitedFloor> {
+        let (all, backlog_max) = (self.bytes(), settings.map_or(u64::MAX, |settings| settings.backlog_max));
+        let share =
+            |size: LogSize| (u128::from(size.bytes) * u128::from(backlog_max) / u128::from(all)) as u64;
+        let floors = self.partitions.iter().map(|one| LimitedFloor {
+            partition: one.partition.get().into(),
+            floor: one.floor,
+            older_than: settings.map_or(0, |settings| now.saturating_sub(millis(settings.backlog_age))),
+            bytes_max: one.size.filter(|_| all > backlog_max).map_or(u64::MAX, share),
+        });
+        floors.collect()
     }
 }
 

@@ -9,30 +9,36 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use holdfast_log::GroupId;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::Hub;
 use super::group_time::{Now, millis};
 use super::groups::Groups;
+use super::leader_queries::ask_all;
 use super::on_commit::OnApplied;
 use super::proposals::ProposalQueue;
+use super::session_questions::{SessionQuestion, ask_one};
 use crate::admin::{IntegrationFacts, IntegrationQuery, PublishOutcome};
 use crate::demand::IntegrationDemand;
 use crate::integration::assignment::StartRun;
-use crate::integration::row::{MessagePosition, client_id};
+use crate::integration::row::client_id;
 use crate::integration::status::Status;
 use crate::message::Record;
 use crate::routing::META;
 use crate::shared_state::SharedState;
 use crate::state::access::{AccessKind, AccessTable};
 use crate::state::session::op::{Forget, Kind};
-use backlog::{Backlog, EndSamples, session, sessions};
+use backlog::{Backlog, EndSamples, LogSizes, sessions, size_queries};
+pub(super) use backlog::{LimitedFloor, MeasureLog};
 use supervisor::{Supervisor, SupervisorContext, knows_version};
 
 /// Bytes of dead letters and replies that are stored although a disk is full. The backlog that fills it waits for them.
 const RESERVE_BYTES: usize = 16 << 20;
 /// Interval between two updates of rates and gauges.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that the leaders have to measure a backlog. Then their last answers count.
+const MEASURE_MAX: Duration = Duration::from_millis(500);
 
 /// All integrations, as this node knows them.
 #[derive(Debug, Default)]
@@ -70,12 +76,14 @@ impl Integrations {
         self.supervisors.values().any(Supervisor::is_changing)
     }
 
-    /// The lowest offset of each partition that integrations keep from retention. `now` is group time, ms.
-    pub(super) fn floors(&self, now: u64, groups: &Groups) -> Vec<u64> {
-        let mut floors = vec![u64::MAX; usize::from(groups.route.partitions())];
-        for (name, record) in groups.route.all_session_groups().flat_map(|group| sessions(groups, group)) {
-            let settings = self.supervisors.get(name).and_then(Supervisor::settings);
-            Backlog::of(&record.core.client_id, groups).lower(&mut floors, settings, now, groups);
+    /// The offsets that the integrations of a session group keep from retention. This node leads the group. `now` is group
+    /// time, ms.
+    pub(super) fn floors(&self, group: GroupId, now: u64, groups: &Groups) -> Vec<LimitedFloor> {
+        let known = self.supervisors.values().filter(|one| one.group(groups) == group);
+        let mut floors: Vec<_> = known.flat_map(|one| one.floors(now, groups)).collect();
+        // The row of a session may not have reached this node yet.
+        for (_, record) in sessions(groups, group).filter(|(name, _)| !self.supervisors.contains_key(*name)) {
+            floors.extend(Backlog::of(&record.core.client_id, &LogSizes::new(), groups).floors(None, now));
         }
         floors
     }
@@ -88,7 +96,7 @@ impl Integrations {
 
     fn sample(&mut self, now: Now, groups: &Groups) {
         let passed = now.monotonic - std::mem::replace(&mut self.sampled_at, now.monotonic);
-        self.samples.add(now.group, &groups.machines.next_offsets);
+        self.samples.add(now.group, &groups.ends());
         self.supervisors.values_mut().for_each(|one| one.sample(now, passed, groups, &self.samples));
     }
 
@@ -110,7 +118,8 @@ pub(super) fn advance(hub: &mut Hub) {
     let lease_end = lease.remaining(now.monotonic).map_or(u64::MAX, |left| millis(now.monotonic + left));
     own.lease_end.store(lease_end, Ordering::Release);
     let mut serving = serving.as_mut().filter(|_| lease.serving());
-    if now.monotonic >= own.sampled_at + SAMPLE_INTERVAL {
+    let is_sample_due = now.monotonic >= own.sampled_at + SAMPLE_INTERVAL;
+    if is_sample_due {
         own.sample(now, groups);
         if let Some(serving) = &mut serving {
             forget_deleted(groups, &mut serving.proposals);
@@ -125,11 +134,39 @@ pub(super) fn advance(hub: &mut Hub) {
         }
         one.configuration.is_some() || one.is_changing()
     });
+    if is_sample_due {
+        measure_backlogs(hub, |_| {});
+    }
+}
+
+/// Asks the leaders of partitions about the backlogs of the integrations that this node runs, and then calls `then`.
+fn measure_backlogs(hub: &mut Hub, then: impl FnOnce(&mut Hub) + Send + 'static) {
+    let (groups, mut keys, mut queries) = (&hub.groups, Vec::new(), Vec::new());
+    for (name, one) in &mut hub.access.integrations.supervisors {
+        let own =
+            if groups.leads(one.group(groups)) { size_queries(&client_id(name), groups) } else { Vec::new() };
+        if own.is_empty() {
+            one.sizes.clear();
+        }
+        keys.extend(own.iter().map(|(group, _)| (name.clone(), *group)));
+        queries.extend(own);
+    }
+    if queries.is_empty() {
+        return then(hub);
+    }
+    ask_all(hub, queries, MEASURE_MAX, |hub, sizes| {
+        for ((name, group), size) in keys.into_iter().zip(sizes.unwrap_or_default()) {
+            if let Some(one) = hub.access.integrations.supervisors.get_mut(&name) {
+                one.sizes.insert(group, size);
+            }
+        }
+        then(hub);
+    });
 }
 
 /// Removes the sessions of deleted integrations from the groups that this node leads.
 fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
-    for group in groups.route.all_session_groups().filter(|group| groups.leads(*group)) {
+    for group in groups.led_session_groups() {
         for (name, record) in sessions(groups, group) {
             let exists = groups.meta().access().get(AccessKind::Integration, name).is_some();
             if !exists && knows_version(groups, record.core.configured) {
@@ -152,20 +189,17 @@ pub(super) fn answer(hub: &mut Hub, query: IntegrationQuery) {
             (Some(serving), Some((record, _))) => serving.proposals.push_own_record(&record, reply, groups),
             _ => drop(reply.send(PublishOutcome::NotServing)),
         },
-        IntegrationQuery::Status { name, reply } => {
-            drop(reply.send(own.statuses(name.as_deref(), hub.clock.now(), groups)));
+        IntegrationQuery::Status { name, reply } => measure_backlogs(hub, move |hub| {
+            drop(reply.send(hub.access.integrations.statuses(name.as_deref(), hub.clock.now(), &hub.groups)));
+        }),
+        IntegrationQuery::Facts { reply } => {
+            let policy = groups.leaders.shared().policy();
+            drop(reply.send(IntegrationFacts { leads_meta: groups.leads(META), policy }));
         }
-        IntegrationQuery::Facts { name, reply } => {
-            let record = session(groups, &client_id(&name));
-            let flights = record.iter().flat_map(|record| &record.window.flights);
-            let unfinished =
-                flights.map(|one| MessagePosition { partition: one.partition, offset: one.offset });
-            drop(reply.send(IntegrationFacts {
-                leads_meta: groups.leads(META),
-                policy: groups.leaders.shared().policy(),
-                configured: record.map(|record| record.core.configured),
-                unfinished: unfinished.collect(),
-            }));
+        IntegrationQuery::Session { name, reply } => {
+            ask_one(hub, client_id(&name), SessionQuestion::Integration, |_, session| {
+                drop(reply.send(session))
+            });
         }
     }
 }

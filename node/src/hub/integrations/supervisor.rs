@@ -15,7 +15,7 @@ use holdfast_log::{GroupId, NodeId};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
-use super::backlog::{Backlog, EndSamples, session};
+use super::backlog::{Backlog, EndSamples, LimitedFloor, LogSizes, session};
 use crate::hub::group_time::Now;
 use crate::hub::groups::Groups;
 use crate::hub::on_commit::OnApplied;
@@ -86,6 +86,7 @@ pub(super) struct Supervisor {
     /// Delivered messages at the last sample, and their rate a second before it.
     delivered: u64,
     rate: u64,
+    pub(super) sizes: LogSizes,
 }
 
 impl Supervisor {
@@ -99,6 +100,7 @@ impl Supervisor {
             status: Arc::new(StatusRecorder::new(name)),
             delivered: 0,
             rate: 0,
+            sizes: LogSizes::new(),
         }
     }
 
@@ -135,7 +137,8 @@ impl Supervisor {
         matches!(self.phase, Phase::Stopping(_) | Phase::Releasing(_) | Phase::Configuring { .. })
     }
 
-    fn group(&self, groups: &Groups) -> GroupId {
+    /// The session group of the integration.
+    pub(super) fn group(&self, groups: &Groups) -> GroupId {
         groups.route.session_group(&self.client_id)
     }
 
@@ -245,11 +248,34 @@ impl Supervisor {
         Some(Progress {
             state,
             epoch: core.map(|core| core.epoch),
-            lag: Backlog::of(&self.client_id, groups).lag(samples, now.group),
+            lag: Backlog::of(&self.client_id, &self.sizes, groups).lag(samples, now.group),
             rate: self.rate,
             oldest: oldest
                 .map(|flight| MessagePosition { partition: flight.partition, offset: flight.offset }),
         })
+    }
+
+    /// The offsets that the integration keeps at the group time `now`, ms: its cursor, and a start or seek that its session
+    /// has not applied yet. This node leads its session group.
+    pub(super) fn floors(&self, now: u64, groups: &Groups) -> Vec<LimitedFloor> {
+        let mut backlog = Backlog::of(&self.client_id, &self.sizes, groups);
+        let configured = session(groups, &self.client_id).map_or(0, |record| record.core.configured);
+        if let Some(own) = self.configuration.as_ref().filter(|own| own.settings.is_ok()) {
+            let mut pending: Vec<(u32, u64)> = Vec::new();
+            if configured < own.created {
+                pending.extend((0..).zip(own.row.starts.iter().copied()));
+            }
+            for (_, command) in own.row.commands.range(configured..) {
+                if let CursorCommand::Seek(to) = command {
+                    pending.extend(to.clone());
+                }
+            }
+            let known = pending
+                .into_iter()
+                .filter_map(|(number, offset)| Some((groups.route.numbered(number)?, offset)));
+            known.for_each(|(partition, offset)| backlog.add_pending(partition, offset));
+        }
+        backlog.floors(self.settings(), now)
     }
 
     /// Updates rate and gauges. `passed` is the time since the last call.

@@ -4,50 +4,51 @@ use super::apply::Sessions;
 use super::record::{Position, SessionRecord};
 use crate::routing::{Partition, Routing};
 
-/// Searches the sessions of all groups in steps.
+/// Searches the sessions of a group in steps.
 ///
-/// The offsets that a session needs never fall, and later subscriptions start at `ends` or above. So earlier results
-/// stay valid.
+/// The offsets that a session needs fall only with a hold, so the results of earlier steps stay valid.
 #[derive(Debug)]
 pub struct FloorSearch {
     floors: Vec<u64>,
-    /// Index of the current group.
-    group: usize,
-    /// Client id of the last session of the group that was read; `None` at the start of a group.
+    /// Injected fault: group time in ms from which sessions are left out.
+    ignored_since: u64,
+    /// Client id of the last session of the group that was read; `None` at the start.
     after: Option<String>,
 }
 
 impl FloorSearch {
-    /// `ends`: an offset of each partition below which no new subscription starts.
+    /// `ends`: the floor of each partition that no session reads.
     pub fn new(ends: Vec<u64>) -> Self {
-        Self { floors: ends, group: 0, after: None }
+        Self { floors: ends, ignored_since: u64::MAX, after: None }
     }
 
-    /// Reads at most `max` more sessions. Returns the floors, one for each partition, when all groups are done.
-    pub fn step(&mut self, groups: &[Sessions], route: Routing, max: usize) -> Option<&[u64]> {
+    /// Injected fault: leaves out the sessions that have connected or left since this group time, ms.
+    pub fn ignore_sessions_since(&mut self, time: u64) {
+        self.ignored_since = time;
+    }
+
+    /// Reads at most `max` more sessions. Returns the floors, one for each partition, when it is done.
+    pub fn step(&mut self, group: &Sessions, route: Routing, max: usize) -> Option<&[u64]> {
         let mut looked = 0;
-        while let Some(group) = groups.get(self.group) {
-            let mut last = None;
-            for record in group.sessions_after(self.after.as_deref()).take(max - looked) {
-                looked += 1;
-                last = Some(&record.core.client_id);
-                // The caller has the floors of integrations, whose backlog is limited.
-                if record.core.durable() && record.core.configured == 0 {
-                    lower_for_session(group, record, route, &mut self.floors);
-                }
+        let mut last = None;
+        for record in group.sessions_after(self.after.as_deref()).take(max) {
+            looked += 1;
+            last = Some(&record.core.client_id);
+            // The caller has the floors of integrations, whose backlog is limited.
+            if record.core.durable() && record.core.configured == 0 && record.core.since < self.ignored_since
+            {
+                lower_for_session(group, record, route, &mut self.floors);
             }
-            if looked == max {
-                self.after = last.cloned().or(self.after.take());
-                return None;
+        }
+        if looked == max {
+            self.after = last.cloned().or(self.after.take());
+            return None;
+        }
+        for (_, share) in group.shares() {
+            lower(&mut self.floors, &share.window.next);
+            for assignment in &share.window.assignments {
+                lower_one(&mut self.floors, assignment.partition, assignment.offset);
             }
-            for (_, share) in group.shares() {
-                lower(&mut self.floors, &share.window.next);
-                for assignment in &share.window.assignments {
-                    lower_one(&mut self.floors, assignment.partition, assignment.offset);
-                }
-            }
-            self.group += 1;
-            self.after = None;
         }
         Some(&self.floors)
     }

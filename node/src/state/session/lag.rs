@@ -59,30 +59,28 @@ impl Share {
     }
 }
 
-/// Counts the backlogs of all session groups in steps, one group after the other.
+/// Counts the backlog of a session group in steps.
 #[derive(Debug, Default)]
 pub struct BacklogCount {
-    /// Backlog of each group at its last complete count.
-    counted: Vec<Backlog>,
-    /// Index of the current group.
-    group: usize,
-    /// Client id of the last counted session of the group; `None` at the start of a group.
+    /// The last complete count.
+    complete: BacklogSummary,
+    /// Client id of the last counted session; `None` at the start.
     after: Option<String>,
-    /// Backlog of the group's sessions up to that one.
-    so_far: Backlog,
-    /// Sessions of each group that were furthest behind at its last complete count.
-    furthest: Vec<Furthest>,
-    furthest_so_far: Furthest,
-    /// Client ids of slow consumers in each group. Absent sessions do not push them out, as they do in `furthest`.
-    slow: Vec<Vec<String>>,
-    slow_so_far: Vec<String>,
+    /// The count up to that session.
+    so_far: BacklogSummary,
 }
 
-/// Sessions that are behind: messages, and client id.
-type Furthest = Vec<(u64, String)>;
+#[derive(Debug, Default)]
+struct BacklogSummary {
+    total: Backlog,
+    /// Sessions that are furthest behind: messages, and client id.
+    furthest: Vec<(u64, String)>,
+    /// Client ids of slow consumers. Absent sessions do not push them out, as they do in `furthest`.
+    slow: Vec<String>,
+}
 
 /// Number of sessions that are furthest behind and kept, about.
-const FURTHEST_MAX: usize = 1_000;
+pub const FURTHEST_MAX: usize = 1_000;
 /// The same for one group, at least: their numbers differ a little.
 const FURTHEST_MIN: usize = 16;
 /// Messages behind which a connected client is a slow consumer.
@@ -93,60 +91,40 @@ const SLOW_MAX: usize = 8;
 impl BacklogCount {
     /// Client ids of some slow consumers.
     pub fn slow(&self) -> impl Iterator<Item = &String> {
-        self.slow.iter().flatten()
+        self.complete.slow.iter()
     }
 
-    /// Backlog of all groups.
+    /// Backlog of the group.
     pub fn total(&self) -> Backlog {
-        self.counted.iter().copied().fold(Backlog::default(), Backlog::plus)
+        self.complete.total
     }
 
-    /// Client ids of the sessions that are furthest behind, in this order.
-    pub fn furthest(&self) -> Vec<&str> {
-        let mut all: Vec<&(u64, String)> = self.furthest.iter().flatten().collect();
-        all.sort_unstable_by(|one, other| other.cmp(one));
-        all.into_iter().take(FURTHEST_MAX).map(|(_, client_id)| client_id.as_str()).collect()
+    /// Backlog and client id of the sessions that are furthest behind, in this order.
+    pub fn furthest(&self) -> &[(u64, String)] {
+        &self.complete.furthest
     }
 
-    fn add_furthest(&mut self, behind: u64, client_id: &str, max: usize) {
-        if behind == 0 {
-            return;
-        }
-        self.furthest_so_far.push((behind, client_id.to_owned()));
-        if self.furthest_so_far.len() >= 2 * max {
-            self.furthest_so_far.sort_unstable_by(|one, other| other.cmp(one));
-            self.furthest_so_far.truncate(max);
-        }
-    }
-
-    /// Counts at most `max` more sessions. `ends` are the next offsets of the partitions. Returns whether a group is
-    /// complete. Then the next call begins with the next group.
-    pub fn step(&mut self, groups: &[Sessions], (route, ends): (Routing, &[u64]), max: usize) -> bool {
-        self.counted.resize(groups.len(), Backlog::default());
-        self.furthest.resize(groups.len(), Furthest::new());
-        self.slow.resize(groups.len(), Vec::new());
-        let furthest_max = (2 * FURTHEST_MAX / groups.len()).max(FURTHEST_MIN);
-        let group = &groups[self.group];
+    /// Counts at most `max` more sessions. `ends` are the next offsets of the partitions. Returns whether the count is
+    /// complete. Then the next call begins a new one.
+    pub fn step(&mut self, group: &Sessions, route: Routing, ends: &[u64], max: usize) -> bool {
+        let BacklogSummary { total, furthest, slow } = &mut self.so_far;
         let mut last = None;
         for record in group.sessions_after(self.after.as_deref()).take(max) {
             let behind = record.lag(route, ends).iter().map(|(_, messages)| messages).sum::<u64>();
-            self.so_far.sessions += behind;
-            self.add_furthest(behind, &record.core.client_id, furthest_max);
-            if behind > SLOW_BEHIND && record.core.owner.is_some() && self.slow_so_far.len() < SLOW_MAX {
-                self.slow_so_far.push(record.core.client_id.clone());
+            total.sessions += behind;
+            furthest.extend((behind > 0).then(|| (behind, record.core.client_id.clone())));
+            if behind > SLOW_BEHIND && record.core.owner.is_some() && slow.len() < SLOW_MAX {
+                slow.push(record.core.client_id.clone());
             }
-            last = Some(record.core.client_id.clone());
+            last = Some(&record.core.client_id);
         }
-        if last.is_some() {
-            self.after = last;
-            return false;
+        furthest.sort_by(|one, other| other.cmp(one));
+        furthest.truncate((2 * FURTHEST_MAX / usize::from(route.session_groups())).max(FURTHEST_MIN));
+        self.after = last.cloned();
+        if last.is_none() {
+            total.shares = group.shares().map(|(_, share)| share.lag(ends)).sum();
+            self.complete = std::mem::take(&mut self.so_far);
         }
-        self.so_far.shares = group.shares().map(|(_, share)| share.lag(ends)).sum();
-        self.counted[self.group] = std::mem::take(&mut self.so_far);
-        self.furthest[self.group] = std::mem::take(&mut self.furthest_so_far);
-        self.slow[self.group] = std::mem::take(&mut self.slow_so_far);
-        self.group = (self.group + 1) % groups.len();
-        self.after = None;
-        true
+        last.is_none()
     }
 }

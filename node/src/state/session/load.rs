@@ -1,5 +1,8 @@
 //! Loading the derived state of a session group, and read access to it.
 
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
 use prost::Message;
 
 use super::apply::Sessions;
@@ -135,6 +138,11 @@ impl Sessions {
         self.publishers.get(publisher)
     }
 
+    /// Hash and client id of those publishers that have a session in this group.
+    pub fn client_ids_of(&self, publishers: &BTreeSet<u64>) -> impl Iterator<Item = (u64, String)> {
+        publishers.iter().filter_map(|hash| Some((*hash, self.client_id_of(*hash)?.to_owned())))
+    }
+
     fn loading(&mut self, client_id: &str) -> &mut SessionRecord {
         self.sessions.entry(client_id.to_owned()).or_default()
     }
@@ -149,8 +157,15 @@ impl Sessions {
         &'a self,
         after: Option<&str>,
     ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {
-        let from = after.map_or(std::ops::Bound::Unbounded, |id| std::ops::Bound::Excluded(id.to_owned()));
-        self.sessions.range((from, std::ops::Bound::Unbounded)).map(|(_, record)| record)
+        self.sessions_from(after.map_or(Bound::Unbounded, Bound::Excluded))
+    }
+
+    /// Sessions from a client id on, in order.
+    pub fn sessions_from<'a>(
+        &'a self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {
+        self.sessions.range::<str, _>((from, Bound::Unbounded)).map(|(_, record)| record)
     }
 
     /// Number of sessions.

@@ -2,7 +2,6 @@
 
 mod floors;
 mod lag;
-mod merge;
 mod load;
 mod integration;
 mod apply;
@@ -31,8 +30,7 @@ pub use apply::Sessions;
 pub use floors::FloorSearch;
 pub use integration::cursor;
 pub use kept_outcomes::{EntryOutcomes, KeptOutcomes};
-pub use lag::{Backlog, BacklogCount, SLOW_BEHIND};
-pub use merge::by_client_id;
+pub use lag::{Backlog, BacklogCount, FURTHEST_MAX, SLOW_BEHIND};
 pub use outcome::{Attached, Outcome};
 pub use previous_owners::{OwnerHistory, PreviousOwner};
 pub use record::position;

@@ -11,7 +11,9 @@ pub use super::positions::{Position, Positions, position};
 pub const NEVER: u32 = u32::MAX;
 
 /// The connection that owns a session.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message, serde::Serialize, serde::Deserialize,
+)]
 pub struct Owner {
     /// Node of the connection.
     #[prost(uint64, tag = "1")]

@@ -2,7 +2,7 @@
 
 use super::record::SessionRecord;
 
-/// Totals of one or more session groups.
+/// Totals of a session group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Sessions with a connection.
@@ -22,14 +22,5 @@ impl Totals {
     pub(super) fn remove(&mut self, record: &SessionRecord) {
         self.connected -= u64::from(record.core.owner.is_some());
         self.subscriptions -= record.subscriptions.len() as u64;
-    }
-}
-
-impl std::iter::Sum for Totals {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |a, b| Self {
-            connected: a.connected + b.connected,
-            subscriptions: a.subscriptions + b.subscriptions,
-        })
     }
 }

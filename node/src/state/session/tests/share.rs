@@ -137,7 +137,7 @@ fn a_session_that_ends_leaves_its_shared_subscriptions_through_the_outbox() {
 fn floors(world: &World) -> Vec<u64> {
     let mut search = FloorSearch::new(vec![100; 4]);
     loop {
-        if let Some(floors) = search.step(std::slice::from_ref(&world.machine), Routing::new(4, 1), 1) {
+        if let Some(floors) = search.step(&world.machine, Routing::new(4, 1), 1) {
             return floors.to_vec();
         }
     }

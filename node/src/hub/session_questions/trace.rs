@@ -1,20 +1,29 @@
 //! The cursors of sessions and shared subscriptions, as the session groups know them.
 
+use serde::{Deserialize, Serialize};
+
+use super::clients::client;
 use crate::access::{Action, CredentialId, Principal, Proof, Rights, SecurityContext};
-use crate::admin::{Client, CursorSubscription, DeliveryState, SessionCursor, SessionStatus};
+use crate::admin::{Client, CursorSubscription, DeliveryState, SessionCursor};
 use crate::history::HistoryPosition;
 use crate::hub::credentials;
 use crate::hub::groups::Groups;
-use crate::state::session::position;
 use crate::state::session::record::SessionRecord;
+use crate::state::session::{Share, position};
+
+/// A session as its group knows it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::hub) struct RecordedSession {
+    pub(in crate::hub) client: Client,
+    pub(in crate::hub) will_topic: Option<String>,
+    /// The cursor, without the rights.
+    pub(in crate::hub) cursor: SessionCursor,
+    /// Lasting name of the client that the session belongs to.
+    pub(in crate::hub) subject: String,
+}
 
 /// A session with its committed cursor. With a topic it has only the subscriptions that match.
-pub(super) fn session(
-    groups: &Groups,
-    record: &SessionRecord,
-    client: Client,
-    topic: Option<&str>,
-) -> SessionStatus {
+pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&str>) -> RecordedSession {
     let (window, partitions) = (&record.window, groups.route.partitions());
     let wanted = record.subscriptions.iter().filter(|one| SessionCursor::includes(&one.filter, topic));
     let subscriptions = wanted.take(SessionCursor::SUBSCRIPTIONS_MAX).map(|one| {
@@ -32,33 +41,46 @@ pub(super) fn session(
         subscriptions: subscriptions.collect(),
         next: groups.sessions(&record.core.client_id).positions(record).to_dense(partitions),
         flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
-        allowed: topic.and_then(|topic| is_allowed(groups, record, topic)),
+        allowed: None,
     };
     let will_topic = record.core.will.as_ref().map(|will| will.topic.clone());
-    SessionStatus { client, will_topic, connection: None, cursor }
+    RecordedSession {
+        client: client(record, groups, &groups.ends()),
+        will_topic,
+        cursor,
+        subject: record.core.username.clone(),
+    }
 }
 
 /// State of a message in a shared subscription, and the next offset that it dispatches in that partition.
-pub(super) fn share(groups: &Groups, name: &str, message: HistoryPosition) -> Option<(DeliveryState, u64)> {
-    let (window, partition) = (&groups.sessions(name).share(name)?.window, u32::from(message.partition));
+pub(super) fn share(share: &Share, message: HistoryPosition) -> Option<(DeliveryState, u64)> {
+    let (window, partition) = (&share.window, u32::from(message.partition));
     let next = position(&window.next, partition)?;
     let is_assigned =
         window.assignments.iter().any(|one| (one.partition, one.offset) == (partition, message.offset));
     Some((DeliveryState::of(is_assigned, message.offset, next), next))
 }
 
+/// The roles of the credential that a subject names, if it still exists. This node leads the group of the credential.
+pub(super) fn roles(groups: &Groups, subject: &str) -> Option<Vec<Box<str>>> {
+    let (id, created) = CredentialId::from_subject(subject)?;
+    Some(credentials::find(groups, &id).filter(|found| found.created == created)?.credential.roles)
+}
+
 /// Whether the client of a session may read a topic by the rules of now; `None` if only its authentication provider knows.
-fn is_allowed(groups: &Groups, record: &SessionRecord, topic: &str) -> Option<bool> {
+/// `roles` are those of its credential.
+pub(in crate::hub) fn is_allowed(
+    groups: &Groups,
+    session: &RecordedSession,
+    roles: Option<Vec<Box<str>>>,
+    topic: &str,
+) -> Option<bool> {
     let Some(policy) = groups.leaders.shared().policy() else { return Some(true) };
-    let subject = &record.core.username;
+    let subject = &session.subject;
     let client =
-        Principal { proof: Proof::Session, ..Principal::anonymous(record.core.client_id.as_str().into()) };
+        Principal { proof: Proof::Session, ..Principal::anonymous(session.client.client_id.as_str().into()) };
     let client = match CredentialId::from_subject(subject) {
-        Some((id, created)) => {
-            let found = credentials::find(groups, &id).filter(|found| found.created == created);
-            let rights = Rights::Roles(found?.credential.roles.into());
-            Principal { user: id.user, rights, ..client }
-        }
+        Some((id, _)) => Principal { user: id.user, rights: Rights::Roles(roles?.into()), ..client },
         None if subject.starts_with("provider:") => return None,
         None if subject.is_empty() => client,
         None => Principal { user: Some(subject.as_str().into()), ..client },

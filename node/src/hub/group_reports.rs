@@ -1,0 +1,107 @@
+//! The figures of each group, which its leader sends with its node status. They describe the groups of which this node
+//! has no replica.
+
+use std::collections::BTreeMap;
+
+use holdfast_log::{GroupId, GroupStatus, Index, Standing};
+
+use crate::sys_topics::Stored;
+
+/// The figures of one group.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct GroupReport {
+    /// Number of the group.
+    #[prost(uint32, tag = "1")]
+    pub(super) group: u32,
+    #[prost(uint64, tag = "2")]
+    pub(super) term: u64,
+    /// Committed index.
+    #[prost(uint64, tag = "3")]
+    pub(super) committed: u64,
+    #[prost(uint64, tag = "4")]
+    pub(super) first_offset: u64,
+    #[prost(uint64, tag = "5")]
+    pub(super) next_offset: u64,
+    /// Entries that no replica can read.
+    #[prost(uint64, tag = "6")]
+    pub(super) lost_entries: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub(super) replicas: Vec<ReplicaReport>,
+    #[prost(message, required, tag = "8")]
+    pub(super) stored: Stored,
+}
+
+/// One replica of a group.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct ReplicaReport {
+    #[prost(uint64, tag = "1")]
+    pub(super) node: u64,
+    #[prost(bool, tag = "2")]
+    pub(super) votes: bool,
+    /// Last index that is known to be on its disk.
+    #[prost(uint64, optional, tag = "3")]
+    pub(super) matched: Option<u64>,
+}
+
+impl GroupReport {
+    /// The figures of a local replica.
+    pub(super) fn new(status: &GroupStatus, stored: Stored, lost_entries: u64) -> Self {
+        let replicas = status.replicas.iter().map(|replica| ReplicaReport {
+            node: replica.node.get(),
+            votes: !matches!(replica.standing, Standing::Learner | Standing::Leaving),
+            matched: replica.matched.map(Index::get),
+        });
+        Self {
+            group: status.group.get(),
+            term: status.term().get(),
+            committed: status.committed.get(),
+            first_offset: status.first_offset.get(),
+            next_offset: status.next_offset.get(),
+            lost_entries,
+            replicas: replicas.collect(),
+            stored,
+        }
+    }
+
+    /// Committed entries that the replica on a node lacks, if that is known.
+    pub(super) fn behind(&self, node: u64) -> Option<u64> {
+        let replica = self.replicas.iter().find(|replica| replica.node == node)?;
+        Some(self.committed.saturating_sub(replica.matched?))
+    }
+}
+
+/// The newest report of each group. It stays while the group has no leader, so totals do not change by an election.
+#[derive(Debug, Default)]
+pub(super) struct GroupReports {
+    reports: BTreeMap<GroupId, GroupReport>,
+}
+
+impl GroupReports {
+    /// Notes a report, unless a newer one is known.
+    pub(super) fn insert(&mut self, report: GroupReport) {
+        let known = self.reports.entry(GroupId::new(report.group)).or_default();
+        if (report.term, report.committed) >= (known.term, known.committed) {
+            *known = report;
+        }
+    }
+
+    /// The newest report of a group.
+    pub(super) fn get(&self, group: GroupId) -> Option<&GroupReport> {
+        self.reports.get(&group)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_report_and_one_of_a_former_leader_change_nothing() {
+        let report = |term, committed| GroupReport { group: 1, term, committed, ..GroupReport::default() };
+        let mut reports = GroupReports::default();
+        for (term, committed) in [(1, 5), (2, 8), (2, 7), (1, 6)] {
+            reports.insert(report(term, committed));
+        }
+        assert_eq!(reports.get(GroupId::new(1)), Some(&report(2, 8)));
+    }
+}
