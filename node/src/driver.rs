@@ -17,7 +17,6 @@ use std::task::Waker;
 use std::time::Duration;
 
 use holdfast_codec::ReasonCode;
-use holdfast_log::ReadError;
 use slab::Slab;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -28,7 +27,7 @@ use crate::channel::{
     Accepted, ConnectionKey, Event, Mailbox, ReadRequest, ReplayPage, ReplayRequest, Request, Wake,
 };
 use crate::clock::Clock;
-use crate::history::{HistoryPage, HistoryRequest};
+use crate::history::{HistoryError, HistoryPage, HistoryRequest};
 use crate::metrics::{Latencies, listener_connections};
 use crate::task::{self, Name};
 use crate::worker::{Close, List, Now, Outgoing, Worker};
@@ -253,7 +252,7 @@ impl Driver {
     /// Asks for a page of the log that is replayed to a session.
     fn read_history(&self, ReplayRequest { from, query }: ReplayRequest) {
         let inbox = Arc::clone(&self.channels.inbox);
-        let reply = move |page: Result<HistoryPage, ReadError>| {
+        let reply = move |page: Result<HistoryPage, HistoryError>| {
             if let Err(error) = &page {
                 tracing::warn!(%error, "cannot replay the log to a client");
             }

@@ -3,6 +3,8 @@
 //! Messages of several partitions are in the order of their times. A [`HistoryPosition`] is a place in this order, and
 //! the same on every node.
 
+mod json;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -177,15 +179,17 @@ impl FromStr for HistoryCursor {
 }
 
 /// Selects messages.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HistoryFilter {
     /// Topic Filter.
     pub topics: String,
     /// Only payloads in which this matches.
+    #[serde(with = "json::pattern")]
     pub contains: Option<Regex>,
     /// Only messages of this publisher, by its hash.
     pub publisher: Option<u64>,
-    /// Only messages that this reader may receive.
+    /// Only messages that this reader may receive. It is not sent to other nodes.
+    #[serde(skip)]
     pub reader: Option<Arc<SecurityContext>>,
     /// Selects every record instead, also those that `#` does not match: topics with `$`, and QoS 0 copies.
     pub selects_all: bool,
@@ -257,7 +261,7 @@ pub struct MatchCount {
 }
 
 /// A message of the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedMessage {
     /// Its partition.
     pub partition: Partition,
@@ -266,6 +270,7 @@ pub struct LoggedMessage {
     /// Group time at which it was stored, ms since 1970.
     pub stamp: u64,
     /// The encoded record.
+    #[serde(with = "json::record")]
     pub record: Bytes,
 }
 
@@ -294,7 +299,7 @@ pub struct HistoryPage {
     pub next: Option<HistoryCursor>,
     /// All messages before this time were looked at, ms since 1970. `None`: all messages.
     pub looked_until: Option<u64>,
-    /// The log has all messages since this time; `None`: it has all that were ever stored.
+    /// The partitions of the filter have all messages since this time; `None`: they have all that were ever stored.
     pub complete_since: Option<u64>,
 }
 
@@ -337,8 +342,19 @@ pub struct HistoryDensity {
     pub complete_since: Option<u64>,
 }
 
+/// Reason why a question about the history has no answer. The caller may ask again.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryError {
+    /// The replica of this node cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// No node with a complete replica answered in time.
+    #[error("no replica of partition {0} answers")]
+    NoReplica(Partition),
+}
+
 /// Receives an answer.
-pub type HistoryReply<T> = Box<dyn FnOnce(Result<T, ReadError>) + Send>;
+pub type HistoryReply<T> = Box<dyn FnOnce(Result<T, HistoryError>) + Send>;
 
 /// A question about the history.
 pub enum HistoryRequest {

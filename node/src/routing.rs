@@ -17,13 +17,13 @@ pub const SLOTS: u16 = 4096;
 pub const META: GroupId = GroupId::new(0);
 
 /// The `$` topics that are in the log: lifecycle events, dead letters, and dead letters that are sent again.
-const LOGGED_PREFIXES: [&str; 3] = ["$events/", "$dead_letter/", "$integration/"];
+pub const LOGGED_PREFIXES: [&str; 3] = ["$events/", "$dead_letter/", "$integration/"];
 
 const SESSION_BASE: u32 = 1;
 const PARTITION_BASE: u32 = 1_000;
 
 /// A partition of the topic space, counted from 0.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Partition(u16);
 
 impl Partition {

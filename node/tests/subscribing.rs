@@ -60,7 +60,7 @@ impl Fixture {
         let worker =
             Worker::new(context, Arc::new(Settings::default()), WorkerCounters::new(Counters::new()));
         let (reads, stop) = (Arc::new(Mailbox::blocking()), Arc::new(AtomicBool::new(false)));
-        let catchup = LogReader::new(opened.reader.clone(), reads, vec![Arc::clone(&events)], 1, stop);
+        let catchup = LogReader::new(opened.log_access(), reads, vec![Arc::clone(&events)], 1, stop);
         Self { opened, worker, catchup, clock, events, reads: Vec::new(), held: None }
     }
 

@@ -135,11 +135,11 @@ impl Node {
             sys_interval: SYS_INTERVAL,
         })
         .map_err(|error| holdfast_node::bootstrap::chain(&error))?;
-        let (route, reader, open) = (opened.route, opened.reader, opened.hub.serving());
+        let (route, reader, open) = (opened.route, opened.reader.clone(), opened.hub.serving());
         let reads = Arc::new(Mailbox::blocking());
         let stop = Arc::new(AtomicBool::new(false));
         let catchup =
-            LogReader::new(reader.clone(), Arc::clone(&reads), inboxes.clone(), route.partitions(), stop);
+            LogReader::new(opened.log_access(), reads.clone(), inboxes.clone(), route.partitions(), stop);
         let place = WorkerContext {
             worker: 0,
             workers: config.workers,
@@ -211,7 +211,7 @@ impl Node {
     /// Whether the log reader has requests.
     pub(super) fn catchup_due(&mut self) -> bool {
         fill(&self.reads, &mut self.pending_reads);
-        !self.pending_reads.is_empty()
+        !self.pending_reads.is_empty() || self.catchup.has_events()
     }
 
     /// Runs one turn of the log reader. Returns false if it had no requests.

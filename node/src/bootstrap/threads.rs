@@ -169,7 +169,8 @@ impl NodeChannels {
         failed: &Failed,
     ) -> Result<Threads, NodeError> {
         let reads: Arc<Mailbox<ReadRequest>> = Arc::new(Mailbox::blocking());
-        let OpenedHub { hub, reader, boot, route, shared, clock_offset, .. } = opened;
+        let log = opened.log_access();
+        let OpenedHub { hub, boot, route, shared, clock_offset, .. } = opened;
         let node = hub.node();
         let report = Arc::clone(failed);
         let dir = config.data_dir.clone();
@@ -184,16 +185,11 @@ impl NodeChannels {
             })
         })?;
         let history =
-            HistoryReader::new(reader.clone(), route, Arc::clone(&self.history), Arc::clone(&self.clock));
+            HistoryReader::new(log.clone(), route, Arc::clone(&self.history), Arc::clone(&self.clock));
         let stop = Arc::clone(&self.stop);
         let history = named("history", move || history.run(&stop))?;
-        let catchup = LogReader::new(
-            reader,
-            Arc::clone(&reads),
-            self.workers.clone(),
-            route.partitions(),
-            Arc::clone(&self.stop),
-        );
+        let stop = Arc::clone(&self.stop);
+        let catchup = LogReader::new(log, Arc::clone(&reads), self.workers.clone(), route.partitions(), stop);
         let report = Arc::clone(failed);
         let catchup = named("catchup", move || {
             catchup.run().inspect_err(|error| report(NodeError::Ended(chain(error))))

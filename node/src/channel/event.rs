@@ -143,15 +143,8 @@ pub enum Event {
     DispatcherTerm(GroupId, u64),
     /// All nodes have reported the members of this group and term to the dispatcher: it may assign messages.
     ShareGroupReady(GroupId, u64),
-    /// A node has begun to dispatch the shared subscriptions of a session group, and requests their members.
-    MembersRequested {
-        /// The session group.
-        group: GroupId,
-        /// The node.
-        node: u64,
-        /// Term in which it leads the group.
-        term: u64,
-    },
+    /// These nodes have begun to dispatch the shared subscriptions of session groups, and request their members.
+    MembersRequested(Arc<[(u64, super::MembersRequest)]>),
     /// Committed window from which this worker continues a shared subscription that it dispatches.
     ShareStarted(Box<ShareWindow>),
     /// A member of a shared subscription that this worker dispatches.

@@ -82,6 +82,11 @@ impl<T> Mailbox<T> {
         }
     }
 
+    /// Whether no item waits.
+    pub fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
     /// Swaps the content into `into`, which must be empty.
     pub fn take(&self, into: &mut Vec<T>) {
         debug_assert!(into.is_empty(), "the last batch was handled whole");

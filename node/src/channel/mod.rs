@@ -4,6 +4,7 @@ mod event;
 mod feed;
 mod access;
 mod request;
+mod fetch;
 mod share;
 mod gather;
 mod tally;
@@ -16,6 +17,7 @@ pub use event::{
     Accepted, Event, Qos0Batch, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
 };
 pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
+pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};
 pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
 pub use mailbox::{Mailbox, Wake};
 pub use request::{

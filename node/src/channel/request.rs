@@ -91,6 +91,8 @@ pub enum Request {
     ShareWindow(Box<ShareFlush>),
     /// Progress of a worker, for the delivery watermark.
     Delivery(DeliveryProgress),
+    /// A reader thread asks or answers another node.
+    Fetch(Box<super::FetchRequest>),
     /// A query of the admin API.
     Query(Query),
     /// The files of users and rules have changed.
@@ -124,7 +126,7 @@ impl Request {
             Self::Qos0(_) | Self::Interest(_) | Self::Query(_) | Self::Flushed(_) | Self::Stop => false,
             Self::AccessFiles(_) | Self::AccessInForce { .. } => false,
             // The hub checks each of these messages by itself.
-            Self::ShareMessage { .. } | Self::MembersReported(_) => false,
+            Self::ShareMessage { .. } | Self::MembersReported(_) | Self::Fetch(_) => false,
             Self::Publish(_)
             | Self::FindCredentials { .. }
             | Self::SessionOp { .. }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use holdfast_log::{Entry, GroupId};
 
 use super::ConnectionKey;
+use crate::message::Excerpt;
 use crate::routing::Partition;
 use crate::state::session::record::{Owner, Position};
 
@@ -119,6 +120,9 @@ pub struct ShareMember {
     /// Epoch of the session's owner.
     #[prost(uint64, tag = "10")]
     pub epoch: u64,
+    /// Whether its node lacks a partition of the filter, so that assignments contain their records.
+    #[prost(bool, tag = "11")]
+    pub needs_records: bool,
 }
 
 /// An unfinished message of a member.
@@ -222,6 +226,9 @@ pub struct ShareAssign {
     /// Term of the dispatcher.
     #[prost(uint64, tag = "9")]
     pub term: u64,
+    /// The message of the log. `None`: the member reads it by partition and offset.
+    #[prost(message, optional, tag = "10")]
+    pub excerpt: Option<Excerpt>,
 }
 
 /// The end of a QoS 2 message is recorded.

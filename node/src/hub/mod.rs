@@ -20,6 +20,7 @@ mod takeover;
 mod gauges;
 mod list;
 mod node_questions;
+mod fetches;
 mod cluster_view;
 mod subscription_changes;
 mod lookups;
@@ -57,6 +58,7 @@ mod peers;
 mod producer_gate;
 mod peer_message;
 mod takeover_message;
+mod fetch_message;
 mod leader_queries;
 mod result_queue;
 mod groups;
@@ -209,6 +211,7 @@ impl Hub {
             serving.reads.start_requested(self.clock.monotonic(), interest, &mut self.groups);
             serving.outbox.start_events(start, &self.groups, &mut serving.proposals);
         }
+        fetches::advance(self);
         self.groups.engine.tick(self.clock.monotonic());
         lease_renewal::advance_lease(self);
         self.run_maintenance()?;
@@ -241,7 +244,7 @@ impl Hub {
         if let Some(serving) = &mut self.serving {
             serving.dispatchers.check_deadlines(self.clock.monotonic(), &mut self.workers);
         }
-        self.shares.flush(&mut self.peers);
+        self.shares.flush(&mut self.peers, &mut self.workers);
         self.workers.flush();
         self.lease.publish_serving();
         list::answer_next(self);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use holdfast_log::NodeId;
 use tokio::sync::{mpsc, oneshot};
 
+use super::fetches::Fetches;
 use super::peer_message::{NumberedDocument, PeerMessageKind};
 use super::peers::Peers;
 use crate::admin::{AskedBy, NodeAnswers, NodesQuery};
@@ -27,6 +28,8 @@ pub(super) struct NodeQuestions {
     unclaimed: Option<mpsc::Receiver<(AskedBy, Bytes)>>,
     open: BTreeMap<u64, OpenQuestion>,
     last: u64,
+    /// Questions of the reader threads, which the hub passes on too.
+    pub(super) fetches: Fetches,
 }
 
 struct OpenQuestion {
@@ -41,7 +44,14 @@ impl NodeQuestions {
     /// `first`: a random number, so that an answer to an earlier process fits no question.
     pub(super) fn new(own: NodeId, first: u64) -> Self {
         let (admin, unclaimed) = mpsc::channel(QUEUED_MAX);
-        Self { own, admin, unclaimed: Some(unclaimed), open: BTreeMap::new(), last: first / 2 }
+        Self {
+            own,
+            admin,
+            unclaimed: Some(unclaimed),
+            open: BTreeMap::new(),
+            last: first / 2,
+            fetches: Fetches::new(first),
+        }
     }
 
     /// Handles a query of the admin thread.

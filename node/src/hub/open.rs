@@ -33,6 +33,7 @@ use crate::access::FileAccess;
 use crate::channel::{Event, Mailbox, Request};
 use crate::clock::Clock;
 use crate::config::Fault;
+use crate::log_reader::LogAccess;
 use crate::routing::{Partition, Routing};
 use crate::shared_state::SharedState;
 use crate::state::meta::ClusterKey;
@@ -132,6 +133,17 @@ pub struct OpenedHub {
     pub serving: Arc<AtomicBool>,
     /// Number of groups, and the partition of each slot.
     pub route: Routing,
+}
+
+impl OpenedHub {
+    /// The access to the log that reader threads need.
+    pub fn log_access(&self) -> LogAccess {
+        LogAccess {
+            reader: self.reader.clone(),
+            hub: self.hub.workers.inbox(),
+            shared: Arc::clone(&self.shared),
+        }
+    }
 }
 
 /// Opens a hub and applies all entries that are known to be committed. On a single node every group then has a

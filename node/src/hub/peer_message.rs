@@ -27,7 +27,7 @@ pub(super) struct PeerMessage {
     /// Kind of the message. `None` is a kind of a later version, which is ignored.
     #[prost(
         oneof = "PeerMessageKind",
-        tags = "1, 2, 3, 8, 10, 11, 12, 13, 14, 15, 30, 31, 40, 41, 42, 43, 70"
+        tags = "1, 2, 3, 8, 10, 11, 12, 13, 14, 15, 30, 31, 40, 41, 42, 43, 70, 80"
     )]
     pub(super) kind: Option<PeerMessageKind>,
 }
@@ -71,6 +71,9 @@ pub(super) enum PeerMessageKind {
     /// Messages between members and dispatchers of shared subscriptions.
     #[prost(message, tag = "8")]
     ShareMessages(ShareMessages),
+    /// A read of a partition for a node without a replica, or its answer.
+    #[prost(message, tag = "80")]
+    Fetch(super::fetch_message::FetchMessage),
     /// Request to confirm that a change of access control is in force.
     #[prost(message, tag = "13")]
     ConfirmChange(ConfirmChange),

@@ -29,6 +29,8 @@ const KINDS: &[(u32, Handler)] = &[
     // Positions.
     kind::<super::watermarks::ReadWatermark>(),
     // Reads.
+    kind::<super::fetches::EndQuery>(),
+    kind::<super::retained::ScanQuery>(),
     // Floors and lists.
     kind::<super::retention::ReadFloors>(),
     kind::<super::log_bounds::ReadBounds>(),

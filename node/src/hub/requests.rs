@@ -12,13 +12,12 @@ use super::members::node_operation;
 use super::on_commit::{OnApplied, OnCommit};
 use super::peer_message::{self, AppFrame, ChangeConfirmed, ConfirmChange, NodeStatus, PeerMessageKind};
 use super::quotas::QuotaView;
-use super::retained::retained_page;
 use super::share::member_event;
 use super::stop_phase::StopPhase;
 use super::takeover_driver as takeover;
 use super::{access_queries, credentials, leadership, publishes, query_kinds, results, subscription_changes};
 use crate::admin::{NodeAction, NodeRefusal, NodeReply, PublishOutcome, Query};
-use crate::channel::{Event, MembersRequest, Refused, Request, RetainedScan, ShareMessageKind};
+use crate::channel::{Event, Refused, Request, RetainedScan, ShareMessageKind};
 use crate::metrics::Direction;
 use crate::state::session::op::Kind;
 use crate::sys_topics::reads_sys_topics;
@@ -56,6 +55,7 @@ impl Hub {
                 }
             }
             Request::Delivery(progress) => super::watermarks::worker_progressed(self, progress),
+            Request::Fetch(request) => super::fetches::handle(self, *request),
             Request::ShareWindow(flush) => {
                 if let Some(serving) = &mut self.serving {
                     serving.propose_share_window(*flush, &self.groups);
@@ -63,7 +63,7 @@ impl Hub {
             }
             Request::Barrier(from, cover) => self.start_barrier(from, Some(cover)),
             Request::LogBarrier(from) => self.start_barrier(from, None),
-            Request::Retained(scan) => self.scan_retained(&scan),
+            Request::Retained(scan) => self.scan_retained(*scan),
             Request::Released(released) => takeover::released(self, *released),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
             Request::Query(query) => self.answer_query(query),
@@ -83,13 +83,11 @@ impl Hub {
         Ok(())
     }
 
-    fn scan_retained(&mut self, scan: &RetainedScan) {
-        let now = self.clock.now();
-        let page = if reads_sys_topics(&scan.filter) {
-            self.sys_topics.page(scan, now, &self.groups)
-        } else {
-            retained_page(scan, now.group, &self.groups)
-        };
+    fn scan_retained(&mut self, scan: RetainedScan) {
+        if !reads_sys_topics(&scan.filter) {
+            return super::retained::send_page(self, scan);
+        }
+        let page = self.sys_topics.page(&scan, self.clock.now(), &self.groups);
         self.workers.send(scan.from.worker, Event::Retained(Box::new(page)));
     }
 
@@ -307,6 +305,7 @@ impl Hub {
             }
             PeerMessageKind::Question(question) => self.node_questions.asked(from, question, &mut self.peers),
             PeerMessageKind::Answer(answer) => self.node_questions.answered(from, answer),
+            PeerMessageKind::Fetch(message) => super::fetches::receive(self, from, message),
             PeerMessageKind::ShareMessages(messages) => {
                 for message in messages.messages.into_iter().filter_map(|message| message.kind) {
                     self.receive_share_message(from, message);
@@ -366,7 +365,9 @@ impl Hub {
 
     fn receive_share_message(&mut self, from: NodeId, message: ShareMessageKind) {
         match message {
-            ShareMessageKind::RequestMembers(request) => self.request_members(from, request),
+            ShareMessageKind::RequestMembers(request) => {
+                self.shares.request_members(from, request, &self.groups)
+            }
             ShareMessageKind::MembersReported(_)
             | ShareMessageKind::Member(_)
             | ShareMessageKind::Reset(_)
@@ -385,10 +386,6 @@ impl Hub {
                 }
             }
         }
-    }
-
-    fn request_members(&mut self, from: NodeId, request: MembersRequest) {
-        self.shares.request_members(from, request, &self.groups, &mut self.workers);
     }
 
     /// Informs the dispatchers here that the boots of a node up to `boot` have ended, or that it cannot be reached.

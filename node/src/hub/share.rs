@@ -4,6 +4,7 @@
 //! there, and requests them again when the node is connected.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::link::{Frame, Lane, SendError};
@@ -19,15 +20,19 @@ use crate::channel::{
     Assign, AssignedMessage, ConnectionKey, Event, MembersRequest, ShareAssign, ShareMessage,
     ShareMessageKind,
 };
-use crate::routing::{Partition, Routing};
+use crate::routing::Routing;
 use crate::state::session::record::Owner;
 
 /// Bytes of messages in one frame, unless a single message is larger.
 const FRAME_BYTES: usize = 256 * 1024;
+/// Bytes of records that wait for one node. Further assignments go without theirs: members at QoS 0 have no window.
+const RECORD_BYTES_MAX: usize = 4 << 20;
 
 /// Shared subscriptions of all nodes, from the view of this one.
 #[derive(Debug, Default)]
 pub(super) struct ShareExchange {
+    /// Requests for members that came in this turn, each with its node.
+    requested: BTreeMap<GroupId, (u64, MembersRequest)>,
     /// Reports of members that the workers of this node are making.
     reports: BTreeMap<GroupId, MemberReport>,
     /// Messages to other nodes. They are limited by the number of members here and by what these may hold.
@@ -48,6 +53,8 @@ struct Outgoing {
     /// A frame that found no room.
     unsent: Option<Bytes>,
     messages: VecDeque<ShareMessage>,
+    /// Bytes of the records in `messages`.
+    record_bytes: usize,
 }
 
 impl ShareExchange {
@@ -63,11 +70,12 @@ impl ShareExchange {
             let _ = peers.net().send(to, Lane::Qos0, &frame);
             return;
         }
-        self.outgoing.entry(to).or_default().messages.push_back(ShareMessage { kind: Some(message) });
+        self.outgoing.entry(to).or_default().push(message);
     }
 
     /// Sends the queued messages. What finds no room stays queued, in order.
-    pub(super) fn flush(&mut self, peers: &mut Peers) {
+    pub(super) fn flush(&mut self, peers: &mut Peers, workers: &mut WorkerQueues) {
+        self.ask_workers(workers);
         self.outgoing.retain(|node, outgoing| {
             while let Some(frame) = outgoing.next_frame() {
                 match peers.send_frame(*node, &Frame::App(frame.clone())) {
@@ -88,19 +96,26 @@ impl ShareExchange {
         self.outgoing.remove(&node);
     }
 
-    /// Asks the workers to report their members to the dispatcher on `node`.
-    pub(super) fn request_members(
-        &mut self,
-        node: NodeId,
-        request: MembersRequest,
-        groups: &Groups,
-        workers: &mut WorkerQueues,
-    ) {
-        let (group, term) = (GroupId::new(request.group), request.term);
-        if groups.is_session_group(group) {
-            self.reports.insert(group, MemberReport { node, term, left: workers.len() });
-            workers.send_to_all(|| Event::MembersRequested { group, node: node.get(), term });
+    /// Notes that the dispatcher on `node` requests the members of this node.
+    pub(super) fn request_members(&mut self, node: NodeId, request: MembersRequest, groups: &Groups) {
+        let group = GroupId::new(request.group);
+        let is_newest = self.requested.get(&group).is_none_or(|(_, other)| other.term <= request.term);
+        if groups.is_session_group(group) && is_newest {
+            self.requested.insert(group, (node.get(), request));
         }
+    }
+
+    /// Asks the workers for their members, once for all groups of this turn: each request costs a walk over all connections.
+    fn ask_workers(&mut self, workers: &mut WorkerQueues) {
+        if self.requested.is_empty() {
+            return;
+        }
+        for (group, (node, request)) in &self.requested {
+            let report = MemberReport { node: NodeId::new(*node), term: request.term, left: workers.len() };
+            self.reports.insert(*group, report);
+        }
+        let requests: Arc<[_]> = std::mem::take(&mut self.requested).into_values().collect();
+        workers.send_to_all(|| Event::MembersRequested(Arc::clone(&requests)));
     }
 
     /// Notes that a worker has reported its members. Returns the node of the dispatcher after the last worker.
@@ -115,7 +130,22 @@ impl ShareExchange {
     }
 }
 
+fn record_bytes(message: &ShareMessageKind) -> usize {
+    let ShareMessageKind::Assign(ShareAssign { excerpt: Some(excerpt), .. }) = message else { return 0 };
+    excerpt.payload.len()
+}
+
 impl Outgoing {
+    fn push(&mut self, mut message: ShareMessageKind) {
+        if let ShareMessageKind::Assign(assign) = &mut message
+            && self.record_bytes >= RECORD_BYTES_MAX
+        {
+            assign.excerpt = None;
+        }
+        self.record_bytes += record_bytes(&message);
+        self.messages.push_back(ShareMessage { kind: Some(message) });
+    }
+
     fn next_frame(&mut self) -> Option<Bytes> {
         if let Some(unsent) = self.unsent.take() {
             return Some(unsent);
@@ -126,6 +156,7 @@ impl Outgoing {
             && let Some(message) = self.messages.pop_front()
         {
             bytes += message.encoded_len();
+            self.record_bytes -= message.kind.as_ref().map_or(0, record_bytes);
             messages.push(message);
         }
         (!messages.is_empty())
@@ -134,14 +165,14 @@ impl Outgoing {
 }
 
 /// Converts a message for a member of this node into the event for its worker. `None`: it is a message for a
-/// dispatcher.
+/// dispatcher, or names an unknown partition.
 pub(super) fn member_event(message: ShareMessageKind, route: Routing) -> Option<(Owner, Event)> {
     match message {
         ShareMessageKind::Joined(joined) => {
             let connection = ConnectionKey::from_number(joined.owner.connection);
             Some((joined.owner, Event::ShareJoined { connection, share: joined.share.as_str().into() }))
         }
-        ShareMessageKind::Assign(assign) => Some((assign.owner, Event::Assign(assigned(assign, route)))),
+        ShareMessageKind::Assign(assign) => Some((assign.owner, Event::Assign(assigned(assign, route)?))),
         ShareMessageKind::DoneRecorded(recorded) => {
             let connection = ConnectionKey::from_number(recorded.owner.connection);
             let done = (u16::try_from(recorded.partition).unwrap_or(u16::MAX), recorded.offset);
@@ -156,17 +187,17 @@ pub(super) fn member_event(message: ShareMessageKind, route: Routing) -> Option<
     }
 }
 
-fn assigned(assign: ShareAssign, route: Routing) -> Box<Assign> {
+fn assigned(assign: ShareAssign, route: Routing) -> Option<Box<Assign>> {
     let body = match assign.qos0_record {
         Some(record) => AssignedMessage::Qos0 { record, stamp: assign.stamp },
-        None => AssignedMessage::Log {
-            partition: Partition::new(u16::try_from(assign.partition).unwrap_or(u16::MAX)),
-            offset: assign.offset,
-            entry: None,
-            reading: false,
-        },
+        None => {
+            let (partition, offset) = (route.numbered(assign.partition)?, assign.offset);
+            let excerpt = assign.excerpt.filter(|excerpt| excerpt.base == offset);
+            let entry = excerpt.and_then(|excerpt| excerpt.into_entry(partition.group()));
+            AssignedMessage::Log { partition, offset, entry, reading: false }
+        }
     };
-    Box::new(Assign {
+    Some(Box::new(Assign {
         connection: ConnectionKey::from_number(assign.owner.connection),
         group: route.session_group(&assign.share),
         share: assign.share.into(),
@@ -174,5 +205,5 @@ fn assigned(assign: ShareAssign, route: Routing) -> Box<Assign> {
         options: assign.options,
         id: assign.id,
         body,
-    })
+    }))
 }

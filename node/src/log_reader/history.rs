@@ -1,28 +1,32 @@
 //! Answers questions about the history, on a thread of its own: neither the hub nor a worker waits for it.
+//!
+//! Each request is a future, so that the thread answers others while one waits for another node.
 
-use std::collections::VecDeque;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use holdfast_log::{ReadError, Reader};
+use futures_util::future::{LocalBoxFuture, try_join_all};
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
 
+use super::fetch_channel::{FetchChannel, LogAccess, WakeReader};
 use super::merge::Merge;
-use super::partition_reader::{PartitionQuestion, PartitionReader};
+use super::partition_reader::PartitionReader;
+use super::partitions::{PARALLEL_READS, Partitions};
 use super::pauses::Pauses;
-use crate::channel::Mailbox;
+use super::questions::{FindMatches, FindOldest, FirstAfter, LastMessage, MessageAt, OffsetsAt, Question};
+use crate::channel::{FetchKind, Mailbox};
 use crate::clock::Clock;
 use crate::history::{
-    HistoryDensity, HistoryFilter, HistoryPage, HistoryPosition, HistoryReply, HistoryRequest, LoggedMessage,
-    MatchCount, MatchRange,
+    HistoryDensity, HistoryError, HistoryPage, HistoryQuery, HistoryRequest, MatchCount, MatchRange,
 };
 use crate::routing::{Partition, Routing};
 use crate::topic_rates::TopicRates;
 
 /// Interval between two checks whether the node stops.
 const IDLE: Duration = Duration::from_millis(200);
-/// Time until the log is read again for messages that have not come here yet.
-const MISSED: Duration = Duration::from_millis(5);
 /// Priority of the thread, as `nice` counts it: deliveries come first.
 const NICE: i32 = 10;
 const HOUR: u64 = 3_600_000;
@@ -38,173 +42,137 @@ const COUNT_BYTES_MIN: u64 = 2 << 20;
 const DENSITY_BYTES: u64 = 2 << 20;
 /// Steps of a density, at most.
 const STEPS_MAX: u64 = 24 * 366;
-/// Bytes after which the search for the last message to a topic ends.
-const LAST_BYTES: u64 = 4 << 20;
-/// Offsets that are looked at first in the search for the last message to a topic. Each further look is at four times as many.
-const LAST_OFFSETS: u64 = 16;
 
 /// The thread that reads the history.
 pub struct HistoryReader {
-    partitions: PartitionReader,
+    partitions: Partitions,
     route: Routing,
     inbox: Arc<Mailbox<HistoryRequest>>,
     clock: Arc<dyn Clock>,
-    /// Topics that clients of this node publish to.
-    topics: TopicRates,
-    /// Pages that are being read, in turns.
-    pages: VecDeque<(Merge, HistoryReply<HistoryPage>)>,
 }
 
 impl HistoryReader {
     /// Creates a reader that answers the requests of `inbox`.
     pub fn new(
-        reader: Reader,
+        access: LogAccess,
         route: Routing,
         inbox: Arc<Mailbox<HistoryRequest>>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let partitions =
-            PartitionReader::new(reader, route.partitions()).with_pauses(Pauses::new(Arc::clone(&clock)));
-        Self { partitions, route, inbox, clock, topics: TopicRates::default(), pages: VecDeque::new() }
+        let local = PartitionReader::new(access.reader.clone(), route.partitions());
+        let local = local.with_pauses(Pauses::new(Arc::clone(&clock)));
+        let partitions = Partitions::new(local, FetchChannel::open(access, FetchKind::History, &inbox));
+        Self { partitions, route, inbox, clock }
     }
 
     /// Runs until `stop` is set.
-    pub fn run(mut self, stop: &AtomicBool) {
+    pub fn run(self, stop: &AtomicBool) {
         // Linux applies this to the thread that calls it. Without the right to it, the thread runs as the others.
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
             tracing::debug!(%error, "the history is read with the priority of the other threads");
         }
-        let mut requests = Vec::new();
+        let (mut requests, mut topics) = (Vec::new(), TopicRates::default());
+        let mut open = FuturesUnordered::new();
+        let waker = Waker::from(Arc::new(WakeReader(Arc::clone(&self.inbox))));
         while !stop.load(Ordering::Acquire) {
-            let idle = if self.topics.apply_pending() {
-                Duration::ZERO
-            } else if self.pages.is_empty() {
-                IDLE
-            } else if self.pages.iter().all(|(merge, _)| merge.waits()) {
-                MISSED
-            } else {
-                Duration::ZERO
-            };
-            self.inbox.wait(idle, &mut requests);
-            self.turn(&mut requests);
+            self.inbox.wait(if topics.apply_pending() { Duration::ZERO } else { IDLE }, &mut requests);
+            open.extend(requests.drain(..).filter_map(|request| self.start(request, &mut topics)));
+            self.partitions.handle_events();
+            while open.poll_next_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(Some(())) {}
         }
     }
 
-    /// Answers a batch of requests, and reads on for the first page.
-    pub fn turn(&mut self, requests: &mut Vec<HistoryRequest>) {
-        for request in requests.drain(..) {
-            match request {
-                HistoryRequest::Page(query, reply) => {
-                    match Merge::new(*query, self.route, &self.partitions, self.clock.monotonic()) {
-                        Ok(merge) => self.pages.push_back((merge, reply)),
-                        Err(error) => reply(Err(error)),
-                    }
-                }
-                HistoryRequest::Message(partition, offset, reply) => {
-                    reply(self.partitions.message(partition, offset));
-                }
-                HistoryRequest::Last { topic, until, reply } => reply(self.last(&topic, until)),
-                HistoryRequest::Offsets(after, reply) => {
-                    let partitions = self.route.all_partitions();
-                    reply(
-                        partitions.map(|partition| self.partitions.first_after(partition, after)).collect(),
-                    );
-                }
-                HistoryRequest::Counted(batch) => self.topics.add(batch),
-                HistoryRequest::Topics(question, reply) => reply(Ok(self.topics.levels(&question))),
-                HistoryRequest::Arriving(filters, reply) => reply(Ok(self.topics.arriving(&filters))),
-                HistoryRequest::Count(ranges, reply) => reply(self.count(ranges)),
-                HistoryRequest::Density(step, reply) => reply(Ok(self.density(step))),
-            }
+    /// Answers a request about `topics`, which clients of this node publish to. Returns the work for any other request.
+    fn start(&self, request: HistoryRequest, topics: &mut TopicRates) -> Option<LocalBoxFuture<'_, ()>> {
+        match request {
+            HistoryRequest::Counted(batch) => topics.add(batch),
+            HistoryRequest::Topics(question, reply) => reply(Ok(topics.levels(&question))),
+            HistoryRequest::Arriving(filters, reply) => reply(Ok(topics.arriving(&filters))),
+            other => return Some(Box::pin(self.read_log(other))),
         }
-        let Some((mut merge, reply)) = self.pages.pop_front() else { return };
-        match merge.step(&mut self.partitions, self.clock.monotonic()) {
-            Ok(None) => self.pages.push_back((merge, reply)),
-            Ok(Some(page)) => reply(Ok(page)),
-            Err(error) => reply(Err(error)),
+        None
+    }
+
+    async fn read_log(&self, request: HistoryRequest) {
+        match request {
+            HistoryRequest::Page(query, reply) => reply(self.page(*query).await),
+            HistoryRequest::Message(partition, _, reply) if partition.get() >= self.route.partitions() => {
+                reply(Ok(None))
+            }
+            HistoryRequest::Message(partition, offset, reply) => {
+                reply(self.partitions.ask(partition, &MessageAt(offset)).await);
+            }
+            HistoryRequest::Last { topic, until, reply } => {
+                reply(self.partitions.ask(self.route.partition(&topic), &LastMessage { topic, until }).await);
+            }
+            HistoryRequest::Offsets(after, reply) => reply(self.ask_all(&FirstAfter(after)).await),
+            HistoryRequest::Count(ranges, reply) => reply(self.count(ranges).await),
+            HistoryRequest::Density(step, reply) => reply(self.density(step).await),
+            HistoryRequest::Counted(_) | HistoryRequest::Topics(..) | HistoryRequest::Arriving(..) => {}
         }
     }
 
-    /// The last message to a topic up to a time, if a bounded search finds it, and whether all were looked at.
-    fn last(&mut self, topic: &str, until: u64) -> Result<(Option<LoggedMessage>, bool), ReadError> {
-        let partition = self.route.partition(topic);
-        let (first, _) = self.partitions.bounds(partition);
-        let filter = HistoryFilter::topics(topic);
-        let mut below = self.partitions.offset_after(partition, until);
-        let (mut count, mut read) = (LAST_OFFSETS, 0);
-        while below > first && read < LAST_BYTES {
-            let from = below.saturating_sub(count).max(first);
-            let (mut found, mut next) = (None, from);
-            while next < below {
-                let answer = self.partitions.read(&PartitionQuestion {
-                    partition,
-                    from: next,
-                    below,
-                    after: HistoryPosition::default(),
-                    filter: &filter,
-                    messages_max: usize::MAX,
-                    bytes_max: LAST_BYTES,
-                })?;
-                found = answer.messages.into_iter().rfind(|message| message.stamp <= until).or(found);
-                read += answer.bytes;
-                next = answer.next.max(next + 1);
-            }
-            if found.is_some() {
-                return Ok((found, true));
-            }
-            (below, count) = (from, count * 4);
-        }
-        Ok((None, below <= first))
+    async fn ask_all<Q: Question>(&self, question: &Q) -> Result<Vec<Q::Answer>, HistoryError> {
+        try_join_all(self.route.all_partitions().map(|partition| self.partitions.ask(partition, question)))
+            .await
     }
 
-    fn density(&self, step: Option<u64>) -> HistoryDensity {
-        let all = || self.route.all_partitions();
-        let complete_since = all().filter_map(|partition| self.partitions.cut_at(partition)).max();
+    /// Reads a page. Other requests get their turn after each read.
+    async fn page(&self, query: HistoryQuery) -> Result<HistoryPage, HistoryError> {
+        let mut merge = Merge::new(query, self.route, &self.partitions, self.clock.monotonic()).await?;
+        loop {
+            if let Some(page) = merge.step(&self.partitions, self.clock.monotonic()).await? {
+                return Ok(page);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn density(&self, step: Option<u64>) -> Result<HistoryDensity, HistoryError> {
+        let logs = self.ask_all(&FindOldest).await?;
+        let complete_since = logs.iter().filter_map(|log| log.cut_at).max();
         let now = self.clock.wall();
-        let oldest = all().filter_map(|partition| self.partitions.first_time(partition)).min().unwrap_or(now);
+        let oldest = logs.iter().filter_map(|log| log.time).min().unwrap_or(now);
         let fitting = || STEPS.into_iter().find(|step| now.saturating_sub(oldest) / step < FITTING_MAX);
         let step = step.or_else(fitting).unwrap_or(24 * HOUR);
         let last = now / step;
         let first = (oldest / step).clamp(last.saturating_sub(STEPS_MAX), last);
         // The last step has all the rest: group time may be ahead of the clock of this node.
         let times: Vec<u64> = (first..=last).map(|at| at * step).chain([u64::MAX]).collect();
-        let (mut bounds, mut budget) = (vec![0; times.len()], DENSITY_BYTES);
-        for partition in all() {
-            let offsets = self.partitions.offsets_at(partition, &times, step, &mut budget);
+        let mut bounds = vec![0; times.len()];
+        let budget = DENSITY_BYTES / logs.iter().filter(|log| log.time.is_some()).count().max(1) as u64;
+        for offsets in self.ask_all(&OffsetsAt { times, step, budget }).await? {
             bounds.iter_mut().zip(offsets).for_each(|(sum, offset)| *sum += offset);
         }
         let counts = bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
-        HistoryDensity { first: first * step, step, counts, complete_since }
+        Ok(HistoryDensity { first: first * step, step, counts, complete_since })
     }
 
     /// Counts matching messages, until [`COUNT_BYTES`] are read or [`COUNT_TIME`] is over.
-    fn count(&mut self, ranges: Vec<MatchRange>) -> Result<MatchCount, ReadError> {
-        let (mut count, mut found, mut read) = (MatchCount::default(), Vec::new(), 0);
+    async fn count(&self, ranges: Vec<MatchRange>) -> Result<MatchCount, HistoryError> {
+        let (mut count, mut found, read) = (MatchCount::default(), Vec::new(), Cell::new(0));
         let deadline = self.clock.monotonic() + COUNT_TIME;
         let bound = || if self.clock.monotonic() < deadline { COUNT_BYTES } else { COUNT_BYTES_MIN };
+        let search = async |partition: Partition, mut question: FindMatches| {
+            let mut found = Vec::new();
+            while !question.offsets.is_empty() && read.get() < bound() {
+                let matches = self.partitions.ask(partition, &question).await?;
+                found.extend(matches.offsets.into_iter().map(|offset| (partition, offset)));
+                read.set(read.get() + matches.bytes);
+                question.offsets = matches.rest;
+            }
+            Ok::<_, HistoryError>((found, !question.offsets.is_empty()))
+        };
         for MatchRange { filter: topics, offsets } in ranges {
-            let (filter, covers, before) =
-                (HistoryFilter::topics(&topics), self.route.covers(&topics), found.len());
-            for (partition, range) in
-                offsets.into_iter().map(|(number, range)| (Partition::new(number), range))
-            {
-                let (first, end) = self.partitions.bounds(partition);
-                let mut question = PartitionQuestion {
-                    partition,
-                    from: range.start.max(first),
-                    below: if covers.contains(partition) { range.end.min(end) } else { 0 },
-                    after: HistoryPosition::default(),
-                    filter: &filter,
-                    messages_max: usize::MAX,
-                    bytes_max: COUNT_BYTES / 32,
-                };
-                while question.from < question.below && read < bound() {
-                    let answer = self.partitions.read(&question)?;
-                    found.extend(answer.messages.iter().map(|message| (partition, message.offset)));
-                    read += answer.bytes.max(1_024);
-                    question.from = answer.next;
-                }
-                count.is_partial |= question.from < question.below;
+            let (covers, before) = (self.route.covers(&topics), found.len());
+            let searches = offsets.into_iter().filter_map(|(number, offsets)| {
+                let partition = self.route.numbered(number.into()).filter(|one| covers.contains(*one))?;
+                Some(search(partition, FindMatches { topics: topics.clone(), offsets }))
+            });
+            for result in stream::iter(searches).buffered(PARALLEL_READS).collect::<Vec<_>>().await {
+                let (matches, is_partial) = result?;
+                found.extend(matches);
+                count.is_partial |= is_partial;
             }
             count.by_filter.insert(topics, (found.len() - before) as u64);
         }

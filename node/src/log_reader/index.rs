@@ -136,7 +136,10 @@ impl Index {
 
     /// Builds the index of the next full segment of a partition, if there is one.
     pub(super) fn build_next(&mut self, partition: Partition) -> Result<(), ReadError> {
-        let Some((first, next)) = self.reader.bounds(partition.group()) else { return Ok(()) };
+        // Segments that are still to be copied must not count as indexed.
+        let bounds = is_complete(&self.reader, partition).then(|| self.reader.bounds(partition.group()));
+        let bounds = bounds.flatten().filter(|_| is_complete(&self.reader, partition));
+        let Some((first, next)) = bounds else { return Ok(()) };
         let open = &mut self.open[partition.index()];
         *open = (*open).max(first.get() / SEGMENT);
         let segment = *open;
@@ -202,6 +205,13 @@ impl Index {
         rows.push((marker(partition, segment), Some(Vec::new())));
         Ok(self.reader.side_write(rows)?)
     }
+}
+
+/// Whether this node has a replica of the partition with all messages that are not truncated. Reads no disk.
+pub(super) fn is_complete(reader: &Reader, partition: Partition) -> bool {
+    let Some((first, next)) = reader.bounds(partition.group()) else { return false };
+    let before = || reader.read(partition.group(), Offset::new(first.get().saturating_sub(1)), 1);
+    first.get() == 0 && next > first || matches!(before(), Ok(_) | Err(ReadError::Truncated { .. }))
 }
 
 /// Number of the segment of an offset.

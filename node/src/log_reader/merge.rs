@@ -4,20 +4,22 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
-use holdfast_log::ReadError;
+use futures_util::future::try_join_all;
 
-use super::partition_reader::{PartitionQuestion, PartitionReader};
-use crate::history::{HistoryCursor, HistoryPage, HistoryPosition, HistoryQuery, LoggedMessage};
+use super::partition_reader::PartitionAnswer;
+use super::partitions::{PARALLEL_READS, Partitions};
+use super::questions::{FindStart, READ_BYTES_MAX, ReadMessages, Start};
+use crate::access::authorize;
+use crate::history::{
+    HistoryCursor, HistoryError, HistoryPage, HistoryPosition, HistoryQuery, LoggedMessage,
+};
 use crate::routing::{Partition, Routing};
 
 /// Bytes of the log in the first answer of a partition. Later ones read four times as much as the one before, up to the
 /// maximum.
 const FIRST_BYTES: u64 = 16 * 1024;
-const NEXT_BYTES_MAX: u64 = 256 * 1024;
 /// Bytes that a page reads however long that takes: in a short log the answer does not depend on the load.
 const READ_MIN: u64 = 1 << 20;
-/// Reads without a result after which a partition has ended here, as after the loss of its end: about five seconds.
-const MISSED_MAX: u32 = 1_000;
 
 /// A page that is being read.
 pub(super) struct Merge {
@@ -60,8 +62,6 @@ struct PartitionHead {
     below: u64,
     /// Bytes of its next read.
     bytes: u64,
-    /// Reads in a row that found nothing, because this node is behind the one that knew the end.
-    missed: u32,
 }
 
 impl PartitionHead {
@@ -83,35 +83,32 @@ impl Merge {
     /// Finds the place in each partition.
     ///
     /// # Errors
-    /// As [`PartitionReader::start`].
-    pub(super) fn new(
+    /// As [`Partitions::ask`].
+    pub(super) async fn new(
         query: HistoryQuery,
         route: Routing,
-        reader: &PartitionReader,
+        reader: &Partitions,
         now: Duration,
-    ) -> Result<Self, ReadError> {
+    ) -> Result<Self, HistoryError> {
         let covers = route.covers(&query.filter.topics);
-        let head = |partition: Partition| -> Result<PartitionHead, ReadError> {
-            let (_, end) = reader.bounds(partition);
+        let start = async |partition: Partition| {
             let next = query.from.next.get(partition.index()).copied();
-            let next = reader.start(partition, next, query.from.after.time)?;
+            if !covers.contains(partition) {
+                return Ok(Start { next: next.unwrap_or(0), ..Start::default() });
+            }
+            reader.ask(partition, &FindStart { next, time: query.from.after.time }).await
+        };
+        let starts = try_join_all(route.all_partitions().map(&start)).await?;
+        let complete_since = starts.iter().filter_map(|start| start.cut_at).max();
+        let head = |(partition, Start { next, time, end, .. }): (Partition, Start)| {
             let below = query.below.get(partition.index()).copied().unwrap_or(end);
             let below = if covers.contains(partition) { below } else { 0 };
-            let time = query.from.after.time.max(reader.time_before(partition, next));
-            Ok(PartitionHead {
-                partition,
-                messages: VecDeque::new(),
-                next,
-                time,
-                below,
-                bytes: FIRST_BYTES,
-                missed: 0,
-            })
+            let time = query.from.after.time.max(time);
+            PartitionHead { partition, messages: VecDeque::new(), next, time, below, bytes: FIRST_BYTES }
         };
-        let partitions = route.all_partitions().map(head).collect::<Result<Vec<_>, _>>()?;
+        let partitions: Vec<PartitionHead> = route.all_partitions().zip(starts).map(head).collect();
         let order = partitions.iter().enumerate();
         let order = order.filter_map(|(at, head)| Some(Reverse((head.position()?, at)))).collect();
-        let complete_since = route.all_partitions().filter_map(|partition| reader.cut_at(partition)).max();
         let asked = partitions.iter().zip(&query.from.next);
         let removed = asked.map(|(head, asked)| head.next.min(head.below).saturating_sub(*asked)).sum();
         let page = HistoryPage { complete_since, removed, ..HistoryPage::default() };
@@ -121,12 +118,12 @@ impl Merge {
     /// Takes the messages that are read, and reads once more. Returns the page when it is complete.
     ///
     /// # Errors
-    /// As [`PartitionReader::read`].
-    pub(super) fn step(
+    /// As [`Partitions::ask`].
+    pub(super) async fn step(
         &mut self,
-        reader: &mut PartitionReader,
+        reader: &Partitions,
         now: Duration,
-    ) -> Result<Option<HistoryPage>, ReadError> {
+    ) -> Result<Option<HistoryPage>, HistoryError> {
         while let Some(Reverse((position, at))) = self.order.pop() {
             self.draft.page.looked_until = Some(position.time);
             if position.time > self.query.until {
@@ -137,7 +134,7 @@ impl Merge {
             }
             let head = &mut self.partitions[at];
             let Some(message) = head.messages.pop_front() else {
-                self.read(at, reader)?;
+                self.read(at, reader).await?;
                 return Ok(None);
             };
             self.order.extend(head.position().map(|next| Reverse((next, at))));
@@ -149,35 +146,56 @@ impl Merge {
         Ok(Some(self.finish(false)))
     }
 
-    /// Whether the next messages are not on this node yet.
-    pub(super) fn waits(&self) -> bool {
-        self.partitions.iter().any(|head| head.missed > 0)
+    /// Reads on in a partition. If it is not local, those that would be read next are read at the same time.
+    async fn read(&mut self, at: usize, reader: &Partitions) -> Result<(), HistoryError> {
+        let is_remote =
+            |head: &PartitionHead| head.messages.is_empty() && !reader.is_local(head.partition, 0);
+        let mut heads = vec![at];
+        while heads.len() < PARALLEL_READS
+            && is_remote(&self.partitions[at])
+            && let Some(&Reverse((position, next))) = self.order.peek()
+            && position.time <= self.query.until
+            && is_remote(&self.partitions[next])
+        {
+            self.order.pop();
+            heads.push(next);
+        }
+        let answers = try_join_all(heads.iter().map(|at| self.ask(&self.partitions[*at], reader))).await?;
+        heads.into_iter().zip(answers).for_each(|(at, answer)| self.add_answer(at, answer));
+        Ok(())
     }
 
-    fn read(&mut self, at: usize, reader: &mut PartitionReader) -> Result<(), ReadError> {
-        let head = &mut self.partitions[at];
-        let answer = reader.read(&PartitionQuestion {
-            partition: head.partition,
+    async fn ask(&self, head: &PartitionHead, reader: &Partitions) -> Result<PartitionAnswer, HistoryError> {
+        let question = ReadMessages {
             from: head.next,
             below: head.below,
             after: self.query.from.after,
-            filter: &self.query.filter,
+            filter: self.query.filter.clone(),
             messages_max: self.query.messages_max - self.draft.page.messages.len(),
             bytes_max: head.bytes,
-        })?;
-        head.missed = if answer.next > head.next { 0 } else { head.missed + 1 };
-        if head.missed > MISSED_MAX {
-            (head.below, head.missed) = (head.next, 0);
+        };
+        let mut answer = reader.ask(head.partition, &question).await?;
+        if let Some(rules) = &self.query.filter.reader {
+            // Another node does not know the rules of the reader.
+            answer.messages.retain(|message| authorize(Some(rules), message.record().topic).is_some());
+        }
+        Ok(answer)
+    }
+
+    fn add_answer(&mut self, at: usize, answer: PartitionAnswer) {
+        let head = &mut self.partitions[at];
+        if answer.next <= head.next {
+            // The partition ends here, as after the loss of its end: a replica that is only behind does not answer.
+            head.below = head.next;
         }
         self.draft.has_advanced |= answer.messages.is_empty() && answer.next > head.next;
-        head.bytes = (head.bytes * 4).min(NEXT_BYTES_MAX);
+        head.bytes = (head.bytes * 4).min(READ_BYTES_MAX);
         (head.next, head.time) = (answer.next, answer.time);
         self.draft.page.removed += answer.removed;
         self.draft.page.lost += answer.lost;
         head.messages = answer.messages.into();
         self.draft.read_bytes += answer.bytes;
         self.order.extend(head.position().map(|next| Reverse((next, at))));
-        Ok(())
     }
 
     /// The page. `continues`: there may be more messages.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_log::{Entry, Offset, ReadError, Reader, Stamp};
 
-use super::index::{Index, first_of, segment_of};
+use super::index::{Index, first_of, is_complete, segment_of};
 use super::pauses::Pauses;
 use crate::history::{HistoryFilter, HistoryPosition, LoggedMessage};
 use crate::message::records;
@@ -57,7 +57,7 @@ pub(super) struct PartitionQuestion<'a> {
 }
 
 /// Messages of one partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct PartitionAnswer {
     /// In the order of their offsets.
     pub(super) messages: Vec<LoggedMessage>,
@@ -150,8 +150,7 @@ impl PartitionReader {
         Ok(found)
     }
 
-    /// Reads messages of a partition. This is the only function that reads them for the history, and question and answer are
-    /// plain values: a node without a replica of the partition can ask another one here.
+    /// Reads messages of a partition. This is the only function that reads them for the history.
     ///
     /// # Errors
     /// [`ReadError`] if this node does not have the messages, or if they are damaged.
@@ -294,6 +293,11 @@ impl PartitionReader {
             Err(error @ (ReadError::NotHeld { .. } | ReadError::Unknown(_))) => Err(error),
             _ => Ok(first),
         }
+    }
+
+    /// Whether this node has a replica of the partition with its whole history.
+    pub(super) fn is_complete(&self, partition: Partition) -> bool {
+        is_complete(&self.reader, partition)
     }
 
     /// The first offset of a partition and the next one that will be stored.

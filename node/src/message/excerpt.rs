@@ -42,12 +42,11 @@ impl Excerpt {
         }
     }
 
-    /// The record of `entry` at `offset`, if it has one.
-    pub fn of_one(entry: &Entry, offset: u64) -> Option<Self> {
-        let (mut walk, mut payload) = (records(&entry.payload), vec![EntryFlags::default().get()]);
-        walk.skip_records(offset.checked_sub(entry.base.get())?);
-        walk.next()?.encode(&mut payload);
-        Some(Self { base: offset, stamp: entry.stamp.get(), payload: payload.into() })
+    /// One record with its offset and the group time of its entry.
+    pub fn of_one(record: &Record<'_>, offset: u64, stamp: u64) -> Self {
+        let mut payload = vec![EntryFlags::default().get()];
+        record.encode(&mut payload);
+        Self { base: offset, stamp, payload: payload.into() }
     }
 
     /// The records as an entry of `group`, which workers read like any other. `None`: they are damaged, or there are none.

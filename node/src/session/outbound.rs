@@ -125,6 +125,8 @@ pub struct RetainedReplay {
     pub number: u64,
     /// Progress, if the log is replayed and not the retained messages.
     pub log: Option<LogReplay>,
+    /// Retained messages that were sent since the next page was requested.
+    pub newer: super::NewerRetained,
 }
 
 /// Progress of a replay of the log.
@@ -354,10 +356,13 @@ impl Outbound {
     }
 
     /// A newer retained message of the topic is sent. Older ones that wait for room are dropped, because they must not
-    /// come after it [MQTT-4.6.0-5]. Later pages do not have them: the hub has replaced them.
+    /// come after it [MQTT-4.6.0-5]. So are those in a page that is under way; later pages do not have them.
     pub fn replace_retained(&mut self, topic: &str, offset: u64) {
         for job in self.retained_replays.iter_mut().filter(|job| job.log.is_none()) {
             job.hits.retain(|hit| hit.offset >= offset || topic_of(hit) != topic);
+            if job.requested.is_some() {
+                job.newer.add(&job.filter, topic, offset);
+            }
         }
     }
 
@@ -431,6 +436,7 @@ impl RetainedReplay {
             requested: None,
             number,
             log: None,
+            newer: Default::default(),
         }
     }
 
@@ -444,7 +450,16 @@ impl RetainedReplay {
         let next = Some(RetainedPosition::from_text(&owed.position));
         let (filter, number) = (owed.filter.as_str().into(), owed.number);
         let log = owed.log.parse::<HistoryPosition>().ok().map(LogReplay::from);
-        Self { filter, below, hits: VecDeque::new(), next, requested: None, number, log }
+        Self {
+            filter,
+            below,
+            hits: VecDeque::new(),
+            next,
+            requested: None,
+            number,
+            log,
+            newer: Default::default(),
+        }
     }
 
     /// Whether all messages are sent.

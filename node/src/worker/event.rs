@@ -75,7 +75,7 @@ impl Worker {
             Event::Stop => self.stop(),
             event @ (Event::DispatcherTerm(..)
             | Event::ShareGroupReady(..)
-            | Event::MembersRequested { .. }
+            | Event::MembersRequested(..)
             | Event::ShareStarted(..)
             | Event::ShareMember(..)
             | Event::ShareMemberGone(..)
@@ -98,9 +98,7 @@ impl Worker {
         match event {
             Event::DispatcherTerm(group, term) => dispatcher.term_changed(env, subscriptions, group, term),
             Event::ShareGroupReady(group, term) => dispatcher.group_ready(group, term),
-            Event::MembersRequested { group, node, term } => {
-                delivery.members.members_requested(conns, group, node, term);
-            }
+            Event::MembersRequested(requests) => delivery.members.members_requested(conns, &requests),
             Event::ShareStarted(window) => dispatcher.start(env, tails, subscriptions, &window),
             Event::ShareMember(member) => dispatcher.member_joined(env, tails, &member),
             Event::ShareMemberGone(gone) => dispatcher.member_gone(env, &gone),

@@ -234,6 +234,17 @@ fn hit(topic: &str) -> RetainedHit {
 }
 
 #[test]
+fn a_retained_message_that_overtakes_a_page_removes_the_older_one() {
+    let new = PendingRetained { filter: "a/#".into(), ..PendingRetained::default() };
+    let mut outbound = Outbound::resume(10, &Window { retained_replays: vec![new], ..window(4_096) });
+    outbound.retained_replays[0].requested = Some(1);
+    outbound.replace_retained("a/1", 7);
+    let newer = std::mem::take(&mut outbound.retained_replays[0].newer);
+    let left = newer.remove_older(vec![hit("a/1"), hit("a/2")]).unwrap();
+    assert!(matches!(&left[..], [only] if only.record == hit("a/2").record));
+}
+
+#[test]
 fn retained_messages_that_are_owed_go_on_from_the_first_that_waits() {
     let after = |partition, topic: &str| RetainedPosition { partition, topic: topic.into() };
     let mut job = RetainedReplay::new("a/#".into(), record::Positions::from_dense(&[5, 6]), 1);

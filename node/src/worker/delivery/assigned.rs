@@ -22,6 +22,10 @@ use crate::worker::tail::Tails;
 
 /// Tag of reads for assigned messages.
 pub(in crate::worker) const TAG_ASSIGNED: u64 = 2;
+/// Waiting messages of a session that keep their records in memory. Only a member at QoS 0 gets more; it reads them again.
+const IN_MEMORY_MAX: usize = 256;
+/// Messages of one partition that are read at once.
+const READ_MAX: usize = 64;
 
 /// Location of an assigned message.
 enum Availability {
@@ -39,7 +43,7 @@ impl CatchUp {
         &mut self,
         conns: &mut Connections,
         delivery: &mut Delivery,
-        assign: Box<Assign>,
+        mut assign: Box<Assign>,
     ) {
         let key = assign.connection;
         if !delivery.members.accepts(&assign) {
@@ -49,6 +53,11 @@ impl CatchUp {
         // Assigned again because it had not arrived. The end of one is recorded, and that of a second one is not.
         if position(&assign.body).is_some_and(|position| has_assigned(session, position)) {
             return;
+        }
+        if let AssignedMessage::Log { entry, .. } = &mut assign.body
+            && session.outbound.assigned.len() >= IN_MEMORY_MAX
+        {
+            *entry = None;
         }
         session.outbound.assigned.push_back(assign);
         if session.outbound.assigned.len() == 1 {
@@ -82,8 +91,16 @@ impl CatchUp {
             let Some(mut assign) = session.outbound.assigned.remove(at) else { break };
             let position = position(&assign.body);
             let available = match position {
-                Some(position) if blocked.contains(&position.partition) => Availability::Awaited,
-                Some(position) => find_entry(&delivery.tails, position, &mut assign.body),
+                Some(position) if blocked.contains(&position.partition) => {
+                    let has_room = missing.get(&position.partition).is_some_and(|read| read.len() < READ_MAX);
+                    let is_here = matches!(assign.body, AssignedMessage::Log { entry: Some(_), .. });
+                    if has_room && !is_here { Availability::OnDisk } else { Availability::Awaited }
+                }
+                Some(position) => {
+                    let is_local =
+                        conns.env.context.shared.is_local(Partition::new(position.partition).group());
+                    find_entry(&delivery.tails, position, is_local, &mut assign.body)
+                }
                 None => Availability::Here,
             };
             if let Availability::Here = available {
@@ -113,8 +130,13 @@ impl CatchUp {
     }
 }
 
-/// Looks for the entry of an assigned message in memory.
-fn find_entry(tails: &Tails, position: LogPosition, body: &mut AssignedMessage) -> Availability {
+/// Looks for the entry of an assigned message in memory. Only the entries of a local partition come by themselves.
+fn find_entry(
+    tails: &Tails,
+    position: LogPosition,
+    is_local: bool,
+    body: &mut AssignedMessage,
+) -> Availability {
     let AssignedMessage::Log { entry, reading, .. } = body else { return Availability::Here };
     let LogPosition { partition, offset } = position;
     if entry.is_none() {
@@ -122,7 +144,7 @@ fn find_entry(tails: &Tails, position: LogPosition, body: &mut AssignedMessage) 
     }
     if entry.is_some() {
         Availability::Here
-    } else if *reading || offset >= tails.next(partition) {
+    } else if *reading || is_local && offset >= tails.next(partition) {
         Availability::Awaited
     } else {
         *reading = true;
@@ -130,7 +152,8 @@ fn find_entry(tails: &Tails, position: LogPosition, body: &mut AssignedMessage) 
     }
 }
 
-fn request_assigned(conns: &mut Connections, slot: u32, partition: u16, offsets: Vec<u64>) {
+fn request_assigned(conns: &mut Connections, slot: u32, partition: u16, mut offsets: Vec<u64>) {
+    offsets.sort_unstable();
     let connection = conns.key_at(slot);
     let env = &mut conns.env;
     env.out.reads.push(ReadRequest {

@@ -88,8 +88,10 @@ pub(in crate::worker) fn retained_page(conns: &mut Connections, delivery: &mut D
         return;
     };
     replay.requested = None;
-    replay.hits.extend(page.hits);
-    replay.next = page.next;
+    if let Some(hits) = std::mem::take(&mut replay.newer).remove_older(page.hits) {
+        replay.hits.extend(hits);
+        replay.next = page.next;
+    }
     conns.schedule_catch_up(page.connection.slot);
 }
 

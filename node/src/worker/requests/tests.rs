@@ -91,7 +91,10 @@ fn a_shared_subscription_is_committed_then_joined_then_known_to_its_dispatcher()
     const SHARE: &str = "$share/crew/a";
     let mut client = Client::new(0);
     let group = client.conns.env.context.route.session_group(SHARE);
-    client.delivery.members.members_requested(&mut client.conns, group, 1, 3);
+    client.delivery.members.members_requested(
+        &mut client.conns,
+        &[(1, crate::channel::MembersRequest { group: group.get(), term: 3 })],
+    );
     let request = client.subscribe(1, &[SHARE]);
     client.starts_known(request);
     assert!(matches!(client.ops()[..], [Kind::Subscribe(_)]));

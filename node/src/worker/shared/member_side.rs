@@ -1,6 +1,6 @@
 //! The members of shared subscriptions that are connected to this worker, as their dispatchers are told of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use holdfast_log::GroupId;
@@ -71,6 +71,7 @@ impl MemberSide {
     ) {
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
         let (owner, share_window) = (conns.env.owner(key), conns.env.settings.share_window);
+        let needs_records = lacks_partition(&conns.env, share);
         let Some(session) = conns.session(key) else { return };
         // A client that may not read all messages is no member: the others would miss those that are assigned to it.
         let readable = session.subscription(share).filter(|one| session.client.may_subscribe(one));
@@ -86,6 +87,7 @@ impl MemberSide {
             held: held_messages(&session.outbound, share),
             term,
             epoch: session.epoch,
+            needs_records,
         };
         self.registering.insert((key, Arc::clone(share)));
         send(&mut conns.env, node, ShareMessageKind::Member(member));
@@ -96,22 +98,24 @@ impl MemberSide {
         self.registering.remove(&(key, Arc::clone(share)));
     }
 
-    /// A node dispatches the shared subscriptions of a session group from now on, and asks for all members here. Ends
-    /// of QoS 2 messages that were not recorded are reported again.
+    /// Nodes dispatch the shared subscriptions of session groups from now on, and ask for all members here. One walk over
+    /// the connections serves all of them. Ends of QoS 2 messages that were not recorded are reported again.
     pub(in crate::worker) fn members_requested(
         &mut self,
         conns: &mut Connections,
-        group: GroupId,
-        node: u64,
-        term: u64,
+        requests: &[(u64, MembersRequest)],
     ) {
-        let known = &mut self.dispatchers[row(group)];
-        if known.is_some_and(|known| term < known.term) {
-            return;
+        let mut accepted = BTreeMap::new();
+        for (node, request) in requests.iter().copied() {
+            let (group, term) = (GroupId::new(request.group), request.term);
+            let known = &mut self.dispatchers[row(group)];
+            if known.is_none_or(|known| term >= known.term) {
+                *known = Some(KnownDispatcher { node, term });
+                accepted.insert(group, request);
+            }
         }
-        *known = Some(KnownDispatcher { node, term });
         let route = conns.env.context.route;
-        let is_of_group = |share: &Arc<str>| route.session_group(share) == group;
+        let is_of_group = |share: &Arc<str>| accepted.contains_key(&route.session_group(share));
         self.registering.retain(|(_, share)| !is_of_group(share));
         let mut members: Vec<(ConnectionKey, Arc<str>)> = Vec::new();
         let mut recording: Vec<(ConnectionKey, Finished)> = Vec::new();
@@ -129,8 +133,7 @@ impl MemberSide {
         for (key, finished) in recording {
             self.finished(conns, key, finished);
         }
-        let reported = MembersRequest { group: group.get(), term };
-        conns.env.out.requests.push(Request::MembersReported(reported));
+        conns.env.out.requests.extend(accepted.into_values().map(Request::MembersReported));
     }
 
     /// A connection leaves a shared subscription. Assigned messages that wait for room go back to the dispatcher.
@@ -174,6 +177,13 @@ impl MemberSide {
         };
         send(env, node, ShareMessageKind::Done(done));
     }
+}
+
+/// Whether a partition that `$share/name/filter` reads is not local.
+fn lacks_partition(env: &Environment, share: &str) -> bool {
+    let covers = env.context.route.covers(share.splitn(3, '/').last().unwrap_or(share));
+    let mut covered = env.context.route.all_partitions().filter(|partition| covers.contains(*partition));
+    covered.any(|partition| !env.context.shared.is_local(partition.group()))
 }
 
 fn send(env: &mut Environment, node: u64, kind: ShareMessageKind) {
@@ -272,7 +282,7 @@ mod tests {
         };
         conns.open_session(key).subscriptions.add(subscription);
         let group = conns.env.context.route.session_group(SHARE);
-        members.members_requested(&mut conns, group, 1, 3);
+        members.members_requested(&mut conns, &[(1, MembersRequest { group: group.get(), term: 3 })]);
         let mut finish = |members: &mut MemberSide, offset| {
             conns.env.out.requests.clear();
             let position = LogPosition::new(0, offset);

@@ -28,6 +28,8 @@ pub(super) struct Member {
     capacity: u32,
     /// Messages that it holds.
     pub(super) holds: u32,
+    /// As [`ShareMember::needs_records`].
+    pub(super) needs_records: bool,
 }
 
 impl Member {
@@ -41,6 +43,7 @@ impl Member {
             id: 0,
             capacity: 0,
             holds: 0,
+            needs_records: false,
         };
         member.update(joined);
         member
@@ -50,7 +53,7 @@ impl Member {
     pub(super) fn update(&mut self, joined: &ShareMember) {
         let options = u8::try_from(joined.options).ok().and_then(|bits| SubscribeOptions::from_u8(bits).ok());
         self.options = options.unwrap_or(self.options);
-        (self.id, self.capacity) = (joined.id, joined.capacity);
+        (self.id, self.capacity, self.needs_records) = (joined.id, joined.capacity, joined.needs_records);
     }
 
     fn has_room(&self) -> bool {

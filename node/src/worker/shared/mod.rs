@@ -29,6 +29,7 @@ use crate::channel::{
     Assign, AssignedMessage, ConnectionKey, Event, Request, ShareAssign, ShareDoneRecorded, ShareHeld,
     ShareJoined, ShareMessageKind,
 };
+use crate::message::Excerpt;
 use crate::state::session::record::Owner;
 
 pub(super) use dispatcher::{Dispatcher, MemberFinished};
@@ -39,8 +40,8 @@ pub(super) use member_side::{Finished, MemberSide, join, rejoin};
 enum MemberEvent {
     /// The dispatcher knows the member of this shared subscription.
     Joined(Arc<str>),
-    /// The member gets a message.
-    Assign(Box<Assign>),
+    /// The member gets a message. Its record goes along if the node of the member may have no replica.
+    Assign(Box<Assign>, Option<Excerpt>),
     /// The end of a QoS 2 message is recorded.
     DoneRecorded(LogPosition),
 }
@@ -53,7 +54,7 @@ impl MemberEvent {
             let Some(peer) = env.out.peers.get_mut(to.worker as usize) else { return };
             peer.push(match self {
                 Self::Joined(share) => Event::ShareJoined { connection, share },
-                Self::Assign(assign) => Event::Assign(assign),
+                Self::Assign(assign, _) => Event::Assign(assign),
                 Self::DoneRecorded(position) => {
                     Event::ShareDoneRecorded { connection, done: position.into() }
                 }
@@ -64,7 +65,7 @@ impl MemberEvent {
             Self::Joined(share) => {
                 ShareMessageKind::Joined(ShareJoined { owner: to, share: share.to_string() })
             }
-            Self::Assign(assign) => ShareMessageKind::Assign(for_other_node(*assign, to)),
+            Self::Assign(assign, excerpt) => ShareMessageKind::Assign(for_other_node(*assign, to, excerpt)),
             Self::DoneRecorded(LogPosition { partition, offset }) => {
                 let partition = u32::from(partition);
                 ShareMessageKind::DoneRecorded(ShareDoneRecorded { owner: to, partition, offset })
@@ -74,14 +75,14 @@ impl MemberEvent {
     }
 }
 
-/// An assigned message for a member on another node, which reads it from its own log.
-fn for_other_node(assign: Assign, owner: Owner) -> ShareAssign {
+/// An assigned message for a member on another node.
+fn for_other_node(assign: Assign, owner: Owner, excerpt: Option<Excerpt>) -> ShareAssign {
     let (partition, offset, qos0_record, stamp) = match assign.body {
         AssignedMessage::Log { partition, offset, .. } => (u32::from(partition.get()), offset, None, 0),
         AssignedMessage::Qos0 { record, stamp } => (0, 0, Some(record), stamp),
     };
     let (share, options, id, term) = (assign.share.to_string(), assign.options, assign.id, assign.term);
-    ShareAssign { owner, share, options, id, partition, offset, qos0_record, stamp, term }
+    ShareAssign { owner, share, options, id, partition, offset, qos0_record, stamp, term, excerpt }
 }
 
 /// Index of a session group in tables with one row for each group.

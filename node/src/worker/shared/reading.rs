@@ -11,7 +11,7 @@ use super::members::BoundSession;
 use super::subscription::{HeldBy, SharedSubscription};
 use crate::channel::{Assign, AssignedMessage, ConnectionKey, ReadAnswer, ReadRequest};
 use crate::config::Fault;
-use crate::message::{Record, records};
+use crate::message::{Excerpt, Record, records};
 use crate::metrics::Dropped;
 use crate::routing::Partition;
 use crate::session::Lag;
@@ -94,7 +94,7 @@ impl SharedSubscription {
         };
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
-        let (to, event) = self.assign(chosen, AssignedMessage::Qos0 { record: bytes, stamp });
+        let (to, event) = self.assign(chosen, AssignedMessage::Qos0 { record: bytes, stamp }, None);
         event.send(env, to);
     }
 
@@ -152,11 +152,14 @@ impl SharedSubscription {
             return false;
         }
         let Some(chosen) = self.members.choose(bound) else { return false };
-        let (to, event) = self.assign(chosen, logged(from));
+        let member = self.members.get(chosen);
+        let excerpt = (member.needs_records && member.owner.node != env.context.node)
+            .then(|| Excerpt::of_one(record, from.position.offset, from.entry.stamp.get()));
+        let (to, event) = self.assign(chosen, logged(from), excerpt);
         if Fault::ShareTwice.is_in(env.settings.fault)
             && let Some(other) = self.members.after(chosen)
         {
-            let again = self.assign(other, logged(from));
+            let again = self.assign(other, logged(from), None);
             self.after_commit.push(again);
         }
         self.dirty = true;
@@ -176,7 +179,7 @@ impl SharedSubscription {
         true
     }
 
-    fn assign(&self, member: usize, body: AssignedMessage) -> (Owner, MemberEvent) {
+    fn assign(&self, member: usize, body: AssignedMessage, excerpt: Option<Excerpt>) -> (Owner, MemberEvent) {
         let member = self.members.get(member);
         let assign = Assign {
             connection: ConnectionKey::from_number(member.owner.connection),
@@ -187,7 +190,7 @@ impl SharedSubscription {
             id: member.id,
             body,
         };
-        (member.owner, MemberEvent::Assign(Box::new(assign)))
+        (member.owner, MemberEvent::Assign(Box::new(assign), excerpt))
     }
 
     /// Assigns free messages that are in memory, and asks the log reader for the others.

@@ -81,6 +81,7 @@ fn member() -> ShareMember {
         share: SHARE.into(),
         client_id: "diver".into(),
         incarnation: 5,
+        needs_records: false,
         owner: OWNER,
         options: u32::from(SubscribeOptions::new(Qos::ExactlyOnce).to_u8()),
         id: 0,

@@ -1,0 +1,77 @@
+//! The connection of a reader thread to its hub, through which it asks and answers other nodes.
+
+use std::sync::Arc;
+
+use holdfast_log::Reader;
+
+use crate::channel::{FetchEvent, FetchKind, FetchRequest, Mailbox, Request, Wake};
+use crate::routing::Partition;
+use crate::shared_state::SharedState;
+
+/// The ways to the log of a partition, on this node or another one.
+#[derive(Clone)]
+pub struct LogAccess {
+    /// Reads the replicas of this node.
+    pub reader: Reader,
+    /// Mailbox of the hub, which passes fetches on.
+    pub hub: Arc<Mailbox<Request>>,
+    /// Knows which partitions are local.
+    pub shared: Arc<SharedState>,
+}
+
+/// Sends and receives the fetches of one reader thread.
+pub(super) struct FetchChannel {
+    access: LogAccess,
+    events: Arc<Mailbox<FetchEvent>>,
+}
+
+/// Ends the wait of a thread for its requests.
+pub(super) struct WakeReader<T>(pub(super) Arc<Mailbox<T>>);
+
+impl<T: Send> Wake for WakeReader<T> {
+    fn wake(&self) {
+        self.0.wake_reader();
+    }
+}
+
+impl<T: Send> std::task::Wake for WakeReader<T> {
+    fn wake(self: Arc<Self>) {
+        self.0.wake_reader();
+    }
+}
+
+impl FetchChannel {
+    /// Registers the thread that waits for `inbox` with the hub.
+    pub(super) fn open<T: Send + 'static>(
+        access: LogAccess,
+        kind: FetchKind,
+        inbox: &Arc<Mailbox<T>>,
+    ) -> Self {
+        let events = Arc::new(Mailbox::waking(Box::new(WakeReader(Arc::clone(inbox)))));
+        let channel = Self { access, events: Arc::clone(&events) };
+        channel.send(FetchRequest::Listen(kind, events));
+        channel
+    }
+
+    /// Whether the partition is local, and its replica has applied all records below this offset.
+    pub(super) fn is_local(&self, partition: Partition, below: u64) -> bool {
+        self.access.shared.is_local(partition.group())
+            && self.access.reader.bounds(partition.group()).is_some_and(|(_, next)| next.get() >= below)
+    }
+
+    pub(super) fn send(&self, request: FetchRequest) {
+        self.access.hub.send_one(Request::Fetch(Box::new(request)));
+    }
+
+    /// Whether an event waits.
+    pub(super) fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
+    /// Takes the events that wait.
+    pub(super) fn take_events(&self) -> Vec<FetchEvent> {
+        let mut events = Vec::new();
+        self.events.take(&mut events);
+        events
+    }
+}
