@@ -22,6 +22,7 @@ const FAULTS: &[(Fault, &str, u8)] = &[
     (Fault::KeepRetained, "retained_converges", 3),
     (Fault::KeepRetained, "retained_never_goes_back", 3),
     (Fault::SkipReadIndex, "nothing_from_the_minority", 3),
+    (Fault::AcceptFormerFeed, "acked_is_delivered", 3),
     (Fault::DenySession, "session_present_is_honest", 3),
     (Fault::IgnoreFilter, "intact", 3),
     (Fault::LoseShared, "shared_loses_none", 3),
@@ -39,7 +40,7 @@ const FAULTS: &[(Fault, &str, u8)] = &[
     (Fault::SkipApply, "state_machine_safety", 3),
 ];
 /// Faults in code that runs only without a local replica.
-const WITHOUT_REPLICAS: &[Fault] = &[];
+const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
 /// Simulations of each fault, at most.
 const SEEDS_MAX: u64 = 200;
 

@@ -59,13 +59,24 @@ impl LeaderView {
     }
 }
 
+/// Terms in which no other node wants the QoS 0 messages of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unwanted {
+    /// No other node is connected.
+    Always,
+    /// All other nodes have reported for this term that they have no filters. In a later term they may have some.
+    InTerm(u64),
+    /// Another node may want them.
+    Never,
+}
+
 /// Shared values of a node.
 #[derive(Debug)]
 pub struct SharedState {
     single_node: bool,
     ignore_local_replicas: bool,
-    /// Whether another node may have subscriptions for QoS 0 messages.
-    remote_interest: AtomicBool,
+    /// [`Unwanted`] by partition: 0 is always, `u64::MAX` is never. No leader has one of these terms.
+    unwanted: Box<[AtomicU64]>,
     leads: Box<[AtomicU64]>,
     /// Terms of the session groups in their order, and the number of changes.
     terms: Box<[AtomicU64]>,
@@ -102,7 +113,7 @@ impl SharedState {
         Self {
             single_node,
             ignore_local_replicas: false,
-            remote_interest: AtomicBool::new(false),
+            unwanted: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
             leads: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
             terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
             terms_changed: AtomicU64::new(0),
@@ -196,15 +207,21 @@ impl SharedState {
         }
     }
 
-    /// Whether another node may have subscriptions for QoS 0 messages.
+    /// Whether another node may want the QoS 0 messages that this node routes as leader of a partition.
     #[inline]
-    pub fn has_remote_interest(&self) -> bool {
-        self.remote_interest.load(Ordering::Acquire)
+    pub fn has_remote_interest(&self, partition: Partition, lead: LeaderView) -> bool {
+        let unwanted = self.unwanted[partition.index()].load(Ordering::Acquire);
+        unwanted != 0 && unwanted != lead.term()
     }
 
-    /// Sets whether another node may have subscriptions for QoS 0 messages. Called by the hub.
-    pub fn set_remote_interest(&self, interested: bool) {
-        self.remote_interest.store(interested, Ordering::Release);
+    /// Sets when no other node wants the QoS 0 messages of a partition. Called by the hub.
+    pub fn set_unwanted(&self, partition: Partition, unwanted: Unwanted) {
+        let term = match unwanted {
+            Unwanted::Always => 0,
+            Unwanted::InTerm(term) => term,
+            Unwanted::Never => u64::MAX,
+        };
+        self.unwanted[partition.index()].store(term, Ordering::Release);
     }
 
     /// Whether a worker has a subscription.

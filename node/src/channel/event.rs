@@ -39,9 +39,11 @@ pub struct Accepted {
 /// An event for a worker.
 #[derive(Debug)]
 pub enum Event {
-    /// A committed entry of a partition. All later entries follow.
+    /// The next committed entry of a local partition.
     Entry(Partition, Arc<Entry>),
-    /// The worker receives the entries of all partitions from now on. Contains the next offset of each.
+    /// The next records of a partition that match the interest of this node.
+    Selected(Arc<SelectedRecords>),
+    /// The worker receives the feeds of the partitions from now on. Contains the next offset of each.
     FeedStarted(Arc<[u64]>),
     /// The oldest `count` outstanding records of the worker in a partition were committed or refused.
     Settled {
@@ -88,14 +90,13 @@ pub enum Event {
         /// Result, or the reason why it was refused.
         outcome: Result<Outcome, Refused>,
     },
-    /// Answer to a barrier: start of a subscription. All entries that were committed before it, and perhaps more, were
-    /// sent as `Entry` before this event.
+    /// Answer to a barrier: start of a subscription. The worker has got the feeds up to there, and perhaps further.
     BarrierPassed {
         /// The connection.
         connection: ConnectionKey,
         /// Number of the request.
         tag: u64,
-        /// Next offset of each partition, as its leader reported it.
+        /// Start by partition. The offsets of partitions that the barrier does not cover have no meaning.
         starts: Arc<[u64]>,
     },
     /// Answer to a barrier: a partition has no leader.
@@ -147,6 +148,8 @@ pub enum Event {
     MembersRequested(Arc<[(u64, super::MembersRequest)]>),
     /// Committed window from which this worker continues a shared subscription that it dispatches.
     ShareStarted(Box<ShareWindow>),
+    /// From here on the feeds have all records for the shared subscription with this number.
+    ShareFed(u64),
     /// A member of a shared subscription that this worker dispatches.
     ShareMember(Box<ShareMember>),
     /// A member's connection has left a shared subscription: its unfinished QoS 1 messages can be assigned again.
@@ -217,6 +220,21 @@ pub enum Event {
     ChangeSubscription(ConnectionKey, Box<SubscriptionRequest>),
     /// Closes all connections with 0x8B (server shutting down), then ends the worker.
     Stop,
+}
+
+/// The records in a range of offsets that match the interest of this node.
+#[derive(Debug)]
+pub struct SelectedRecords {
+    /// The partition.
+    pub partition: Partition,
+    /// Whether the feed begins here. Otherwise offsets between the last range and this one have to be read from the log.
+    pub is_first: bool,
+    /// First offset of the range.
+    pub from: u64,
+    /// First offset after the range.
+    pub through: u64,
+    /// The records, in the order of their offsets.
+    pub entries: Vec<Arc<Entry>>,
 }
 
 /// QoS 0 messages on their way to the sessions of another worker, or to the hub for other nodes.

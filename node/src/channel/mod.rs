@@ -14,15 +14,16 @@ mod mailbox;
 
 pub use access::AccessChanged;
 pub use event::{
-    Accepted, Event, Qos0Batch, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
+    Accepted, Event, Qos0Batch, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit,
+    RetainedPage, SelectedRecords,
 };
 pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
 pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};
 pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
 pub use mailbox::{Mailbox, Wake};
 pub use request::{
-    DeliveryProgress, DrainId, FilterChange, FlushResult, PublishBatch, Refused, Released, ReplyTo, Request,
-    RetainedPosition, RetainedScan, ShareFlush,
+    DeliveryProgress, DrainId, FeedReader, FilterChange, FlushResult, PublishBatch, Refused, Released,
+    ReplyTo, Request, RetainedPosition, RetainedScan, ShareFlush,
 };
 pub use secret_check::{Secret, SecretCheck, SecretResult, TokenCheck};
 pub use service_call::{ServiceCall, ServiceQuestion};

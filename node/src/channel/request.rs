@@ -60,13 +60,20 @@ pub enum Request {
     /// A CONNECT at a node or listener that has no room for another client. It is accepted if the client is connected to this node
     /// already, because that connection ends then.
     Reconnect(Box<Attach>),
-    /// Requests the end of the partitions that a subscription covers. The worker receives all entries from now on.
-    /// Answered by `BarrierPassed` when everything that any node acknowledged before is applied here, or by
-    /// `BarrierFailed` if a partition has no leader.
-    Barrier(ReplyTo, Cover),
-    /// A barrier over all partitions for a session that reads only the log. It does not wait until the other nodes know
-    /// its filters, which takes seconds after one of them has died.
-    LogBarrier(ReplyTo),
+    /// Requests the starts in the partitions that some filters cover. The worker receives the feeds from now on. Answered
+    /// by `BarrierPassed` when they have passed everything that any node acknowledged before, or by `BarrierFailed` if a
+    /// partition has no leader.
+    Barrier(ReplyTo, Vec<Cover>),
+    /// A reader has announced its filter, and waits until the feeds are matched with it. The worker receives them from
+    /// now on.
+    AwaitFeeds {
+        /// Number of the worker.
+        worker: u32,
+        /// The reader.
+        reader: FeedReader,
+        /// Partitions of its filter.
+        cover: Cover,
+    },
     /// Requests the retained messages for a subscription.
     Retained(Box<RetainedScan>),
     /// The previous owner of a session has released it.
@@ -133,7 +140,7 @@ impl Request {
             | Self::Reconnect(_)
             | Self::UnansweredSessionOp { .. }
             | Self::Barrier(..)
-            | Self::LogBarrier(_)
+            | Self::AwaitFeeds { .. }
             | Self::Retained(_)
             | Self::Released(_)
             | Self::InputDrained { .. }
@@ -155,6 +162,15 @@ pub enum DeliveryProgress {
         /// Next offsets of the partitions that durable sessions read.
         next: Positions,
     },
+}
+
+/// A reader of feeds that is no session.
+#[derive(Debug)]
+pub enum FeedReader {
+    /// The shared subscription with this number at its dispatcher. Answered by `ShareFed`.
+    Share(u64),
+    /// A reader of live messages in the admin API.
+    Watcher(tokio::sync::oneshot::Sender<()>),
 }
 
 /// A Topic Filter that a worker has begun or ceased to use.

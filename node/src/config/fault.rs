@@ -27,6 +27,8 @@ pub enum Fault {
     KeepRetained,
     /// A read is answered without the leader.
     SkipReadIndex,
+    /// A former leader continues to feed, and its frames are accepted.
+    AcceptFormerFeed,
     /// Session Present is sometimes 0 although there is a session.
     DenySession,
     /// A session that reads the log gets messages that match none of its filters.
@@ -55,7 +57,7 @@ pub enum Fault {
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 23] = [
+    pub const ALL: [(&str, Fault); 24] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -67,6 +69,7 @@ impl Fault {
         ("keep-old-owner", Fault::KeepOldOwner),
         ("keep-retained", Fault::KeepRetained),
         ("skip-read-index", Fault::SkipReadIndex),
+        ("accept-former-feed", Fault::AcceptFormerFeed),
         ("deny-session", Fault::DenySession),
         ("ignore-filter", Fault::IgnoreFilter),
         ("lose-shared", Fault::LoseShared),

@@ -1,7 +1,6 @@
 //! Output of the log engine: committed entries and changed leaders, and what follows from them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, Index, NodeId, Role, Term};
 
@@ -13,14 +12,13 @@ use super::error::HubError;
 use super::groups::group_kind;
 use super::on_commit::{OnApplied, OnCommit};
 use super::peer_message::{ChangeConfirmed, ConfirmChange, PeerMessageKind};
-use super::reads::ReadOutcome;
 use super::serving::Serving;
 use super::state_machines::Applied;
 use super::subscription_changes;
 use super::takeover_driver as takeover;
 use crate::admin::{AccessAnswer, AccessError};
-use crate::channel::{Event, MembersRequest, ReplyTo, ShareMessageKind};
-use crate::routing::{Cover, META, Partition};
+use crate::channel::{Event, MembersRequest, ShareMessageKind};
+use crate::routing::{META, Partition};
 use crate::state::access::{AccessOp, AccessOutcome};
 use crate::state::meta::{MetaKind, MetaOutcome};
 use crate::state::session::Outcome;
@@ -43,7 +41,7 @@ impl Hub {
         };
         match applied {
             Applied::Records(partition) => {
-                self.workers.send_entry(partition, entry);
+                self.feeds.entry_applied(partition, entry, &mut self.workers);
                 self.maintenance.space.written(entry.payload.len());
                 if let (Some(OnCommit::Publishes(runs)), Some(serving)) = (tag, &mut self.serving) {
                     serving.proposals.settle(partition, runs, &mut self.workers);
@@ -93,6 +91,7 @@ impl Hub {
     pub(super) fn install_snapshots(&mut self, effects: &mut Effects) -> Result<(), HubError> {
         for (group, _) in effects.installed.drain(..) {
             self.groups.load_snapshot(group)?;
+            self.feeds.group_changed(group);
             if group == META {
                 self.lease.cluster.load(self.groups.meta(), self.clock.monotonic());
                 self.access.load(self.groups.meta(), &mut self.workers);
@@ -360,41 +359,15 @@ impl Hub {
         takeover::group_changed(self, group);
     }
 
-    /// Asks for the ends of the partitions that `cover` includes; `None`: of all, for a session that reads only the log.
-    pub(super) fn start_barrier(&mut self, from: ReplyTo, cover: Option<Cover>) {
-        // The worker gets all entries from now on, so it misses none after the offsets of the answer.
-        self.workers.start_entries(from.worker, &self.groups.machines.next_offsets);
-        let Some(serving) = &mut self.serving else { return };
-        match cover {
-            Some(cover) => serving.reads.request(from, cover),
-            None => serving.reads.start_without_interest(from, self.clock.monotonic(), &mut self.groups),
-        }
-    }
-
-    /// Ends read rounds: subscriptions start or fail.
+    /// Ends read rounds: subscriptions start or fail, and backups continue.
     pub(super) fn finish_reads(&mut self) {
+        let of_operators = super::barriers::finish(self);
         let Some(serving) = &mut self.serving else { return };
-        for outcome in serving.reads.finish(self.clock.monotonic(), &mut self.groups, &self.qos0) {
-            match outcome {
-                ReadOutcome::Started(from, starts) => {
-                    for ReplyTo { worker, connection, tag } in from {
-                        let starts = Arc::clone(&starts);
-                        self.workers.send(worker, Event::BarrierPassed { connection, tag, starts });
-                    }
-                }
-                ReadOutcome::Failed(from) => {
-                    for ReplyTo { worker, connection, tag } in from {
-                        self.workers.send(worker, Event::BarrierFailed { connection, tag });
-                    }
-                }
-                ReadOutcome::OperatorSubscribe(request, ends) => {
-                    subscription_changes::propose(*request, &ends, serving, self.groups.route);
-                    self.workers.wake_hub();
-                }
-                // The backup may have been given up.
-                ReadOutcome::BackupRead(reply, complete) => drop(reply.send(complete)),
-            }
+        for (request, starts) in of_operators {
+            subscription_changes::propose(request, &starts, serving, self.groups.route);
+            self.workers.wake_hub();
         }
+        serving.reads.finish(self.clock.monotonic(), &mut self.groups);
     }
 
     /// Handles the new role of a replica of this node: a new leader starts its duties.
@@ -426,6 +399,7 @@ impl Hub {
 
     /// Handles a change in the leader table: open proposals and queries are sent to the new leader.
     pub(super) fn leader_changed(&mut self, group: GroupId) {
+        self.feeds.group_changed(group);
         if self.groups.leaders.leader(group).is_none() {
             return;
         }

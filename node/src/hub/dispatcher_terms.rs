@@ -165,7 +165,6 @@ impl DispatcherTerms {
         let Some(share) = groups.machines.sessions_of(group).share(name) else { return };
         current.started.insert(name.to_owned());
         let dispatcher = dispatcher(name, workers.len());
-        workers.start_entries(dispatcher, &groups.machines.next_offsets);
         workers.send(dispatcher, Event::ShareStarted(Box::new(share.window.clone())));
     }
 

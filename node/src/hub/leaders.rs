@@ -142,12 +142,6 @@ impl Leaders {
         self.roles.get(&group)?.0.leader
     }
 
-    /// Whether `node` leads a partition.
-    pub(super) fn leads_partition(&self, node: NodeId) -> bool {
-        let mut groups = self.groups.iter();
-        groups.any(|(group, known)| known.leader == Some(node) && Partition::of_group(*group).is_some())
-    }
-
     /// Sets the role of this node's replica of `group`. `leader` is `None` if the node of the leading replica is unknown.
     pub(super) fn set(&mut self, group: GroupId, role: Role, leader: Option<NodeId>, now: Duration) {
         if leader.is_none() && role.leader.is_some() {

@@ -35,10 +35,12 @@ mod maintenance;
 mod backup;
 mod retention;
 mod disk_space;
+mod barriers;
 mod reads;
 mod dispatcher_terms;
 mod share;
 mod orphans;
+mod feeds;
 mod qos0;
 mod interest;
 mod sys_topics;
@@ -59,6 +61,7 @@ mod producer_gate;
 mod peer_message;
 mod takeover_message;
 mod fetch_message;
+mod feed_message;
 mod leader_queries;
 mod result_queue;
 mod groups;
@@ -87,6 +90,7 @@ use access_control::AccessControl;
 use cluster_view::ClusterView;
 pub use disk_space::StorageLimits;
 pub use error::HubError;
+use feeds::PartitionFeeds;
 use group_time::HubClock;
 use groups::Groups;
 use lease::BootLease;
@@ -97,7 +101,6 @@ use on_commit::{OnApplied, OnCommit};
 pub use open::{HubConfig, OpenError, OpenedHub, open};
 pub use peers::NonMemberAnswer;
 use peers::Peers;
-use qos0::Qos0Exchange;
 use serving::Serving;
 use session_limit::NewSessions;
 use share::ShareExchange;
@@ -120,7 +123,7 @@ pub struct Hub {
     /// State under the current boot epoch; `None` without one.
     serving: Option<Serving>,
     nodes: ClusterNodes,
-    qos0: Qos0Exchange,
+    feeds: PartitionFeeds,
     shares: ShareExchange,
     maintenance: Maintenance,
     sys_topics: SysTopicsPublisher,
@@ -197,18 +200,13 @@ impl Hub {
         let start = self.clock.monotonic();
         let any = !requests.is_empty();
         self.clock.update(self.groups.node, self.groups.meta().count());
-        self.qos0.detect_stall(start);
         self.receive_from_peers()?;
         for request in requests.drain(..) {
             self.handle_request(request)?;
         }
-        self.qos0.flush(&mut self.peers);
-        if self.qos0.send_interest(&mut self.peers) {
-            self.workers.wake_hub();
-        }
+        feeds::before_sync(self);
+        barriers::start_requested(self);
         if let Some(serving) = &mut self.serving {
-            let interest = self.qos0.local.version();
-            serving.reads.start_requested(self.clock.monotonic(), interest, &mut self.groups);
             serving.outbox.start_events(start, &self.groups, &mut serving.proposals);
         }
         fetches::advance(self);
@@ -231,6 +229,7 @@ impl Hub {
         query_kinds::before_sync(self);
         self.run_until_idle()?;
         leadership::announce_changes(self);
+        feeds::send_batches(self);
         results::send(self);
         let answered = query_kinds::answer_ready(self);
         if any {
@@ -318,6 +317,7 @@ impl Hub {
         for ready in effects.reads.drain(..) {
             self.peers.queries.received.confirmed(&ready);
             if let Some(serving) = &mut self.serving {
+                serving.barriers.confirmed(&ready);
                 serving.reads.ready(ready);
             }
         }

@@ -14,6 +14,7 @@ use super::access_control::AccessControl;
 use super::disk_space::StorageLimits;
 use super::error::HubError;
 use super::feature_level::KnownLevel;
+use super::feeds::PartitionFeeds;
 use super::group_time::HubClock;
 use super::groups::Groups;
 use super::leaders::Leaders;
@@ -22,7 +23,6 @@ use super::maintenance::Maintenance;
 use super::members::{ClusterNodes, LocalNode};
 use super::node_questions::NodeQuestions;
 use super::peers::{NonMemberAnswer, Peers};
-use super::qos0::Qos0Exchange;
 use super::reads::subscribe_time_max;
 use super::share::ShareExchange;
 use super::state_machines::{StateMachineError, StateMachines};
@@ -184,7 +184,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         lease,
         serving: None,
         nodes: ClusterNodes::new(local, config.members),
-        qos0: Qos0Exchange::new(Arc::clone(&shared), now),
+        feeds: PartitionFeeds::new(route, config.seed, Arc::clone(&shared)),
         shares: ShareExchange::default(),
         maintenance: Maintenance::new(config.limits, config.flush_on_thread, subscribe_time_max),
         sys_topics: SysTopicsPublisher::new(

@@ -27,7 +27,7 @@ pub(super) struct PeerMessage {
     /// Kind of the message. `None` is a kind of a later version, which is ignored.
     #[prost(
         oneof = "PeerMessageKind",
-        tags = "1, 2, 3, 8, 10, 11, 12, 13, 14, 15, 30, 31, 40, 41, 42, 43, 70, 80"
+        tags = "1, 2, 3, 8, 10, 11, 13, 14, 15, 30, 31, 40, 41, 42, 43, 70, 80"
     )]
     pub(super) kind: Option<PeerMessageKind>,
 }
@@ -62,12 +62,9 @@ pub(super) enum PeerMessageKind {
     /// QoS 0 messages.
     #[prost(message, tag = "10")]
     Qos0Batches(Qos0Batches),
-    /// Topic Filters of the sender's sessions.
+    /// Interest and feeds.
     #[prost(message, tag = "11")]
-    InterestUpdate(InterestUpdate),
-    /// Version of the receiver's interest that the sender has applied.
-    #[prost(message, tag = "12")]
-    InterestAck(InterestAck),
+    Feed(super::feed_message::FeedMessage),
     /// Messages between members and dispatchers of shared subscriptions.
     #[prost(message, tag = "8")]
     ShareMessages(ShareMessages),
@@ -214,34 +211,23 @@ pub(super) struct Qos0Batch {
     /// Group time at which they were routed, in milliseconds; 0 on the way to the leader.
     #[prost(uint64, tag = "6")]
     pub(super) stamp: u64,
-    /// Terms of the session groups, as the leader knows them; empty on the way to the leader.
-    #[prost(uint64, repeated, tag = "7")]
-    pub(super) terms: Vec<u64>,
+    /// Terms of the session groups that the receiver leads, as the sender knows them; empty on the way to the leader.
+    #[prost(message, repeated, tag = "7")]
+    pub(super) terms: Vec<GroupTerm>,
+    /// Offset that the receiver's feed of the partition has to reach before they are delivered.
+    #[prost(uint64, tag = "8")]
+    pub(super) after: u64,
 }
 
-/// Changes of the sender's interest: first the additions, then the removals.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct InterestUpdate {
-    /// The changes apply to the empty set.
-    #[prost(bool, tag = "1")]
-    pub(super) reset: bool,
-    /// Added Topic Filters.
-    #[prost(string, repeated, tag = "2")]
-    pub(super) add: Vec<String>,
-    /// Removed Topic Filters.
-    #[prost(string, repeated, tag = "3")]
-    pub(super) remove: Vec<String>,
-    /// Version of the resulting set; 0: further changes belong to the same version.
-    #[prost(uint64, tag = "4")]
-    pub(super) version: u64,
-}
-
-/// Acknowledgement of the receiver's interest.
+/// The term of a session group.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(super) struct InterestAck {
-    /// Highest applied version; 0: the sender requests the whole set again.
-    #[prost(uint64, tag = "1")]
-    pub(super) version: u64,
+pub(super) struct GroupTerm {
+    /// Number of the group.
+    #[prost(uint32, tag = "1")]
+    pub(super) group: u32,
+    /// The term.
+    #[prost(uint64, tag = "2")]
+    pub(super) term: u64,
 }
 
 /// Messages about shared subscriptions, in order.
@@ -278,7 +264,7 @@ impl Qos0Batch {
     /// A batch that the leader sends.
     pub(super) fn new(partition: Partition, lead: LeaderView, count: u32, records: Bytes) -> Self {
         let (partition, term) = (u32::from(partition.get()), lead.term());
-        Self { partition, term, count, records, to_leader: false, stamp: 0, terms: Vec::new() }
+        Self { partition, term, count, records, ..Self::default() }
     }
 }
 

@@ -4,17 +4,16 @@
 //! still the leader, and the leader routes it only while it leads in that term. Other messages are dropped and counted,
 //! like those that find no room in a queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::link::{Frame, Lane};
-use holdfast_log::NodeId;
+use holdfast_cluster::link::Lane;
+use holdfast_log::{GroupId, NodeId};
 
 use super::groups::Groups;
-use super::interest::{LocalInterest, RemoteInterest};
 use super::leaders::Leaders;
-use super::peer_message::{self, PeerMessageKind};
+use super::peer_message::{self, GroupTerm, PeerMessageKind};
 use super::peers::Peers;
 use super::worker_queues::WorkerQueues;
 use crate::channel::{Event, Qos0Batch};
@@ -24,114 +23,162 @@ use crate::shared_state::{LeaderView, SharedState};
 
 /// Bytes of records in one frame, unless a single batch is larger.
 const FRAME_BYTES: usize = 512 * 1024;
-/// A node that leads no partition delays a SUBSCRIBE for no longer than this.
-const SILENT_NODE_MAX: Duration = Duration::from_secs(2);
-/// If more time than this passes between two turns, the node was stalled: others may no longer wait for it. Less than
-/// [`SILENT_NODE_MAX`].
-const STALL_MIN: Duration = Duration::from_millis(1_500);
+/// Bytes of messages that wait for feeds.
+const DEFERRED_BYTES_MAX: usize = 16 << 20;
+/// Time after which a message no longer waits for a feed, and is dropped.
+const DEFERRED_MAX: Duration = Duration::from_secs(1);
 
-/// Exchange of QoS 0 messages and of interest in them with the other nodes.
+/// Exchange of QoS 0 messages with the other nodes.
 #[derive(Debug)]
 pub(super) struct Qos0Exchange {
     /// Batches for each node that are sent with the next frame, and their bytes.
     forwards: BTreeMap<NodeId, (Vec<peer_message::Qos0Batch>, usize)>,
-    /// Filters of this node's sessions.
-    pub(super) local: LocalInterest,
-    /// Filters that the other nodes have reported.
-    remote: RemoteInterest,
+    /// Batches that wait for the feed of their partition, in order.
+    deferred: BTreeMap<Partition, VecDeque<DeferredBatch>>,
+    deferred_bytes: usize,
+    /// Cache of the groups that each node leads.
+    led: BTreeMap<NodeId, Vec<GroupId>>,
+    /// Cache of the terms of all session groups, with the number of their changes.
+    own_terms: (Option<u64>, Arc<[u64]>),
+    /// The terms of the last received batch: as they came, and by session group.
+    received_terms: (Option<Vec<GroupTerm>>, Arc<[u64]>),
     shared: Arc<SharedState>,
-    last_turn_at: Duration,
+}
+
+#[derive(Debug)]
+struct DeferredBatch {
+    batch: Qos0Batch,
+    /// Offset that the feed has to reach.
+    after: u64,
+    since: Duration,
 }
 
 impl Qos0Exchange {
-    pub(super) fn new(shared: Arc<SharedState>, now: Duration) -> Self {
-        Self {
-            forwards: BTreeMap::new(),
-            local: LocalInterest::new(),
-            remote: RemoteInterest::default(),
-            shared,
-            last_turn_at: now,
-        }
+    pub(super) fn new(shared: Arc<SharedState>) -> Self {
+        let (forwards, deferred, led, own_terms, received_terms) = Default::default();
+        Self { forwards, deferred, deferred_bytes: 0, led, own_terms, received_terms, shared }
     }
 
-    /// Forwards a batch of a worker. Where this node leads, the worker has already served the workers of this node.
-    pub(super) fn receive_from_worker(&mut self, batch: Qos0Batch, leaders: &Leaders, peers: &mut Peers) {
-        self.shared.remove_hub_bytes(batch.bytes.len());
-        let Qos0Batch { partition, lead, count, bytes, stamp, terms } = batch;
-        let routed = peer_message::Qos0Batch::new(partition, lead, count, bytes);
-        if lead.is_local() {
-            let routed = peer_message::Qos0Batch { stamp, terms: terms.to_vec(), ..routed };
-            return self.forward_to_interested(&routed, peers);
+    /// Notes that the leader table has changed.
+    pub(super) fn leaders_changed(&mut self) {
+        self.led.clear();
+    }
+
+    /// Of the terms of all session groups, those of the groups whose shared subscriptions `node` dispatches.
+    pub(super) fn terms_for(&mut self, node: NodeId, terms: &[u64], leaders: &Leaders) -> Vec<GroupTerm> {
+        let led = self.led.entry(node).or_insert_with(|| leaders.led_by(node));
+        let with_term =
+            |group: u32| Some(GroupTerm { group, term: *terms.get(group.checked_sub(1)? as usize)? });
+        led.iter().filter_map(|group| with_term(group.get())).collect()
+    }
+
+    /// Sends a batch of a worker to the leader of its partition.
+    pub(super) fn forward_to_leader(&mut self, batch: Qos0Batch, leaders: &Leaders, peers: &mut Peers) {
+        let Qos0Batch { partition, lead, count, bytes, .. } = batch;
+        if leaders.lead(partition.group()) != lead {
+            return count_dropped(&self.shared, Dropped::LeaderMoved, count);
         }
-        let group = partition.group();
-        if leaders.lead(group) != lead {
-            return self.drop_messages(Dropped::LeaderMoved, count);
-        }
-        let Some(leader) = leaders.leader(group) else {
-            return self.drop_messages(Dropped::NoLeader, count);
+        let Some(leader) = leaders.leader(partition.group()) else {
+            return count_dropped(&self.shared, Dropped::NoLeader, count);
         };
-        self.forward(leader, peer_message::Qos0Batch { to_leader: true, ..routed }, peers);
+        let batch = peer_message::Qos0Batch::new(partition, lead, count, bytes);
+        self.forward(leader, peer_message::Qos0Batch { to_leader: true, ..batch }, peers);
     }
 
-    /// Delivers a batch of another node to the workers here. A batch for this node as leader, which the caller has
-    /// stamped with the group time, is also forwarded to the nodes that may want it.
-    ///
-    /// # Errors
-    /// [`UnknownPartition`] if this cluster has no such partition. The caller logs it.
-    pub(super) fn receive_from_peer(
+    /// A batch of another node in the form for workers. One for this node as leader gets the group time `now`; it is
+    /// dropped if this node does not lead in its term.
+    pub(super) fn accept(
         &mut self,
+        partition: Partition,
         batch: peer_message::Qos0Batch,
+        now: u64,
         groups: &Groups,
-        workers: &mut WorkerQueues,
-        peers: &mut Peers,
-    ) -> Result<(), UnknownPartition> {
-        peers.traffic.forwarded(Direction::In, batch.count);
-        let partition = groups.route.numbered(batch.partition).ok_or(UnknownPartition(batch.partition))?;
-        let lead = LeaderView::local(batch.term);
-        if !batch.to_leader {
-            self.deliver(partition, LeaderView::remote(batch.term), &batch, workers);
-        } else if groups.leaders.lead(partition.group()) == lead {
-            let batch = peer_message::Qos0Batch { terms: self.shared.terms().to_vec(), ..batch };
-            self.deliver(partition, lead, &batch, workers);
-            self.forward_to_interested(&batch, peers);
-        } else {
-            self.drop_messages(Dropped::LeaderMoved, batch.count);
+    ) -> Option<Qos0Batch> {
+        let peer_message::Qos0Batch { term, count, records: bytes, to_leader, stamp, terms, .. } = batch;
+        if !to_leader {
+            if self.received_terms.0.as_ref() != Some(&terms) {
+                // No dispatcher has the term 0.
+                let term_of = |group: GroupId| {
+                    terms.iter().find(|one| one.group == group.get()).map_or(0, |one| one.term)
+                };
+                let all = groups.route.all_session_groups().map(term_of).collect();
+                self.received_terms = (Some(terms), all);
+            }
+            let (lead, terms) = (LeaderView::remote(term), Arc::clone(&self.received_terms.1));
+            return Some(Qos0Batch { partition, lead, count, bytes, stamp, terms });
         }
-        Ok(())
+        let (lead, changes) = (LeaderView::local(term), Some(self.shared.terms_changed()));
+        if groups.leaders.lead(partition.group()) != lead {
+            count_dropped(&self.shared, Dropped::LeaderMoved, count);
+            return None;
+        }
+        if self.own_terms.0 != changes {
+            self.own_terms = (changes, self.shared.terms());
+        }
+        Some(Qos0Batch { partition, lead, count, bytes, stamp: now, terms: Arc::clone(&self.own_terms.1) })
     }
 
     /// Queues a batch for the workers of this node that have subscriptions.
-    fn deliver(
-        &self,
+    pub(super) fn deliver(&self, batch: &Qos0Batch, workers: &mut WorkerQueues) {
+        for worker in workers.numbers().filter(|worker| self.shared.is_subscribed(*worker)) {
+            if self.shared.has_room(worker) {
+                self.shared.add_qos0_bytes(worker, batch.bytes.len());
+                workers.send(worker, Event::Qos0(batch.clone()));
+            } else {
+                count_dropped(&self.shared, Dropped::QueueFull, batch.count);
+            }
+        }
+    }
+
+    /// Whether batches of a partition wait for its feed.
+    pub(super) fn is_waiting(&self, partition: Partition) -> bool {
+        self.deferred.get(&partition).is_some_and(|queue| !queue.is_empty())
+    }
+
+    /// Keeps a batch until the feed of its partition has reached the offset `after`.
+    pub(super) fn defer(&mut self, batch: Qos0Batch, after: u64, now: Duration) {
+        if self.deferred_bytes > DEFERRED_BYTES_MAX {
+            return count_dropped(&self.shared, Dropped::QueueFull, batch.count);
+        }
+        self.deferred_bytes += batch.bytes.len();
+        self.deferred.entry(batch.partition).or_default().push_back(DeferredBatch {
+            batch,
+            after,
+            since: now,
+        });
+    }
+
+    /// Delivers the deferred batches of a partition, up to the first one that `waits` for its offset.
+    pub(super) fn release(
+        &mut self,
         partition: Partition,
-        lead: LeaderView,
-        batch: &peer_message::Qos0Batch,
+        waits: impl Fn(u64) -> bool,
         workers: &mut WorkerQueues,
     ) {
-        let peer_message::Qos0Batch { count, stamp, .. } = *batch;
-        let terms: Arc<[u64]> = batch.terms.as_slice().into();
-        for worker in workers.numbers() {
-            if !self.shared.is_subscribed(worker) {
-                continue;
-            }
-            if !self.shared.has_room(worker) {
-                self.drop_messages(Dropped::QueueFull, count);
-                continue;
-            }
-            let bytes = batch.records.clone();
-            self.shared.add_qos0_bytes(worker, bytes.len());
-            let terms = Arc::clone(&terms);
-            workers.send(worker, Event::Qos0(Qos0Batch { partition, lead, count, bytes, stamp, terms }));
+        let Some(mut queue) = self.deferred.remove(&partition) else { return };
+        let ready = queue.iter().take_while(|deferred| !waits(deferred.after)).count();
+        for DeferredBatch { batch, .. } in queue.drain(..ready) {
+            self.deferred_bytes -= batch.bytes.len();
+            self.deliver(&batch, workers);
+        }
+        if !queue.is_empty() {
+            self.deferred.insert(partition, queue);
         }
     }
 
-    fn forward_to_interested(&mut self, batch: &peer_message::Qos0Batch, peers: &mut Peers) {
-        for (node, batch) in self.remote.select(batch) {
-            self.forward(node, batch, peers);
+    /// Drops the batches that have waited too long.
+    pub(super) fn drop_expired(&mut self, now: Duration) {
+        for queue in self.deferred.values_mut() {
+            let expired = queue.partition_point(|deferred| now >= deferred.since + DEFERRED_MAX);
+            for DeferredBatch { batch, .. } in queue.drain(..expired) {
+                self.deferred_bytes -= batch.bytes.len();
+                count_dropped(&self.shared, Dropped::QueueFull, batch.count);
+            }
         }
     }
 
-    fn forward(&mut self, node: NodeId, batch: peer_message::Qos0Batch, peers: &mut Peers) {
+    /// Queues a batch for another node.
+    pub(super) fn forward(&mut self, node: NodeId, batch: peer_message::Qos0Batch, peers: &mut Peers) {
         let (batches, bytes) = self.forwards.entry(node).or_default();
         *bytes += batch.records.len();
         batches.push(batch);
@@ -142,79 +189,57 @@ impl Qos0Exchange {
 
     /// Sends the batches for other nodes.
     pub(super) fn flush(&mut self, peers: &mut Peers) {
-        for (node, (batches, bytes)) in &mut self.forwards {
-            if batches.is_empty() {
-                continue;
-            }
-            *bytes = 0;
+        while let Some((node, (batches, _))) = self.forwards.pop_first() {
             let count = batches.iter().map(|batch| batch.count).sum();
-            let message = peer_message::Qos0Batches { batches: std::mem::take(batches) };
-            let frame = Frame::App(PeerMessageKind::Qos0Batches(message).into_bytes());
-            match peers.net().send(*node, Lane::Qos0, &frame) {
+            match peers.send_on(
+                node,
+                Lane::Qos0,
+                PeerMessageKind::Qos0Batches(peer_message::Qos0Batches { batches }),
+            ) {
                 Ok(()) => peers.traffic.forwarded(Direction::Out, count),
                 Err(_) => count_dropped(&self.shared, Dropped::QueueFull, count),
             }
         }
     }
-
-    /// Begins to exchange interest with a node that has connected.
-    pub(super) fn peer_connected(&mut self, node: NodeId) {
-        self.local.send_all(node);
-        self.remote.add_node(node);
-        self.publish_remote_interest();
-    }
-
-    /// Forgets a node that is no longer connected.
-    pub(super) fn peer_disconnected(&mut self, node: NodeId) {
-        self.forwards.remove(&node);
-        self.local.remove_peer(node);
-        self.remote.remove_node(node);
-        self.publish_remote_interest();
-    }
-
-    /// Notes the interest that a node reports.
-    pub(super) fn receive_interest(&mut self, from: NodeId, interest: peer_message::InterestUpdate) {
-        self.remote.update(from, interest);
-        self.publish_remote_interest();
-    }
-
-    fn publish_remote_interest(&self) {
-        self.shared.set_remote_interest(self.remote.is_any_interested());
-    }
-
-    /// Sends acknowledgements and changes of interest. Returns whether there is more to send.
-    pub(super) fn send_interest(&mut self, peers: &mut Peers) -> bool {
-        self.remote.acknowledge(peers.net());
-        self.local.send(peers.net())
-    }
-
-    /// After a stall, requests the interest of all nodes again: they do not wait for a node that does not answer.
-    pub(super) fn detect_stall(&mut self, now: Duration) {
-        if now > self.last_turn_at + STALL_MIN {
-            self.remote.request_resync();
-            self.publish_remote_interest();
-        }
-        self.last_turn_at = now;
-    }
-
-    /// Whether all nodes that route messages for this node's sessions know its interest up to `version`, which they
-    /// got at least `waited` ago.
-    pub(super) fn is_interest_known(&self, version: u64, waited: Duration, leaders: &Leaders) -> bool {
-        let mut unaware = self.local.peers_behind(version);
-        unaware.all(|node| waited > SILENT_NODE_MAX && !leaders.leads_partition(node))
-    }
-
-    fn drop_messages(&self, reason: Dropped, messages: u32) {
-        count_dropped(&self.shared, reason, messages);
-    }
 }
-
-/// A QoS 0 batch names a partition that the cluster does not have.
-#[derive(Debug, thiserror::Error)]
-#[error("dropped a QoS 0 batch for unknown partition {0}")]
-pub(super) struct UnknownPartition(u32);
 
 fn count_dropped(shared: &SharedState, reason: Dropped, messages: u32) {
     reason.add(messages);
     shared.totals().add_dropped(reason, messages.into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::channel::Mailbox;
+    use crate::routing::Routing;
+
+    #[test]
+    fn qos_0_waits_in_order_for_the_records_that_were_fed_before_it() {
+        let (shared, mailbox) =
+            (Arc::new(SharedState::new(Routing::new(1, 1), 1, false)), Arc::new(Mailbox::blocking()));
+        shared.set_subscribed(0, true);
+        let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), vec![Arc::clone(&mailbox)]);
+        let (mut qos0, partition, lead) =
+            (Qos0Exchange::new(shared), Partition::new(0), LeaderView::remote(1));
+        for (count, after) in [(1, 5), (2, 0), (3, 9)] {
+            let batch =
+                Qos0Batch { partition, lead, count, bytes: "x".into(), stamp: 0, terms: Arc::default() };
+            qos0.defer(batch, after, Duration::ZERO);
+        }
+        let mut released = |next| {
+            let mut events = Vec::new();
+            qos0.release(partition, |after| next < after, &mut workers);
+            workers.flush();
+            mailbox.take(&mut events);
+            events
+        };
+        assert!(released(4).is_empty());
+        assert!(
+            matches!(&released(5)[..], [Event::Qos0(one), Event::Qos0(two)] if (one.count, two.count) == (1, 2))
+        );
+        assert!(qos0.is_waiting(partition));
+        qos0.drop_expired(DEFERRED_MAX);
+        assert!(!qos0.is_waiting(partition) && qos0.deferred_bytes == 0);
+    }
 }

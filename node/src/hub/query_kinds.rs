@@ -26,6 +26,7 @@ const KINDS: &[(u32, Handler)] = &[
     // Session owners.
     kind::<super::takeover_driver::FindOwner>(),
     // Feeds.
+    kind::<super::barriers::EndOffset>(),
     // Positions.
     kind::<super::watermarks::ReadWatermark>(),
     // Reads.

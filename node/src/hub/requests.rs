@@ -5,6 +5,7 @@ use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
 
 use super::Hub;
+use super::barriers::{self, Waiter};
 use super::confirmations::{ChangeAnswer, Confirmed};
 use super::error::HubError;
 use super::lookups;
@@ -30,10 +31,8 @@ impl Hub {
             return Ok(());
         }
         match request {
-            Request::Qos0(batch) => {
-                self.qos0.receive_from_worker(batch, &self.groups.leaders, &mut self.peers);
-            }
-            Request::Interest(changes) => self.qos0.local.change(changes),
+            Request::Qos0(batch) => self.feeds.forward_qos0(batch, &self.groups, &mut self.peers),
+            Request::Interest(changes) => self.feeds.change_filters(changes, self.groups.route),
             Request::Publish(batch) => publishes::accept(self, batch),
             Request::SessionOp { from, group, op } => match *op {
                 Kind::Subscribe(_) if self.maintenance.space.refuses_writes() => {
@@ -61,8 +60,10 @@ impl Hub {
                     serving.propose_share_window(*flush, &self.groups);
                 }
             }
-            Request::Barrier(from, cover) => self.start_barrier(from, Some(cover)),
-            Request::LogBarrier(from) => self.start_barrier(from, None),
+            Request::Barrier(from, covers) => barriers::request(self, Waiter::Session(from), covers),
+            Request::AwaitFeeds { worker, reader, cover } => {
+                barriers::request(self, Waiter::Reader { worker, reader }, vec![cover])
+            }
             Request::Retained(scan) => self.scan_retained(*scan),
             Request::Released(released) => takeover::released(self, *released),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
@@ -128,9 +129,7 @@ impl Hub {
             Query::Status(query) => lookups::answer_status(self, query),
             Query::Nodes(query) => self.node_questions.handle(query, self.groups.meta(), &mut self.peers),
             Query::Subscribers { topics, reply } => self.workers.count_subscribers(topics, reply),
-            Query::Watch(watch) if self.lease.serving() => {
-                self.workers.watch(watch, &self.groups.machines.next_offsets);
-            }
+            Query::Watch(watch) if self.lease.serving() => self.workers.watch(watch),
             Query::Watch(_) => {}
             Query::ChangeAccess { op, confirm, reply } => {
                 self.change_access(op, ChangeAnswer { confirm, reply })
@@ -191,7 +190,7 @@ impl Hub {
     fn peer_connected(&mut self, node: NodeId) {
         tracing::debug!(%node, "connected");
         self.peers.connected(node);
-        self.qos0.peer_connected(node);
+        self.feeds.set_connected(node, true, &self.groups);
         self.peers.send_status_soon();
         self.groups.leaders.led_by(node).into_iter().for_each(|group| takeover::leader_changed(self, group));
         let Some(serving) = &mut self.serving else { return };
@@ -207,7 +206,7 @@ impl Hub {
     fn peer_disconnected(&mut self, node: NodeId) {
         tracing::debug!(%node, "not connected");
         self.peers.disconnected(node);
-        self.qos0.peer_disconnected(node);
+        self.feeds.set_connected(node, false, &self.groups);
         self.shares.node_disconnected(node);
         if let Some(serving) = &mut self.serving {
             serving.dispatchers.node_disconnected(node, &mut self.workers);
@@ -275,20 +274,8 @@ impl Hub {
             PeerMessageKind::LeaderQueries(queries) => query_kinds::receive_queries(self, from, queries),
             PeerMessageKind::LeaderAnswers(answers) => query_kinds::receive_answers(self, answers),
             PeerMessageKind::ProposalResults(committed) => results::receive(self, committed),
-            PeerMessageKind::Qos0Batches(batches) => {
-                for mut batch in batches.batches {
-                    if batch.to_leader {
-                        batch.stamp = self.clock.now().group;
-                    }
-                    let received =
-                        self.qos0.receive_from_peer(batch, &self.groups, &mut self.workers, &mut self.peers);
-                    if let Err(error) = received {
-                        tracing::warn!(%from, "{error}");
-                    }
-                }
-            }
-            PeerMessageKind::InterestUpdate(update) => self.qos0.receive_interest(from, update),
-            PeerMessageKind::InterestAck(ack) => self.qos0.local.acknowledged(from, ack.version),
+            PeerMessageKind::Qos0Batches(batches) => super::feeds::receive_qos0(self, from, batches),
+            PeerMessageKind::Feed(message) => super::feeds::receive(self, from, message),
             PeerMessageKind::Takeover(batch) => takeover::receive(self, from, batch),
             PeerMessageKind::Disconnect(owner) => takeover::close_for_operator(self, owner),
             PeerMessageKind::ConfirmChange(ConfirmChange { request, group, version }) => {

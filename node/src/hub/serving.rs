@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use holdfast_log::{Body, BootEpoch, GroupId};
 
+use super::barriers::Barriers;
 use super::credentials::CredentialView;
 use super::dispatcher_terms::DispatcherTerms;
 use super::groups::Groups;
@@ -25,6 +26,7 @@ pub(super) struct Serving {
     pub(super) credentials: CredentialView,
     pub(super) proposals: ProposalQueue,
     pub(super) watermarks: WatermarkCommits,
+    pub(super) barriers: Barriers,
     pub(super) reads: Reads,
     pub(super) outbox: OutboxProgress,
     pub(super) dispatchers: DispatcherTerms,
@@ -46,6 +48,7 @@ impl Serving {
             credentials: CredentialView::new(lease),
             proposals,
             watermarks: WatermarkCommits::default(),
+            barriers: Barriers::default(),
             reads: Reads::default(),
             outbox: OutboxProgress::new(route),
             dispatchers: DispatcherTerms::default(),

@@ -4,6 +4,7 @@
 //! session of an absent client, or names the node of a connected one.
 
 use super::Hub;
+use super::barriers::Waiter;
 use super::lookups::is_connected_here;
 use super::on_commit::OnApplied;
 use super::serving::Serving;
@@ -37,7 +38,7 @@ pub(super) fn begin(hub: &mut Hub, request: Box<SubscriptionRequest>) {
 
 /// Passes a change to the worker of its connection, or to the session group.
 fn pass_on(hub: &mut Hub, request: Box<SubscriptionRequest>, owner: Option<Owner>) {
-    let (owner, now) = (owner.filter(|owner| is_connected_here(hub, *owner)), hub.clock.monotonic());
+    let owner = owner.filter(|owner| is_connected_here(hub, *owner));
     let Hub { serving: Some(serving), groups, workers, .. } = hub else {
         return request.answer(SubscriptionOutcome::Unavailable);
     };
@@ -46,7 +47,10 @@ fn pass_on(hub: &mut Hub, request: Box<SubscriptionRequest>, owner: Option<Owner
             let connection = ConnectionKey::from_number(owner.connection);
             workers.send(owner.worker, Event::ChangeSubscription(connection, request));
         }
-        None if request.change.options.is_some() => serving.reads.start_subscription(request, now, groups),
+        None if request.change.options.is_some() => {
+            let cover = groups.route.covers(request.change.plain_filter());
+            serving.barriers.request(Waiter::Operator(request), vec![cover]);
+        }
         None => propose(*request, &[], serving, groups.route),
     }
 }

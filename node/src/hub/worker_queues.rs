@@ -7,7 +7,7 @@ use holdfast_log::Entry;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
-use crate::channel::{CountSubscribers, Event, Mailbox, Refused, ReplyTo, Request, Tally};
+use crate::channel::{CountSubscribers, Event, Mailbox, Refused, ReplyTo, Request, SelectedRecords, Tally};
 use crate::history::Watch;
 use crate::routing::{Partition, dispatcher};
 use crate::state::session::Outcome;
@@ -26,7 +26,7 @@ struct WorkerQueue {
     events: Vec<Event>,
     /// Sent after the events of all workers, so that the next request of a publisher cannot overtake them.
     settled: Vec<Event>,
-    /// Whether the worker gets the committed entries of all partitions.
+    /// Whether the worker gets the feeds of the partitions.
     receives_entries: bool,
     /// Number of refused batches that the worker was informed of.
     refusals: u64,
@@ -93,19 +93,26 @@ impl WorkerQueues {
         }
     }
 
-    /// Begins to send all committed entries to a worker. `next` are the next offsets of the partitions.
-    pub(super) fn start_entries(&mut self, worker: u32, next: &[u64]) {
-        let queue = &mut self.queues[worker as usize];
-        if !queue.receives_entries {
-            queue.receives_entries = true;
-            queue.events.push(Event::FeedStarted(next.into()));
+    /// Queues records of a feed for the workers that get the feeds.
+    pub(super) fn send_selected(&mut self, records: SelectedRecords) {
+        let records = Arc::new(records);
+        for queue in self.queues.iter_mut().filter(|queue| queue.receives_entries) {
+            queue.events.push(Event::Selected(Arc::clone(&records)));
         }
     }
 
-    /// Shows messages to a reader as they come. `next` are the next offsets of the partitions.
-    pub(super) fn watch(&mut self, watch: Watch, next: &[u64]) {
+    /// Begins to send the feeds to a worker. `next` are the next offsets of the partitions.
+    pub(super) fn start_entries(&mut self, worker: u32, next: impl IntoIterator<Item = u64>) {
+        let queue = &mut self.queues[worker as usize];
+        if !queue.receives_entries {
+            queue.receives_entries = true;
+            queue.events.push(Event::FeedStarted(next.into_iter().collect()));
+        }
+    }
+
+    /// Shows messages to a reader as they come.
+    pub(super) fn watch(&mut self, watch: Watch) {
         let worker = dispatcher(&watch.filter.topics, self.len());
-        self.start_entries(worker, next);
         self.send(worker, Event::Watch(Box::new(watch)));
     }
 
@@ -170,8 +177,8 @@ mod tests {
         let mailboxes = [(); 2].map(|()| Arc::new(Mailbox::blocking()));
         let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), mailboxes.to_vec());
         workers.settle(1, Partition::new(0), 3, None);
-        workers.start_entries(1, &[5]);
-        workers.start_entries(1, &[6]);
+        workers.start_entries(1, [5]);
+        workers.start_entries(1, [6]);
         workers.flush();
         let events = mailboxes.map(|mailbox| {
             let mut events = Vec::new();

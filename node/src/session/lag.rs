@@ -12,6 +12,8 @@ pub struct Lag {
     /// The log reader was asked for the messages of all subscriptions up to this offset. Newer subscriptions start
     /// there.
     pub requested_to: u64,
+    /// Below this offset the feed of the partition may have been matched without the filters of this reader.
+    pub fed_from: u64,
 }
 
 impl Lag {
@@ -26,6 +28,6 @@ impl Lag {
 
     /// A lag for which the log reader was not asked yet.
     pub fn new(partition: u16, next: u64) -> Self {
-        Self { partition, next, reading: false, requested_to: u64::MAX }
+        Self { partition, next, reading: false, requested_to: u64::MAX, fed_from: 0 }
     }
 }

@@ -29,6 +29,7 @@ impl Worker {
         let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
         match event {
             Event::Entry(partition, entry) => self.receive_entry(partition, entry),
+            Event::Selected(records) => delivery.receive_selected(conns, &mut self.dispatcher, &records),
             Event::FeedStarted(next) => delivery.tails.start(&next),
             Event::Settled { partition, count, refused } => self.publishes_settled(partition, count, refused),
             Event::Attached(key, attached) => self.connect_committed(key, &attached),
@@ -77,6 +78,7 @@ impl Worker {
             | Event::ShareGroupReady(..)
             | Event::MembersRequested(..)
             | Event::ShareStarted(..)
+            | Event::ShareFed(..)
             | Event::ShareMember(..)
             | Event::ShareMemberGone(..)
             | Event::ShareMemberLeft { .. }
@@ -100,6 +102,7 @@ impl Worker {
             Event::ShareGroupReady(group, term) => dispatcher.group_ready(group, term),
             Event::MembersRequested(requests) => delivery.members.members_requested(conns, &requests),
             Event::ShareStarted(window) => dispatcher.start(env, tails, subscriptions, &window),
+            Event::ShareFed(number) => dispatcher.feeds_complete(env, tails, number),
             Event::ShareMember(member) => dispatcher.member_joined(env, tails, &member),
             Event::ShareMemberGone(gone) => dispatcher.member_gone(env, &gone),
             Event::ShareMemberLeft { share, client_id } => dispatcher.member_left(env, &share, &client_id),

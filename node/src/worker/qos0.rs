@@ -94,7 +94,7 @@ impl Qos0Path<'_> {
         if to.lead != LeaderView::SINGLE_NODE {
             self.router.read_terms(&mut conns.env, self.dispatcher);
         }
-        if others_subscribe(&conns.env) {
+        if others_subscribe(&conns.env, to) {
             self.router.buffer(&mut conns.env, self.dispatcher, record, to);
         }
         if !self.delivery.subscriptions.wants_qos0() {
@@ -210,7 +210,7 @@ impl Qos0Router {
                 env.out.peers[worker as usize].push(Event::Qos0(batch.clone()));
             }
         }
-        if !routed_here || shared.has_remote_interest() {
+        if !routed_here || shared.has_remote_interest(partition, lead) {
             if shared.try_add_hub_bytes(batch.bytes.len()) {
                 env.out.requests.push(Request::Qos0(batch));
             } else {
@@ -221,10 +221,10 @@ impl Qos0Router {
 }
 
 /// Whether another worker or another node may want QoS 0 messages.
-fn others_subscribe(env: &Environment) -> bool {
+fn others_subscribe(env: &Environment, to: Destination) -> bool {
     let (context, shared) = (&env.context, &env.context.shared);
     let mut others = (0..context.workers).filter(|worker| *worker != context.worker);
-    others.any(|worker| shared.is_subscribed(worker)) || shared.has_remote_interest()
+    others.any(|worker| shared.is_subscribed(worker)) || shared.has_remote_interest(to.partition, to.lead)
 }
 
 #[cfg(test)]

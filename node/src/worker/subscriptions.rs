@@ -2,7 +2,7 @@
 //! counters.
 //!
 //! A filter is announced to the hub before its SUBSCRIBE asks for the starts of the partitions, so the answer means
-//! that the other nodes know the filter too. A single node has no others to inform.
+//! that their leaders know the filter too.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -13,7 +13,8 @@ use super::environment::Environment;
 use super::filter_counts::FilterCounts;
 use super::read_partitions::ReadPartitions;
 use super::subscription_index::{Receiver, SubscriptionIndex};
-use crate::channel::{ConnectionKey, Request};
+use crate::channel::{ConnectionKey, FeedReader, Request};
+use crate::routing::Partition;
 use crate::session::Subscription;
 
 /// Subscriptions of the sessions of this worker, and the shared subscriptions that it dispatches.
@@ -55,14 +56,14 @@ impl LocalSubscriptions {
 
     /// Announces the filter of a subscription. That of a shared subscription is announced by its dispatcher.
     pub(super) fn announce(&mut self, env: &Environment, subscription: &Subscription) {
-        if !subscription.is_shared() && !env.context.shared.is_single_node() {
+        if !subscription.is_shared() && reports_filters(env) {
             self.filters.add(subscription.plain());
         }
     }
 
     /// Reverses [`LocalSubscriptions::announce`].
     pub(super) fn withdraw(&mut self, env: &Environment, subscription: &Subscription) {
-        if !subscription.is_shared() && !env.context.shared.is_single_node() {
+        if !subscription.is_shared() && reports_filters(env) {
             self.filters.remove(subscription.plain());
         }
     }
@@ -134,16 +135,23 @@ impl LocalSubscriptions {
     /// Adds a shared subscription that this worker dispatches, under its index there.
     pub(super) fn add_dispatched(&mut self, env: &Environment, filter: &str, at: usize) {
         self.index.insert_share(filter, at);
-        if !env.context.shared.is_single_node() {
+        if reports_filters(env) {
             self.filters.add(filter);
         }
         self.publish_flags(env);
     }
 
+    /// Asks the hub to answer when the feeds are matched with a filter of [`LocalSubscriptions::add_dispatched`].
+    pub(super) fn await_feeds(&mut self, env: &mut Environment, filter: &str, reader: FeedReader) {
+        self.send_filter_changes(env);
+        let (worker, cover) = (env.context.worker, env.context.route.covers(filter));
+        env.out.requests.push(Request::AwaitFeeds { worker, reader, cover });
+    }
+
     /// Reverses [`LocalSubscriptions::add_dispatched`].
     pub(super) fn remove_dispatched(&mut self, env: &Environment, filter: &str, at: usize) {
         self.index.remove_share(filter, at);
-        if !env.context.shared.is_single_node() {
+        if reports_filters(env) {
             self.filters.remove(filter);
         }
         self.publish_flags(env);
@@ -164,4 +172,10 @@ impl LocalSubscriptions {
             None => {}
         }
     }
+}
+
+/// Whether the hub needs the filters. A single node that serves from its replicas selects nothing with them.
+fn reports_filters(env: &Environment) -> bool {
+    let shared = &env.context.shared;
+    !shared.is_single_node() || !shared.is_local(Partition::new(0).group())
 }

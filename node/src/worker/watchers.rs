@@ -8,6 +8,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use super::environment::Environment;
 use super::origin::{LogRecord, Message, Origin};
 use super::subscriptions::LocalSubscriptions;
+use crate::channel::FeedReader;
 use crate::history::{HistoryPosition, Watch, WatchedMessage};
 use crate::message::Record;
 
@@ -39,7 +40,7 @@ impl Watchers {
     /// Adds a reader, which is to get messages from now on.
     pub(super) fn add(
         &mut self,
-        env: &Environment,
+        env: &mut Environment,
         subscriptions: &mut LocalSubscriptions,
         mut watch: Watch,
     ) {
@@ -50,8 +51,7 @@ impl Watchers {
         });
         subscriptions.add_dispatched(env, &watch.filter.topics, FIRST as usize + at);
         if let Some(started) = watch.started.take() {
-            // The reader may have gone.
-            let _ = started.send(());
+            subscriptions.await_feeds(env, &watch.filter.topics, FeedReader::Watcher(started));
         }
         self.places[at] = Some(Watcher { watch, second: 0, messages: 0, bytes: 0 });
     }
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn what_a_reader_cannot_read_is_counted() {
-        let env = Environment::sample();
+        let mut env = Environment::sample();
         let (mut subscriptions, mut watchers) = (LocalSubscriptions::default(), Watchers::default());
         let (feed, mut messages) = mpsc::channel(1_000);
         let skipped = Arc::new(AtomicU64::new(0));
@@ -128,7 +128,7 @@ mod tests {
             skipped: Arc::clone(&skipped),
             started: None,
         };
-        watchers.add(&env, &mut subscriptions, watch);
+        watchers.add(&mut env, &mut subscriptions, watch);
         let payload = [7; 2 * PAYLOAD_MAX];
         let value = Value { topic: "t".to_owned(), text: String::new(), fixed: false };
         let large = Record { payload: &payload, ..value.record() };

@@ -1,176 +1,235 @@
-//! Topic Filters of this node's sessions, which it reports to the other nodes.
+//! Topic Filters of this node's sessions, which it reports to the leaders of the partitions.
 //!
 //! ```text
-//! from the workers:            added and removed filters --> one set, counted by worker; each change is a new version
-//! to each connected node:      reset, then the set in pieces, then changes, with their version
-//! from each connected node:    the highest version that it has applied
+//! to a node that begins to lead its first partition:   Clear, the filters that cover all partitions
+//! to the new leader of a partition:                    the filters of this partition alone, Complete with the term
+//! afterwards:                                          each change, as a new version
+//! to the former leader:                                Clear of the partition
+//! from each leader:                                    the highest version that it has applied
 //! ```
 //!
-//! Until the other node has the whole set, it sends all QoS 0 messages; then only those that match. Messages of one
-//! connection arrive in order or not at all, so comparing versions is enough.
+//! Messages of one connection arrive in order or not at all, so comparing versions is enough.
 //!
-//! Invariant: when a SUBSCRIBE is answered, every node that leads a partition sends the messages that match it.
+//! Invariant: when a SUBSCRIBE is answered, the leader of every covered partition sends the messages that match it.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
-use holdfast_cluster::link::{Frame, Lane, Net};
 use holdfast_log::NodeId;
+use prost::Message;
 
 use crate::channel::FilterChange;
-use crate::hub::peer_message::{self, PeerMessageKind};
+use crate::hub::feed_message::{ChangeKind, InterestChange, InterestUpdate};
+use crate::routing::{Cover, Partition};
 
 /// Approximate bytes of filters in one message.
 const MESSAGE_BYTES: usize = 128 * 1024;
 /// Messages to one node in a turn. Proposals use the same lane.
 const MESSAGES_MAX: usize = 4;
 
-/// The interest of this node, and which version each other node knows.
+/// The interest of this node, and which version each leader knows.
 #[derive(Debug)]
 pub(in crate::hub) struct LocalInterest {
-    /// Number of workers that use each filter.
-    filters: HashMap<Arc<str>, u32, RandomState>,
-    /// Version of the set. The empty set at the start is version 1; 0 means that nothing is known.
+    /// Filters that cover all partitions.
+    wide: Filters,
+    /// Filters that cover one partition, by partition.
+    narrow: Vec<Filters>,
+    /// The node that gets the filters of each partition.
+    leaders: Vec<Option<PartitionLeader>>,
     version: u64,
     peers: BTreeMap<NodeId, PeerProgress>,
+    /// Injected fault: a former leader is not told, so it continues to feed.
+    pub(in crate::hub) keeps_former_leaders: bool,
 }
 
-/// A connected node.
-#[derive(Debug)]
+/// The leader of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::hub) struct PartitionLeader {
+    pub(in crate::hub) node: NodeId,
+    pub(in crate::hub) term: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Filters {
+    /// Number of workers that use each filter.
+    counts: BTreeMap<Arc<str>, u32>,
+    /// Version that added the newest filter.
+    added_in: u64,
+}
+
+/// A connected node that leads partitions or has led some.
+#[derive(Debug, Default)]
 struct PeerProgress {
-    unsent: VecDeque<Change>,
+    /// Number of partitions whose filters it gets.
+    partitions: usize,
+    /// Changes, each with the version that it completes.
+    unsent: VecDeque<(InterestChange, Option<u64>)>,
     /// Highest version that it has applied.
     acknowledged: u64,
 }
 
-#[derive(Clone, Debug)]
-enum Change {
-    Reset,
-    Add(Arc<str>),
-    Remove(Arc<str>),
-    /// The changes up to here lead to this version.
-    Complete(u64),
-}
-
 impl LocalInterest {
-    pub(in crate::hub) fn new() -> Self {
-        Self { filters: HashMap::default(), version: 1, peers: BTreeMap::new() }
+    /// Versions are counted from `version`. It differs for each process, so that no answer to an earlier one fits.
+    pub(in crate::hub) fn new(partitions: u16, version: u64) -> Self {
+        Self {
+            wide: Filters::default(),
+            narrow: vec![Filters::default(); usize::from(partitions)],
+            leaders: vec![None; usize::from(partitions)],
+            version,
+            peers: BTreeMap::new(),
+            keeps_former_leaders: false,
+        }
     }
 
-    /// Version of the set.
+    /// The newest version.
     pub(in crate::hub) fn version(&self) -> u64 {
         self.version
     }
 
-    /// Adds and removes filters of a worker.
-    pub(in crate::hub) fn change(&mut self, changes: Vec<FilterChange>) {
-        for FilterChange { filter, wanted } in changes {
-            let count = self.filters.entry(Arc::clone(&filter)).or_default();
-            let before = *count;
-            *count = if wanted { before + 1 } else { before.saturating_sub(1) };
-            if *count == 0 {
-                self.filters.remove(&filter);
-            }
-            let change = match (before, wanted) {
-                (0, true) => Change::Add(filter),
-                (1, false) => Change::Remove(filter),
-                _ => continue,
-            };
+    /// The lowest version that has all present filters of a partition.
+    pub(in crate::hub) fn needed_version(&self, partition: Partition) -> u64 {
+        self.wide.added_in.max(self.narrow[partition.index()].added_in)
+    }
+
+    /// Whether a filter covers the partition.
+    pub(in crate::hub) fn covers(&self, partition: Partition) -> bool {
+        !self.wide.counts.is_empty() || !self.narrow[partition.index()].counts.is_empty()
+    }
+
+    /// The node that gets the filters of a partition.
+    pub(in crate::hub) fn leader(&self, partition: Partition) -> Option<NodeId> {
+        self.leaders[partition.index()].map(|leader| leader.node)
+    }
+
+    /// Whether the leader of a partition forwards all QoS 0 messages that the filters of `version` match. A leader that
+    /// does not get the filters forwards everything.
+    pub(in crate::hub) fn is_known(&self, partition: Partition, version: u64) -> bool {
+        let peer = self.leader(partition).and_then(|node| self.peers.get(&node));
+        peer.is_none_or(|peer| peer.acknowledged >= version)
+    }
+
+    /// Adds or removes a filter of a worker. Returns whether it is the first or the last one with this cover.
+    pub(in crate::hub) fn change(&mut self, change: FilterChange, cover: Cover) -> bool {
+        let FilterChange { filter, wanted } = change;
+        let (partition, filters) = match cover {
+            Cover::None => return false,
+            Cover::One(partition) => (Some(partition), &mut self.narrow[partition.index()]),
+            Cover::All => (None, &mut self.wide),
+        };
+        let count = filters.counts.entry(Arc::clone(&filter)).or_default();
+        let before = *count;
+        *count = if wanted { before + 1 } else { before.saturating_sub(1) };
+        if *count == 0 {
+            filters.counts.remove(&filter);
+        }
+        let kind = match (before, wanted) {
+            (0, true) => ChangeKind::Add(filter.to_string()),
+            (1, false) => ChangeKind::Remove(filter.to_string()),
+            _ => return false,
+        };
+        if wanted {
+            filters.added_in = self.version + 1;
+        }
+        let is_first_or_last = filters.counts.len() == usize::from(wanted);
+        if let Some(partition) = partition {
+            self.push(partition, kind);
+        } else {
             self.version += 1;
-            for peer in self.peers.values_mut() {
-                if matches!(peer.unsent.back(), Some(Change::Complete(_))) {
-                    peer.unsent.pop_back();
-                }
-                peer.unsent.extend([change.clone(), Change::Complete(self.version)]);
+            for peer in self.peers.values_mut().filter(|peer| peer.partitions > 0) {
+                peer.push(None, kind.clone(), Some(self.version));
             }
+        }
+        is_first_or_last
+    }
+
+    /// Queues a change for the leader of a partition, as a new version.
+    pub(in crate::hub) fn push(&mut self, partition: Partition, kind: ChangeKind) {
+        self.version += 1;
+        if let Some(peer) = self.leader(partition).and_then(|node| self.peers.get_mut(&node)) {
+            peer.push(Some(partition), kind, Some(self.version));
         }
     }
 
-    /// Sends the whole set to a node: it has connected or requests it.
-    pub(in crate::hub) fn send_all(&mut self, node: NodeId) {
-        let mut unsent = VecDeque::from([Change::Reset]);
-        unsent.extend(self.filters.keys().cloned().map(Change::Add));
-        unsent.push_back(Change::Complete(self.version));
-        self.peers.insert(node, PeerProgress { unsent, acknowledged: 0 });
+    /// Sets the node that gets the filters of a partition.
+    pub(in crate::hub) fn set_leader(&mut self, partition: Partition, leader: Option<PartitionLeader>) {
+        let former = self.leader(partition);
+        if std::mem::replace(&mut self.leaders[partition.index()], leader) == leader {
+            return;
+        }
+        let moved = former != self.leader(partition);
+        if let Some(peer) = former.filter(|_| moved).and_then(|node| self.peers.get_mut(&node)) {
+            peer.partitions -= 1;
+            if !self.keeps_former_leaders {
+                peer.push((peer.partitions > 0).then_some(partition), ChangeKind::Clear(()), None);
+            }
+        }
+        let Some(PartitionLeader { node, term }) = leader else { return };
+        if moved {
+            let peer = self.peers.entry(node).or_default();
+            if peer.partitions == 0 {
+                peer.push(None, ChangeKind::Clear(()), None);
+                peer.push_filters(None, &self.wide);
+            }
+            peer.partitions += 1;
+            peer.push_filters(Some(partition), &self.narrow[partition.index()]);
+        }
+        self.push(partition, ChangeKind::Complete(term));
     }
 
-    /// Forgets a node that is no longer connected.
+    /// Forgets a node whose connection has ended.
     pub(in crate::hub) fn remove_peer(&mut self, node: NodeId) {
         self.peers.remove(&node);
+        for leader in &mut self.leaders {
+            leader.take_if(|leader| leader.node == node);
+        }
     }
 
-    /// Notes the version that a node has applied. With version 0 it requests the whole set again.
+    /// Notes the version that a node has applied.
     pub(in crate::hub) fn acknowledged(&mut self, node: NodeId, version: u64) {
-        if version == 0 {
-            if self.peers.contains_key(&node) {
-                self.send_all(node);
-            }
-        } else if let Some(peer) = self.peers.get_mut(&node) {
+        if let Some(peer) = self.peers.get_mut(&node).filter(|_| version <= self.version) {
             peer.acknowledged = peer.acknowledged.max(version);
         }
     }
 
-    /// Connected nodes that have not applied `version`.
-    pub(in crate::hub) fn peers_behind(&self, version: u64) -> impl Iterator<Item = NodeId> {
-        self.peers.iter().filter(move |(_, peer)| peer.acknowledged < version).map(|(node, _)| *node)
-    }
-
-    /// Sends changes to the other nodes. Returns whether there are more to send.
-    pub(in crate::hub) fn send(&mut self, net: &mut dyn Net) -> bool {
+    /// Sends changes to the leaders. `send` returns `false` if there is no room; the changes then stay queued. Returns
+    /// whether more can be sent at once.
+    pub(in crate::hub) fn send(&mut self, mut send: impl FnMut(NodeId, InterestUpdate) -> bool) -> bool {
+        let mut more = false;
         for (node, peer) in &mut self.peers {
-            for _ in 0..MESSAGES_MAX {
-                let (message, changes) = peer.next_message();
-                if changes == 0 {
-                    break;
-                }
-                // Changes that find no room stay queued: the node is slow, or its connection is closed.
-                if net
-                    .send(
-                        *node,
-                        Lane::Rpc,
-                        &Frame::App(PeerMessageKind::InterestUpdate(message).into_bytes()),
-                    )
-                    .is_err()
-                {
-                    break;
-                }
-                peer.unsent.drain(..changes);
-            }
+            more |= (0..MESSAGES_MAX).all(|_| peer.send_next(|update| send(*node, update)));
         }
-        self.peers.values().any(|peer| !peer.unsent.is_empty())
+        more
     }
 }
 
 impl PeerProgress {
-    /// The next message, and the number of changes in it.
-    fn next_message(&self) -> (peer_message::InterestUpdate, usize) {
-        let mut message = peer_message::InterestUpdate::default();
-        let (mut bytes, mut taken) = (0, 0);
-        for change in &self.unsent {
-            match change {
-                Change::Reset if taken > 0 => break,
-                Change::Reset => message.reset = true,
-                Change::Complete(version) => message.version = *version,
-                // All additions of a message are applied before its removals.
-                Change::Add(_) if !message.remove.is_empty() => break,
-                Change::Add(filter) => {
-                    bytes += filter.len() + 8;
-                    message.add.push(filter.to_string());
-                }
-                Change::Remove(filter) => {
-                    bytes += filter.len() + 8;
-                    message.remove.push(filter.to_string());
-                }
-            }
-            taken += 1;
+    fn push(&mut self, partition: Option<Partition>, kind: ChangeKind, version: Option<u64>) {
+        let partition = partition.map(|partition| u32::from(partition.get()));
+        self.unsent.push_back((InterestChange { partition, kind: Some(kind) }, version));
+    }
+
+    fn push_filters(&mut self, partition: Option<Partition>, filters: &Filters) {
+        for filter in filters.counts.keys() {
+            self.push(partition, ChangeKind::Add(filter.to_string()), None);
+        }
+    }
+
+    /// Sends one message. Returns `false` if there is none, or no room.
+    fn send_next(&mut self, send: impl FnOnce(InterestUpdate) -> bool) -> bool {
+        let (mut update, mut bytes) = (InterestUpdate::default(), 0);
+        for (change, version) in &self.unsent {
+            update.changes.push(change.clone());
+            update.version = version.or(update.version);
+            bytes += change.encoded_len();
             if bytes >= MESSAGE_BYTES {
                 break;
             }
         }
-        (message, taken)
+        let count = update.changes.len();
+        let sent = count > 0 && send(update);
+        if sent {
+            self.unsent.drain(..count);
+        }
+        sent
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,8 +1,10 @@
-//! Topic filters of the sessions of each node, which nodes tell each other so that QoS 0 messages are sent only where
-//! they are wanted.
+//! Interest: the Topic Filters of a node's sessions. The leaders of the partitions that a filter covers get it, and select
+//! QoS 0 messages and the records of feeds with it.
 
 mod local;
 mod remote;
+#[cfg(test)]
+mod tests;
 
-pub(super) use local::LocalInterest;
+pub(super) use local::{LocalInterest, PartitionLeader};
 pub(super) use remote::RemoteInterest;

@@ -1,195 +1,221 @@
-//! Topic Filters of the other nodes' sessions, as those nodes report them. They decide which nodes get a QoS 0 message.
+//! Topic Filters that nodes have reported to this one as the leader of partitions. One trie holds all of them, with nodes
+//! as values, so a record is matched once for any number of nodes.
 //!
-//! A connected node gets all messages until its whole interest is known.
+//! A connected node gets all QoS 0 messages of a partition until its filters are complete for the term of these messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
-use holdfast_cluster::link::{Frame, Lane, Net};
 use holdfast_log::NodeId;
 
-use crate::hub::peer_message::{self, PeerMessageKind};
+use crate::hub::feed_message::ChangeKind;
 use crate::message::Record;
-use crate::routing::hash;
+use crate::routing::{Partition, hash};
 use crate::topic::Trie;
 
 /// Cached topics; a power of two.
 const CACHE_ENTRIES: usize = 1_024;
-/// Nodes beyond this number get all messages.
-const FILTERED_NODES_MAX: usize = 64;
 
-/// The interest of all other nodes.
+/// The interest of all nodes.
 #[derive(Debug, Default)]
 pub(in crate::hub) struct RemoteInterest {
+    /// The other nodes that are connected.
+    connected: BTreeSet<NodeId>,
+    /// Nodes that have begun to report. This node is among them if it leads a partition that is not local.
     nodes: BTreeMap<NodeId, NodeInterest>,
-    /// Changes with everything that may change a cached result.
-    version: u64,
-    cache: Vec<Option<CachedNodes>>,
+    trie: Trie<NodeId>,
+    cache: Vec<CachedNodes>,
 }
 
 #[derive(Debug, Default)]
 struct NodeInterest {
-    /// The whole interest of the node is known.
-    complete: bool,
-    /// The node was asked to send its whole interest again. Changes that it sent before are ignored.
-    resync_requested: bool,
-    /// Version that was not acknowledged yet. Version 0 requests the whole interest again.
-    to_acknowledge: Option<u64>,
-    filters: Trie<()>,
-}
-
-#[derive(Debug)]
-struct CachedNodes {
-    topic: Box<str>,
+    /// Filters by the partition that they cover; `None`: all partitions.
+    filters: BTreeMap<Option<Partition>, BTreeSet<String>>,
+    /// The term for which the filters of a partition are complete.
+    complete: BTreeMap<Partition, u64>,
     version: u64,
-    nodes: u64,
+    acknowledged: u64,
 }
 
-/// The records of a batch that one node gets. They are copied only if it does not get all of them.
+#[derive(Debug, Default)]
+struct CachedNodes {
+    topic: String,
+    /// Version of the trie.
+    version: Option<u64>,
+    nodes: Vec<NodeId>,
+}
+
+/// The QoS 0 messages of a batch that one node gets.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::hub) struct NodeRecords {
+    pub(in crate::hub) node: NodeId,
+    pub(in crate::hub) count: u32,
+    pub(in crate::hub) records: Bytes,
+}
+
+/// Some records of a batch. They are copied only if others lie between them.
 #[derive(Debug, Default)]
 struct RecordSelection {
     count: u32,
-    /// The node does not get all records so far.
-    partial: bool,
-    selected: Vec<u8>,
+    copied: Vec<u8>,
+    /// Bytes of the batch that follow the copied ones.
+    last: Range<usize>,
 }
 
 impl RecordSelection {
-    /// Adds or skips the record from `start` to `end` of all `bytes`.
-    fn add(&mut self, wanted: bool, (start, end): (usize, usize), bytes: &[u8]) {
-        if !wanted && !self.partial {
-            self.partial = true;
-            if self.count > 0 {
-                self.selected.extend_from_slice(&bytes[..start]);
-            }
+    fn add(&mut self, record: Range<usize>, batch: &[u8]) {
+        self.count += 1;
+        if record.start == self.last.end {
+            self.last.end = record.end;
+        } else {
+            self.copied.extend_from_slice(&batch[std::mem::replace(&mut self.last, record)]);
         }
-        if wanted {
-            self.count += 1;
-            if self.partial {
-                self.selected.extend_from_slice(&bytes[start..end]);
-            }
+    }
+
+    fn into_bytes(mut self, batch: &Bytes) -> Bytes {
+        if self.copied.is_empty() {
+            return batch.slice(self.last);
         }
+        self.copied.extend_from_slice(&batch[self.last]);
+        self.copied.into()
     }
 }
 
 impl RemoteInterest {
-    /// Adds a node that has connected. Nothing is known of its interest.
-    pub(in crate::hub) fn add_node(&mut self, node: NodeId) {
-        self.nodes.insert(node, NodeInterest::default());
-        self.version += 1;
+    /// Forgets the interest of a node whose connection has begun or ended.
+    pub(in crate::hub) fn set_connected(&mut self, node: NodeId, connected: bool) {
+        self.remove_node(node);
+        if connected {
+            self.connected.insert(node);
+        } else {
+            self.connected.remove(&node);
+        }
     }
 
-    /// Removes a node that is no longer connected.
-    pub(in crate::hub) fn remove_node(&mut self, node: NodeId) {
-        self.nodes.remove(&node);
-        self.version += 1;
+    fn remove_node(&mut self, node: NodeId) {
+        for filter in self.nodes.remove(&node).unwrap_or_default().filters.values().flatten() {
+            self.trie.remove(filter, &node);
+        }
     }
 
-    /// Requests the interest of all nodes again. This node was stalled, and others may have changed their interest
-    /// without waiting for it. Until they answer, they get all messages.
-    pub(in crate::hub) fn request_resync(&mut self) {
-        for interest in self.nodes.values_mut() {
-            *interest =
-                NodeInterest { resync_requested: true, to_acknowledge: Some(0), ..NodeInterest::default() };
+    /// Applies a change that a node reports. Returns `false` if it is ignored: it was meant for an earlier connection.
+    pub(in crate::hub) fn apply(
+        &mut self,
+        node: NodeId,
+        partition: Option<Partition>,
+        kind: &ChangeKind,
+    ) -> bool {
+        if partition.is_none() && matches!(kind, ChangeKind::Clear(())) {
+            self.remove_node(node);
+            self.nodes.insert(node, NodeInterest::default());
         }
-        self.version += 1;
+        let Some(interest) = self.nodes.get_mut(&node) else { return false };
+        match (kind, partition) {
+            (ChangeKind::Add(filter), _) => {
+                interest.filters.entry(partition).or_default().insert(filter.clone());
+                self.trie.insert(filter, node);
+            }
+            (ChangeKind::Remove(filter), _) => {
+                interest.filters.entry(partition).or_default().remove(filter);
+                self.trie.remove(filter, &node);
+            }
+            (ChangeKind::Complete(term), Some(partition)) => {
+                interest.complete.insert(partition, *term);
+            }
+            (ChangeKind::Clear(()), Some(cleared)) => {
+                interest.complete.remove(&cleared);
+                for filter in interest.filters.remove(&partition).unwrap_or_default() {
+                    self.trie.remove(&filter, &node);
+                }
+            }
+            _ => {}
+        }
+        true
     }
 
-    /// Applies the changes that a node reports.
-    pub(in crate::hub) fn update(&mut self, node: NodeId, update: peer_message::InterestUpdate) {
-        let Some(interest) = self.nodes.get_mut(&node) else { return };
-        if update.reset {
-            *interest = NodeInterest::default();
-        } else if interest.resync_requested {
-            return;
+    /// Notes that the changes of a node up to `version` are applied.
+    pub(in crate::hub) fn set_version(&mut self, node: NodeId, version: u64) {
+        if let Some(interest) = self.nodes.get_mut(&node) {
+            interest.version = version;
         }
-        for filter in &update.add {
-            interest.filters.insert(filter, ());
-        }
-        for filter in &update.remove {
-            interest.filters.remove(filter, &());
-        }
-        if update.version > 0 {
-            interest.complete = true;
-            interest.to_acknowledge = Some(update.version);
-        }
-        self.version += 1;
     }
 
-    /// Acknowledges applied changes. An acknowledgement that finds no room is sent later.
-    pub(in crate::hub) fn acknowledge(&mut self, net: &mut dyn Net) {
+    /// The version of a node's interest.
+    pub(in crate::hub) fn version(&self, node: NodeId) -> u64 {
+        self.nodes.get(&node).map_or(0, |interest| interest.version)
+    }
+
+    /// Acknowledges applied changes. `send` returns `false` if there is no room; the version is then sent later.
+    pub(in crate::hub) fn acknowledge(&mut self, mut send: impl FnMut(NodeId, u64) -> bool) {
         for (node, interest) in &mut self.nodes {
-            let Some(version) = interest.to_acknowledge else { continue };
-            let ack = PeerMessageKind::InterestAck(peer_message::InterestAck { version });
-            if net.send(*node, Lane::Rpc, &Frame::App(ack.into_bytes())).is_ok() {
-                interest.to_acknowledge = None;
+            if interest.acknowledged != interest.version && send(*node, interest.version) {
+                interest.acknowledged = interest.version;
             }
         }
     }
 
-    /// Whether any node may want a QoS 0 message.
-    pub(in crate::hub) fn is_any_interested(&self) -> bool {
-        self.nodes.values().any(|interest| !interest.complete || !interest.filters.is_empty())
+    /// Whether another node is connected.
+    pub(in crate::hub) fn has_peers(&self) -> bool {
+        !self.connected.is_empty()
     }
 
-    /// The part of a batch that each node gets. Nodes that get nothing are left out.
+    /// The term in which no other node wants QoS 0 messages of a partition, if there is one.
+    pub(in crate::hub) fn unwanted_term(&self, partition: Partition) -> Option<u64> {
+        let mut terms = self.connected.iter().map(|node| {
+            let interest = self.nodes.get(node)?;
+            let has_none = |cover| interest.filters.get(&cover).is_none_or(BTreeSet::is_empty);
+            interest.complete.get(&partition).copied().filter(|_| has_none(None) && has_none(Some(partition)))
+        });
+        let first = terms.next()??;
+        terms.all(|term| term == Some(first)).then_some(first)
+    }
+
+    /// The part of a batch of QoS 0 messages that each other node gets. Nodes that get nothing are left out.
     pub(in crate::hub) fn select(
         &mut self,
-        batch: &peer_message::Qos0Batch,
-    ) -> Vec<(NodeId, peer_message::Qos0Batch)> {
-        let mut selections: Vec<RecordSelection> =
-            self.nodes.keys().map(|_| RecordSelection::default()).collect();
-        let bytes = &batch.records[..];
-        let mut rest = bytes;
-        let mut count = 0;
+        partition: Partition,
+        term: u64,
+        batch: &Bytes,
+    ) -> Vec<NodeRecords> {
+        let mut selections: Vec<_> =
+            self.connected.iter().map(|node| (*node, RecordSelection::default())).collect();
+        let (mut end, mut count) = (0, 0);
         // The bytes come from another node: damaged records are not forwarded.
-        while let Some((record, more)) = Record::decode(rest) {
-            let interested = self.interested_nodes(record.topic);
-            let (start, end) = (bytes.len() - rest.len(), bytes.len() - more.len());
-            for (at, selection) in selections.iter_mut().enumerate() {
-                let wanted = at >= FILTERED_NODES_MAX || interested & 1 << at != 0;
-                selection.add(wanted, (start, end), bytes);
+        while let Some((record, rest)) = Record::decode(&batch[end..]) {
+            let start = std::mem::replace(&mut end, batch.len() - rest.len());
+            for node in self.interested_nodes(record.topic) {
+                if let Ok(at) = selections.binary_search_by_key(node, |(node, _)| *node) {
+                    selections[at].1.add(start..end, batch);
+                }
             }
-            rest = more;
             count += 1;
         }
-        let selections = self.nodes.keys().zip(selections).filter(|(_, selection)| selection.count > 0);
-        let all = batch.records.slice(..bytes.len() - rest.len());
-        let selected = |selection: RecordSelection| {
-            let records =
-                if selection.count == count { all.clone() } else { Bytes::from(selection.selected) };
-            peer_message::Qos0Batch { to_leader: false, count: selection.count, records, ..batch.clone() }
-        };
-        selections.map(|(node, selection)| (*node, selected(selection))).collect()
+        let selected = selections.into_iter().map(|(node, selection)| {
+            if self.nodes.get(&node).and_then(|interest| interest.complete.get(&partition)) == Some(&term) {
+                NodeRecords { node, count: selection.count, records: selection.into_bytes(batch) }
+            } else {
+                NodeRecords { node, count, records: batch.slice(..end) }
+            }
+        });
+        selected.filter(|selected| selected.count > 0).collect()
     }
 
-    /// Nodes that want messages of this topic: one bit for each, in the order of their numbers.
-    fn interested_nodes(&mut self, topic: &str) -> u64 {
-        let at = usize::try_from(hash(topic.as_bytes()) % CACHE_ENTRIES as u64).expect("below the size");
-        if let Some(Some(cached)) = self.cache.get(at)
-            && cached.version == self.version
-            && &*cached.topic == topic
-        {
-            return cached.nodes;
-        }
-        let mut nodes = 0;
-        let mut found = Vec::new();
-        for (at, interest) in self.nodes.values().enumerate().take(FILTERED_NODES_MAX) {
-            if interest.complete {
-                interest.filters.matches(topic, &mut found);
-            }
-            if !interest.complete || !found.is_empty() {
-                nodes |= 1 << at;
-            }
-            found.clear();
-        }
+    /// Nodes with a filter that matches this topic, each once.
+    pub(in crate::hub) fn interested_nodes(&mut self, topic: &str) -> &[NodeId] {
         if self.cache.is_empty() {
-            self.cache.resize_with(CACHE_ENTRIES, || None);
+            self.cache.resize_with(CACHE_ENTRIES, CachedNodes::default);
         }
-        self.cache[at] = Some(CachedNodes { topic: topic.into(), version: self.version, nodes });
-        nodes
+        let at = usize::try_from(hash(topic.as_bytes()) % CACHE_ENTRIES as u64).expect("below the size");
+        let (cached, version) = (&mut self.cache[at], Some(self.trie.version()));
+        if cached.version != version || cached.topic != topic {
+            cached.version = version;
+            topic.clone_into(&mut cached.topic);
+            cached.nodes.clear();
+            self.trie.matches(topic, &mut cached.nodes);
+            cached.nodes.sort_unstable();
+            cached.nodes.dedup();
+        }
+        &cached.nodes
     }
 }
-
-#[cfg(test)]
-pub(in crate::hub) mod tests;

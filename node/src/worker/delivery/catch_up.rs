@@ -19,6 +19,7 @@ use crate::worker::close::Close;
 use crate::worker::connections::Connections;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
 use crate::worker::subscription_index::receiver_in_slot;
+use crate::worker::tail::TailRead;
 
 /// Messages that one session gets in one turn at most, so that the other sessions get their share.
 const TURN_MESSAGES_MAX: usize = 512;
@@ -104,9 +105,13 @@ fn read_tail(
     budget: &mut usize,
 ) -> (Stop, u64) {
     let mut next = lag.next;
-    while next < delivery.tails.next(lag.partition) {
-        let Some(entry) = delivery.tails.entry(lag.partition, next).map(Arc::clone) else {
-            return (Stop::NotInMemory, next);
+    loop {
+        let entry = match delivery.tails.read(&Lag { next, ..lag }) {
+            TailRead::Entry(entry) => Arc::clone(entry),
+            TailRead::Missing if reads(conns, slot, Partition::new(lag.partition)) => {
+                return (Stop::NotInMemory, next);
+            }
+            TailRead::Missing | TailRead::End => return (Stop::CaughtUp, next),
         };
         let from = LogRecord { position: LogPosition::new(lag.partition, next), entry: &entry };
         let (offer, reached) = deliver_entry(conns, delivery, slot, from, budget);
@@ -117,7 +122,25 @@ fn read_tail(
             Offer::Done => {}
         }
     }
-    (Stop::CaughtUp, next)
+}
+
+/// Whether a subscription of the session covers the partition.
+fn reads(conns: &mut Connections, slot: u32, partition: Partition) -> bool {
+    let route = conns.env.context.route;
+    let Some(session) = conns.session_at(slot) else { return false };
+    session.plain_subscriptions().any(|subscription| route.covers(subscription.plain()).contains(partition))
+}
+
+/// The feed of a partition has skipped the offsets from `next` on: the sessions that follow it read them from the log.
+pub(super) fn start_lags(conns: &mut Connections, partition: Partition, next: u64) {
+    for slot in conns.iter().map(|(key, _)| key.slot).collect::<Vec<_>>() {
+        let follows =
+            conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition.get()));
+        if follows && reads(conns, slot, partition) {
+            conns.start_lag(slot, partition.get(), next);
+            conns.schedule_catch_up(slot);
+        }
+    }
 }
 
 /// Delivers the records of one entry from a position on. Returns the next offset as well.

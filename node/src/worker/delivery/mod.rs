@@ -27,7 +27,7 @@ use super::subscription_index::Receiver;
 use super::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
 use super::watchers::{self, Watchers};
-use crate::channel::ConnectionKey;
+use crate::channel::{ConnectionKey, SelectedRecords};
 use crate::message::{Record, records};
 use crate::metrics::Dropped;
 use crate::routing::Partition;
@@ -103,6 +103,29 @@ impl Delivery {
             }
         }
         self.tails.push(partition, entry);
+    }
+
+    /// Delivers the records of a feed. If it has skipped offsets, all readers of the partition lag from there.
+    pub(super) fn receive_selected(
+        &mut self,
+        conns: &mut Connections,
+        dispatcher: &mut Dispatcher,
+        records: &SelectedRecords,
+    ) {
+        let SelectedRecords { partition, is_first, from, through, ref entries } = *records;
+        let next = self.tails.next(partition.get());
+        if from > next {
+            if !is_first {
+                catch_up::start_lags(conns, partition, next);
+                dispatcher.start_lags(&conns.env, partition, next);
+            }
+            self.tails.restart(partition, from);
+        }
+        for entry in entries {
+            self.tails.skip_unmatched(partition, entry.base.get());
+            self.receive_entry(conns, dispatcher, partition, Arc::clone(entry));
+        }
+        self.tails.skip_unmatched(partition, through);
     }
 
     /// Delivers a message to the sessions here that match it, and to the shared subscriptions that this worker

@@ -20,7 +20,7 @@ use crate::worker::environment::Environment;
 use crate::worker::{shared, tags};
 
 /// The CONNECT of a durable session is committed. Its subscriptions are announced, and the hub is asked for the next
-/// offset of each partition.
+/// offset of each partition that it reads.
 pub(in crate::worker) fn begin_restore(
     conns: &mut Connections,
     delivery: &mut Delivery,
@@ -31,22 +31,21 @@ pub(in crate::worker) fn begin_restore(
     for subscription in &subscriptions {
         delivery.subscriptions.announce(&conns.env, subscription);
     }
+    let route = conns.env.context.route;
     let session = conns.open_session(key);
     let unfinished = !session.outbound.retained_replays.is_empty() || session.outbound.in_flight() > 0;
     if subscriptions.is_empty() && !unfinished {
         return;
     }
+    let of_flights = session.outbound.flights().filter_map(|flight| route.numbered(flight.partition.into()));
+    let covers = subscriptions.iter().map(|one| route.covers(one.plain())).chain(of_flights.map(Cover::One));
+    let covers = covers.collect();
     session.outbound.commit.restoring = true;
     let positions = attached.record.window.next.clone();
     session.requests.restoring = Some(Box::new(RestoringSession { subscriptions, positions }));
     delivery.subscriptions.send_filter_changes(&mut conns.env);
     let from = conns.env.reply_to(key, tags::RESTORE);
-    let has_feed = conns.open_session(key).client.feed().is_some();
-    conns.env.out.requests.push(if has_feed {
-        Request::LogBarrier(from)
-    } else {
-        Request::Barrier(from, Cover::All)
-    });
+    conns.env.out.requests.push(Request::Barrier(from, covers));
 }
 
 /// The subscriptions of a session's record.
@@ -96,6 +95,9 @@ pub(in crate::worker) fn finish_restore(
         if !forget && next < delivery.tails.next(partition) {
             conns.start_lag(key.slot, partition, next);
         }
+    }
+    for lag in &mut conns.open_session(key).outbound.lags {
+        lag.fed_from = delivery.tails.next(lag.partition);
     }
     hold_newer_messages(conns, delivery, key.slot);
     conns.open_session(key).outbound.commit.restoring = false;

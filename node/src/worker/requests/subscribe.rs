@@ -9,7 +9,6 @@ use super::replay::{REPLAYS_MAX, replay_start, requested_start};
 use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::channel::{self, ConnectionKey};
 use crate::client_log::ClientLogKind;
-use crate::routing::{Cover, Routing};
 use crate::session::{RetainedReplay, Subscription};
 use crate::state::session::op::{self, Kind};
 use crate::state::session::record::{self, Positions};
@@ -89,7 +88,8 @@ impl Requests {
         }
         add_unstarted(conns, delivery, key, &mut filters, &mut reasons);
         client_log::filters_checked(conns, key, packet, &reasons);
-        let cover = cover(conns.env.context.route, &filters);
+        let covers =
+            filters.iter().map(|one| conns.env.context.route.covers(one.subscription.plain())).collect();
         let request = RequestKey { connection: key, number: conns.env.next_request() };
         conns.open_session(key).requests.add_subscribe();
         let stage = Stage::Starts { filters };
@@ -97,7 +97,7 @@ impl Requests {
         self.open.insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named });
         delivery.subscriptions.send_filter_changes(&mut conns.env);
         let from = conns.env.reply_to(key, request.tag());
-        conns.env.out.requests.push(channel::Request::Barrier(from, cover));
+        conns.env.out.requests.push(channel::Request::Barrier(from, covers));
     }
 
     /// Replays that earlier SUBSCRIBEs of a connection ask for and that have not begun.
@@ -348,13 +348,6 @@ fn commit(
         conns.env.send_session_op(key.connection, key.tag(), group, Kind::Subscribe(part));
     }
     commits
-}
-
-/// The partitions that these filters together read.
-fn cover(route: Routing, filters: &[RequestedFilter]) -> Cover {
-    let mut covers = filters.iter().map(|requested| route.covers(requested.subscription.plain()));
-    let first = covers.next().unwrap_or(Cover::All);
-    if covers.all(|cover| cover == first) { first } else { Cover::All }
 }
 
 /// A subscription as its session group keeps it.

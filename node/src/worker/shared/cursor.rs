@@ -12,6 +12,9 @@ use crate::worker::tail::Tails;
 /// The next offset in each partition, and exceptions from it.
 #[derive(Debug)]
 pub(super) struct ShareCursor {
+    /// Number of the request with which the dispatcher waits until the feeds have its filter. Meanwhile the cursor stays
+    /// at the committed offsets.
+    pub(super) awaits_feeds: Option<u64>,
     /// Partitions in which the dispatcher is behind the tail of its worker.
     pub(super) lags: Vec<Lag>,
     /// Partitions in which the committed window is ahead of the tail of this worker, with their next offsets.
@@ -36,12 +39,13 @@ impl ShareCursor {
             let tail = tails.next(partition);
             let next = position(committed, u32::from(partition)).unwrap_or(tail);
             if next < tail {
-                lags.push(Lag::new(partition, next));
+                lags.push(Lag { fed_from: tail, ..Lag::new(partition, next) });
             } else if next > tail {
                 ahead_of_tail.push(LogPosition::new(partition, next));
             }
         }
         Self {
+            awaits_feeds: None,
             lags,
             ahead_of_tail,
             assigned_earlier: BTreeSet::new(),
@@ -50,8 +54,30 @@ impl ShareCursor {
         }
     }
 
+    /// The feeds have the filter from their present offsets on: the cursor begins to read.
+    pub(super) fn follow_feeds(&mut self, partitions: impl Iterator<Item = Partition>, tails: &Tails) {
+        let assigned_earlier = std::mem::take(&mut self.assigned_earlier);
+        *self = Self { assigned_earlier, ..Self::new(&self.committed, partitions, tails) };
+    }
+
+    /// The feed of a partition has skipped the offsets from `next` on, so the dispatcher reads them from the log.
+    pub(super) fn start_lag(&mut self, partition: u16, next: u64) {
+        if self.follows_tail(partition) {
+            let ahead = self.ahead_of_tail.iter().find(|ahead| ahead.partition == partition);
+            self.lags.push(Lag::new(partition, ahead.map_or(next, |ahead| ahead.offset.max(next))));
+        }
+    }
+
+    /// Whether the dispatcher takes the records of a partition as they come.
+    pub(super) fn follows_tail(&self, partition: u16) -> bool {
+        self.awaits_feeds.is_none() && self.lags.iter().all(|lag| lag.partition != partition)
+    }
+
     /// The next offset in a partition.
     pub(super) fn next(&self, partition: u16, tails: &Tails) -> u64 {
+        if self.awaits_feeds.is_some() {
+            return position(&self.committed, u32::from(partition)).unwrap_or(0);
+        }
         if let Some(lag) = self.lags.iter().find(|lag| lag.partition == partition) {
             return lag.next;
         }
@@ -99,6 +125,9 @@ impl ShareCursor {
         partitions: impl Iterator<Item = Partition>,
         tails: &Tails,
     ) -> Vec<Position> {
+        if self.awaits_feeds.is_some() {
+            return self.committed.clone();
+        }
         let next =
             |partition| Position { partition: u32::from(partition), next: self.next(partition, tails) };
         let mut next: Vec<Position> = partitions.map(Partition::get).map(next).collect();
@@ -132,6 +161,18 @@ mod tests {
         assert_eq!(cursor.commit(partitions(), &tails(9)).len(), 3);
         assert_eq!(cursor.commit(partitions(), &tails(9)), [], "nothing has changed");
         assert!(cursor.is_behind(&tails(9)), "the lag of partition 0 is behind the tail");
+    }
+
+    #[test]
+    fn a_cursor_stays_at_its_window_until_the_feeds_have_its_filter() {
+        let (committed, partitions) = ([Position { partition: 0, next: 4 }], || (0..3).map(Partition::new));
+        let mut cursor =
+            ShareCursor { awaits_feeds: Some(1), ..ShareCursor::new(&committed, partitions(), &tails(0)) };
+        assert!(!cursor.follows_tail(0) && cursor.commit(partitions(), &tails(7)) == committed);
+        cursor.follow_feeds(partitions(), &tails(9));
+        assert!(matches!(cursor.lags[..], [Lag { partition: 0, next: 4, fed_from: 9, .. }]));
+        cursor.start_lag(1, 9);
+        assert_eq!([0, 1, 2].map(|partition| cursor.next(partition, &tails(20))), [4, 9, 20]);
     }
 
     #[test]

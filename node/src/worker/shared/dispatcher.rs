@@ -7,9 +7,10 @@ use holdfast_log::GroupId;
 
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
-use crate::channel::{ReadAnswer, Request, ShareFlush, ShareMember, ShareMemberGone, ShareReset};
+use crate::channel::{FeedReader, ReadAnswer, Request, ShareFlush, ShareMember, ShareMemberGone, ShareReset};
 use crate::config::Fault;
 use crate::metrics::Dropped;
+use crate::routing::Partition;
 use crate::state::session::op::ShareWindow;
 use crate::state::session::record::Owner;
 use crate::worker::environment::Environment;
@@ -122,7 +123,7 @@ impl Dispatcher {
     /// Continues a shared subscription from its committed window.
     pub(in crate::worker) fn start(
         &mut self,
-        env: &Environment,
+        env: &mut Environment,
         tails: &Tails,
         subscriptions: &mut LocalSubscriptions,
         window: &ShareWindow,
@@ -132,7 +133,7 @@ impl Dispatcher {
         }
         self.last_number += 1;
         let term = self.terms[row(env.context.route.session_group(&window.share))];
-        let share = SharedSubscription::new(window, term, self.last_number, env, tails);
+        let mut share = SharedSubscription::new(window, term, self.last_number, env, tails);
         let at = match self.shares.iter().position(Option::is_none) {
             Some(at) => at,
             None => {
@@ -141,8 +142,31 @@ impl Dispatcher {
             }
         };
         subscriptions.add_dispatched(env, share.filter(), at);
+        subscriptions.await_feeds(env, share.filter(), FeedReader::Share(share.number));
+        share.cursor.awaits_feeds = Some(share.number);
         self.names.insert(Arc::clone(&share.name), at);
         self.shares[at] = Some(share);
+    }
+
+    /// The feeds have the filter of a shared subscription from here on, so it begins to read.
+    pub(in crate::worker) fn feeds_complete(&mut self, env: &Environment, tails: &Tails, number: u64) {
+        let mut shares =
+            self.shares.iter_mut().enumerate().filter_map(|(at, share)| Some((at, share.as_mut()?)));
+        if let Some((at, share)) = shares.find(|(_, share)| share.cursor.awaits_feeds == Some(number)) {
+            share.follow_feeds(env.context.route, tails);
+            self.schedule_read(at);
+        }
+    }
+
+    /// The feed of a partition has skipped the offsets from `next` on: its shared subscriptions read them from the log.
+    pub(in crate::worker) fn start_lags(&mut self, env: &Environment, partition: Partition, next: u64) {
+        for at in 0..self.shares.len() {
+            let Some(share) = &mut self.shares[at] else { continue };
+            if env.context.route.covers(share.filter()).contains(partition) {
+                share.cursor.start_lag(partition.get(), next);
+                self.schedule_read(at);
+            }
+        }
     }
 
     /// A shared subscription has no members any more, not even absent sessions.

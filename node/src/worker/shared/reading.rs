@@ -19,7 +19,7 @@ use crate::state::session::record::Owner;
 use crate::topic::matches_filter;
 use crate::worker::environment::Environment;
 use crate::worker::origin::{LogPosition, LogRecord};
-use crate::worker::tail::Tails;
+use crate::worker::tail::{TailRead, Tails};
 
 /// Free messages that are assigned in one turn at most.
 const FREE_MAX: usize = 256;
@@ -35,18 +35,19 @@ struct Progress {
 impl SharedSubscription {
     /// Assigns free messages, and reads on in each partition in which it lags, as far as members have room.
     pub(super) fn read_on(&mut self, env: &mut Environment, tails: &Tails) {
-        if !self.term.open {
+        if !self.term.open || self.cursor.awaits_feeds.is_some() {
             return;
         }
         self.assign_free(env, tails);
         let (mut at, mut advanced) = (0, None);
         while let Some(lag) = self.cursor.lags.get(at).copied() {
+            let read = tails.read(&lag);
             if lag.reading {
                 at += 1;
-            } else if lag.next >= tails.next(lag.partition) {
+            } else if read == TailRead::End {
                 self.cursor.lags.swap_remove(at);
                 self.dirty = true;
-            } else if let Some(entry) = tails.entry(lag.partition, lag.next) {
+            } else if let TailRead::Entry(entry) = read {
                 let from = LogRecord { position: LogPosition::new(lag.partition, lag.next), entry };
                 let Progress { next, full } = self.assign_entry(env, from);
                 self.cursor.lags[at].next = next;
@@ -107,9 +108,7 @@ impl SharedSubscription {
         from: LogRecord<'_>,
     ) {
         let LogPosition { partition, offset } = from.position;
-        if self.cursor.lags.iter().any(|lag| lag.partition == partition)
-            || self.cursor.is_assigned_already(from.position)
-        {
+        if !self.cursor.follows_tail(partition) || self.cursor.is_assigned_already(from.position) {
             return;
         }
         if !self.assign_record(env, record, from, None) {

@@ -107,12 +107,20 @@ impl SharedSubscription {
     /// Continues at these offsets; without offsets, with new messages. Messages that members hold stay with them.
     pub(super) fn reset(&mut self, number: u64, next: &[Position], route: Routing, tails: &Tails) {
         self.number = number;
+        let awaits_feeds = self.cursor.awaits_feeds;
         self.cursor = ShareCursor::new(next, partitions(route, self.filter()), tails);
+        self.cursor.awaits_feeds = awaits_feeds;
         self.free.retain(|_, to| to.is_some());
         self.requested.clear();
         for position in self.held.keys().chain(self.free.keys()) {
             self.cursor.add_assigned(*position, tails);
         }
+        self.dirty = true;
+    }
+
+    /// The feeds have the filter from their present offsets on.
+    pub(super) fn follow_feeds(&mut self, route: Routing, tails: &Tails) {
+        self.cursor.follow_feeds(partitions(route, &self.name[self.filter_at..]), tails);
         self.dirty = true;
     }
 
