@@ -31,7 +31,7 @@ pub struct Inbound {
     /// Packet Identifiers of QoS 2 messages whose refusal is not committed yet. Later publishes of the client wait for
     /// it.
     pub refusals: Vec<u32>,
-    /// Number of retained QoS 0 publishes that are not settled. Only retained ones go through the log.
+    /// Number of retained QoS 0 publishes that are proposed and not settled. Only retained ones go through the log.
     pub logged_qos0: u32,
     /// QoS 2 messages that an earlier connection of the session had refused: Packet Identifier and hash.
     refused: Vec<(u16, u64)>,
@@ -153,6 +153,23 @@ impl Inbound {
         !self.deferred.is_empty() || self.committing.is_some() || !self.refusals.is_empty()
     }
 
+    /// Whether a QoS 0 publish without RETAIN has to wait behind an earlier one of QoS 0.
+    #[inline]
+    pub fn must_defer_qos0(&self) -> bool {
+        self.logged_qos0 > 0 || self.deferred.iter().rev().any(|deferred| deferred.ack == Ack::None)
+    }
+
+    /// Number of deferred publishes that may continue. QoS 0 without RETAIN waits until earlier retained ones are settled.
+    pub fn ready_deferred(&self) -> usize {
+        let mut follows_logged = self.logged_qos0 > 0;
+        let is_ready = |deferred: &&DeferredPublish| {
+            let is_logged = deferred.partition.is_some();
+            follows_logged |= is_logged && deferred.ack == Ack::None;
+            is_logged || !follows_logged
+        };
+        self.deferred.iter().take_while(is_ready).count()
+    }
+
     /// Number of publishes that were proposed, or are about to be, and are not settled.
     pub fn unsettled(&self) -> usize {
         self.queue.iter().filter(|queued| queued.done.is_none()).count()
@@ -203,6 +220,7 @@ impl Inbound {
 
     /// Adds a publish to the order of acknowledgements. Returns its number there.
     pub fn push(&mut self, packet_id: u16, ack: Ack) -> u64 {
+        self.logged_qos0 += u32::from(ack == Ack::None);
         self.queue.push_back(Queued { packet_id, ack, done: None });
         self.base + self.queue.len() as u64 - 1
     }

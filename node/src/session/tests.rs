@@ -40,7 +40,6 @@ fn mqtt_4_6_0_2_acknowledgements_leave_in_the_order_in_which_the_publishes_came(
 #[test]
 fn a_logged_qos_0_message_is_settled_without_an_answer_and_keeps_its_place() {
     let mut inbound = Inbound::default();
-    inbound.logged_qos0 += 1;
     let silent = inbound.push(0, Ack::None);
     let next = inbound.push(1, Ack::PubAck);
     inbound.settle(next, ReasonCode::Success);

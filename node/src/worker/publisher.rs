@@ -182,7 +182,7 @@ impl Publisher {
             properties: &properties,
             payload: publish.payload,
         };
-        let follows_logged = session.inbound.logged_qos0 > 0;
+        let follows_logged = publish.qos == Qos::AtMostOnce && session.inbound.must_defer_qos0();
         conns.env.topic_counts.count(&record, conns.env.now.wall);
         if publish.qos > Qos::AtMostOnce || publish.retain {
             if !conns.env.demand.of_topic(topic).names {
@@ -285,9 +285,6 @@ impl Publisher {
         let partition = conns.env.context.route.partition_of_slot(record.slot);
         let session = conns.open_session(key);
         let flags = record.entry_flags();
-        if ack == Ack::None {
-            session.inbound.logged_qos0 += 1;
-        }
         if session.inbound.must_defer() {
             let mut bytes = Vec::new();
             record.encode(&mut bytes);

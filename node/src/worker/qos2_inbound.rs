@@ -107,9 +107,7 @@ impl Publisher {
             if inbound.committing.is_some() {
                 continue;
             }
-            // A QoS 0 message waits until no earlier retained one is on its way through the log.
-            let wait = inbound.logged_qos0 > 0;
-            let ready = inbound.deferred.iter().take_while(|one| one.partition.is_some() || !wait).count();
+            let ready = inbound.ready_deferred();
             let intents: Vec<Intent> =
                 inbound.deferred.iter().take(ready).filter_map(|deferred| deferred.intent).collect();
             if intents.is_empty() && inbound.refusals.is_empty() {
