@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, Index, NodeId, Role, Term};
+use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, NodeId, Role, Term};
 
 use super::Hub;
 use super::access_queries;
@@ -59,7 +59,7 @@ impl Hub {
                     self.observe_committed_op(&op, &outcome);
                     takeover::applied(self, group, &op, &outcome);
                     if let Some(tag) = tags.next() {
-                        self.op_applied((group, index), &op, outcome, tag);
+                        self.op_applied(group, &op, outcome, tag);
                     }
                 }
                 self.start_outbox(group);
@@ -214,9 +214,11 @@ impl Hub {
     }
 
     /// Handles a session operation that this node proposed.
-    pub(super) fn op_applied(&mut self, at: (GroupId, Index), op: &Kind, outcome: Outcome, tag: OnApplied) {
+    pub(super) fn op_applied(&mut self, group: GroupId, op: &Kind, outcome: Outcome, tag: OnApplied) {
         match (tag, outcome) {
-            (OnApplied::Access(reply), Outcome::Access(outcome)) => self.access_changed(at.0, outcome, reply),
+            (OnApplied::Access(reply), Outcome::Access(outcome)) => {
+                self.access_changed(group, outcome, reply)
+            }
             (OnApplied::Replay(to, replays), outcome) => {
                 super::log_bounds::hold_replays(self, &replays, move |hub| {
                     hub.workers.reply(to, Ok(outcome))

@@ -158,16 +158,17 @@ impl OutboxProgress {
         }
         for (partition, ended) in forgets {
             proposals.push_closed_boots(groups.machines.sessions[at].owners().unfenced_boots(), groups);
-            for ended in ended.chunks(FORGOTTEN_MAX) {
-                let (numbers, incarnations) = ended.iter().copied().unzip();
-                let forget = CommandKind::Forget(Forget { incarnations });
-                proposals.push_command(
-                    numbered(partition, groups.route),
-                    forget,
-                    OnCommit::Outbox(group, numbers),
-                );
-            }
+            push_forgets(group, numbered(partition, groups.route), &ended, proposals);
         }
+    }
+}
+
+/// Proposes that a partition forgets the tokens of ended sessions, given by outbox number and incarnation.
+fn push_forgets(group: GroupId, partition: Partition, ended: &[(u64, u64)], proposals: &mut ProposalQueue) {
+    for ended in ended.chunks(FORGOTTEN_MAX) {
+        let (numbers, incarnations) = ended.iter().copied().unzip();
+        let forget = CommandKind::Forget(Forget { incarnations });
+        proposals.push_command(partition, forget, OnCommit::Outbox(group, numbers));
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) struct PeerMessage {
 pub(super) enum PeerMessageKind {
     /// Status of the sender, once a second.
     #[prost(message, tag = "1")]
-    NodeStatus(NodeStatus),
+    NodeStatus(Box<NodeStatus>),
     /// The delivery watermark of the sender, when it has advanced.
     #[prost(message, tag = "70")]
     Watermark(crate::state::session::op::Watermark),
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn a_message_of_a_later_version_is_ignored_and_half_a_message_is_refused() {
         let status = NodeStatus { wall: 300, full: true, serving: true, ..NodeStatus::default() };
-        let status = PeerMessageKind::NodeStatus(status).into_bytes();
+        let status = PeerMessageKind::NodeStatus(Box::new(status)).into_bytes();
         assert!(
             matches!(decode(status.clone()), Ok(AppFrame::Message(PeerMessageKind::NodeStatus(status))) if status.wall == 300)
         );

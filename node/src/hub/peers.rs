@@ -193,7 +193,7 @@ impl Peers {
     /// Sends this node's status to all other nodes.
     pub(super) fn send_status(&mut self, status: NodeStatus, now: Duration) {
         self.status_sent_at = now;
-        let frame = Frame::App(PeerMessageKind::NodeStatus(status).into_bytes());
+        let frame = Frame::App(PeerMessageKind::NodeStatus(Box::new(status)).into_bytes());
         for node in &self.others {
             // A lost status is followed by the next one.
             let _ = self.net.send(*node, Lane::Control, &frame);

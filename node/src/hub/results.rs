@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::link::{Frame, Proposed};
-use holdfast_log::{Body, BootEpoch, GroupId, Index, NodeId, Proposal, Sequence, Stamp};
+use holdfast_log::{Body, BootEpoch, GroupId, NodeId, Proposal, Sequence, Stamp};
 use prost::Message;
 
 use super::Hub;
@@ -71,11 +71,9 @@ fn complete(hub: &mut Hub, group: GroupId, tag: OnCommit, body: &Body, outcomes:
         }
         (OnCommit::Ops(tags), Body::Command(bytes)) => {
             let ops = Ops::decode(&**bytes).expect("this node has encoded them").ops;
-            // Only outcomes that are kept need the index.
-            let index = Index::new(outcomes.map_or(0, |entry| entry.index));
             for (ordinal, (op, tag)) in ops.into_iter().filter_map(|op| op.kind).zip(tags).enumerate() {
                 let outcome = outcomes.map_or(Outcome::Done, |entry| entry.outcome(ordinal));
-                hub.op_applied((group, index), &op, outcome, tag);
+                hub.op_applied(group, &op, outcome, tag);
             }
         }
         (tag, _) => hub.command_applied(Some(tag)),

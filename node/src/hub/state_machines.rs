@@ -295,7 +295,7 @@ impl StateMachines {
                 }
                 let kept = &mut self.outcomes[Self::session_index(entry.group)];
                 kept.remove_received(entry.proposer, ops.received, changes);
-                kept.keep(entry.proposer, entry.index, outcomes.iter().map(|(_, outcome)| outcome), changes);
+                kept.keep(entry.proposer, outcomes.iter().map(|(_, outcome)| outcome), changes);
                 Ok(Applied::Ops(outcomes))
             }
             Kind::CloseBoot { node, boot } => {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_log::{Index, Proposer};
+use holdfast_log::Proposer;
 use prost::Message;
 
 use super::op::ShareJoin;
@@ -29,11 +29,8 @@ pub struct EntryOutcomes {
     /// Sequence of the proposal.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    /// Index of the entry.
-    #[prost(uint64, tag = "2")]
-    pub index: u64,
     /// By position of the operation in the entry.
-    #[prost(btree_map = "uint64, message", tag = "3")]
+    #[prost(btree_map = "uint64, message", tag = "2")]
     outcomes: BTreeMap<u64, StoredOutcome>,
 }
 
@@ -119,18 +116,16 @@ impl KeptOutcomes {
         }
     }
 
-    /// Keeps the outcomes of the entry at `index`.
+    /// Keeps the outcomes of an entry.
     pub fn keep<'a>(
         &mut self,
         by: Proposer,
-        index: Index,
         outcomes: impl Iterator<Item = &'a Outcome>,
         changes: &mut Changes,
     ) {
         let stored =
             (0..).zip(outcomes).filter_map(|(ordinal, one)| Some((ordinal, StoredOutcome::new(one)?)));
-        let entry =
-            EntryOutcomes { sequence: by.sequence.get(), index: index.get(), outcomes: stored.collect() };
+        let entry = EntryOutcomes { sequence: by.sequence.get(), outcomes: stored.collect() };
         if !entry.outcomes.is_empty() {
             let id = [by.node.get(), by.boot.get(), entry.sequence];
             changes.put(key(id), &entry);
@@ -176,7 +171,7 @@ mod tests {
             Outcome::Access(AccessOutcome::OtherVersion { name: "ann".into(), found: Some(4) }),
         ];
         let (mut first, mut changes) = (KeptOutcomes::default(), Changes::default());
-        first.keep(by(2, 1, 7), Index::new(9), outcomes.iter(), &mut changes);
+        first.keep(by(2, 1, 7), outcomes.iter(), &mut changes);
         let mut restarted = KeptOutcomes::default();
         for (key, value) in changes.rows {
             let value = value.expect("nothing is deleted");
@@ -191,10 +186,10 @@ mod tests {
     #[test]
     fn outcomes_are_kept_until_their_proposer_has_them() {
         let (mut kept, mut changes) = (KeptOutcomes::default(), Changes::default());
-        kept.keep(by(2, 1, 1), Index::new(1), [Outcome::Done].iter(), &mut changes);
+        kept.keep(by(2, 1, 1), [Outcome::Done].iter(), &mut changes);
         assert!(changes.rows.is_empty());
         for by in [by(1, 1, 1), by(2, 1, 9), by(2, 2, 1), by(2, 2, 2)] {
-            kept.keep(by, Index::new(2), [Outcome::Stale].iter(), &mut changes);
+            kept.keep(by, [Outcome::Stale].iter(), &mut changes);
         }
         kept.remove_received(by(2, 2, 3), 1, &mut changes);
         assert_eq!(Vec::from_iter(kept.entries.into_keys()), [[1, 1, 1], [2, 2, 2]]);
