@@ -10,6 +10,7 @@ use super::Hub;
 use super::leader_queries::{self, LeaderQuery, QueryOrigin};
 use super::lease::{LeaseAction, LeaseView};
 use super::on_commit::OnCommit;
+use super::serving::Serving;
 use crate::routing::META;
 use crate::state::meta::MetaKind;
 
@@ -49,7 +50,7 @@ pub(super) fn advance_lease(hub: &mut Hub) {
             && hub.nodes.watermarks.is_loaded()
             && hub.groups.has_all_data(),
         earlier_closed: !hub.lease.serving()
-            && hub.serving.as_ref().is_some_and(|serving| serving.earlier_boots_closed(&hub.groups)),
+            && hub.serving.as_ref().is_some_and(Serving::earlier_boots_closed),
         leads_meta: hub.groups.leads(META),
     };
     for action in hub.lease.advance(hub.clock.monotonic(), &view) {

@@ -31,6 +31,8 @@ pub(super) struct Serving {
     pub(super) outbox: OutboxProgress,
     pub(super) dispatchers: DispatcherTerms,
     pub(super) takeovers: Takeovers,
+    /// Sequence of the proposal that closes the earlier boots in each group.
+    closing: Vec<(GroupId, u64)>,
 }
 
 impl Serving {
@@ -38,10 +40,12 @@ impl Serving {
     pub(super) fn new(boot: u64, lease: Duration, groups: &Groups, known: &KnownWatermarks) -> Self {
         let (node, route) = (groups.node, groups.route);
         let mut proposals = ProposalQueue::new(node, boot, route);
+        let mut closing = Vec::new();
         for group in route.all_groups().filter(|group| *group != META) {
             known.copy_before_close(group, node, &mut proposals);
             let body = Body::CloseBoot { node, boot: BootEpoch::new(boot - 1) };
             proposals.push(group, body, OnCommit::Nothing);
+            closing.push((group, proposals.pending(group) as u64));
         }
         Self {
             boot,
@@ -53,13 +57,14 @@ impl Serving {
             outbox: OutboxProgress::new(route),
             dispatchers: DispatcherTerms::default(),
             takeovers: Takeovers::new(node.get(), boot, route, lease),
+            closing,
         }
     }
 
-    /// Whether the earlier boots of this node are closed in all groups.
-    pub(super) fn earlier_boots_closed(&self, groups: &Groups) -> bool {
-        let mut others = groups.route.all_groups().filter(|group| *group != META);
-        others.all(|group| self.proposals.pending(group) == 0)
+    /// Whether the earlier boots of this node are closed in all groups. Later proposals do not count: a leader may
+    /// always have CONNECTs of other nodes pending.
+    pub(super) fn earlier_boots_closed(&self) -> bool {
+        self.closing.iter().all(|&(group, sequence)| self.proposals.completed_entries(group) >= sequence)
     }
 
     /// Proposes the window of a shared subscription that this node dispatches.
