@@ -76,7 +76,7 @@ pub enum Request {
     },
     /// Requests the retained messages for a subscription.
     Retained(Box<RetainedScan>),
-    /// The previous owner of a session has released it.
+    /// The previous owner of a session has released it, or a CONNECT was not answered in time.
     Released(Box<Released>),
     /// The remaining input of a connection was read. If the client had closed it, this is recorded.
     InputDrained {

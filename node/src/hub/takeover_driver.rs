@@ -74,7 +74,7 @@ pub(super) fn input_drained(hub: &mut Hub, by: DrainId, open: bool) {
     }
 }
 
-/// A connection that was told to close has ended.
+/// A connection has ended that was told to close, or whose CONNECT was not answered in time.
 pub(super) fn released(hub: &mut Hub, released: Released) {
     handle(hub, Event::Released(released.owner, released.window));
 }

@@ -97,6 +97,9 @@ pub(super) struct RequestAttach {
     /// Bytes of a large answer that have arrived.
     #[prost(uint64, tag = "4")]
     pub(super) received: u64,
+    /// The connection has ended. The request only finds out whether an earlier attempt has made it the owner.
+    #[prost(bool, tag = "5")]
+    pub(super) has_ended: bool,
 }
 
 /// A part of an encoded [`Attached`].

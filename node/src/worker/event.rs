@@ -430,6 +430,10 @@ impl Worker {
         if in_time {
             return self.wheel.set(key, second + 1);
         }
+        if matches!(conn.phase, Phase::Connecting(_)) {
+            // The hub withdraws the CONNECT.
+            self.closing.release(&mut self.conns.env, key, None);
+        }
         self.conns.env.counters.connect(Connect::Timeout);
         self.close(key, Close::Lost);
     }

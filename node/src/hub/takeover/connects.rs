@@ -1,6 +1,6 @@
 //! CONNECTs of this node that the leader of their session group has not answered.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use holdfast_log::GroupId;
@@ -23,6 +23,8 @@ pub(super) const RETRY_MAX: Duration = Duration::from_secs(2);
 pub(super) struct PendingConnects {
     /// Only the first CONNECT of a client id is sent, so that they take effect in their order.
     clients: BTreeMap<String, VecDeque<PendingConnect>>,
+    /// Connections that have ended since the last check.
+    ended: BTreeSet<Owner>,
     next_check: Duration,
 }
 
@@ -46,7 +48,7 @@ impl PendingConnects {
         let queue = self.clients.entry(attach.client_id.clone()).or_default();
         let mut pending = PendingConnect {
             group: cx.route.session_group(&attach.client_id),
-            request: Box::new(RequestAttach { attach, only_replaces, attempt: 0, received: 0 }),
+            request: Box::new(RequestAttach { attach, only_replaces, ..RequestAttach::default() }),
             retry_at: cx.now,
             retry: Duration::ZERO,
             answer: Vec::new(),
@@ -117,6 +119,27 @@ impl PendingConnects {
         }
     }
 
+    /// A connection has ended. Its CONNECT must not take the session from a later connection.
+    pub(super) fn connection_ended(&mut self, owner: Owner) {
+        self.ended.insert(owner);
+    }
+
+    /// Removes the CONNECTs of ended connections. One that was sent may be committed, so it still needs an answer.
+    fn withdraw_ended(&mut self) {
+        let ended = std::mem::take(&mut self.ended);
+        if ended.is_empty() {
+            return;
+        }
+        self.clients.retain(|_, queue| {
+            queue.retain_mut(|pending| {
+                let request = &mut *pending.request;
+                request.has_ended |= ended.contains(&request.attach.owner);
+                !request.has_ended || request.attempt > 0
+            });
+            !queue.is_empty()
+        });
+    }
+
     /// Sends the requests of a group again.
     pub(super) fn repeat_group(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let sent = self.clients.values_mut().filter_map(VecDeque::front_mut);
@@ -131,6 +154,7 @@ impl PendingConnects {
         let now = cx.now;
         if now >= self.next_check {
             self.next_check = now + REPEAT_INTERVAL;
+            self.withdraw_ended();
             let sent = self.clients.values_mut().filter_map(VecDeque::front_mut);
             sent.filter(|pending| now >= pending.retry_at).for_each(|pending| pending.send(cx));
         }

@@ -79,6 +79,7 @@ impl LeaderSide {
     pub(super) fn request(&mut self, message: Box<RequestAttach>, cx: &mut Context<'_>) {
         if let Some(known) = self.find(&message.attach) {
             (known.message.attempt, known.message.received) = (message.attempt, message.received);
+            known.message.has_ended = message.has_ended;
             known.received_at = cx.now;
             return;
         }
@@ -245,6 +246,10 @@ impl OpenRequest {
             Stage::Committed if owner == Some(new) => self.answer_if_ready(sessions, probes, fences, cx),
             _ if owner == Some(new) => Stage::Committed,
             _ if sessions.owners().is_closed(new.node, new.boot) => Stage::Finished,
+            Stage::New | Stage::Draining(_) if self.message.has_ended => {
+                // No client gets the reason.
+                Stage::Refused(ConnectRefusal::QuotaExceeded)
+            }
             Stage::New if self.message.only_replaces && !owner.is_some_and(|old| old.has_boot_of(new)) => {
                 Stage::Refused(ConnectRefusal::QuotaExceeded)
             }

@@ -95,7 +95,10 @@ impl Takeovers {
             Event::Connect { attach, only_replaces } => self.connects.add(*attach, only_replaces, cx),
             Event::Admitted(request, result) => self.leader.admitted(request, result, cx),
             Event::InputDrained(id) => cx.send(Route::direct(id.node), MessageKind::InputDrained(id.number)),
-            Event::Released(owner, window) => self.lost.released(owner, window, cx),
+            Event::Released(owner, window) => {
+                self.connects.connection_ended(owner);
+                self.lost.released(owner, window, cx);
+            }
             Event::Applied(group, op, outcome) => self.leader.applied(group, op, outcome, cx),
             Event::GroupChanged(group) => self.leader.advance_group(group, cx),
             Event::LeaderChanged(group) => {

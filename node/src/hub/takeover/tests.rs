@@ -393,3 +393,20 @@ fn a_former_connection_never_replaces_a_later_one() {
     cluster.run(1_000);
     assert!(owner(&cluster) == Some(later) && !cluster.is_open(former));
 }
+
+#[test]
+fn a_connect_that_has_timed_out_takes_no_session_over() {
+    let mut cluster = Cluster::led_by(LEADER);
+    cluster.world.cut = Some([LEADER, OLD]);
+    for _ in 0..2 {
+        let ended = cluster.begin(OLD, Attach { clean_start: true, ..durable() });
+        cluster.event(OLD, Event::Released(ended, None));
+    }
+    cluster.run(200);
+    let new = cluster.connect(NEW, ID);
+    cluster.world.cut = None;
+    cluster.run(3_000);
+    assert!(owner(&cluster) == Some(new) && cluster.is_open(new));
+    let next = cluster.connect(OLD, ID);
+    assert!(cluster.accepted[&next].session_present);
+}
