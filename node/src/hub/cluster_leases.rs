@@ -76,9 +76,11 @@ impl ClusterLeases {
         let expiring = &mut self.expiring;
         let expired = self.renewals.iter().filter(move |(_, (_, renewed))| now > *renewed + length);
         let expired = expired.map(|(node, (boot, _))| (*node, *boot));
-        expired
-            .filter(move |(node, boot)| expiring.insert((*node, *boot)))
-            .map(|(node, boot)| ExpireBoot { node, boot })
+        expired.filter(move |(node, boot)| expiring.insert((*node, *boot))).map(|(node, boot)| ExpireBoot {
+            node,
+            boot,
+            term: None,
+        })
     }
 
     /// Boots that the meta group has closed and that are still open in `group`.

@@ -367,7 +367,10 @@ mod tests {
         lease.renew_at = second(99);
         let leads = LeaseView { leads_meta: true, ..LeaseView::default() };
         assert_eq!(lease.advance(second(11), &leads), []);
-        assert_eq!(lease.advance(second(12), &leads), [LeaseAction::Expire(ExpireBoot { node: 2, boot: 5 })]);
+        assert_eq!(
+            lease.advance(second(12), &leads),
+            [LeaseAction::Expire(ExpireBoot { node: 2, boot: 5, term: None })]
+        );
         assert_eq!(lease.advance(second(12), &leads), []);
         assert!(!lease.cluster.renew(2, 5, second(12)), "its end is proposed");
         lease.cluster.remove(2, 5);

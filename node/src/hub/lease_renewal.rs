@@ -4,7 +4,7 @@
 //! lease from a time before its last answered renewal was sent.
 
 use holdfast_cluster::placement::MemberState;
-use holdfast_log::Index;
+use holdfast_log::{Index, Term};
 
 use super::Hub;
 use super::leader_queries::{self, LeaderQuery, QueryOrigin};
@@ -61,7 +61,8 @@ pub(super) fn advance_lease(hub: &mut Hub) {
             LeaseAction::StartServing => hub.start_serving(),
             LeaseAction::StopServing(reason) => hub.stop_serving(reason),
             LeaseAction::Renew => request_renewal(hub),
-            LeaseAction::Expire(expired) => {
+            LeaseAction::Expire(mut expired) => {
+                expired.term = hub.groups.leaders.leads_in(META).map(Term::get);
                 if let Some(serving) = &mut hub.serving {
                     serving.proposals.push_meta(MetaKind::ExpireBoot(expired), OnCommit::Nothing);
                 }

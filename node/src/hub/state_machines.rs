@@ -14,7 +14,7 @@ use crate::metrics::count_producer_fences;
 use crate::routing::{META, Partition, Routing};
 use crate::state::access::OperationTime;
 use crate::state::changes::Changes;
-use crate::state::meta::{Meta, MetaOp, MetaOutcome};
+use crate::state::meta::{Meta, MetaKind, MetaOp, MetaOutcome};
 use crate::state::partition::{Admission, Command, CommandKind, PartitionState};
 use crate::state::producer::ProducerEpoch;
 use crate::state::session::op::Ops;
@@ -268,6 +268,11 @@ impl StateMachines {
             return Ok(Applied::Nothing);
         }
         let op = MetaOp::decode(&*entry.payload).ok().and_then(|op| op.kind);
+        if let Some(MetaKind::ExpireBoot(expired)) = &op
+            && expired.term.is_some_and(|term| term != entry.term.get())
+        {
+            return Ok(Applied::Nothing);
+        }
         let at = OperationTime { version: entry.index.get(), stamp: entry.stamp.get() };
         let outcome = self.meta.apply(at, &op.ok_or_else(|| unknown(entry.group))?, changes);
         Ok(Applied::Meta(outcome))

@@ -116,6 +116,9 @@ pub struct ExpireBoot {
     /// The boot that is closed, with all earlier ones.
     #[prost(uint64, tag = "2")]
     pub boot: u64,
+    /// It counts only in an entry of this term, because a later leader may have renewed the lease. `None`: in any.
+    #[prost(uint64, optional, tag = "3")]
+    pub term: Option<u64>,
 }
 
 /// Request of a node to join the cluster.

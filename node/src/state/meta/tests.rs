@@ -35,7 +35,7 @@ fn a_boot_is_granted_once_and_closes_the_one_before() {
 fn a_closed_boot_is_not_granted_again() {
     let (mut meta, mut changes) = (Meta::default(), Changes::default());
     meta.apply(AT, &boot("u", "first"), &mut changes);
-    let lapse = ExpireBoot { node: 2, boot: 1 };
+    let lapse = ExpireBoot { node: 2, boot: 1, term: None };
     assert_eq!(meta.apply(AT, &MetaKind::ExpireBoot(lapse), &mut changes), MetaOutcome::BootClosed(lapse));
     assert_eq!(meta.apply(AT, &MetaKind::ExpireBoot(lapse), &mut changes), MetaOutcome::Done);
     assert!(meta.is_closed(2, 1));
@@ -55,7 +55,7 @@ fn a_number_belongs_to_one_directory() {
 fn rows_come_back() {
     let (mut meta, mut changes) = (Meta::default(), Changes::default());
     meta.apply(AT, &boot("u", "first"), &mut changes);
-    meta.apply(AT, &MetaKind::ExpireBoot(ExpireBoot { node: 2, boot: 1 }), &mut changes);
+    meta.apply(AT, &MetaKind::ExpireBoot(ExpireBoot { node: 2, boot: 1, term: None }), &mut changes);
     let mut again = Meta::default();
     for (key, value) in changes.rows {
         assert!(again.load(&key, &value.expect("nothing was deleted")));
