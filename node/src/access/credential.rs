@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::password::PasswordHash;
 
+/// Bytes of the user name or client id of a credential, at most.
+const NAME_BYTES_MAX: usize = 1_024;
+
 /// What a credential belongs to: a user, a client id, or a user with one client id. At least one of them is there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CredentialId {
@@ -102,7 +105,15 @@ impl CredentialId {
             found.push(Self::of_user(user));
         }
         found.push(Self { user: None, client_id });
+        // Anybody can send long names. They must not fill queries and caches.
+        found.retain(Self::is_valid);
         found
+    }
+
+    /// Whether a credential with these names can be stored.
+    pub fn is_valid(&self) -> bool {
+        let mut names = self.user.iter().chain(&self.client_id);
+        names.all(|name| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0'))
     }
 
     /// The name of its row. User names and client ids contain no U+0000.
@@ -139,6 +150,17 @@ impl CredentialId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_that_cannot_be_stored_is_not_looked_up() {
+        let long = "a".repeat(NAME_BYTES_MAX + 1);
+        assert_eq!(CredentialId::candidates(Some(&long[1..]), "pump").len(), 3);
+        assert_eq!(
+            CredentialId::candidates(Some(long.as_str()), "pump"),
+            CredentialId::candidates(None, "pump")
+        );
+        assert_eq!(CredentialId::candidates(Some("ann"), &long), [CredentialId::of_user("ann")]);
+    }
 
     #[test]
     fn names_of_rows_and_subjects_come_back() {

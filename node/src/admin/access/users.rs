@@ -248,8 +248,7 @@ pub(super) async fn begin_credentials(setup: &Setup, author: &Author) -> Result<
 }
 
 fn check_name(id: &CredentialId) -> Result<(), Problem> {
-    let parts = [&id.user, &id.client_id];
-    if parts.into_iter().flatten().any(|part| part.is_empty() || part.contains('\0') || part.len() > 1024) {
+    if !id.is_valid() {
         return Err(Problem::bad_request("a name has from 1 to 1024 bytes, and no U+0000".into()));
     }
     Ok(())
