@@ -183,6 +183,17 @@ fn without_answers_clients_are_disconnected_and_refused_and_a_late_answer_admits
 }
 
 #[test]
+fn look_ups_that_have_ended_delay_no_later_one() {
+    let mut world = World::new();
+    (0..1_000).for_each(|_| world.connect(&["amy"]));
+    world.pass(QUERY_TIMEOUT);
+    world.connect(&["ann"]);
+    world.deliver(A);
+    world.deliver(A);
+    assert_eq!((world.clients.len(), world.unavailable), (1, 1_000));
+}
+
+#[test]
 fn a_new_leader_that_has_lost_missed_changes_ends_the_clients_of_its_group() {
     for (version, clients) in [(3_u64, 1), (6, 0)] {
         let mut world = World::with_ann();

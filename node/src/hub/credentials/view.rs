@@ -189,6 +189,10 @@ impl CredentialView {
         self.check_at = self.check_at.min(followed.fresh_at + self.age_max);
         let waiting: Vec<u64> =
             followed.names.drain(..followed.names_asked).map(|(number, _)| number).collect();
+        // Names may come faster than they are answered. Those of ended look-ups must not delay the others.
+        while followed.names.front().is_some_and(|(number, _)| !self.lookups.contains_key(number)) {
+            followed.names.pop_front();
+        }
         if answer.more || !followed.names.is_empty() {
             self.due.insert(group);
         }
