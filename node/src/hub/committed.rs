@@ -56,7 +56,7 @@ impl Hub {
                 let mut tags =
                     if let Some(OnCommit::Ops(tags)) = tag { tags } else { Vec::new() }.into_iter();
                 for (op, outcome) in outcomes {
-                    self.observe_committed_op(&op, &outcome);
+                    self.observe_committed_op(group, &op, &outcome);
                     takeover::applied(self, group, &op, &outcome);
                     if let Some(tag) = tags.next() {
                         self.op_applied(group, &op, outcome, tag);
@@ -201,9 +201,12 @@ impl Hub {
     }
 
     /// Handles a session operation as every node does, whichever proposed it.
-    fn observe_committed_op(&mut self, op: &Kind, outcome: &Outcome) {
+    fn observe_committed_op(&mut self, group: GroupId, op: &Kind, outcome: &Outcome) {
         match (op, outcome) {
             (Kind::Attach(op), _) => self.access.new_sessions.committed(&op.client_id),
+            (_, Outcome::Access(AccessOutcome::Applied(version))) if self.groups.is_local(group) => {
+                credentials::changed(self, group, *version);
+            }
             (Kind::ShareLeave(op), Outcome::Done) => {
                 if let Some(serving) = &mut self.serving {
                     serving.dispatchers.member_left(op, &self.groups, &mut self.workers);
