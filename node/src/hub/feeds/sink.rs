@@ -171,6 +171,10 @@ impl FeedSink {
 
     fn advance(&mut self, from: u64, through: u64, entries: Vec<Arc<Entry>>) -> Option<SelectedRecords> {
         let is_first = !std::mem::replace(&mut self.started, true);
+        if is_first {
+            // The source may have skipped offsets already. No session reads them, so no subscription may start there.
+            self.complete_from = self.complete_from.max(from);
+        }
         if through <= self.next {
             return None;
         }

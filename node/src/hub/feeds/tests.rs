@@ -191,6 +191,18 @@ fn a_subscription_starts_where_the_source_has_got_its_filter() {
 }
 
 #[test]
+fn no_subscription_starts_in_a_gap_before_the_first_batch() {
+    let mut scenario = Scenario::new();
+    scenario.change("a", false);
+    scenario.change("a", true);
+    let version = scenario.local.version();
+    let skipped = FeedBatch { from: 5, through: 5, version, complete_from: 1, ..FeedBatch::default() };
+    scenario.receive(0, vec![skipped]);
+    assert_eq!(scenario.start(), Some(5));
+    scenario.expect(&[], None);
+}
+
+#[test]
 fn a_feed_without_matches_reports_its_offset_at_intervals_and_ends_with_its_last_filter() {
     let mut scenario = Scenario::new();
     scenario.publish(&["b"], 1);
