@@ -1,6 +1,6 @@
 //! Rights of wills. They are those of the client's credential when the will is due, and another group may have it.
 //!
-//! The outbox stops at such a will until the leader of that group has answered, so that its entries stay in order.
+//! If that group is not local, the outbox stops at the will until its leader has answered, so that entries stay in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +48,8 @@ impl WillCredentials {
     pub(in crate::hub) fn allows(&self, number: u64, client_id: &str, will: &Will, groups: &Groups) -> bool {
         let Some(policy) = groups.leaders.shared().policy() else { return true };
         let now = CredentialId::from_subject(&will.username).and_then(|(id, created)| {
-            let own = || CredentialRow::read(groups.sessions(client_id).access(), &id.row_name()).found();
+            let own =
+                || CredentialRow::read(groups.sessions(id.group_name()).access(), &id.row_name()).found();
             self.rows
                 .get(&number)
                 .map_or_else(own, CredentialRow::found)
@@ -62,7 +63,8 @@ impl WillCredentials {
 fn query(group: GroupId, task: Option<&Task>, groups: &Groups) -> Option<(GroupId, ReadCredential)> {
     let Some(Task::Will(will)) = task else { return None };
     let (id, _) = CredentialId::from_subject(&will.username)?;
-    Some(ReadCredential::of(&id, groups.route)).filter(|(other, _)| *other != group)
+    Some(ReadCredential::of(&id, groups.route))
+        .filter(|(other, _)| *other != group && !groups.is_local(*other))
 }
 
 /// Asks for the credentials at which outboxes have stopped, and for those of the wills behind them.
