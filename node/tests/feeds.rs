@@ -10,10 +10,16 @@ use common::wire::{self, Message};
 const TOPICS: usize = 12;
 
 fn without_replicas() -> Cluster {
+    start_cluster(true)
+}
+
+fn start_cluster(ignores_replicas: bool) -> Cluster {
     // With two partitions for each node, no leader moves after they are spread.
     let mut cluster = Cluster::new(3, &["--partitions", "6"]);
     for home in (0..3).map(|number| cluster.home(number)) {
-        home.set_variable("HOLDFAST_IGNORE_LOCAL_REPLICAS", "1");
+        if ignores_replicas {
+            home.set_variable("HOLDFAST_IGNORE_LOCAL_REPLICAS", "1");
+        }
         home.configure("session_groups = 2\nworkers = 2\n[cluster]\nlease = \"60s\"\n");
     }
     cluster.start_all();
@@ -81,7 +87,12 @@ fn a_resumed_session_gets_the_records_that_the_feed_of_its_node_has_left_out() {
 
 #[test]
 fn qos_0_does_not_overtake_the_retained_message_before_it_on_any_node() {
-    let mut cluster = without_replicas();
+    for ignores_replicas in [false, true] {
+        expect_retained_first(start_cluster(ignores_replicas));
+    }
+}
+
+fn expect_retained_first(mut cluster: Cluster) {
     let mut subscribers = [0, 1, 2].map(|node| cluster.node(node).clean(5, &format!("subscriber {node}")));
     subscribers.iter_mut().for_each(|subscriber| subscriber.subscribe("reef/+", 0));
     let mut publisher = cluster.node(0).clean(5, "publisher");

@@ -25,7 +25,9 @@ use crate::shared_state::{LeaderView, SharedState};
 const FRAME_BYTES: usize = 512 * 1024;
 /// Bytes of messages that wait for feeds.
 const DEFERRED_BYTES_MAX: usize = 16 << 20;
-/// Time after which a message no longer waits for a feed, and is dropped.
+/// Bytes beyond which no message waits for a local replica. The mailbox of a worker has to take them all at once.
+const REPLICA_BYTES_MAX: usize = 4 << 20;
+/// Time after which a message no longer waits.
 const DEFERRED_MAX: Duration = Duration::from_secs(1);
 
 /// Exchange of QoS 0 messages with the other nodes.
@@ -135,6 +137,11 @@ impl Qos0Exchange {
         self.deferred.get(&partition).is_some_and(|queue| !queue.is_empty())
     }
 
+    /// Whether there is room for a batch that would wait for a local replica.
+    pub(super) fn may_wait_for_replica(&self) -> bool {
+        self.deferred_bytes < REPLICA_BYTES_MAX
+    }
+
     /// Keeps a batch until the feed of its partition has reached the offset `after`.
     pub(super) fn defer(&mut self, batch: Qos0Batch, after: u64, now: Duration) {
         if self.deferred_bytes > DEFERRED_BYTES_MAX {
@@ -166,12 +173,23 @@ impl Qos0Exchange {
         }
     }
 
-    /// Drops the batches that have waited too long.
-    pub(super) fn drop_expired(&mut self, now: Duration) {
+    /// Removes the batches that have waited too long. Those of local partitions are delivered, the others dropped.
+    pub(super) fn expire(
+        &mut self,
+        now: Duration,
+        is_local: impl Fn(Partition) -> bool,
+        workers: &mut WorkerQueues,
+    ) {
+        let mut expired = Vec::new();
         for queue in self.deferred.values_mut() {
-            let expired = queue.partition_point(|deferred| now >= deferred.since + DEFERRED_MAX);
-            for DeferredBatch { batch, .. } in queue.drain(..expired) {
-                self.deferred_bytes -= batch.bytes.len();
+            let count = queue.partition_point(|deferred| now >= deferred.since + DEFERRED_MAX);
+            expired.extend(queue.drain(..count));
+        }
+        for DeferredBatch { batch, .. } in expired {
+            self.deferred_bytes -= batch.bytes.len();
+            if is_local(batch.partition) {
+                self.deliver(&batch, workers);
+            } else {
                 count_dropped(&self.shared, Dropped::QueueFull, batch.count);
             }
         }
@@ -222,10 +240,10 @@ mod tests {
         let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), vec![Arc::clone(&mailbox)]);
         let (mut qos0, partition, lead) =
             (Qos0Exchange::new(shared), Partition::new(0), LeaderView::remote(1));
-        for (count, after) in [(1, 5), (2, 0), (3, 9)] {
+        for (count, after) in [(1, 5), (2, 0), (3, 9), (4, 9)] {
             let batch =
                 Qos0Batch { partition, lead, count, bytes: "x".into(), stamp: 0, terms: Arc::default() };
-            qos0.defer(batch, after, Duration::ZERO);
+            qos0.defer(batch, after, DEFERRED_MAX * count);
         }
         let mut released = |next| {
             let mut events = Vec::new();
@@ -239,7 +257,12 @@ mod tests {
             matches!(&released(5)[..], [Event::Qos0(one), Event::Qos0(two)] if (one.count, two.count) == (1, 2))
         );
         assert!(qos0.is_waiting(partition));
-        qos0.drop_expired(DEFERRED_MAX);
+        qos0.expire(DEFERRED_MAX * 4, |_| false, &mut workers);
+        qos0.expire(DEFERRED_MAX * 5, |_| true, &mut workers);
+        let mut events = Vec::new();
+        workers.flush();
+        mailbox.take(&mut events);
+        assert!(matches!(&events[..], [Event::Qos0(late)] if late.count == 4));
         assert!(!qos0.is_waiting(partition) && qos0.deferred_bytes == 0);
     }
 }

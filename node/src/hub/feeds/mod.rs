@@ -8,6 +8,7 @@
 //! ```
 //!
 //! A QoS 0 message waits for the records that its leader has fed before it, so it does not overtake a retained one.
+//! With a local replica it waits only for retained QoS 0 records, and is delivered without them if the replica lags too far.
 
 mod sink;
 mod source;
@@ -118,8 +119,10 @@ impl PartitionFeeds {
         entry: &Arc<Entry>,
         workers: &mut WorkerQueues,
     ) {
-        if self.sinks[partition.index()].accept_entry(entry) {
+        let sink = &mut self.sinks[partition.index()];
+        if sink.accept_entry(entry) {
             workers.send_entry(partition, entry);
+            self.qos0.release(partition, |after| sink.expects_records_below(after), workers);
         }
         self.sources.entry_applied(partition, entry, &mut self.remote);
     }
@@ -142,7 +145,7 @@ impl PartitionFeeds {
     fn forward_to_interested(&mut self, batch: &Qos0Batch, groups: &Groups, peers: &mut Peers) {
         let Qos0Batch { partition, lead, stamp, .. } = *batch;
         for selected in self.remote.select(partition, lead.term(), &batch.bytes) {
-            let after = self.sources.matches_below(partition, selected.node, groups.end(partition));
+            let after = self.qos0_after(partition, selected.node, groups);
             let terms = self.qos0.terms_for(selected.node, &batch.terms, &groups.leaders);
             let routed = peer_message::Qos0Batch::new(partition, lead, selected.count, selected.records);
             self.qos0.forward(
@@ -151,6 +154,12 @@ impl PartitionFeeds {
                 peers,
             );
         }
+    }
+
+    /// The offset that a node has to reach before it delivers the QoS 0 messages that are routed now.
+    fn qos0_after(&self, partition: Partition, node: NodeId, groups: &Groups) -> u64 {
+        let (end, state) = (groups.end(partition), &groups.machines.partitions[partition.index()]);
+        self.sources.matches_below(partition, node, end).or(state.retained_qos0_end()).unwrap_or(end)
     }
 
     fn receive_update(&mut self, from: NodeId, update: InterestUpdate, groups: &Groups) {
@@ -190,7 +199,7 @@ impl PartitionFeeds {
             let Some(records) = sink.accept_batch(from, batch, &self.local) else { continue };
             let partition = records.partition;
             workers.send_selected(records);
-            self.qos0.release(partition, |after| sink.expects_batches_below(after), workers);
+            self.qos0.release(partition, |after| sink.expects_records_below(after), workers);
         }
     }
 
@@ -215,7 +224,7 @@ impl PartitionFeeds {
         } else if let Some(gap) = sink.follow_replica(groups.end(partition), &mut self.local) {
             workers.send_selected(gap);
         }
-        self.qos0.release(partition, |after| sink.expects_batches_below(after), workers);
+        self.qos0.release(partition, |after| sink.expects_records_below(after), workers);
     }
 }
 
@@ -255,10 +264,14 @@ pub(super) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos
         let mut after = batch.after;
         let Some(batch) = feeds.qos0.accept(partition, batch, now.group, groups) else { continue };
         if batch.lead.is_local() {
-            after = feeds.sources.matches_below(partition, groups.node, groups.end(partition));
+            after = feeds.qos0_after(partition, groups.node, groups);
             feeds.forward_to_interested(&batch, groups, peers);
         }
-        if feeds.sinks[partition.index()].expects_batches_below(after) || feeds.qos0.is_waiting(partition) {
+        let sink = &feeds.sinks[partition.index()];
+        if sink.follows_replica() && !feeds.qos0.may_wait_for_replica() {
+            feeds.qos0.release(partition, |_| false, workers);
+            feeds.qos0.deliver(&batch, workers);
+        } else if sink.expects_records_below(after) || feeds.qos0.is_waiting(partition) {
             feeds.qos0.defer(batch, after, now.monotonic);
         } else {
             feeds.qos0.deliver(&batch, workers);
@@ -273,7 +286,7 @@ pub(super) fn before_sync(hub: &mut Hub) {
     feeds.qos0.flush(peers);
     if now >= feeds.check_at {
         feeds.check_at = now + CHECK_INTERVAL;
-        feeds.qos0.drop_expired(now);
+        feeds.qos0.expire(now, |partition| feeds.sinks[partition.index()].follows_replica(), workers);
         feeds.changed.extend(groups.route.all_partitions());
     }
     feeds.local.keeps_former_leaders = Fault::AcceptFormerFeed.is_in(groups.fault);

@@ -61,9 +61,14 @@ impl FeedSink {
         self.source == FeedSource::Closed || self.next >= offset
     }
 
-    /// Whether records below `offset` may still come from a leader.
-    pub(super) fn expects_batches_below(&self, offset: u64) -> bool {
-        self.started && self.source != FeedSource::Replica && self.next < offset
+    /// Whether records below `offset` may still come.
+    pub(super) fn expects_records_below(&self, offset: u64) -> bool {
+        self.started && self.next < offset
+    }
+
+    /// Whether the records come from this node's replica.
+    pub(super) fn follows_replica(&self) -> bool {
+        self.source == FeedSource::Replica
     }
 
     /// An offset from which the feed has the records for the filters of `version`; `None`: the source has not said so yet.

@@ -120,9 +120,10 @@ impl FeedSources {
     }
 
     /// An offset that the feed of a node reaches with the last record that is selected for it below `end`.
-    pub(super) fn matches_below(&self, partition: Partition, node: NodeId, end: u64) -> u64 {
-        let feed = self.feeds.get(&partition).and_then(|feeds| feeds.get(&node));
-        feed.filter(|feed| feed.next >= end).map_or(end, |feed| feed.matches_below)
+    /// `None`: the node has no feed here.
+    pub(super) fn matches_below(&self, partition: Partition, node: NodeId, end: u64) -> Option<u64> {
+        let feed = self.feeds.get(&partition)?.get(&node)?;
+        Some(if feed.next >= end { feed.matches_below } else { end })
     }
 
     /// Passes an applied entry to the feeds that have come up to it and have room.

@@ -12,6 +12,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_codec::Qos;
+
 use crate::message::{EntryFlags, Record, records};
 use crate::state::changes::Changes;
 use crate::state::producer::{HighestEpochs, ProducerEpoch};
@@ -32,6 +34,8 @@ pub struct PartitionState {
     tokens: Tokens,
     fenced: HighestEpochs,
     retained_bytes: u64,
+    /// Not stored: see [`PartitionState::retained_qos0_end`].
+    retained_qos0_end: Option<u64>,
 }
 
 /// The retained message of a topic.
@@ -101,6 +105,8 @@ impl PartitionState {
     /// Applies the records of an entry that starts at offset `base`.
     pub fn apply(&mut self, base: u64, stamp: u64, payload: &[u8], changes: &mut Changes) {
         let flags = payload.first().map(|byte| EntryFlags::from_byte(*byte)).unwrap_or_default();
+        // Any record from before the state was loaded may be a retained one of QoS 0.
+        self.retained_qos0_end.get_or_insert(base);
         if !flags.stateful() {
             return;
         }
@@ -110,8 +116,16 @@ impl PartitionState {
             }
             if record.retain {
                 self.retain(offset, stamp, &record, changes);
+                if record.qos == Qos::AtMostOnce {
+                    self.retained_qos0_end = Some(offset + 1);
+                }
             }
         }
+    }
+
+    /// An offset above all retained QoS 0 records. `None`: no record was applied since the state was loaded.
+    pub fn retained_qos0_end(&self) -> Option<u64> {
+        self.retained_qos0_end
     }
 
     /// Applies a command.

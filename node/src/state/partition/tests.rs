@@ -310,3 +310,17 @@ proptest! {
         prop_assert_eq!(left, model.keys().map(|topic| topic.as_str()).collect::<Vec<_>>());
     }
 }
+
+#[test]
+fn only_retained_qos_0_records_move_the_offset_that_qos_0_waits_for() {
+    let mut state = PartitionState::default();
+    assert_eq!(state.retained_qos0_end(), None);
+    for (base, qos, retain, end) in
+        [(5, Qos::AtLeastOnce, true, 5), (6, Qos::AtMostOnce, true, 7), (7, Qos::AtMostOnce, false, 7)]
+    {
+        let mut payload = vec![EntryFlags::STATEFUL.get()];
+        Record { qos, retain, ..Record::sample("a", b"x") }.encode(&mut payload);
+        state.apply(base, 0, &payload, &mut Changes::default());
+        assert_eq!(state.retained_qos0_end(), Some(end));
+    }
+}
