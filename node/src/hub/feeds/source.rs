@@ -19,6 +19,8 @@ use crate::routing::Partition;
 const FRAME_BYTES: usize = 256 * 1024;
 /// Bytes that wait for the lane to a node. Beyond them its feeds stand still.
 pub(super) const QUEUE_BYTES_MAX: usize = 2 << 20;
+/// Batches without records that a full queue takes until its next frame is sent. Subscriptions wait for them.
+const EXTRA_REPORTS_MAX: usize = 2_048;
 /// Bytes of the log that all feeds together read in one call.
 const READ_BYTES_MAX: u64 = 2 << 20;
 /// Time after which a feed that is behind skips to the end. The sessions of its node then read the rest at their own pace.
@@ -66,6 +68,8 @@ struct BatchQueue {
     /// Batches of each frame, and their bytes.
     frames: VecDeque<(Vec<FeedBatch>, usize)>,
     bytes: usize,
+    /// Batches without records that were queued without room since the last frame was sent.
+    extra_reports: usize,
     retry_at: Duration,
 }
 
@@ -166,7 +170,8 @@ impl FeedSources {
             let (queue, end, version) =
                 (self.queues.entry(node).or_default(), logs.end(partition), interest.version(node));
             let is_late = now >= *feed.behind_since.get_or_insert(now) + BEHIND_MAX;
-            while feed.next < end && queue.has_room() && read < READ_BYTES_MAX {
+            let may_report = queue.has_room() || queue.extra_reports < EXTRA_REPORTS_MAX;
+            while feed.next < end && (is_late && may_report || queue.has_room() && read < READ_BYTES_MAX) {
                 let entries = if is_late { Vec::new() } else { logs.read(partition, feed.next) };
                 if entries.is_empty() {
                     // The node sees the gap in the offsets. Sessions read it with their own filters, so it lacks none.
@@ -185,9 +190,10 @@ impl FeedSources {
                     );
                 }
             }
-            let is_done = feed.next >= end && queue.has_room();
+            let is_done = feed.next >= end && may_report;
             if is_done {
                 feed.behind_since = None;
+                queue.extra_reports += usize::from(!queue.has_room());
                 queue.push(feed.take_batch(Vec::new(), version));
             }
             !is_done
@@ -211,6 +217,7 @@ impl FeedSources {
                 }
                 queue.bytes -= bytes;
                 queue.frames.pop_front();
+                queue.extra_reports = 0;
             }
             got_room |= !had_room && queue.has_room();
         }

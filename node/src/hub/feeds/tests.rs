@@ -274,3 +274,18 @@ fn records_that_are_lost_damaged_or_truncated_are_a_gap() {
     scenario.feed(1);
     assert_eq!((scenario.delivered, scenario.gaps), (vec![2], vec![1..2, 3..4, 4..5]));
 }
+
+#[test]
+fn a_feed_reports_its_offset_while_its_queue_is_full() {
+    let mut scenario = Scenario::new();
+    scenario.publish(&["a"], QUEUE_BYTES_MAX);
+    scenario.publish(&["b"], 1);
+    let ((interest, sources), mut through) = (&mut scenario.replicas[0], None);
+    sources.report_soon(PARTITION, HERE);
+    sources.catch_up(scenario.now, interest, &scenario.log);
+    sources.send(scenario.now, |_, batches| {
+        through = batches.last().map(|batch| batch.through);
+        true
+    });
+    assert_eq!(through, Some(3));
+}
