@@ -14,7 +14,7 @@ use super::{
 };
 use crate::access::Policy;
 use crate::channel::{
-    AccessChanged, ConnectionKey, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, Request,
+    AccessChanged, ConnectionKey, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, Request, SelectedRecords,
 };
 use crate::metrics::Connect;
 use crate::routing::Partition;
@@ -29,7 +29,7 @@ impl Worker {
         let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
         match event {
             Event::Entry(partition, entry) => self.receive_entry(partition, entry),
-            Event::Selected(records) => delivery.receive_selected(conns, &mut self.dispatcher, &records),
+            Event::Selected(records) => self.receive_selected(&records),
             Event::FeedStarted(next) => delivery.tails.start(&next),
             Event::Settled { partition, count, refused } => self.publishes_settled(partition, count, refused),
             Event::Attached(key, attached) => self.connect_committed(key, &attached),
@@ -149,6 +149,11 @@ impl Worker {
 
     fn receive_entry(&mut self, partition: Partition, entry: Arc<Entry>) {
         self.delivery.receive_entry(&mut self.conns, &mut self.dispatcher, partition, entry);
+        self.catch_up.entries_arrived(&mut self.conns);
+    }
+
+    fn receive_selected(&mut self, records: &SelectedRecords) {
+        self.delivery.receive_selected(&mut self.conns, &mut self.dispatcher, records);
         self.catch_up.entries_arrived(&mut self.conns);
     }
 
