@@ -44,12 +44,19 @@ pub(super) enum Waiter {
     Reader { worker: u32, reader: FeedReader },
 }
 
+impl Waiter {
+    fn has_gone(&self) -> bool {
+        matches!(self, Self::Reader { reader: FeedReader::Watcher(started), .. } if started.is_closed())
+    }
+}
+
 #[derive(Debug)]
 struct BarrierRound {
     /// Token of the reads; unique in this process.
     token: u64,
     /// Time at which the round fails; `None` for a round of readers.
     deadline: Option<Duration>,
+    started_at: Duration,
     asked_at: Duration,
     open: BTreeMap<Partition, OpenPartition>,
     /// By partition. Only those of covered partitions are starts.
@@ -106,6 +113,26 @@ impl Barriers {
         if let Some(open) = open.filter(|open| open.end == End::ReadIndex) {
             open.end = End::Index(read.index);
         }
+    }
+
+    /// Merges overdue rounds of readers that wait for the same partitions, and removes the watchers that have gone.
+    /// The newest round stays: its filters include those of the earlier ones.
+    fn merge_overdue(&mut self, now: Duration) {
+        let is_overdue =
+            |round: &mut BarrierRound| round.deadline.is_none() && now > round.started_at + READ_TIMEOUT;
+        let mut overdue: Vec<BarrierRound> = self.rounds.extract_if(.., is_overdue).collect();
+        overdue.sort_by_key(|round| round.token);
+        let mut merged: BTreeMap<Vec<Partition>, BarrierRound> = BTreeMap::new();
+        for mut round in overdue {
+            round.waiters.retain(|waiter| !waiter.has_gone());
+            let partitions: Vec<Partition> = round.open.keys().copied().collect();
+            if let Some(mut earlier) = merged.remove(&partitions) {
+                earlier.waiters.append(&mut round.waiters);
+                round.waiters = earlier.waiters;
+            }
+            merged.insert(partitions, round);
+        }
+        self.rounds.extend(merged.into_values().filter(|round| !round.waiters.is_empty()));
     }
 
     fn open(&mut self, token: u64, partition: Partition) -> Option<&mut OpenPartition> {
@@ -194,7 +221,16 @@ fn start_round(hub: &mut Hub, requests: Vec<(Waiter, Vec<Cover>)>, timeout: Opti
     let waiters = requests.into_iter().map(|(waiter, _)| waiter).collect();
     let deadline = timeout.map(|timeout| now + timeout);
     if let Some(serving) = &mut hub.serving {
-        serving.barriers.rounds.push(BarrierRound { token, deadline, asked_at: now, open, starts, waiters });
+        serving.barriers.merge_overdue(now);
+        serving.barriers.rounds.push(BarrierRound {
+            token,
+            deadline,
+            started_at: now,
+            asked_at: now,
+            open,
+            starts,
+            waiters,
+        });
     }
 }
 
@@ -250,4 +286,38 @@ pub(super) fn finish(hub: &mut Hub) -> Vec<(SubscriptionRequest, Arc<[u64]>)> {
         }
     }
     of_operators
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overdue_readers_of_the_same_partitions_share_the_newest_round() {
+        let mut barriers = Barriers::default();
+        let (gone, _) = tokio::sync::oneshot::channel();
+        let readers = [
+            (0, FeedReader::Share(1)),
+            (0, FeedReader::Share(2)),
+            (1, FeedReader::Share(3)),
+            (2, FeedReader::Watcher(gone)),
+        ];
+        for (token, (partition, reader)) in (1..).zip(readers) {
+            let open = OpenPartition { end: End::Offset(0), version: token, complete_from: None };
+            barriers.rounds.push(BarrierRound {
+                token,
+                deadline: None,
+                started_at: Duration::ZERO,
+                asked_at: Duration::ZERO,
+                open: BTreeMap::from([(Partition::new(partition), open)]),
+                starts: Vec::new(),
+                waiters: vec![Waiter::Reader { worker: 0, reader }],
+            });
+        }
+        barriers.merge_overdue(READ_TIMEOUT);
+        assert_eq!(barriers.rounds.len(), 4);
+        barriers.merge_overdue(READ_TIMEOUT * 2);
+        let left: Vec<_> = barriers.rounds.iter().map(|round| (round.token, round.waiters.len())).collect();
+        assert_eq!(left, [(2, 2), (3, 1)]);
+    }
 }
