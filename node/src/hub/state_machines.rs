@@ -300,7 +300,13 @@ impl StateMachines {
                 }
                 let kept = &mut self.outcomes[Self::session_index(entry.group)];
                 kept.remove_received(entry.proposer, ops.received, changes);
-                kept.keep(entry.proposer, outcomes.iter().map(|(_, outcome)| outcome), changes);
+                // Nobody waits for the outcome of a `Detach`, which is stale after each takeover.
+                let done = Outcome::Done;
+                let awaited = outcomes.iter().map(|(kind, outcome)| match kind {
+                    crate::state::session::op::Kind::Detach(_) => &done,
+                    _ => outcome,
+                });
+                kept.keep(entry.proposer, awaited, changes);
                 Ok(Applied::Ops(outcomes))
             }
             Kind::CloseBoot { node, boot } => {
