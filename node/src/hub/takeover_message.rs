@@ -190,7 +190,26 @@ pub(super) struct GroupReport {
     /// Whether that epoch is fenced.
     #[prost(bool, tag = "4")]
     pub(super) is_fenced: bool,
-    /// All its connections that have lost their session and not released it.
+    /// Its connections that have lost their session and not released it. The pages together have all of them.
     #[prost(message, repeated, tag = "5")]
     pub(super) lost: Vec<SessionLost>,
+    #[prost(message, required, tag = "6")]
+    pub(super) page: ReportPage,
+}
+
+/// Position of a [`GroupReport`] among the pages of one report.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(super) struct ReportPage {
+    /// Boot of the leader.
+    #[prost(uint64, tag = "1")]
+    pub(super) boot: u64,
+    /// Rises with each report of that boot.
+    #[prost(uint64, tag = "2")]
+    pub(super) report: u64,
+    /// Number of pages before this one.
+    #[prost(uint64, tag = "3")]
+    pub(super) before: u64,
+    /// Whether another page follows.
+    #[prost(bool, tag = "4")]
+    pub(super) has_more: bool,
 }

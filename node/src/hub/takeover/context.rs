@@ -116,6 +116,8 @@ pub(super) struct Outgoing {
     remote: BTreeMap<Route, Vec<Message>>,
     /// Number of the last batch.
     last_number: u64,
+    /// Number of the last report of a group.
+    pub(super) last_report: u64,
 }
 
 impl Outgoing {

@@ -11,15 +11,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_log::GroupId;
+use prost::Message;
 
 use super::context::{Action, Context, REPEAT_INTERVAL, Route};
 use crate::hub::group_time::millis;
-use crate::hub::takeover_message::{FreshnessQuery, GroupReport, MessageKind, SessionLost};
+use crate::hub::takeover_message::{FreshnessQuery, GroupReport, MessageKind, ReportPage, SessionLost};
 use crate::state::producer::ProducerEpoch;
 use crate::state::session::op::Kind;
 
 /// Longest interval between two queries.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes of lost sessions in one page of a report, about.
+const PAGE_BYTES: usize = 64 * 1024;
 
 /// Freshness of the session groups, and the producer epoch of this node.
 #[derive(Debug)]
@@ -34,6 +37,8 @@ pub(super) struct Freshness {
     /// Time of the last query that each group has answered.
     fresh_at: BTreeMap<GroupId, Duration>,
     stale: BTreeSet<GroupId>,
+    /// Sender and last page of each group's unfinished report, if no page is missing so far.
+    pages: BTreeMap<u32, (u64, ReportPage)>,
     next_query: Duration,
     next_check: Duration,
 }
@@ -47,6 +52,7 @@ impl Freshness {
             age_max: lease * 9 / 10,
             fresh_at: BTreeMap::new(),
             stale: BTreeSet::new(),
+            pages: BTreeMap::new(),
             next_query: Duration::ZERO,
             next_check: Duration::ZERO,
         }
@@ -119,7 +125,18 @@ impl Freshness {
         }
     }
 
-    /// Handles the report of a group. The caller has handled the lost sessions in it.
+    /// Notes a page from node `from`. Returns whether all pages of its report have now arrived.
+    pub(super) fn add_page(&mut self, group: u32, from: u64, page: ReportPage) -> bool {
+        let last = self.pages.remove(&group);
+        let is_next = page.before == 0
+            || last == Some((from, ReportPage { before: page.before - 1, has_more: true, ..page }));
+        if is_next && page.has_more {
+            self.pages.insert(group, (from, page));
+        }
+        is_next && !page.has_more
+    }
+
+    /// Handles the report of a group. The caller has handled the lost sessions in all its pages.
     pub(super) fn reported(&mut self, report: &GroupReport, cx: &mut Context<'_>) {
         let group = GroupId::new(report.group);
         let is_own = report.registered.boot == self.producer.boot;
@@ -159,15 +176,41 @@ pub(super) fn report(group: GroupId, producer: ProducerEpoch, asked_at: Option<u
         return;
     }
     let registered = owners.registered(producer.node, producer.boot);
-    let lost = owners.on_node(producer.node);
-    let lost =
-        lost.map(|(client_id, previous)| SessionLost { client_id: client_id.to_owned(), previous }).collect();
-    let report = GroupReport {
-        group: group.get(),
-        asked_at,
-        registered,
-        is_fenced: owners.is_fenced(registered),
-        lost,
-    };
-    cx.send(Route::direct(producer.node), MessageKind::GroupReport(report));
+    let is_fenced = owners.is_fenced(registered);
+    let all = owners.on_node(producer.node);
+    let mut all =
+        all.map(|(client_id, previous)| SessionLost { client_id: client_id.to_owned(), previous }).peekable();
+    cx.outgoing.last_report += 1;
+    let mut page =
+        ReportPage { boot: cx.own.boot, report: cx.outgoing.last_report, before: 0, has_more: true };
+    while page.has_more {
+        let (mut lost, mut bytes) = (Vec::new(), 0);
+        while let Some(session) = all.next_if(|_| bytes < PAGE_BYTES) {
+            bytes += session.encoded_len();
+            lost.push(session);
+        }
+        page.has_more = all.peek().is_some();
+        let report = GroupReport { group: group.get(), asked_at, registered, is_fenced, lost, page };
+        cx.send(Route::direct(producer.node), MessageKind::GroupReport(report));
+        page.before += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_counts_only_with_all_its_pages() {
+        let is_complete = |pages: &[(u64, u64)]| {
+            let mut freshness = Freshness::new(ProducerEpoch::first(1, 1), QUERY_INTERVAL);
+            pages.iter().any(|&(report, before)| {
+                freshness.add_page(1, 2, ReportPage { boot: 1, report, before, has_more: before < 2 })
+            })
+        };
+        assert!(is_complete(&[(1, 0), (2, 0), (2, 1), (2, 2)]));
+        assert!(!is_complete(&[(1, 0), (1, 2)]));
+        assert!(!is_complete(&[(1, 1), (1, 2)]));
+        assert!(!is_complete(&[(1, 0), (1, 1), (2, 2)]));
+    }
 }

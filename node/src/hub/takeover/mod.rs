@@ -171,6 +171,9 @@ impl Takeovers {
         for lost in std::mem::take(&mut report.lost) {
             self.receive(back, MessageKind::SessionLost(lost), cx);
         }
+        if !self.freshness.add_page(report.group, back.to, report.page) {
+            return;
+        }
         let group = GroupId::new(report.group);
         let was_stale = self.is_stale(group);
         self.freshness.reported(&report, cx);
