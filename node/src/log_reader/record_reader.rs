@@ -254,6 +254,8 @@ impl RecordReader {
                     found.through = last.end().get();
                     bytes += entries.iter().map(|entry| entry.bytes()).sum::<u64>();
                     found.entries.extend(entries);
+                    // The first entry may begin in an indexed segment, where it was taken already.
+                    found.entries.dedup_by_key(|entry| entry.base);
                 }
             }
         }
