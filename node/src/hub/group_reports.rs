@@ -80,7 +80,7 @@ impl GroupReports {
     /// Notes a report, unless a newer one is known.
     pub(super) fn insert(&mut self, report: GroupReport) {
         let known = self.reports.entry(GroupId::new(report.group)).or_default();
-        if (report.term, report.committed) >= (known.term, known.committed) {
+        if report.term >= known.term && report.committed >= known.committed {
             *known = report;
         }
     }

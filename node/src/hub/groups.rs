@@ -167,6 +167,12 @@ impl Groups {
         let led = self.leaders.leads_in(group);
         let leader = role.leader.and_then(|replica| self.node_of(group, replica));
         let other_leader = role.leader != self.leaders.leading_replica(group);
+        if let Some(term) = led
+            && let Some(last) = self.figures(group)
+        {
+            // The figures of the group must not go back to those of the last status.
+            self.reports.insert(GroupReport { term: term.get(), ..last });
+        }
         self.leaders.set(group, role, leader, now);
         let leads = role.leads.then_some(role.term);
         if led != leads {

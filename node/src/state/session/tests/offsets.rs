@@ -103,7 +103,10 @@ fn a_session_record_is_small_with_1024_partitions() {
         let expected = Positions::from_dense(&[2 * FAR; PARTITIONS]).covered(cover);
         assert_eq!(world.machine.get("7").unwrap().window.next, expected);
         world.apply(90_000, Expire {});
-        assert!(world.rows.keys().all(|key| b"cin".contains(&key[0])), "vectors go with their last reference");
+        assert!(
+            world.rows.keys().all(|key| b"cin".contains(&key[0])),
+            "vectors go with their last reference"
+        );
     }
 }
 
