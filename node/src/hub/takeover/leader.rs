@@ -257,14 +257,17 @@ impl OpenRequest {
                 cx.actions.push(Action::Admit(self.number, Box::new(attach.clone())));
                 Stage::Admitting
             }
-            Stage::Admitted if core.is_some_and(|core| !attach.may_have_session_of(&core.username)) => {
-                Stage::Refused(ConnectRefusal::NotAuthorized)
-            }
             Stage::Admitted => owner.map_or(Stage::Drained, Stage::Draining),
             Stage::Draining(old) if owner == Some(old) => {
                 let producer = sessions.owners().registered(old.node, old.boot);
                 let is_fenced = sessions.owners().is_fenced(producer) || fences.is_complete(producer);
                 self.drain(old, is_fenced, probes, cx)
+            }
+            // The input of the owner comes first: it may end the session of the other user.
+            Stage::Draining(_) | Stage::Drained
+                if core.is_some_and(|core| !attach.may_have_session_of(&core.username)) =>
+            {
+                Stage::Refused(ConnectRefusal::NotAuthorized)
             }
             Stage::Draining(_) | Stage::Drained => {
                 cx.propose(self.group, Kind::Attach(attach.clone()));

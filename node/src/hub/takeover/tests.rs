@@ -93,7 +93,7 @@ fn a_connack_waits_for_the_will_unless_a_disconnect_has_come_before() {
 }
 
 #[test]
-fn the_owner_notices_nothing_of_a_connect_of_another_user() {
+fn a_connect_of_another_user_is_refused_after_the_owner_has_read_its_input() {
     let mut cluster = Cluster::led_by(LEADER);
     let of = |user: &str| Attach { username: user.into(), checks_user: true, ..durable() };
     let old = cluster.begin(OLD, of("ann"));
@@ -102,7 +102,9 @@ fn the_owner_notices_nothing_of_a_connect_of_another_user() {
     let new = cluster.begin(NEW, of("bob"));
     cluster.run(10);
     assert_eq!(cluster.refused[&new], ConnectRefusal::NotAuthorized);
-    assert!(cluster.sent.iter().all(|batch| batch.to != OLD));
+    let to_owner = || cluster.sent.iter().filter(|batch| batch.to == OLD).flat_map(|batch| &batch.messages);
+    assert!(to_owner().any(|message| matches!(message.kind, Some(MessageKind::DrainInput(_)))));
+    assert!(!to_owner().any(|message| matches!(message.kind, Some(MessageKind::SessionLost(_)))));
 }
 
 #[test]
