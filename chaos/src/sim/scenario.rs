@@ -68,6 +68,17 @@ pub(super) fn facts(nodes: usize) -> History {
     History::new(topics, publishers, subscribers.collect())
 }
 
+/// Leaves each subscriber one of the plain topics. With wide filters nearly every node
+/// wants every record, so its feeds leave nothing out.
+pub(super) fn narrow_filters(history: &mut History) {
+    for (index, subscriber) in history.subscribers.iter_mut().enumerate() {
+        // The members of a shared subscription have the same filter.
+        let topic = if subscriber.group.is_some() { 0 } else { index % usize::from(PLAIN_TOPICS) };
+        subscriber.filters.retain(|filter| filter.starts_with("kept/") || filter.starts_with("will/"));
+        subscriber.filters.push(history.topics[topic].clone());
+    }
+}
+
 /// Creates the clients. `refused`: the disk may be full, so publishers use 5.0. In 3.1.1 a refusal closes the
 /// connection, later messages may have been accepted by then, and the refused one is sent again.
 pub(super) fn clients(facts: &History, refused: bool, seed: &mut Seed) -> Vec<Client> {

@@ -71,6 +71,9 @@ impl World {
         let config = NodeConfig::draw(&mut seed, fault, ignore_local_replicas);
         let time = Arc::new(Time::default());
         let mut history = scenario::facts(nodes);
+        if ignore_local_replicas && seed.below(2) == 0 {
+            scenario::narrow_filters(&mut history);
+        }
         let may_be_full = seed.below(2) == 0;
         let clients = scenario::clients(&history, may_be_full, &mut seed);
         history.nodes = nodes as u16;
