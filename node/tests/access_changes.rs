@@ -119,7 +119,8 @@ fn replace_under_load(cluster: &mut Cluster, clients: [(&str, &str); 2], (name, 
     let [publisher, reader] = clients;
     let mut subscriber = enter(cluster.node(2), reader, Connect::clean("subscriber"));
     subscriber.subscribe("t/#", 0);
-    subscriber.subscribe("end", 0);
+    // At QoS 0 the end could be dropped along with the flood.
+    subscriber.subscribe("end", 1);
     let mut last = enter(cluster.node(1), publisher, Connect::clean("last"));
     let publishers: Vec<Client> = (0..3)
         .map(|number| enter(cluster.node(number), publisher, Connect::clean(&format!("c{number}"))))

@@ -36,7 +36,7 @@ fn spread() -> Cluster {
         cluster.spawn(number);
     }
     (0..3).for_each(|number| cluster.wait_ready(number));
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     cluster
 }
 

@@ -14,7 +14,6 @@ fn without_replicas() -> Cluster {
 }
 
 fn start_cluster(ignores_replicas: bool) -> Cluster {
-    // With two partitions for each node, no leader moves after they are spread.
     let mut cluster = Cluster::new(3, &["--partitions", "6"]);
     for home in (0..3).map(|number| cluster.home(number)) {
         if ignores_replicas {
@@ -23,7 +22,7 @@ fn start_cluster(ignores_replicas: bool) -> Cluster {
         home.configure("session_groups = 2\nworkers = 2\n[cluster]\nlease = \"60s\"\n");
     }
     cluster.start_all();
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     cluster
 }
 

@@ -26,6 +26,13 @@ def quick(tmp_path, monkeypatch):
 
 
 @pytest.fixture
+def hourly(request, monkeypatch):
+    """A broker that publishes no values during a test. They could come before the retained ones."""
+    monkeypatch.setenv("HOLDFAST_MQTT_SYS_INTERVAL", "1h")
+    return request.getfixturevalue("own")
+
+
+@pytest.fixture
 def three(tmp_path, monkeypatch):
     """Three nodes that publish the values each second."""
     monkeypatch.setenv("HOLDFAST_MQTT_SYS_INTERVAL", "1s")
@@ -65,10 +72,10 @@ def mosquitto_sub(broker, *arguments):
 
 
 @pytest.mark.parametrize("version", ["31", "311", "5"])
-def test_mosquitto_sub_gets_the_values_at_once_as_retained_messages(shared, version):
+def test_mosquitto_sub_gets_the_values_at_once_as_retained_messages(hourly, version):
     names = ["clients/total", "retained messages/count", "bytes/received", "load/messages/sent/5min", "version"]
     topics = [word for name in names for word in ("-t", f"{ROOT}/{name}")]
-    lines = mosquitto_sub(shared, "-V", version, *topics, "-C", len(names), "-F", "%r %q %t=%p")
+    lines = mosquitto_sub(hourly, "-V", version, *topics, "-C", len(names), "-F", "%r %q %t=%p")
     values = dict(line.removeprefix(f"1 0 {ROOT}/").split("=") for line in lines)
     assert sorted(values) == sorted(names), lines
     assert int(values["clients/total"]) >= 1
@@ -77,9 +84,9 @@ def test_mosquitto_sub_gets_the_values_at_once_as_retained_messages(shared, vers
     assert values["version"].split()[-2] == "version"
 
 
-def test_all_values_come_with_a_wildcard(shared, holdfast_only):
+def test_all_values_come_with_a_wildcard(hourly, holdfast_only):
     # 45 of the cluster and 37 of its one node.
-    lines = mosquitto_sub(shared, "-t", "$SYS/#", "-C", 82, "-F", "%r %t")
+    lines = mosquitto_sub(hourly, "-t", "$SYS/#", "-C", 82, "-F", "%r %t")
     assert all(line.startswith(f"1 {ROOT}/") for line in lines)
     assert len(set(lines)) == 82
     assert f"1 {ROOT}/nodes/1/uptime" in lines

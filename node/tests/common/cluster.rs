@@ -159,6 +159,16 @@ impl Cluster {
         });
     }
 
+    /// Waits until each partition has its preferred leader. Leaders that are spread by chance still move, which drops QoS 0.
+    pub(crate) fn wait_preferred_leaders(&mut self) {
+        eventually("each partition has its preferred leader", || {
+            let (_, view) = super::request(self.node(0), "GET", "/api/v1/cluster", "");
+            let mut all = view["partitions"].as_array().expect("partitions").iter();
+            all.all(|one| one["leader"].is_u64() && one["leader"] == one["preferred_leader"])
+        });
+        self.wait_spread();
+    }
+
     /// Waits until all running nodes serve, and all groups have a leader.
     pub(crate) fn wait_well(&mut self) {
         let until = Instant::now() + PATIENCE;
