@@ -13,6 +13,7 @@ fn config(nodes: usize) -> ClusterConfig {
     ClusterConfig {
         binary: binary::holdfast(),
         nodes,
+        replicas: None,
         spares: 0,
         directory: None,
         environment,

@@ -25,7 +25,11 @@ pub(super) fn measure(
 
 /// Starts nodes with default settings below `directory`, and waits until their leaders are balanced.
 pub(super) fn start_balanced(binary: &Path, nodes: u16, directory: Option<PathBuf>) -> io::Result<Cluster> {
-    let config = ClusterConfig { directory, ..ClusterConfig::new(binary.to_owned(), usize::from(nodes)) };
+    let config = ClusterConfig {
+        directory,
+        replicas: Some(3),
+        ..ClusterConfig::new(binary.to_owned(), usize::from(nodes))
+    };
     let cluster = Cluster::local(&config, &mut Seed::new(1))?;
     cluster.start_all(TIMEOUT)?;
     wait_for_balanced_leaders(&cluster)?;

@@ -133,6 +133,7 @@ impl StormArgs {
         let config = ClusterConfig {
             binary: find_holdfast(self.holdfast.as_deref())?,
             nodes: usize::from(self.nodes),
+            replicas: None,
             spares: usize::from(self.nodes > 1),
             directory: self.dir.clone(),
             environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
