@@ -4,6 +4,7 @@
 //! durable by flushes of all its spaces at one point.
 
 mod options;
+mod unfinished_blobs;
 
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use rocksdb::{
-    ColumnFamily, DB, DBRawIterator, ErrorKind, FlushOptions, ReadOptions, Snapshot, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, DBRawIterator, ErrorKind, FlushOptions,
+    ReadOptions, Snapshot, WriteBatch, WriteOptions,
 };
 
 use super::{Batch, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
@@ -47,10 +49,15 @@ impl RocksStore {
             Ok::<_, StoreError>(dir)
         };
         let (log_path, state_path) = (make("log")?, make("state")?);
-        let cache = options::cache(config);
+        let (cache, blobs) = (options::cache(config), unfinished_blobs::list(&log_path));
         let log =
             DB::open_cf_descriptors(&options::log(config), &log_path, options::log_spaces(config, &cache))
                 .map_err(|error| store_error(&log_path, &error))?;
+        if let Some(entries) = log.cf_handle(options::name(Space::Entry))
+            && let Ok(Some(tables)) = log.property_value_cf(entries, c"rocksdb.sstables")
+        {
+            unfinished_blobs::delete(&blobs, &tables);
+        }
         let state = DB::open_cf_descriptors(
             &options::state(config),
             &state_path,
@@ -117,6 +124,22 @@ impl RocksStore {
             self.blob_gc.store(wanted, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// Rewrites all blob files without their garbage. Returns `false` if the disk may have no room for that.
+    fn collect_blob_garbage(&self) -> Result<bool, StoreError> {
+        let (db, cf) = self.db(Space::Entry);
+        let set_cutoff = |part: f64| {
+            db.set_options_cf(cf, &[("blob_garbage_collection_age_cutoff", &part.to_string())]).is_ok()
+        };
+        if self.usage()?.free_bytes < self.compaction_bytes()? || !set_cutoff(1.0) {
+            return Ok(false);
+        }
+        let mut all_levels = CompactOptions::default();
+        all_levels.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        db.compact_range_cf_opt(cf, None::<&[u8]>, None::<&[u8]>, &all_levels);
+        self.adjust_blob_gc()?;
+        Ok(set_cutoff(options::BLOB_GC_AGE_CUTOFF))
     }
 
     /// Bytes that a flush and a compaction of the log may write before they delete anything. A write that fails ends the process.
@@ -255,7 +278,9 @@ impl Store for RocksStore {
         self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))?;
         let (db, cf) = self.db(range.space);
         db.compact_range_cf(cf, Some(range.from), Some(range.to));
-        self.adjust_blob_gc().map(|()| true)
+        // Only a compaction finds the garbage, and only a later one collects it.
+        self.adjust_blob_gc()?;
+        if self.blob_gc.load(Ordering::Relaxed) { self.collect_blob_garbage() } else { Ok(true) }
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {
@@ -378,6 +403,19 @@ mod tests {
             store.get(Space::Entry, &[2, 0]).unwrap().is_some()
         };
         assert_eq!([[2, 0], [2, 1]].map(stays), [true, false]);
+    }
+
+    #[test]
+    fn a_compaction_frees_the_deleted_part_of_the_newest_blob_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
+        let (db, cf) = store.db(Space::Entry);
+        (0..10).for_each(|index| db.put_cf(cf, [index], [7; 10_000]).unwrap());
+        db.flush_cf(cf).unwrap();
+        db.delete_range_cf(cf, [0], [8]).unwrap();
+        assert!(store.compact(Range { space: Space::Entry, from: &[0], to: &[8] }).unwrap());
+        let bytes = sum(&store, [Space::Entry, Space::Meta], c"rocksdb.live-blob-file-size").unwrap();
+        assert_eq!(bytes / 10_000, 2);
     }
 
     #[test]

@@ -125,8 +125,8 @@ impl DiskSpace {
 fn default_retention_bytes(usage: DiskUsage, limits: &StorageLimits) -> u64 {
     // If even an empty store leaves less than the reserve, removing history does not help.
     let on_disk = usage.used.saturating_add(usage.free).checked_sub(limits.reserve_bytes).unwrap_or(u64::MAX);
-    let room = if limits.store_bytes_max > 0 { on_disk.min(limits.store_bytes_max) } else { on_disk };
-    (usage.total / 10).min(room / 2).max(RETENTION_BYTES_MIN)
+    let bytes = (usage.total / 10).min(on_disk / 2).max(RETENTION_BYTES_MIN);
+    if limits.store_bytes_max > 0 { bytes.min(limits.store_bytes_max / 2) } else { bytes }
 }
 
 #[cfg(test)]
