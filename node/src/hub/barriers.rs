@@ -2,6 +2,7 @@
 //!
 //! In each covered partition a round waits for three things:
 //! 1. The end of the partition, confirmed by a majority (ReadIndex). Nothing that was acknowledged before is new.
+//!    The leader table has the term of that leader, so the worker can drop QoS 0 messages of former ones.
 //! 2. The leader has this node's filters, for QoS 0 and for the feed. The start is the higher of the end and the offset
 //!    from which the feed is matched with these filters, however long the other partitions take.
 //! 3. The workers have got the feed up to the start.
@@ -82,6 +83,8 @@ enum End {
     Index(Index),
     /// The leader was asked for the offset.
     Query,
+    /// The leader has answered. The leader table has to reach its term.
+    Answer(PartitionEnd),
     /// The offset is known.
     Offset(u64),
 }
@@ -90,14 +93,24 @@ enum End {
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(super) struct EndOffset {}
 
+/// The next offset of a partition, and the term of its leader.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct PartitionEnd {
+    #[prost(uint64, tag = "1")]
+    next: u64,
+    #[prost(uint64, tag = "2")]
+    term: u64,
+}
+
 impl LeaderQuery for EndOffset {
     const KIND: u32 = 60;
-    type Answer = u64;
+    type Answer = PartitionEnd;
 
-    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> u64 {
-        let Some(partition) = Partition::of_group(origin.group) else { return 0 };
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> PartitionEnd {
+        let Some(partition) = Partition::of_group(origin.group) else { return PartitionEnd::default() };
         hub.feeds.report_soon(partition, origin.from);
-        hub.groups.machines.next_offsets[partition.index()]
+        let term = hub.groups.leaders.leads_in(origin.group).map_or(0, |term| term.get());
+        PartitionEnd { next: hub.groups.machines.next_offsets[partition.index()], term }
     }
 }
 
@@ -159,6 +172,9 @@ impl BarrierRound {
                             tracing::debug!(%partition, %error, "cannot read the start of a subscription")
                         }
                     }
+                }
+                End::Answer(end) if groups.leaders.lead(group).term() >= end.term => {
+                    open.end = End::Offset(end.next)
                 }
                 _ => {}
             }
@@ -242,7 +258,7 @@ fn ask_for_end(hub: &mut Hub, partition: Partition, token: u64) -> End {
     leader_queries::ask(hub, partition.group(), &EndOffset {}, READ_TIMEOUT, move |hub, end| {
         let open = hub.serving.as_mut().and_then(|serving| serving.barriers.open(token, partition));
         if let (Some(open), Some(end)) = (open, end) {
-            open.end = End::Offset(end);
+            open.end = End::Answer(end);
         }
     });
     End::Query

@@ -42,6 +42,7 @@ impl Worker {
             Event::AccessChanged(change) => self.access_changed(&change),
             Event::OpCommitted { connection, tag, outcome } => self.op_committed(connection, tag, outcome),
             Event::BarrierPassed { connection, tag, starts } => {
+                self.qos0.barrier_passed(&self.conns.env);
                 self.barrier_answered(connection, tag, Some(&starts));
             }
             Event::BarrierFailed { connection, tag } => self.barrier_answered(connection, tag, None),

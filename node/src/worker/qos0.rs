@@ -7,7 +7,8 @@
 //!
 //! Invariant: a session gets the messages of one publisher and topic in the order in which they were published, also
 //! while leaders change. A term has one leader, there is one path to and from it, and a worker that has seen records of
-//! a higher term drops those of a lower one.
+//! a higher term drops those of a lower one. A subscription starts after a barrier, and from then on the worker drops
+//! the terms that had ended before: on another node the client may have got messages of a later one.
 //!
 //! Invariant: of the dispatchers of a shared subscription only that one assigns a record whose term the router names.
 //!
@@ -48,7 +49,7 @@ pub(super) struct Qos0Router {
 /// QoS 0 records of one partition.
 #[derive(Debug, Default)]
 struct Qos0Buffer {
-    /// Highest term of a record that was routed here.
+    /// Highest term of a record that was routed here, or of the leader at a barrier.
     last_term: u64,
     /// Leader that the buffered records are for.
     lead: LeaderView,
@@ -154,6 +155,16 @@ impl Qos0Router {
         Self { buffers, filled: Vec::new(), terms_seen: None }
     }
 
+    /// Drops the records of former leaders from now on. After a barrier the leader table has the confirmed terms.
+    pub(super) fn barrier_passed(&mut self, env: &Environment) {
+        let context = &env.context;
+        if !context.shared.is_single_node() {
+            for (partition, buffer) in context.route.all_partitions().zip(&mut self.buffers) {
+                buffer.last_term = buffer.last_term.max(context.shared.lead(partition).term());
+            }
+        }
+    }
+
     /// Reads the terms of the session groups again if one has changed.
     fn read_terms(&mut self, env: &mut Environment, dispatcher: &mut Dispatcher) {
         if self.terms_seen != Some(env.context.shared.terms_changed()) {
@@ -246,5 +257,16 @@ mod tests {
             path.router.buffers[0].last_term
         };
         assert_eq!([2, 1, 3].map(&mut receive), [2, 2, 3]);
+    }
+
+    #[test]
+    fn a_barrier_ends_the_terms_of_former_leaders_before_any_record_of_the_new_one() {
+        let mut conns = Connections::sample();
+        let shared = crate::shared_state::SharedState::new(conns.env.context.route, 1, false);
+        shared.set_lead(Partition::new(0), LeaderView::remote(5));
+        conns.env.context.shared = Arc::new(shared);
+        let mut router = Qos0Router::new(&conns.env);
+        router.barrier_passed(&conns.env);
+        assert_eq!(router.buffers[0].last_term, 5);
     }
 }
