@@ -76,6 +76,19 @@ fn a_replica_joins_as_a_learner_and_gets_its_vote() {
 }
 
 #[test]
+fn a_learner_of_an_idle_group_gets_its_vote_after_a_lost_connection() {
+    let mut fleet = fleet(1, false);
+    add(&mut fleet, 4, 3);
+    run(&mut fleet, 100);
+    fleet.quiet = true;
+    run(&mut fleet, 100);
+    let leader = fleet.leader(GROUP).unwrap();
+    fleet.engine_mut(leader).unreachable(GROUP, id(4));
+    run(&mut fleet, 10);
+    assert_eq!(fleet.change(GROUP, &[Change::Promote(id(4))]), Ok(()));
+}
+
+#[test]
 fn a_wiped_node_comes_back_as_a_new_replica() {
     for seed in 0..10 {
         let mut fleet = fleet(seed, seed % 2 == 0);

@@ -93,10 +93,17 @@ impl Replica {
     fn is_caught_up(&self, replica: ReplicaId) -> bool {
         let raft = self.raft.state();
         let near = |progress: &raft::Progress| {
-            progress.state == ProgressState::Replicate
+            self.is_replicating(progress)
                 && progress.matched.saturating_add(CAUGHT_UP_ENTRIES) >= raft.raft_log.last_index()
         };
         self.peers.is_active(replica) && raft.prs().get(replica.get()).is_some_and(near)
+    }
+
+    /// Whether a follower accepts entries, or has all of them. In an idle group Raft keeps a follower in the state
+    /// `Probe` after a snapshot or a lost connection, because only a new entry ends that state.
+    fn is_replicating(&self, progress: &raft::Progress) -> bool {
+        progress.state == ProgressState::Replicate
+            || progress.matched == self.raft.state().raft_log.last_index()
     }
 
     fn has_history(&self, replica: ReplicaId) -> bool {
