@@ -220,8 +220,11 @@ impl Sessions {
             && let Some(record) = self.sessions.get(&op.client_id)
             && record.core.incarnation <= self.number | op.epoch
         {
+            // The former owner has no position for a subscription whose UNSUBSCRIBE came too late to count.
+            let kept = record.window.next.iter().filter(|one| window.next.get(one.partition).is_none());
+            let next = window.next.iter().chain(kept).collect();
             // New identifiers start after the block that the CONNECT reserved.
-            let window = Window { reserved: record.window.reserved, ..window.clone() };
+            let window = Window { next, reserved: record.window.reserved, ..window.clone() };
             self.set_window(&op.client_id, window, changes);
         }
         self.owner_released(&op.client_id, op.epoch, changes);

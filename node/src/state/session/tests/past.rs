@@ -364,3 +364,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_handover_keeps_the_position_of_a_subscription_whose_unsubscribe_is_stale() {
+    let mut world = World::new();
+    world.attach(1, on(1, 1, 1));
+    let epoch = world.epoch();
+    world.apply(1, subscribe(epoch, vec![subscription("a", &[10])]));
+    world.apply(1, window_op(epoch, Window { next: positions(&[5_000]), ..Window::default() }));
+    world.attach(2, on(OTHER, 1, 2));
+    world.apply(3, Detach { window: Some(Window::default()), ..detach(epoch) });
+    assert_eq!(world.record().window.next.get(0), Some(5_000));
+}
