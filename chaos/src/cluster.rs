@@ -50,8 +50,6 @@ pub struct ClusterConfig {
     pub binary: PathBuf,
     /// Number of nodes that found the cluster.
     pub nodes: usize,
-    /// Voters of each group. `None`: all founders, so that any minority may fail.
-    pub replicas: Option<usize>,
     /// Number of further nodes that may join it.
     pub spares: usize,
     /// Parent of the directory of all nodes; default: the system's temporary directory.
@@ -68,16 +66,7 @@ impl ClusterConfig {
     /// Settings of this many nodes, without a proxy, in the system's temporary directory.
     pub fn new(binary: PathBuf, nodes: usize) -> ClusterConfig {
         let (directory, environment) = (None, Vec::new());
-        ClusterConfig {
-            binary,
-            nodes,
-            replicas: None,
-            spares: 0,
-            directory,
-            environment,
-            proxied: false,
-            secured: false,
-        }
+        ClusterConfig { binary, nodes, spares: 0, directory, environment, proxied: false, secured: false }
     }
 }
 
@@ -101,8 +90,7 @@ impl Cluster {
         let advertised = proxy.as_ref().map_or(bound.as_slice(), Proxy::fronts).to_vec();
         let seeds =
             advertised[..config.nodes].iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
-        let replicas = config.replicas.unwrap_or(config.nodes.max(3)).to_string();
-        let seeds = ["--seeds".to_owned(), seeds, "--replicas".to_owned(), replicas];
+        let seeds = ["--seeds".to_owned(), seeds];
         let seeds = if config.nodes > 1 { seeds.to_vec() } else { Vec::new() };
         let security = config.secured.then(|| Security::create(directory.path())).transpose()?;
         let mut nodes = Vec::new();

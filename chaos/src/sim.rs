@@ -18,6 +18,7 @@ use crate::history::{EventKind, History};
 
 mod one_node;
 mod several_nodes;
+mod operator;
 mod targeted_faults;
 mod faults;
 mod rot;
@@ -124,8 +125,8 @@ impl Sim {
         let mut world =
             world::World::new(self.seed, usize::from(self.nodes), self.fault, self.ignore_local_replicas);
         type Phase = fn(&mut world::World, &Sim);
-        let (connect_clients, run_storm, drain): (Phase, Phase, fn(&mut world::World)) = match self.nodes {
-            1 => (one_node::connect_clients, one_node::run_storm, one_node::drain),
+        let (connect_clients, run_storm, drain): (Phase, Phase, Phase) = match self.nodes {
+            1 => (one_node::connect_clients, one_node::run_storm, |world, _| one_node::drain(world)),
             _ => (several_nodes::connect_clients, several_nodes::run_storm, several_nodes::drain),
         };
         connect_clients(&mut world, &self);
@@ -135,7 +136,7 @@ impl Sim {
         let broken = check::all(&world.recorder.history).iter().any(is_of_raft);
         let incomplete = broken || !world.failures.is_empty();
         if !incomplete {
-            drain(&mut world);
+            drain(&mut world, &self);
         } else if self.nodes > 1 {
             world.read_disks();
         }

@@ -116,6 +116,11 @@ fn three_simulated_nodes_keep_every_promise_with_further_seeds() {
     further_seeds(60).for_each(|seed| keeps_promises_of(3, seed, steps(3)));
 }
 
+#[test]
+fn simulated_nodes_keep_every_promise_while_replicas_move() {
+    further_seeds(16).for_each(|seed| keeps_promises_of(4 + (seed % 4) as u8, seed, steps(4)));
+}
+
 /// Seeds from `SIM_SEED` and `SIM_SEEDS`. Default: `count` seeds from 1,000,000.
 fn further_seeds(count: u64) -> std::ops::Range<u64> {
     let first = number("SIM_SEED").unwrap_or(1_000_000);

@@ -1,4 +1,4 @@
-//! A node whose disk takes seconds for each sync must not close clients whose packets it has not read meanwhile.
+//! Slow disks: the node closes no client whose packets it has not read meanwhile, and in a cluster it leads nothing.
 
 mod binary;
 
@@ -51,4 +51,39 @@ fn keep_alive_does_not_expire_while_the_node_does_not_read() {
         std::thread::sleep(Duration::from_millis(50));
     }
     assert!(began.elapsed() > Duration::from_secs(4), "the disk was not slow");
+}
+
+#[test]
+fn a_node_with_a_slow_disk_gives_its_leaders_away() {
+    let environment = vec![("HOLDFAST_WORKERS".to_owned(), "1".to_owned())];
+    let config = ClusterConfig { environment, ..ClusterConfig::new(binary::holdfast(), 5) };
+    let cluster = Cluster::local(&config, &mut Seed::new(2)).expect("the nodes can be prepared");
+    cluster.start_all(TIMEOUT).expect("the nodes serve");
+    let [good, .., slow] = cluster.nodes() else { unreachable!("there are five") };
+    let id = slow.id().expect("it serves");
+    slow.faults().expect("it is a local process").set_sync_micros(500_000).expect("the file can be written");
+    let mut publisher = Client::open(good.mqtt(), &clean_connect("publisher"), TIMEOUT).expect("it serves").0;
+    let began = Instant::now();
+    for number in 0.. {
+        assert!(began.elapsed() < 3 * TIMEOUT, "node {id} still leads");
+        let (topic, mut packet) = (format!("kelp/{number}"), Vec::new());
+        let message =
+            Publish { topic: &topic, payload: b"", qos: 1, dup: false, retain: false, packet_id: 1 };
+        wire::publish(&mut packet, Level::V4, &message);
+        publisher.send(&packet).expect("the connection is open");
+        let mut is_acknowledged = false;
+        while !is_acknowledged {
+            assert!(began.elapsed() < 3 * TIMEOUT, "no PUBACK");
+            let note = |packet: Packet<'_>| {
+                is_acknowledged |= matches!(packet, Packet::Ack { .. });
+                true
+            };
+            publisher.read(note).expect("the connection is open");
+        }
+        let view = good.view().expect("it answers");
+        if view.nodes.iter().any(|node| node.id == id && node.disk_slow && node.leads == 0) {
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }

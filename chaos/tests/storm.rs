@@ -13,7 +13,6 @@ fn config(nodes: usize) -> ClusterConfig {
     ClusterConfig {
         binary: binary::holdfast(),
         nodes,
-        replicas: None,
         spares: 0,
         directory: None,
         environment,

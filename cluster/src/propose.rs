@@ -209,3 +209,58 @@ impl<T> GroupQueue<T> {
         (sent - self.next_unsent) as u64
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: GroupId = GroupId::new(1);
+
+    /// Three proposals with their sequences as tags, which a leader has accepted.
+    fn sent() -> Proposals<u64> {
+        let mut proposals = Proposals::new(NodeId::new(1), BootEpoch::new(1));
+        (1..=3).for_each(|tag| proposals.push(GROUP, Body::Command(bytes::Bytes::new()), tag));
+        assert_eq!(send(&mut proposals, Duration::ZERO), [1, 2, 3]);
+        proposals
+    }
+
+    /// The sequences that are sent now.
+    fn send(proposals: &mut Proposals<u64>, now: Duration) -> Vec<u64> {
+        let mut sequences = Vec::new();
+        let accept = |proposal: Proposal| {
+            sequences.push(proposal.seq.get());
+            Ok(())
+        };
+        proposals.send(Stamp::new(0), now, accept).unwrap();
+        sequences
+    }
+
+    /// The tags that a result completes.
+    fn complete(proposals: &mut Proposals<u64>, through: u64) -> Vec<u64> {
+        std::iter::from_fn(|| {
+            Some(proposals.take_committed(GROUP, Sequence::new(through), Duration::ZERO)?.tag)
+        })
+        .collect()
+    }
+
+    #[test]
+    fn the_next_leader_gets_what_a_leader_that_died_before_the_append_has_lost() {
+        let mut proposals = sent();
+        assert_eq!(complete(&mut proposals, 1), [1]);
+        assert!(send(&mut proposals, Duration::ZERO).is_empty());
+        proposals.resend(GROUP);
+        assert_eq!(send(&mut proposals, Duration::ZERO), [2, 3]);
+        assert!(!proposals.refused(GROUP, Refusal::Gap { expected: Sequence::new(3) }, Duration::ZERO));
+        assert_eq!(send(&mut proposals, Duration::ZERO), [3]);
+    }
+
+    #[test]
+    fn a_lost_result_is_requested_again_and_completes_each_proposal_once() {
+        let mut proposals = sent();
+        assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [1, 2, 3]);
+        assert_eq!(complete(&mut proposals, 2), [1, 2]);
+        assert_eq!((complete(&mut proposals, 1), complete(&mut proposals, 2)), (vec![], vec![]));
+        assert_eq!(complete(&mut proposals, 3), [3]);
+        assert_eq!((proposals.pending(GROUP), proposals.completed(GROUP)), (0, Sequence::new(3)));
+    }
+}

@@ -29,7 +29,7 @@ use crate::config::Config;
 use crate::error::LogError;
 use crate::group::{GroupSpec, GroupStatus};
 use crate::group_table::GROUPS_MAX;
-use crate::id::{BootEpoch, GroupId, Index, NodeId, Offset, ReplicaId, Stamp};
+use crate::id::{BootEpoch, GroupId, Index, NodeId, Offset, ReplicaId, Sequence, Stamp};
 use crate::journal::Journal;
 use crate::key;
 use crate::load::{self, LoadedGroup};
@@ -188,6 +188,33 @@ impl Engine {
     /// Members of a group at the applied index. `None` for a group that is unknown or needs data from a peer.
     pub fn members(&self, group: GroupId) -> Option<&Members> {
         Some(self.groups.running(group)?.members())
+    }
+
+    /// Id of this node's replica of a group, also while it needs data from a peer. `None` for an unknown group.
+    pub fn replica(&self, group: GroupId) -> Option<ReplicaId> {
+        Some(self.groups.spec(group)?.replica)
+    }
+
+    /// Sequence of the last applied proposal of a boot; 0 if there is none, or the boot is closed. `None` for a group
+    /// that is unknown or needs data from a peer.
+    pub fn last_sequence(&self, group: GroupId, node: NodeId, boot: BootEpoch) -> Option<Sequence> {
+        Some(self.groups.running(group)?.progress.ledger.last(node, boot))
+    }
+
+    /// Lets a leader send no entries and no snapshot to the `paused` followers, and continues with all others. They
+    /// still get heartbeats, and vote. A new leader begins without paused followers.
+    pub fn pause_replication(&mut self, group: GroupId, paused: &[ReplicaId]) {
+        if let Some(replica) = self.running_replica(group) {
+            replica.pause_replication(paused);
+        }
+    }
+
+    /// Lets a follower cut its log below a log start that it has not received. The caller has learned from a leader
+    /// that the log start is committed.
+    pub fn raise_log_start(&mut self, group: GroupId, start: Offset) {
+        if self.running_replica(group).is_some() {
+            self.journal.raise_start(group, start);
+        }
     }
 
     /// Node of a replica that is a member, or that has sent a message and is newer than the members known
@@ -349,8 +376,8 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// [`LogError::Spec`] if the id or the voters are invalid, or the disk has another replica of the group;
-    /// nothing has changed then. After any other [`LogError`] the caller ends the process.
+    /// [`LogError::Spec`] if the id or the voters are invalid, or the disk has another replica of the group or
+    /// has retired this one; nothing has changed then. After any other [`LogError`] the caller ends the process.
     pub fn open(&mut self, spec: GroupSpec) -> Result<(), LogError> {
         assert!(!self.in_turn, "a collect is followed by a commit");
         let group = spec.id;
@@ -368,7 +395,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Deletes the log, the hard state and the state of a group, and frees their files. Call this only if
+    /// Deletes the log, the hard state and the state of a group, and frees their files with the next flush. Call this only if
     /// this replica is no longer a member, as `Effects::members` reports here or on another node, and never
     /// because a removal is planned. Does nothing for an unknown group.
     ///
@@ -377,13 +404,13 @@ impl Engine {
     /// [`LogError`] if the store fails. The caller ends the process.
     pub fn retire(&mut self, group: GroupId) -> Result<(), LogError> {
         assert!(!self.in_turn, "a collect is followed by a commit");
-        if !self.groups.remove(group) {
-            return Ok(());
-        }
+        let Some(replica) = self.replica(group) else { return Ok(()) };
+        self.groups.remove(group);
+        self.cuts.group_retired(group);
         self.transfers.remove_group(group);
         self.journal.remove_group(group);
         let store = &**self.journal.store();
-        load::delete_log(store, group)?;
+        load::delete_log(store, group, replica)?;
         Ok(load::delete_state(store, group)?)
     }
 

@@ -70,6 +70,8 @@ pub struct GroupStatus {
     pub log_bytes: u64,
     /// Whether a joint change of voters is in progress, so that decisions need two majorities.
     pub joint: bool,
+    /// The highest id that a replica of the group ever had.
+    pub highest_replica: ReplicaId,
     /// All members, ordered by id. Only a leader knows how far the others are.
     pub replicas: Vec<ReplicaStatus>,
 }

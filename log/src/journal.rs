@@ -250,7 +250,7 @@ impl Journal {
         let mut tail = self.tail_mut(group);
         tail.applied = applied;
         tail.next = ledger.next;
-        tail.start = ledger.start;
+        tail.start = tail.start.max(ledger.start);
         tail.stamp = ledger.stamp;
         let mut freed = 0;
         while tail.cached_bytes() > tail.cached_bytes_max {
@@ -258,6 +258,12 @@ impl Journal {
             freed += bytes;
         }
         self.cached_bytes.fetch_sub(freed, Ordering::Relaxed);
+    }
+
+    /// Raises the log start of a group, at most to its next offset.
+    pub(crate) fn raise_start(&self, group: GroupId, start: Offset) {
+        let mut tail = self.tail_mut(group);
+        tail.start = tail.start.max(start.min(tail.next));
     }
 
     /// Evicts entries until the memory limit is kept, from the largest tail first. Every group keeps its last

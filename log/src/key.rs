@@ -17,6 +17,7 @@
 //! | 9 | state | a snapshot is being installed | `install.rs` |
 //! | 10 | meta | a history is being copied | `history.rs` |
 //! | 11 | state | members of a group | `members.rs` |
+//! | 12 | meta | the last replica of a group that was retired here | `tombstone.rs` |
 
 pub(crate) mod applied;
 pub(crate) mod chunk;
@@ -29,6 +30,7 @@ pub(crate) mod members;
 pub(crate) mod origin;
 pub(crate) mod install;
 pub(crate) mod hard_state;
+pub(crate) mod tombstone;
 mod record_reader;
 
 use crate::id::GroupId;
@@ -94,3 +96,4 @@ const CHUNK_IN: u8 = 8;
 const RESTORE: u8 = 9;
 const HISTORY: u8 = 10;
 const MEMBERS: u8 = 11;
+const TOMBSTONE: u8 = 12;

@@ -79,8 +79,12 @@ impl Ledger {
 
     /// The sequence that this boot's next proposal must have.
     pub(crate) fn expected(&self, node: NodeId, boot: BootEpoch) -> Sequence {
-        let last = self.nodes.get(&node).and_then(|boots| boots.last.get(&boot));
-        last.copied().unwrap_or_default().next()
+        self.last(node, boot).next()
+    }
+
+    /// The sequence of this boot's last proposal; 0 if there is none.
+    pub(crate) fn last(&self, node: NodeId, boot: BootEpoch) -> Sequence {
+        self.nodes.get(&node).and_then(|boots| boots.last.get(&boot)).copied().unwrap_or_default()
     }
 
     /// The last closed boot of a node. Entries of its boots up to this one are refused.

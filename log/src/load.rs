@@ -164,9 +164,10 @@ pub(crate) fn delete_state(store: &dyn Store, group: GroupId) -> Result<(), Stor
     store.reclaim(Range { space: Space::State, from: &from, to: &to })
 }
 
-/// Deletes the log, the hard state and the record of a group, synced.
-pub(crate) fn delete_log(store: &dyn Store, group: GroupId) -> Result<(), StoreError> {
+/// Deletes the log, the hard state and the record of a replica, and writes its tombstone, synced.
+pub(crate) fn delete_log(store: &dyn Store, group: GroupId, replica: ReplicaId) -> Result<(), StoreError> {
     let mut batch = Batch::default();
+    batch.put(Space::Meta, &key::tombstone::key(group), key::tombstone::encode(replica));
     let (low, high) = (Index::new(0), Index::new(u64::MAX));
     let (from, to) = (key::entry::key(group, low), key::entry::key(group, high));
     batch.delete_range(Space::Entry, &from, &to);
@@ -187,6 +188,11 @@ pub(crate) fn create_joining(store: &dyn Store, spec: &GroupSpec) -> Result<(), 
     }
     if read_origin(store, spec.id)?.is_some() {
         return Err(refuse("the disk has a replica of the group"));
+    }
+    if let Some(value) = store.get(Space::Meta, &key::tombstone::key(spec.id))?
+        && spec.replica <= key::tombstone::decode(&value).map_err(|error| damaged(spec.id, error))?
+    {
+        return Err(refuse("this replica or a later one was retired on this disk"));
     }
     delete_state(store, spec.id)?;
     let GroupSpec { history, replica, ref voters, .. } = *spec;

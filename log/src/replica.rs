@@ -234,6 +234,11 @@ impl Replica {
         }
     }
 
+    /// Pauses the replication to these followers, and continues it to all others.
+    pub(crate) fn pause_replication(&mut self, paused: &[ReplicaId]) {
+        self.raft.pause_replication(paused);
+    }
+
     /// Reports that a peer could not be reached, so that Raft probes it instead of streaming to it.
     pub(crate) fn unreachable(&mut self, peer: ReplicaId) {
         if !self.stopped {

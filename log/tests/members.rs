@@ -288,7 +288,7 @@ fn a_power_cut_at_any_step_of_a_replacement_is_survived() {
 }
 
 #[test]
-fn a_retired_group_leaves_no_keys_and_returns_under_a_new_id() {
+fn a_retired_group_leaves_only_a_tombstone_and_returns_under_a_new_id() {
     for step in 0..12 {
         let mut fleet = fleet(200 + step, true);
         fleet.rounds(60);
@@ -304,7 +304,7 @@ fn a_retired_group_leaves_no_keys_and_returns_under_a_new_id() {
             }
         }
         let node = &fleet.nodes[3];
-        assert_eq!(keys_of_the_group(&node.store), 0, "nothing is left");
+        assert_eq!(keys_of_the_group(&node.store), 1, "the tombstone is left");
         assert!(Startup::groups(&*node.store).unwrap().is_empty());
         let read = fleet.engine(3).reader().read(GROUP, Offset::new(0), 1);
         assert_eq!(read, Err(ReadError::Unknown(GROUP)));
@@ -312,7 +312,7 @@ fn a_retired_group_leaves_no_keys_and_returns_under_a_new_id() {
         if step % 3 == 0 {
             fleet.crash(3);
             fleet.start(3);
-            assert_eq!(keys_of_the_group(&fleet.nodes[3].store), 0);
+            assert_eq!(keys_of_the_group(&fleet.nodes[3].store), 1);
         }
         add(&mut fleet, 5, 3);
         fleet.rounds(step as usize);
@@ -324,6 +324,38 @@ fn a_retired_group_leaves_no_keys_and_returns_under_a_new_id() {
         until(&mut fleet, &[Change::Promote(id(5))], |members| members.voters().any(|one| one == id(5)));
         fleet.heal();
     }
+}
+
+#[test]
+fn a_retired_replica_is_never_opened_again() {
+    let mut fleet = fleet(3, true);
+    add(&mut fleet, 4, 3);
+    run(&mut fleet, 40);
+    until(&mut fleet, &[Change::Remove(id(4))], |members| members.standing(id(4)).is_none());
+    fleet.engine_mut(3).retire(GROUP).unwrap();
+    fleet.crash(3);
+    fleet.start(3);
+    let spec = GroupSpec { id: GROUP, history: true, replica: id(4), voters: vec![(id(1), node_id(0))] };
+    assert!(matches!(fleet.engine_mut(3).open(spec), Err(LogError::Spec { .. })));
+}
+
+#[test]
+fn a_paused_follower_gets_no_entries_and_catches_up_afterwards() {
+    let mut fleet = fleet(4, true);
+    let leader = fleet.leader(GROUP).unwrap();
+    let follower = (leader + 1) % 3;
+    let status = |fleet: &Fleet, at: usize| fleet.engine(at).status(GROUP).unwrap();
+    let paused = [status(&fleet, follower).replica];
+    fleet.engine_mut(leader).pause_replication(GROUP, &paused);
+    run(&mut fleet, 20);
+    let before = status(&fleet, follower);
+    // A late report of a snapshot does not end the pause.
+    fleet.engine_mut(leader).report_snapshot(GROUP, paused[0], true);
+    run(&mut fleet, 200);
+    assert_eq!((status(&fleet, follower).last, status(&fleet, follower).role), (before.last, before.role));
+    assert!(status(&fleet, leader).committed > before.last.next());
+    fleet.engine_mut(leader).pause_replication(GROUP, &[]);
+    fleet.heal();
 }
 
 fn keys_of_the_group(store: &MemoryStore) -> usize {

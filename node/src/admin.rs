@@ -38,6 +38,7 @@ mod rates;
 mod health;
 mod trace;
 mod attention;
+mod placement_findings;
 mod cluster_events;
 mod sessions;
 mod shared_subscriptions;
@@ -93,11 +94,11 @@ pub use access_commands::{
 pub use access_import::{import_mosquitto, import_tbmq};
 pub use account_commands::{AdminCommand, TokenCommand};
 pub use answer::{
-    Client, ClientFilter, Cluster, DeliveryState, Group, Lag, NO_LEASE, Node, NodeLoad, NodeState, Partition,
-    Payload, Reason, Replica, ReplicaState, Retained, SessionCounts, SessionState, ShareMemberView,
-    SharedSubscription, Subscription, Time,
+    Client, ClientFilter, Cluster, DeliveryState, Group, Lag, Moves, NO_LEASE, Node, NodeLoad, NodePlacement,
+    NodeState, Partition, Payload, Reason, Replica, ReplicaState, Retained, SessionCounts, SessionState,
+    ShareMemberView, SharedSubscription, Subscription, Time,
 };
-pub use backup_query::{BackupPart, BackupQuery, BackupReader};
+pub use backup_query::{BackupPart, BackupQuery, BackupReader, BackupRequest};
 pub use broker::{
     AccessAnswer, AccessDocument, AccessError, AuditEntry, BrokerHandle, ChangeReply, ChangeResult,
     CurrentTls, HttpAccess, NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query, ResetOutcome, Setup,
@@ -112,7 +113,7 @@ pub use integration_query::{
 pub use local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
 pub use message_commands::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
 pub use monitor::Monitor;
-pub use node_commands::{NodeActionError, drain, hand_over, remove, undrain};
+pub use node_commands::{NodeActionError, drain, hand_over, maintain, pause_moves, remove, replace, undrain};
 pub use nodes_query::{AskedBy, NodeAnswers, NodesQuery};
 pub use page::{Page, PageQuery};
 pub use passwords::PasswordHasher;

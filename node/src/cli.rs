@@ -14,9 +14,13 @@ use crate::admin::{
 use crate::config::{self, Sources};
 pub use access::{AccessCommand, BlockCommand, RoleCommand, UserCommand};
 pub use documents::{Shell, completions, write_manual};
+pub use placement::{MovesAction, PlacementCommand};
+pub use recovery::{BackupArgs, RecoverArgs};
 
 mod access;
 mod documents;
+mod placement;
+mod recovery;
 
 /// Arguments of `holdfast`.
 #[derive(Debug, Parser)]
@@ -105,7 +109,7 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Drains a node: it gives up its clients, its leaders and, if other nodes can take them, its votes
+    /// Drains a node: it gives up its clients, its leaders and, if other nodes can take them, its replicas
     Drain {
         /// Number of the node
         #[arg(value_name = "NODE")]
@@ -120,6 +124,9 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
+    /// Replaces a dead node, announces maintenance, or pauses the moves of replicas.
+    #[command(flatten)]
+    Placement(PlacementCommand),
     /// Removes a node permanently; it must be drained or dead
     Remove {
         /// Number of the node
@@ -137,24 +144,9 @@ pub enum Command {
     },
     /// Recovers from the permanent loss of a majority: prints which data the directory of a stopped node has; with
     /// --i-accept-data-loss this node continues as the only member of its cluster
-    Recover {
-        /// The data directory of the stopped node
-        #[arg(long, value_name = "DIR")]
-        data_dir: PathBuf,
-        /// Continue with this directory alone: all data that it does not have is lost, and the directories of the other
-        /// nodes can no longer be used
-        #[arg(long)]
-        i_accept_data_loss: bool,
-    },
+    Recover(RecoverArgs),
     /// Copies all data of the running cluster to a directory, with which a new cluster can be started
-    Backup {
-        /// New directory for the copy
-        #[arg(long, value_name = "DIR")]
-        out: PathBuf,
-        /// The node whose data is copied
-        #[command(flatten)]
-        api: ApiArgs,
-    },
+    Backup(BackupArgs),
     /// Adds a user to a password file, or changes its password; prints the password if it was generated
     Passwd {
         /// Password file (`access.password_file`); created if it does not exist

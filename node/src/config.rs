@@ -231,6 +231,12 @@ pub struct Cluster {
     pub election_timeout_max: Duration,
     /// Time without contact after which a node no longer counts as alive.
     pub lease: Duration,
+    /// Name of the nodes that may fail together with this one.
+    pub zone: Option<String>,
+    /// Time after which the replicas of a dead node are rebuilt on others.
+    pub replace_after: Duration,
+    /// Bytes per second that this node sends to new replicas, at most.
+    pub move_rate: u64,
 }
 
 /// `cluster.tls`: files in PEM.
@@ -373,6 +379,8 @@ pub struct Storage {
     pub bytes_max: Option<u64>,
     /// Free space of the file system, in bytes, below which new messages are refused with 0x97.
     pub reserve_bytes: u64,
+    /// Share of the space that the store can get above which the node gets no replica, in percent.
+    pub low_percent: u64,
     /// Memory of the store and its caches.
     pub memory: StorageMemory,
     /// Whether writes are synced before they are acknowledged.

@@ -12,8 +12,9 @@ use holdfast_log::NodeId;
 use holdfast_node::admin::{self, AccessCommandError, ApiArgs, ApiClient, CallError, UserChange};
 use holdfast_node::bootstrap::{Node, NodeError, certificate_faults, chain};
 use holdfast_node::cli::{
-    AccessCommand, BlockCommand, CertCommand, Cli, Command, RoleCommand, UserCommand, cert_text,
-    client_cert_text, completions, server_cert_text, version_text, write_manual,
+    AccessCommand, BackupArgs, BlockCommand, CertCommand, Cli, Command, MovesAction, PlacementCommand,
+    RecoverArgs, RoleCommand, UserCommand, cert_text, client_cert_text, completions, server_cert_text,
+    version_text, write_manual,
 };
 use holdfast_node::config::{Config, ListenerKind, LogFormat};
 use holdfast_node::passwd::{self, Change, PasswdError};
@@ -61,13 +62,14 @@ fn main() -> ExitCode {
             }
             admin::drain(api, node, Duration::from_secs(wait), &mut |line| print_line(line))
         }),
+        Command::Placement(command) => change_placement(command),
         Command::Remove { node, force, wait, api } => with_api(&api, |api| {
             admin::remove(api, node, force, Duration::from_secs(wait), &mut |line| print_line(line))
         }),
         Command::Admin { command, api } => with_api(&api, |api| command.run(api, read_password_text)),
         Command::Token { command, api } => with_api(&api, |api| command.run(api)),
-        Command::Backup { out, api } => with_api(&api, |api| backup::save(api, &out)),
-        Command::Recover { data_dir, i_accept_data_loss } => recover(&data_dir, i_accept_data_loss),
+        Command::Backup(args) => save_backup(&args),
+        Command::Recover(args) => recover(args),
         Command::Passwd { file, name, password_stdin, remove } => {
             let change = match (remove, password_stdin) {
                 (true, _) => Ok(Change::Remove),
@@ -395,8 +397,36 @@ fn with_api<E: std::error::Error + From<CallError>>(
     }
 }
 
-fn recover(dir: &Path, accepted: bool) -> u8 {
-    let result = if accepted { recover::recover_as_single_node(dir) } else { recover::report(dir) };
+fn change_placement(command: PlacementCommand) -> u8 {
+    match command {
+        PlacementCommand::Replace { node, api } => with_api(&api, |api| admin::replace(api, node)),
+        PlacementCommand::Maintenance { node, length, api, .. } => {
+            with_api(&api, |api| admin::maintain(api, node, length))
+        }
+        PlacementCommand::Moves { action, api } => {
+            with_api(&api, |api| admin::pause_moves(api, action == MovesAction::Pause))
+        }
+    }
+}
+
+fn save_backup(args: &BackupArgs) -> u8 {
+    with_api(&args.api, |_| {
+        let addresses = [&args.api.http].into_iter().chain(&args.other_http);
+        let apis = addresses.map(|http| ApiClient::new(&ApiArgs { http: http.clone(), ..args.api.clone() }));
+        backup::save(&apis.collect::<Result<Vec<_>, _>>()?, &args.out)
+    })
+}
+
+fn recover(args: RecoverArgs) -> u8 {
+    let RecoverArgs { data_dir, other_dir, out, i_accept_data_loss } = args;
+    let result = match (other_dir.is_empty(), i_accept_data_loss) {
+        (true, true) => recover::recover_as_single_node(&data_dir),
+        (true, false) => recover::report(&data_dir),
+        (false, true) if out.is_none() => {
+            return print_misuse(&"with --other-dir, name a new directory in --out");
+        }
+        (false, _) => recover::merge(&[vec![data_dir], other_dir].concat(), out.as_deref()),
+    };
     match result {
         Ok(report) => {
             print_line(&report.text);

@@ -135,16 +135,29 @@ pub struct PartitionLevels {
 
 /// Sets the gauges of one partition.
 pub fn set_partition(partition: u32, levels: &PartitionLevels) {
-    let label = partition.to_string();
-    let set = |name: &'static str, value: u64| gauge!(name, "partition" => label.clone()).set(value as f64);
-    set("holdfast_partition_term", levels.term);
-    set("holdfast_partition_leader", u64::from(levels.leads));
-    set("holdfast_partition_committed_index", levels.committed);
-    set("holdfast_partition_applied_index", levels.applied);
-    set("holdfast_partition_lag_entries", levels.committed.saturating_sub(levels.applied));
-    set("holdfast_partition_replica_lag_entries", levels.replica_lag);
-    set("holdfast_partition_first_offset", levels.first_offset);
-    set("holdfast_partition_next_offset", levels.next_offset);
+    for (name, value) in partition_gauges(levels) {
+        gauge!(name, "partition" => partition.to_string()).set(value as f64);
+    }
+}
+
+/// Removes the values of a partition that has moved to other nodes. With 0 its return would look like many messages.
+pub fn forget_partition(partition: u32) {
+    for (name, _) in partition_gauges(&PartitionLevels::default()) {
+        gauge!(name, "partition" => partition.to_string()).set(f64::NAN);
+    }
+}
+
+fn partition_gauges(levels: &PartitionLevels) -> [(&'static str, u64); 8] {
+    [
+        ("holdfast_partition_term", levels.term),
+        ("holdfast_partition_leader", u64::from(levels.leads)),
+        ("holdfast_partition_committed_index", levels.committed),
+        ("holdfast_partition_applied_index", levels.applied),
+        ("holdfast_partition_lag_entries", levels.committed.saturating_sub(levels.applied)),
+        ("holdfast_partition_replica_lag_entries", levels.replica_lag),
+        ("holdfast_partition_first_offset", levels.first_offset),
+        ("holdfast_partition_next_offset", levels.next_offset),
+    ]
 }
 
 /// Gauges of the whole node.

@@ -1,5 +1,6 @@
 //! Recovery after the permanent loss of a majority of the nodes: reports what data the directory of a stopped node has,
-//! and makes this node the only member of its cluster.
+//! and makes this node the only member of its cluster. If it has only some groups, the best replicas of several
+//! directories are merged into a new one.
 //!
 //! Only an operator starts this, who confirms that the other nodes are lost. The cluster gets a new id, so nodes of the
 //! old cluster cannot connect to it.
@@ -11,8 +12,8 @@ use std::sync::Arc;
 use holdfast_cluster::founding::DirectoryState;
 use holdfast_cluster::{ClusterRecord, Identity, IdentityError};
 use holdfast_log::{
-    GroupId, GroupReport, KeptGroup, LogError, NodeId, Recovery, RecoveryOutcome, RocksConfig, RocksStore,
-    Standing, StoreError,
+    CopyError, GroupId, GroupReport, GroupWriter, KeptGroup, LogError, NodeId, Recovery, RecoveryOutcome,
+    RocksConfig, RocksStore, Standing, StoreError, read_groups,
 };
 
 use crate::admin::{Time, columns};
@@ -57,6 +58,28 @@ pub enum RecoverError {
         /// The directory.
         path: PathBuf,
     },
+    /// The directory has only its share of the groups.
+    #[error(
+        "{path} has no replica of {group}; name the directories of other nodes with --other-dir; nothing was changed"
+    )]
+    Elsewhere {
+        /// The directory.
+        path: PathBuf,
+        /// Name of the group.
+        group: String,
+    },
+    /// No directory has a group.
+    #[error("{0} cannot continue from any of the directories; nothing was changed")]
+    Missing(String),
+    /// The directories belong to different clusters.
+    #[error("{0} belongs to another cluster")]
+    OtherCluster(PathBuf),
+    /// The new directory is in use.
+    #[error("{0} is not empty; name a new directory")]
+    NotEmpty(PathBuf),
+    /// The groups cannot be copied.
+    #[error("cannot copy the groups")]
+    Copy(#[from] CopyError),
     /// The meta group cannot continue. Without it no node may serve.
     #[error("the meta group cannot continue from {path}, so no node could serve; nothing was changed")]
     NoMeta {
@@ -70,7 +93,8 @@ impl RecoverError {
     pub fn is_misuse(&self) -> bool {
         match self {
             Self::Blank { .. } | Self::Identity(_) | Self::InUse { .. } | Self::Alone { .. } => true,
-            Self::Store(_) | Self::Log(_) | Self::NoMeta { .. } => false,
+            Self::Elsewhere { .. } | Self::OtherCluster(_) | Self::NotEmpty(_) => true,
+            Self::Missing(_) | Self::Copy(_) | Self::Store(_) | Self::Log(_) | Self::NoMeta { .. } => false,
         }
     }
 }
@@ -80,10 +104,12 @@ impl RecoverError {
 /// # Errors
 /// [`RecoverError`] if the directory has no data, or cannot be read. The command prints it.
 pub fn report(dir: &Path) -> Result<RecoveryReport, RecoverError> {
-    let (record, recovery) = open(dir)?;
+    let Directory { record, recovery, .. } = open(dir)?;
     let table = GroupTable::new(&record, recovery.reports());
     let mut text = table.text(&record.identity, dir);
-    if table.is_single_node() {
+    if table.elsewhere().is_some() {
+        let _ = write!(text, "\n{MEANING}\n\n{SHARE_ADVICE}\n");
+    } else if table.is_single_node() {
         text +=
             "\nIt has the only replica of every group: there is nothing to recover, just start the node.\n";
     } else {
@@ -97,8 +123,11 @@ pub fn report(dir: &Path) -> Result<RecoveryReport, RecoverError> {
 /// # Errors
 /// [`RecoverError`] if the directory has no data, cannot be read or written, or could not serve. The command prints it.
 pub fn recover_as_single_node(dir: &Path) -> Result<RecoveryReport, RecoverError> {
-    let (record, recovery) = open(dir)?;
+    let Directory { record, recovery, .. } = open(dir)?;
     let table = GroupTable::new(&record, recovery.reports());
+    if let Some(group) = table.elsewhere() {
+        return Err(RecoverError::Elsewhere { path: dir.to_owned(), group: name(group) });
+    }
     // The identity is changed first: after a crash in between, the command can be repeated.
     if table.is_single_node() && record.members.len() <= 1 {
         return Err(RecoverError::Alone { path: dir.to_owned() });
@@ -106,12 +135,63 @@ pub fn recover_as_single_node(dir: &Path) -> Result<RecoveryReport, RecoverError
     make_single_node(dir, record, recovery)
 }
 
-/// Makes a copy of a running node the only member of a new cluster.
+/// Chooses for each group the replica with the highest term and last entry among `dirs`, which are not changed. With `out`
+/// it copies them to that new directory, which continues as the only member of a new cluster.
+///
+/// # Errors
+/// [`RecoverError`] if a directory cannot be read or written, or no directory has a group. The command prints it.
+pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, RecoverError> {
+    let opened: Vec<Directory> = dirs.iter().map(|dir| open(dir)).collect::<Result<_, _>>()?;
+    let first = &opened[0].record.identity;
+    if let Some(at) = opened.iter().position(|one| one.record.identity.cluster_id != first.cluster_id) {
+        return Err(RecoverError::OtherCluster(dirs[at].clone()));
+    }
+    let (mut sources, mut rows) = (Vec::new(), Vec::new());
+    for group in Routing::new(first.partitions, first.session_groups).all_groups() {
+        let replicas = opened.iter().enumerate().rev().filter_map(|(at, one)| {
+            let report =
+                one.recovery.reports().iter().find(|report| report.group == group && can_continue(report))?;
+            kept(report)
+                .filter(|kept| kept.lost_below.is_none())
+                .map(|kept| ((kept.term, kept.last), at, report))
+        });
+        let (_, at, report) =
+            replicas.max_by_key(|(end, ..)| *end).ok_or_else(|| RecoverError::Missing(name(group)))?;
+        sources.push((group, &opened[at]));
+        rows.push([vec![dirs[at].display().to_string()], row(group, Some(report))].concat());
+    }
+    let text = columns(&[&["directory"][..], &COLUMNS].concat(), rows);
+    let Some(out) = out else {
+        return Ok(RecoveryReport { text: format!("{text}\n{MEANING}\n\n{MERGE_ADVICE}"), whole: true });
+    };
+    if std::fs::read_dir(out).is_ok_and(|mut files| files.next().is_some()) {
+        return Err(RecoverError::NotEmpty(out.to_owned()));
+    }
+    // The copy has all secrets of the cluster.
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    let (mut writer, mut written) = (GroupWriter::create(out)?, Ok(()));
+    for (group, source) in &sources {
+        read_groups(&source.store.view(), &[*group], &mut |space, key, value| {
+            written = writer.put(space, key, value.to_vec());
+            written.is_ok()
+        })?;
+        std::mem::replace(&mut written, Ok(()))?;
+    }
+    writer.finish()?;
+    // The meta group is the first, and it knows the node of its directory.
+    separate_copy(out, sources[0].1.record.identity.clone())
+}
+
+/// Makes copied groups the only member of a new cluster. `identity` is that of the node whose meta group was copied.
 ///
 /// # Errors
 /// As for [`recover_as_single_node`].
-pub(crate) fn separate_copy(dir: &Path) -> Result<RecoveryReport, RecoverError> {
-    let (record, recovery) = open(dir)?;
+pub(crate) fn separate_copy(dir: &Path, mut identity: Identity) -> Result<RecoveryReport, RecoverError> {
+    // Even a copy that is not complete must never be taken for a node of the living cluster.
+    identity.former_cluster_ids.push(std::mem::replace(&mut identity.cluster_id, Identity::new_uuid()));
+    ClusterRecord { identity, replicas: 0, members: Vec::new(), joined: false }.create(dir)?;
+    Identity::mark_started(dir)?;
+    let Directory { record, recovery, .. } = open(dir)?;
     make_single_node(dir, record, recovery)
 }
 
@@ -139,12 +219,24 @@ fn make_single_node(
 const MEANING: &str = "\
 The directory has all data up to the last entry. Entries after the committed one, and offsets from the safe one on,
 may differ from what was acknowledged. Data that was acknowledged after the last entry is lost, unless another remaining
-directory has it.";
+directory has it. A session that had read beyond the next offset skips new messages until the log is there again, so
+prefer directories of nodes that ran to the end and were not full.";
 
 const ADVICE: &str = "\
 Nothing was changed. If a majority of the nodes can still be started, start them instead: no data is lost. Otherwise run
 this command for every remaining directory, and choose the one with the highest term and last entry. Make a copy of it
 first. Then run, for this directory only:";
+
+const SHARE_ADVICE: &str = "\
+Nothing was changed. This node has only its share of the groups. Copy the directories of the other remaining nodes to
+this machine, and name them with --other-dir.";
+
+const MERGE_ADVICE: &str = "\
+Nothing was changed. If a majority of each group can still be started, start those nodes instead: no data is lost.
+Otherwise add --out NEW --i-accept-data-loss. The new directory gets these replicas, and continues as a single node.";
+
+const COLUMNS: [&str; 8] =
+    ["group", "term", "last entry", "committed", "next offset", "safe", "until", "remark"];
 
 const AFTERWARDS: &str = "\
 Start the node with the same command line as before. Do not start the other nodes with their old directories: they
@@ -154,7 +246,14 @@ fn command(dir: &Path) -> String {
     format!("holdfast recover --data-dir {} --i-accept-data-loss", dir.display())
 }
 
-fn open(dir: &Path) -> Result<(ClusterRecord, Recovery), RecoverError> {
+/// The data directory of a stopped node.
+struct Directory {
+    record: ClusterRecord,
+    recovery: Recovery,
+    store: Arc<RocksStore>,
+}
+
+fn open(dir: &Path) -> Result<Directory, RecoverError> {
     let record = match DirectoryState::read(dir)? {
         DirectoryState::Founded(record) if Identity::was_started(dir) => record,
         DirectoryState::Founded(_) | DirectoryState::Promised(_) | DirectoryState::Blank { .. } => {
@@ -166,8 +265,9 @@ fn open(dir: &Path) -> Result<(ClusterRecord, Recovery), RecoverError> {
         StoreError::InUse { .. } => RecoverError::InUse { path: dir.to_owned() },
         error => error.into(),
     })?;
-    let recovery = Recovery::plan(Arc::new(store), NodeId::new(record.identity.node_id))?;
-    Ok((record, recovery))
+    let store = Arc::new(store);
+    let recovery = Recovery::plan(store.clone(), NodeId::new(record.identity.node_id))?;
+    Ok(Directory { record, recovery, store })
 }
 
 /// All groups of a cluster, with the data that a directory has of them.
@@ -195,10 +295,12 @@ impl<'a> GroupTable<'a> {
         let Identity { node_id, cluster_id, .. } = identity;
         let head = format!("{}: node {node_id} of cluster {cluster_id}\n\n", dir.display());
         let rows = self.groups.iter().map(|(group, report)| row(*group, *report)).collect();
-        head + &columns(
-            &["group", "term", "last entry", "committed", "next offset", "safe", "until", "remark"],
-            rows,
-        )
+        head + &columns(&COLUMNS, rows)
+    }
+
+    /// The first group of which the directory has no replica.
+    fn elsewhere(&self) -> Option<GroupId> {
+        self.groups.iter().find(|(_, report)| report.is_none()).map(|(group, _)| *group)
     }
 }
 
@@ -212,13 +314,16 @@ fn can_continue(report: &GroupReport) -> bool {
     kept(report).is_some_and(|kept| kept.standing.is_some())
 }
 
-fn row(group: GroupId, report: Option<&GroupReport>) -> Vec<String> {
-    let partition = Partition::of_group(group);
-    let name = match partition {
+fn name(group: GroupId) -> String {
+    match Partition::of_group(group) {
         Some(partition) => format!("partition {}", partition.get()),
         None if group == META => "meta".to_owned(),
         None => format!("session group {}", group.get()),
-    };
+    }
+}
+
+fn row(group: GroupId, report: Option<&GroupReport>) -> Vec<String> {
+    let (partition, name) = (Partition::of_group(group), name(group));
     let Some(kept) = report.and_then(kept) else {
         let why = match report.map(|report| &report.outcome) {
             Some(RecoveryOutcome::Lost(reason)) => format!("cannot continue: {reason}"),

@@ -161,6 +161,19 @@ impl Routing {
         std::iter::once(META).chain(self.all_session_groups()).chain(partitions)
     }
 
+    /// Position of a group among all groups.
+    pub fn ordinal(self, group: GroupId) -> usize {
+        let first_partition = 1 + usize::from(self.session_groups());
+        Partition::of_group(group)
+            .map_or(group.get() as usize, |partition| first_partition + partition.index())
+    }
+
+    /// Whether the cluster has this group.
+    pub fn has_group(self, group: GroupId) -> bool {
+        let is_other = group.get() <= u32::from(self.session_groups());
+        Partition::of_group(group).map_or(is_other, |partition| partition.get() < self.partitions())
+    }
+
     /// All partitions.
     pub fn all_partitions(self) -> impl Iterator<Item = Partition> {
         (0..self.partitions).map(Partition)

@@ -75,6 +75,8 @@ pub enum Unwanted {
 pub struct SharedState {
     single_node: bool,
     ignore_local_replicas: bool,
+    /// Whether each session group is local, and each partition.
+    local: [Box<[AtomicBool]>; 2],
     /// [`Unwanted`] by partition: 0 is always, `u64::MAX` is never. No leader has one of these terms.
     unwanted: Box<[AtomicU64]>,
     leads: Box<[AtomicU64]>,
@@ -113,6 +115,8 @@ impl SharedState {
         Self {
             single_node,
             ignore_local_replicas: false,
+            local: [route.session_groups(), route.partitions()]
+                .map(|count| (0..count).map(|_| AtomicBool::new(true)).collect()),
             unwanted: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
             leads: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
             terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
@@ -137,7 +141,20 @@ impl SharedState {
 
     /// Whether this node may serve clients and operators from its own replica of `group`. Otherwise it asks another node.
     pub fn is_local(&self, group: GroupId) -> bool {
-        !self.ignore_local_replicas || group == META
+        group == META || self.local_flag(group).is_some_and(|local| local.load(Ordering::Acquire))
+    }
+
+    /// Sets whether a session group or partition is local. Called by the hub. Returns whether that has changed.
+    pub fn set_local(&self, group: GroupId, is_local: bool) -> bool {
+        self.local_flag(group).is_some_and(|local| local.swap(is_local, Ordering::AcqRel) != is_local)
+    }
+
+    fn local_flag(&self, group: GroupId) -> Option<&AtomicBool> {
+        match Partition::of_group(group) {
+            _ if self.ignore_local_replicas => None,
+            Some(partition) => self.local[1].get(partition.index()),
+            None => self.local[0].get((group.get() as usize).checked_sub(1)?),
+        }
     }
 
     /// Users and rules. `None`: none are configured, so every client may do everything. Read once per CONNECT, not per

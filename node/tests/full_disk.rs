@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use common::client::{Client, Received};
 use common::cluster::{Cluster, leaders};
-use common::{Home, Node, PATIENCE, eventually, wire};
+use common::{Home, Node, PATIENCE, eventually, get, request, wire};
 use wire::Message;
 
 const QUOTA_EXCEEDED: u8 = 0x97;
@@ -199,26 +199,86 @@ fn a_disk_that_takes_nothing_ends_the_node_with_1_and_loses_nothing_acknowledged
     }
 }
 
-/// All refuse new messages then, and go on leading what they led.
 #[test]
-fn leaders_stay_where_there_is_room_while_another_node_has_none() {
-    let mut cluster = Cluster::three();
-    cluster.wait_spread();
-    cluster.stop(0);
+fn a_full_disk_does_not_refuse_the_repeat_of_a_qos_2_message_that_the_log_contains() {
+    for ignores_replicas in ["0", "1"] {
+        let home = Home::new();
+        home.configure(SMALL);
+        home.set_variable("HOLDFAST_IGNORE_LOCAL_REPLICAS", ignores_replicas);
+        let node = home.start();
+        node.durable(5, "durable").0.subscribe("kept/#", 1);
+        let message = || Message::new("kept/once", 2, b"once").id(1);
+        let mut sender = node.durable(5, "sender").0;
+        sender.publish(&message());
+        sender.expect(wire::PUBREC);
+        drop(sender);
+        fill(&mut node.clean(5, "publisher"), "kept/a");
+        let mut sender = node.durable(5, "sender").0;
+        sender.publish(&message().dup());
+        sender.publish(&Message::new("kept/once", 2, b"new").id(2));
+        let answers = [(); 2].map(|()| sender.expect(wire::PUBREC));
+        assert_eq!(
+            answers.map(|answer| (answer.id(), answer.reason() == QUOTA_EXCEEDED)),
+            [(1, false), (2, true)]
+        );
+    }
+}
+
+/// Restarts a node with a disk that counts as full, or with one that has room.
+fn restart(cluster: &mut Cluster, number: usize, is_full: bool) {
+    cluster.stop(number);
     // So much is free nowhere.
-    let settings = "session_groups = 2\nworkers = 1\n[storage]\nreserve_bytes = \"900TiB\"\n";
-    cluster.home(0).configure(settings);
-    cluster.start(0);
-    let mut publisher = cluster.node(1).clean(5, "publisher");
+    let reserve = if is_full { "900TiB" } else { "512MiB" };
+    cluster
+        .home(number)
+        .configure(&format!("session_groups = 2\nworkers = 1\n[storage]\nreserve_bytes = \"{reserve}\"\n"));
+    cluster.start(number);
+}
+
+/// The number of messages that a node's own replicas have.
+fn stored(node: &Node) -> u64 {
+    let metrics = get(node, "/metrics");
+    let ends = metrics.lines().filter(|line| line.starts_with("holdfast_partition_next_offset"));
+    ends.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+}
+
+#[test]
+fn one_full_disk_of_three_stops_nothing_and_two_refuse_messages() {
+    const MESSAGES: usize = 40;
+    let mut cluster = Cluster::three();
+    cluster.node(1).durable(5, "diver").0.subscribe("kelp/#", 1);
+    restart(&mut cluster, 0, true);
+    let mut publisher = cluster.node(0).clean(5, "publisher");
+    eventually("the full node leads nothing, and gets no messages", || {
+        (0..20).for_each(|number| publisher.store(&format!("tide/{number}"), b"x"));
+        let (_, view) = request(cluster.node(1), "GET", "/api/v1/cluster", "");
+        let is_paused = |one: &serde_json::Value| one["replicas"][0]["behind"].as_u64() > Some(20);
+        view["partitions"].as_array().expect("partitions").iter().all(is_paused)
+    });
+    assert!(!leaders(cluster.node(1)).contains(&1));
+    (0..MESSAGES)
+        .for_each(|number| publisher.store(&format!("kelp/{number}"), number.to_string().as_bytes()));
+    assert_eq!(
+        cluster.node(0).durable(5, "diver").0.receive_numbers(MESSAGES),
+        (0..MESSAGES).collect::<Vec<_>>()
+    );
+    eventually("the others have more", || stored(cluster.node(0)) + 120 < stored(cluster.node(2)));
+
+    restart(&mut cluster, 1, true);
+    let mut publisher = cluster.node(2).clean(5, "other");
     eventually("messages are refused", || publisher.try_store("a", b"x") == QUOTA_EXCEEDED);
     // Leaders are looked at each second.
-    let mut seen = (leaders(cluster.node(1)), Instant::now());
+    let mut seen = (leaders(cluster.node(2)), Instant::now());
     eventually("nobody moves a leader", || {
-        let now = leaders(cluster.node(1));
+        let now = leaders(cluster.node(2));
         if now != seen.0 {
             seen = (now, Instant::now());
         }
         seen.1.elapsed() > Duration::from_secs(3)
     });
     assert_eq!(publisher.try_store("a", b"x"), QUOTA_EXCEEDED);
+
+    restart(&mut cluster, 0, false);
+    eventually("messages are accepted", || publisher.try_store("a", b"x") != QUOTA_EXCEEDED);
+    eventually("it has caught up", || stored(cluster.node(0)) == stored(cluster.node(2)));
 }

@@ -113,12 +113,14 @@ fn a_node_joins_while_another_stands_still() {
             eventually("it is stored", || store(address, &format!("kelp/{number}"), "deep"));
         }
         cluster.node(frozen).signal(Signal::SIGSTOP);
-        // The new node serves after it has copied all data from the nodes that answer.
+        // The new node serves after it has copied the meta group from the nodes that answer.
         let joined = cluster.join();
         cluster.node(frozen).signal(Signal::SIGCONT);
         cluster.wait_well();
+        cluster.wait_placed();
+        // The meta group, three of twelve replicas of partitions, and one of six of session groups.
         let states = nodes(cluster.node(joined));
-        assert!(states.iter().any(|(id, _, [.., replicas])| *id == 4 && *replicas == GROUPS), "{states:?}");
+        assert!(states.iter().any(|(id, _, [.., replicas])| *id == 4 && *replicas >= 5), "{states:?}");
     }
 }
 
@@ -135,7 +137,7 @@ fn nodes_join_take_their_part_and_others_are_drained_and_removed_under_load() {
         let votes: u64 = seen.iter().map(|(_, _, [_, votes, _])| votes).sum();
         seen.len() == 5
             && seen.iter().all(|(_, state, [_, votes, replicas])| {
-                state == "alive" && *votes > 0 && *replicas == GROUPS
+                state == "alive" && *votes > 1 && replicas == votes
             })
             && seen.iter().filter(|(number, _, [leads, ..])| *number > 3 && *leads > 0).count() == 2
             // Three votes of each group, and five of the meta group.

@@ -1,4 +1,4 @@
-"""Three nodes of an earlier version become nodes of this one under load, and one goes back in between."""
+"""Three or five nodes of an earlier version become nodes of this one under load, and one goes back in between."""
 
 import itertools
 import json
@@ -8,6 +8,7 @@ import time
 import urllib.error
 import urllib.request
 
+import pytest
 from client import Client
 from cluster import Cluster
 
@@ -94,9 +95,18 @@ def restart(node, program):
         time.sleep(0.1)
 
 
-def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path):
+def wait_for_shares(node):
+    """Waits until each partition is on three nodes. Earlier versions keep it on all."""
+    until = time.monotonic() + PATIENCE
+    while any(len(partition["replicas"]) != 3 for partition in node.get("/api/v1/cluster")[2]["partitions"]):
+        assert time.monotonic() < until, "the nodes keep more than their share"
+        time.sleep(0.1)
+
+
+@pytest.mark.parametrize("count", [3, 5])
+def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
     os.environ["HOLDFAST_BIN"] = OLD
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, count)
     try:
         cluster.start()
         nodes = cluster.nodes
@@ -107,12 +117,15 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path):
         load = Load(nodes)
         load.start()
         try:
-            for node, program in ((0, NEW), (1, NEW), (1, OLD), (1, NEW), (2, NEW)):
+            for node, program in ((0, NEW), (1, NEW), (1, OLD), *((node, NEW) for node in range(1, count))):
                 load.wait_for_more()
                 restart(nodes[node], program)
                 check_all_nodes(nodes)
             load.wait_for_more()
             assert subscribe_by_api(nodes[0]) == 204, "the feature level has risen"
+            wait_for_shares(nodes[0])
+            load.wait_for_more()
+            check_all_nodes(nodes)
         finally:
             load.ended.set()
             load.join(PATIENCE)

@@ -25,11 +25,7 @@ pub(super) fn measure(
 
 /// Starts nodes with default settings below `directory`, and waits until their leaders are balanced.
 pub(super) fn start_balanced(binary: &Path, nodes: u16, directory: Option<PathBuf>) -> io::Result<Cluster> {
-    let config = ClusterConfig {
-        directory,
-        replicas: Some(3),
-        ..ClusterConfig::new(binary.to_owned(), usize::from(nodes))
-    };
+    let config = ClusterConfig { directory, ..ClusterConfig::new(binary.to_owned(), usize::from(nodes)) };
     let cluster = Cluster::local(&config, &mut Seed::new(1))?;
     cluster.start_all(TIMEOUT)?;
     wait_for_balanced_leaders(&cluster)?;
@@ -42,7 +38,7 @@ pub(super) fn spread_load(load: LoadArgs, nodes: &[Node]) -> LoadArgs {
     LoadArgs { also, pid: nodes.iter().filter_map(Node::pid).collect(), ..load }
 }
 
-/// Waits until each node leads its share of the partitions, as in a cluster that has run for a while.
+/// Waits until each node has and leads its share of the partitions, as in a cluster that has run for a while.
 fn wait_for_balanced_leaders(cluster: &Cluster) -> io::Result<()> {
     let nodes = cluster.nodes();
     let deadline = Instant::now() + TIMEOUT;
@@ -50,7 +46,8 @@ fn wait_for_balanced_leaders(cluster: &Cluster) -> io::Result<()> {
         if let Ok(view) = nodes[0].view() {
             let led = |id| view.partitions.iter().filter(|partition| partition.leader == Some(id)).count();
             let least = view.partitions.len() / nodes.len();
-            if view.nodes.iter().all(|node| led(node.id) >= least) {
+            let is_placed = view.partitions.iter().all(|partition| partition.replicas.len() <= 3);
+            if view.nodes.iter().all(|node| led(node.id) >= least) && (is_placed || view.feature_level < 4) {
                 return Ok(());
             }
         }

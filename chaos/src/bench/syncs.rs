@@ -37,7 +37,10 @@ fn ratio(metrics: &str) -> Option<f64> {
 /// Sum of the wanted series in the text of `/metrics`.
 pub(super) fn sum(metrics: &str, wanted: impl Fn(&str) -> bool) -> f64 {
     let rows = metrics.lines().filter_map(|line| line.trim().rsplit_once(' '));
-    rows.filter(|(name, _)| wanted(name)).filter_map(|(_, value)| value.parse::<f64>().ok()).sum()
+    rows.filter(|(name, _)| wanted(name))
+        .filter_map(|(_, value)| value.parse::<f64>().ok())
+        .filter(|value| !value.is_nan())
+        .sum()
 }
 
 #[cfg(test)]

@@ -14,6 +14,9 @@ use crate::http;
 pub struct View {
     /// Number of the node that answers.
     pub node_id: u64,
+    /// Feature level of the cluster. From 4 on a node has only its share of the groups.
+    #[serde(default)]
+    pub feature_level: u32,
     /// All nodes.
     pub nodes: Vec<Member>,
     /// All partitions.
@@ -33,6 +36,9 @@ pub struct Member {
     /// Number of groups in which the node votes.
     #[serde(default)]
     pub votes: u64,
+    /// Whether the node leads nothing because its disk is slow.
+    #[serde(default)]
+    pub disk_slow: bool,
 }
 
 /// A partition.

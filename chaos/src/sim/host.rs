@@ -16,7 +16,8 @@ const ENTRY_BYTES: u64 = 1 << 20;
 
 pub(super) struct Host {
     pub(super) environment: NodeEnvironment,
-    config: NodeConfig,
+    pub(super) config: NodeConfig,
+    pub(super) presence: Presence,
     pub(super) node: Option<Node>,
     /// Time of the next start, in microseconds.
     pub(super) start_at: u64,
@@ -26,6 +27,17 @@ pub(super) struct Host {
     pub(super) frozen_until: u64,
     /// Offset up to which the log was read, by partition.
     read_up_to: Vec<u64>,
+}
+
+/// Whether the process of a machine is started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Presence {
+    /// Not before the cluster has added its node.
+    Joining,
+    /// After each end.
+    Member,
+    /// Never again.
+    Lost,
 }
 
 /// An entry of the log: partition, first offset, checksum.
@@ -42,7 +54,17 @@ impl Host {
         let disk = Arc::new(SimDisk::new(network.is_none().then(|| Arc::clone(time)), ignores_syncs));
         let read_up_to = vec![0; usize::from(config.identity.partitions)];
         let environment = NodeEnvironment { time: Arc::clone(time), clock, disk, network };
-        Host { environment, config, node: None, start_at: 0, full: false, frozen_until: 0, read_up_to }
+        let presence = if config.joins { Presence::Joining } else { Presence::Member };
+        Host {
+            environment,
+            config,
+            presence,
+            node: None,
+            start_at: 0,
+            full: false,
+            frozen_until: 0,
+            read_up_to,
+        }
     }
 
     /// Starts the process of the node.

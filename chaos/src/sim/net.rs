@@ -16,7 +16,7 @@ mod link;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use holdfast_node::cluster::link::{Frame, Incoming, Lane, Net, Peer, SendError};
+use holdfast_node::cluster::link::{Frame, Incoming, Lane, Net, Peer, Reply, SendError};
 use holdfast_node::log::NodeId;
 
 use super::clock::Time;
@@ -83,6 +83,8 @@ enum Item {
     Up(usize, u64),
     Down(usize),
     Frame(usize, bytes::Bytes),
+    /// The question of a node that is no member.
+    Ask(bytes::Bytes, Reply),
 }
 
 impl SimNetwork {
@@ -128,6 +130,11 @@ impl SimNetwork {
                 links[outward].truncate(seed);
             }
         }
+    }
+
+    /// Passes the question of a node that is no member to a node that runs.
+    pub(super) fn ask(&self, node: usize, now: u64, question: bytes::Bytes, reply: Reply) {
+        self.lock().deliver(node, now, Item::Ask(question, reply));
     }
 
     /// Freezes a node, or resumes it.
@@ -376,6 +383,9 @@ impl Net for SimNet {
         state.inboxes[self.node] = later;
         out.extend(items.into_iter().map(|(_, item)| match item {
             Item::Up(node, incarnation) => Incoming::Up { node: number(node), start_number: incarnation },
+            Item::Ask(question, reply) => {
+                Incoming::Ask { from_address: ([127, 0, 0, 1], 1).into(), frame: Frame::App(question), reply }
+            }
             Item::Down(node) => Incoming::Down { node: number(node) },
             Item::Frame(from, bytes) => {
                 let frame = Frame::decode(bytes).expect("a frame comes back as it was encoded");

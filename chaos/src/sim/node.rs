@@ -22,7 +22,7 @@ use holdfast_node::worker::{List, Now, Outgoing, Worker, WorkerContext, WorkerCo
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
 use super::net::{SimNet, SimNetwork};
-use super::node_config::NodeConfig;
+use super::node_config::{NodeConfig, REPLICAS};
 use super::socket::Socket;
 
 /// Sockets by number.
@@ -116,7 +116,8 @@ impl Node {
             seed,
             founding_key: config.key.clone(),
             limits: config.limits,
-            replicas: config.members.len().max(1) as u32,
+            replicas: REPLICAS as u32,
+            placement: config.placement.clone(),
             clock: Arc::clone(&environment.clock) as Arc<dyn Clock>,
             inbox: Arc::clone(&hub_inbox),
             workers: inboxes.clone(),
@@ -127,7 +128,7 @@ impl Node {
             ignore_local_replicas: config.ignore_local_replicas,
             advertised: String::new(),
             members: config.members.clone(),
-            joined: false,
+            joined: config.joins,
             net: environment.net(),
             answer_non_member: Box::new(|_| None),
             lease: config.lease,
@@ -177,6 +178,11 @@ impl Node {
 
     pub(super) fn is_serving(&self) -> bool {
         self.hub.serving()
+    }
+
+    /// Passes a query of an operator to the hub.
+    pub(super) fn ask(&self, query: holdfast_node::admin::Query) {
+        self.hub_inbox.send_one(Request::Query(query));
     }
 
     pub(super) fn workers(&self) -> usize {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_node::cluster::{FORMAT, Identity, Member};
 use holdfast_node::codec::Limits as PacketLimits;
 use holdfast_node::config::Fault;
-use holdfast_node::hub::StorageLimits;
+use holdfast_node::hub::{PlacementSettings, StorageLimits};
 use holdfast_node::state::meta::ClusterKey;
 use holdfast_node::worker::Settings;
 
@@ -15,6 +15,9 @@ use crate::seed::Seed;
 /// Sets of routing rules. With some of them, filters of the scenario that have wildcards cover one partition.
 const ROUTING_RULES: [&[&str]; 6] =
     [&[], &[], &[], &["+"], &["kept", "plain/+", "will"], &["kept/+", "plain"]];
+
+/// Replicas of each group.
+pub(super) const REPLICAS: usize = 3;
 
 /// Settings of a node, the same at each start.
 #[derive(Clone)]
@@ -30,6 +33,9 @@ pub(super) struct NodeConfig {
     /// Members of the cluster; empty for a single node.
     pub(super) members: Vec<Member>,
     pub(super) lease: Duration,
+    /// Whether the node joins the cluster of the others.
+    pub(super) joins: bool,
+    pub(super) placement: PlacementSettings,
 }
 
 impl NodeConfig {
@@ -63,6 +69,7 @@ impl NodeConfig {
             hard_bytes: 1 << 34,
             store_bytes_max: 0,
             reserve_bytes: 1 << 20,
+            low_percent: 80,
         };
         let settings = Settings {
             limits: PacketLimits::default(),
@@ -102,18 +109,40 @@ impl NodeConfig {
             ignore_local_replicas,
             members,
             lease,
+            joins: false,
+            placement: PlacementSettings {
+                zone: None,
+                replace_after: Duration::from_secs(900),
+                bytes_per_second: 80 << 20,
+            },
         }
     }
 
-    /// Settings of each node of a cluster.
+    /// Settings of each node of a cluster. With more nodes than replicas, up to two of them join later.
     pub(super) fn of_cluster(self, nodes: usize, seed: &mut Seed) -> Vec<NodeConfig> {
         let member = |node: u64| Member { node, uuid: uuid(1 + node), address: format!("node-{node}:7883") };
         let members: Vec<Member> = (1..=nodes as u64).map(member).collect();
         let lease = Duration::from_millis([2_500, 4_000, 6_000][seed.below(3) as usize]);
+        let (mut founders, mut zones, mut replace_after) = (nodes, 0, self.placement.replace_after);
+        if nodes > REPLICAS {
+            founders -= seed.below((nodes - REPLICAS + 1).min(3) as u64) as usize;
+            zones = [0, 0, 2, 3][seed.below(4) as usize];
+            replace_after = Duration::from_millis([0, 1_000, 900_000][seed.below(3) as usize]);
+        }
         let build = |member: &Member| {
             let (node_id, node_uuid) = (member.node, member.uuid.clone());
             let identity = Identity { node_id, node_uuid, ..self.identity.clone() };
-            NodeConfig { identity, members: members.clone(), lease, ..self.clone() }
+            let zone = node_id.checked_rem(zones).map(|zone| zone.to_string());
+            let placement = PlacementSettings { zone, replace_after, ..self.placement.clone() };
+            let members = members[..founders.max(node_id as usize)].to_vec();
+            NodeConfig {
+                identity,
+                members,
+                lease,
+                joins: node_id as usize > founders,
+                placement,
+                ..self.clone()
+            }
         };
         members.iter().map(build).collect()
     }

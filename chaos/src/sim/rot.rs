@@ -36,6 +36,11 @@ impl Rot {
         Rot { seed, host, times }
     }
 
+    /// Index of the node whose disk is damaged.
+    pub(super) fn host(&self) -> usize {
+        self.host
+    }
+
     /// Damages an entry at random. Called once in each of the `steps` of a storm.
     pub(super) fn inject(&mut self, world: &mut World, steps: u32) {
         if self.times == 0 || self.seed.below(u64::from(steps)) >= self.times {

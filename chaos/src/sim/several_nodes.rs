@@ -4,6 +4,8 @@
 
 use super::client::Role;
 use super::faults::FaultRates;
+use super::host::Presence;
+use super::operator::{Operator, find_missing_replica, find_unsettled};
 use super::rot::Rot;
 use super::targeted_faults::TargetedFaults;
 use super::world::World;
@@ -60,6 +62,7 @@ pub(super) fn connect_clients(world: &mut World, sim: &Sim) {
 pub(super) fn run_storm(world: &mut World, sim: &Sim) {
     let rates = FaultRates::draw(world, sim.steps);
     let (mut rot, mut targeted) = (Rot::draw(sim), TargetedFaults::draw(sim));
+    let mut operator = Operator::draw(sim);
     for _ in 0..sim.steps {
         if !world.failures.is_empty() {
             return;
@@ -67,6 +70,7 @@ pub(super) fn run_storm(world: &mut World, sim: &Sim) {
         rates.inject(world);
         rot.inject(world, sim.steps);
         targeted.inject(world, u64::from(sim.steps));
+        operator.inject(world, u64::from(sim.steps));
         if world.seed.below(rates.publish) == 0 {
             let one = world.seed.bits();
             for _ in 0..=one % 3 {
@@ -111,6 +115,7 @@ fn step(world: &mut World, step_micros_max: u64, whole: bool) {
     if !whole && world.seed.below(200) == 0 {
         let host = world.seed.below(world.hosts.len() as u64) as usize;
         world.read_log(host);
+        world.failures.extend(find_missing_replica(world));
     }
     let micros = world.seed.below(step_micros_max);
     world.time.advance(micros);
@@ -160,14 +165,18 @@ fn actions(world: &mut World) -> Vec<Action> {
 }
 
 /// Ends all faults, and waits until all clients are back and have received what is due.
-pub(super) fn drain(world: &mut World) {
+pub(super) fn drain(world: &mut World, sim: &Sim) {
     world.recorder.record(EventKind::Weather("calm"));
     world.read_disks();
     world.heal();
+    wait_for_placement(world, Operator::draw(sim));
     wait_until_quiet(world, "after the faults");
     world.end_delayed_wills();
     wait_until_quiet(world, "after the disconnect of clients with a Will Delay");
     for host in 0..world.hosts.len() {
+        if world.hosts[host].presence == Presence::Lost {
+            continue;
+        }
         let mut reader = scenario::reader(&format!("last-reader-{host}"), true);
         reader.only_node = Some(host);
         world.add_client(reader);
@@ -175,6 +184,31 @@ pub(super) fn drain(world: &mut World) {
     wait_until_quiet(world, "while the last readers read retained messages");
     (0..world.hosts.len()).for_each(|host| world.read_log(host));
     world.read_disks();
+}
+
+/// Waits until all nodes that are left serve, and no replica is missing or surplus.
+fn wait_for_placement(world: &mut World, mut operator: Operator) {
+    operator.calm_down();
+    let (until, mut look_at, mut unsettled_at) = (world.now() + WAIT_MICROS_MAX, 0, world.now());
+    while world.failures.is_empty() {
+        operator.repeat_requests(world);
+        step(world, QUIET_STEP_MICROS_MAX, true);
+        if world.now() >= look_at {
+            look_at = world.now() + READER_IDLE_MICROS;
+            run_idle_readers(world);
+            match find_unsettled(world) {
+                Some(unsettled) if world.now() > until => {
+                    world
+                        .failures
+                        .push(format!("the placement did not settle after the faults: {unsettled}"));
+                }
+                Some(_) => unsettled_at = world.now(),
+                // A drain that was requested during the storm may be committed late.
+                None if operator.is_active() && world.now() < unsettled_at + QUIET_MICROS => {}
+                None => return,
+            }
+        }
+    }
 }
 
 /// Waits until nothing is in flight and nothing has arrived for a while.

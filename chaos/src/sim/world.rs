@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::client::{Client, Role};
 use super::clock::Time;
-use super::host::Host;
+use super::host::{Host, Presence};
 use super::isolation::Isolations;
 use super::net::{NetworkSettings, SimNetwork};
 use super::node::{Node, Sockets};
@@ -114,7 +114,8 @@ impl World {
     /// Starts the nodes that are down and due.
     pub(super) fn start_nodes(&mut self) {
         for host in 0..self.hosts.len() {
-            if self.hosts[host].node.is_some() || self.now() < self.hosts[host].start_at {
+            let one = &self.hosts[host];
+            if one.node.is_some() || self.now() < one.start_at || one.presence != Presence::Member {
                 continue;
             }
             let seed = self.seed.bits();

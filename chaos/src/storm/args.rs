@@ -24,7 +24,7 @@ pub struct StormArgs {
     /// the PATH]
     #[arg(long, conflicts_with = "targets")]
     holdfast: Option<PathBuf>,
-    /// Nodes to start: 1, 3 or 5
+    /// Nodes to start; each group has three replicas, and a dead node is replaced after five seconds
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
     /// MQTT addresses of the nodes of a running cluster
@@ -129,11 +129,11 @@ impl StormArgs {
             ));
         }
         let mode = self.ignore_local_replicas.then_some(("HOLDFAST_IGNORE_LOCAL_REPLICAS", "1"));
-        let environment = SETTINGS.into_iter().chain(mode);
+        let replacement = (self.nodes > 3).then_some(("HOLDFAST_CLUSTER_REPLACE_AFTER", "5s"));
+        let environment = SETTINGS.into_iter().chain(mode).chain(replacement);
         let config = ClusterConfig {
             binary: find_holdfast(self.holdfast.as_deref())?,
             nodes: usize::from(self.nodes),
-            replicas: None,
             spares: usize::from(self.nodes > 1),
             directory: self.dir.clone(),
             environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),

@@ -125,6 +125,11 @@ impl JoinRequest {
 }
 
 impl JoinAnswer {
+    /// The decision in an encoded answer; `None` if it cannot be decoded.
+    pub fn outcome_of(bytes: &Bytes) -> Option<JoinOutcome> {
+        <Self as prost::Message>::decode(&**bytes).ok()?.outcome
+    }
+
     /// Creates an answer of this version.
     pub fn new(outcome: JoinOutcome) -> Self {
         Self { version: VERSION, outcome: Some(outcome) }

@@ -13,22 +13,23 @@ fn group(voters: &[u64], learners: &[u64]) -> Replicas {
     voters.iter().map(with(Standing::Voter)).chain(learners.iter().map(with(Standing::Learner))).collect()
 }
 
-fn members(full: &[u64], draining: &[u64], removed: &[u64]) -> BTreeMap<NodeId, MemberState> {
+fn members(full: &[u64], draining: &[u64], removed: &[u64]) -> MemberView {
     let with = |state| move |number: &u64| (node(*number), state);
     let all =
         full.iter().map(with(MemberState::Full)).chain(draining.iter().map(with(MemberState::Draining)));
-    all.chain(removed.iter().map(with(MemberState::Removed))).collect()
+    let states = all.chain(removed.iter().map(with(MemberState::Removed))).collect();
+    MemberView { states, zones: BTreeMap::new() }
 }
 
-fn wanted(members: &BTreeMap<NodeId, MemberState>, replicas: usize) -> usize {
-    voter_count(replicas, false, members)
+fn wanted(members: &MemberView, replicas: usize) -> usize {
+    voter_count(replicas, false, &members.states)
 }
 
 /// Applies plans like a leader, always the first that `possible` allows, until none is left. Returns the fewest
 /// voters in between.
 fn apply_plans(
     replicas: &mut Replicas,
-    members: &BTreeMap<NodeId, MemberState>,
+    members: &MemberView,
     group_ordinal: usize,
     possible: impl Fn(&[Change]) -> bool,
 ) -> usize {
@@ -138,11 +139,21 @@ fn a_replica_of_an_unknown_node_is_not_changed() {
 
 #[test]
 fn the_meta_group_has_five_voters_where_there_are_five_nodes() {
-    let of = |number: u64| members(&(1..=number).collect::<Vec<_>>(), &[], &[]);
+    let of = |number: u64| members(&(1..=number).collect::<Vec<_>>(), &[], &[]).states;
     let meta = |nodes| voter_count(1, true, &of(nodes));
     assert_eq!([1, 2, 3, 4, 5, 9].map(meta), [1, 2, 3, 3, 5, 5]);
     assert_eq!(voter_count(3, false, &of(2)), 2);
     assert_eq!(voter_count(7, true, &of(9)), 7);
-    assert_eq!(voter_count(3, true, &members(&[1, 2, 3, 4], &[5], &[])), 3, "not for one that drains");
-    assert_eq!(voter_count(3, true, &members(&[1, 2], &[3], &[])), 3);
+    assert_eq!(voter_count(3, true, &members(&[1, 2, 3, 4], &[5], &[]).states), 3, "not for one that drains");
+    assert_eq!(voter_count(3, true, &members(&[1, 2], &[3], &[]).states), 3);
+}
+
+#[test]
+fn the_voters_of_the_meta_group_are_spread_over_the_zones() {
+    let mut members = members(&[1, 2, 3, 4, 5, 6], &[], &[]);
+    members.zones = (1..).map(node).zip(["a", "a", "a", "b", "b", "c"].map(String::from)).collect();
+    assert_eq!(choose_voters(&members, &[], 0, 5), [1, 4, 6, 2, 5].map(node));
+    assert_eq!(voter_count_in_zones(3, true, &members), 5);
+    members.states.remove(&node(5));
+    assert_eq!(voter_count_in_zones(3, true, &members), 3, "three of five would be in one zone");
 }

@@ -120,8 +120,9 @@ impl Groups {
         self.running.insert(replica.spec().id, replica);
     }
 
-    /// Removes a group. Returns whether it was known.
-    pub(super) fn remove(&mut self, group: GroupId) -> bool {
-        self.running.remove(&group).is_some() | self.recovering.remove(&group).is_some()
+    /// Removes a group.
+    pub(super) fn remove(&mut self, group: GroupId) {
+        self.running.remove(&group);
+        self.recovering.remove(&group);
     }
 }

@@ -30,6 +30,14 @@ pub(super) struct Cuts {
     requested: BTreeMap<GroupId, Index>,
 }
 
+impl Cuts {
+    /// Lets the next flush free the disk space of a whole log. Its files also have entries of other groups.
+    pub(super) fn group_retired(&mut self, group: GroupId) {
+        self.compacted.remove(&group);
+        self.requested.insert(group, Index::new(u64::MAX).before());
+    }
+}
+
 impl Engine {
     /// Persists the changes that the node derived from a group's entries up to and including `index`. Call
     /// this in order for everything in `effects.committed`, even if nothing changes: a restart replays the

@@ -150,6 +150,7 @@ impl RecoveringReplica {
             stamp: Stamp::default(),
             log_bytes: 0,
             joint: false,
+            highest_replica: ReplicaId::default(),
             replicas: Vec::new(),
         }
     }

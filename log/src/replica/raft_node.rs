@@ -19,6 +19,9 @@ use crate::id::{GroupId, Index, ReplicaId, Term};
 /// receives one asks much more often.
 const SNAPSHOT_STALL_TICKS: u32 = 40;
 
+/// Index of the snapshot that Raft waits for while the replication to a follower is paused. No follower reaches it.
+const PAUSED: u64 = u64::MAX;
+
 /// Raft's state machine for one replica.
 pub(super) struct RaftNode {
     node: RawNode<GroupStorage>,
@@ -89,8 +92,9 @@ impl RaftNode {
         self.set_election_timeout();
         let raft = &self.node.raft;
         let leads = raft.state == StateRole::Leader;
-        let receivers =
-            raft.prs().iter().filter(|(_, progress)| leads && progress.state == ProgressState::Snapshot);
+        let receivers = raft.prs().iter().filter(|(_, progress)| {
+            leads && progress.state == ProgressState::Snapshot && !is_paused(progress)
+        });
         let receivers: Vec<_> = receivers.map(|(id, _)| ReplicaId::new(*id)).collect();
         self.receiving_snapshot.retain(|peer, _| receivers.contains(peer));
         for peer in receivers {
@@ -182,8 +186,25 @@ impl RaftNode {
     /// Reports that a follower has installed its snapshot or has failed, so that Raft continues with it.
     pub(super) fn report_snapshot(&mut self, peer: ReplicaId, success: bool) {
         self.receiving_snapshot.remove(&peer);
+        if self.node.raft.prs().get(peer.get()).is_some_and(is_paused) {
+            return;
+        }
         let status = if success { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.node.report_snapshot(peer.get(), status);
+    }
+
+    /// Pauses the replication to these followers, and continues it to all others. Raft sends only heartbeats to a
+    /// follower that it takes for the receiver of a snapshot.
+    pub(super) fn pause_replication(&mut self, paused: &[ReplicaId]) {
+        let (leads, own) = (self.is_leader(), self.node.raft.id);
+        for (id, progress) in self.node.raft.mut_prs().iter_mut().filter(|(id, _)| leads && **id != own) {
+            if paused.contains(&ReplicaId::new(*id)) {
+                progress.become_snapshot(PAUSED);
+            } else if is_paused(progress) {
+                progress.snapshot_failure();
+                progress.become_probe();
+            }
+        }
     }
 
     /// Reports that a peer could not be reached, so that Raft probes it instead of streaming to it.
@@ -224,6 +245,10 @@ impl RaftNode {
         let ticks = self.election_timeouts.timeout(self.node.raft.term);
         self.node.raft.set_randomized_election_timeout(ticks);
     }
+}
+
+fn is_paused(progress: &raft::Progress) -> bool {
+    progress.pending_snapshot == PAUSED
 }
 
 /// Election timeouts of one replica.

@@ -26,6 +26,7 @@ impl Replica {
             next_offset: tail.next,
             stamp: tail.stamp,
             log_bytes: tail.log_bytes(),
+            highest_replica: self.progress.members.highest(),
             joint: self.progress.members.is_joint(),
             replicas: self.progress.members.all().map(|member| self.replica_status(member, &tail)).collect(),
         }

@@ -3,6 +3,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
+mod placement;
+
+pub use placement::{Moves, NodePlacement};
+
 /// Answer of `/api/v1/cluster`.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
@@ -39,6 +43,9 @@ pub struct Cluster {
     /// Number of the sessions.
     #[serde(default)]
     pub sessions: SessionCounts,
+    /// The moves of replicas.
+    #[serde(default)]
+    pub moves: Moves,
 }
 
 /// Number of the sessions of the cluster.
@@ -101,12 +108,15 @@ pub struct Node {
     /// Number of groups that it leads.
     #[serde(default)]
     pub leads: usize,
-    /// Whether its disk is full, so that the cluster refuses new messages.
+    /// Whether its disk is full, so that it stores no new messages.
     #[serde(default)]
     pub disk_full: bool,
     /// Its clients and its disk.
     #[serde(flatten)]
     pub load: NodeLoad,
+    /// What decides its share of the replicas.
+    #[serde(flatten)]
+    pub placement: NodePlacement,
 }
 
 /// State of a node.
@@ -134,6 +144,9 @@ pub struct Partition {
     pub leader: Option<u64>,
     /// The node that leads it while all nodes are well.
     pub preferred_leader: Option<u64>,
+    /// Whether it refuses new messages, because too many of its disks are full.
+    #[serde(default)]
+    pub refuses_messages: bool,
     /// Term of the leader.
     pub term: u64,
     /// Replicas of the partition.

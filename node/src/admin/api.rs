@@ -44,6 +44,11 @@ pub(super) fn routes(setup: Arc<Setup>) -> Routes {
         .add(get.clone(), "/api/v1/health", VIEWER, health)
         .add(delete.clone(), "/api/v1/cluster/nodes/{node}", OPERATOR, remove)
         .add(post.clone(), "/api/v1/cluster/hand-over", OPERATOR, hand_over)
+        .add(post.clone(), "/api/v1/cluster/moves/pause", OPERATOR, pause_moves)
+        .add(post.clone(), "/api/v1/cluster/moves/resume", OPERATOR, resume_moves)
+        .add(post.clone(), "/api/v1/cluster/nodes/{node}/replace", OPERATOR, replace)
+        .add(post.clone(), "/api/v1/cluster/nodes/{node}/maintenance", OPERATOR, begin_maintenance)
+        .add(delete.clone(), "/api/v1/cluster/nodes/{node}/maintenance", OPERATOR, end_maintenance)
         .add(post, "/api/v1/cluster/nodes/{node}/drain", OPERATOR, drain)
         .add(delete, "/api/v1/cluster/nodes/{node}/drain", OPERATOR, undrain)
         .add(get.clone(), "/api/v1/clients", VIEWER, clients)
@@ -125,6 +130,37 @@ async fn undrain(State(setup): Shared, node: Number) -> Result<StatusCode, Probl
     run_action(&setup, node, NodeAction::Drain { on: false }).await
 }
 
+async fn replace(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&setup, node, NodeAction::Replace).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MaintenanceQuery {
+    seconds: std::num::NonZeroU32,
+}
+
+async fn begin_maintenance(
+    State(setup): Shared,
+    node: Number,
+    url: Url<MaintenanceQuery>,
+) -> Result<StatusCode, Problem> {
+    let length = std::time::Duration::from_secs(checked(url)?.seconds.get().into());
+    run_action(&setup, node, NodeAction::Maintain { length }).await
+}
+
+async fn end_maintenance(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&setup, node, NodeAction::Maintain { length: std::time::Duration::ZERO }).await
+}
+
+async fn pause_moves(State(setup): Shared) -> Result<StatusCode, Problem> {
+    accepted(setup.ask(|reply| Query::PauseMoves { paused: true, reply }).await?)
+}
+
+async fn resume_moves(State(setup): Shared) -> Result<StatusCode, Problem> {
+    accepted(setup.ask(|reply| Query::PauseMoves { paused: false, reply }).await?)
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RemoveQuery {
@@ -139,9 +175,13 @@ async fn remove(State(setup): Shared, node: Number, url: Url<RemoveQuery>) -> Re
 /// Responds with 202 when the action is committed. The cluster carries it out afterwards.
 async fn run_action(setup: &Setup, node: Number, action: NodeAction) -> Result<StatusCode, Problem> {
     let Path(node) = node.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
-    match setup.ask(|reply| Query::Node { node, action, reply }).await? {
+    accepted(setup.ask(|reply| Query::Node { node, action, reply }).await?)
+}
+
+fn accepted(result: Result<(), NodeRefusal>) -> Result<StatusCode, Problem> {
+    match result {
         Ok(()) => Ok(StatusCode::ACCEPTED),
-        Err(NodeRefusal::Unknown) => {
+        Err(NodeRefusal::Unknown(node)) => {
             Err(Problem::new(StatusCode::NOT_FOUND, format!("there is no node {node}")))
         }
         Err(NodeRefusal::Refused(reason)) => Err(Problem::new(StatusCode::CONFLICT, reason)),

@@ -31,6 +31,7 @@ pub(super) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     findings.extend(minutes.first().into_iter().flat_map(refusals));
     findings.extend(dropped(&minutes));
     findings.extend(slow.into_iter().filter_map(|client| slow_consumer(client, state)).take(CLIENTS_MAX));
+    findings.extend(super::placement_findings::placement_findings(cluster));
     findings.extend(versions(cluster, state.sample.time));
     findings
 }

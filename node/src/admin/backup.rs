@@ -15,8 +15,8 @@ use hyper::body::Frame;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use super::backup_query::BackupPart;
-use super::input::Shared;
+use super::backup_query::{BackupPart, BackupRequest};
+use super::input::{Shared, Url, checked};
 use super::problem::Problem;
 use super::rights::ADMIN;
 use super::routes::Routes;
@@ -33,11 +33,21 @@ pub(super) fn add(routes: Routes) -> Routes {
     routes.add(Method::GET, "/api/v1/backup/{part}", ADMIN, backup)
 }
 
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GroupsQuery {
+    /// Numbers, separated by commas.
+    ids: Option<String>,
+}
+
 async fn backup(
     State(setup): Shared,
     part: Result<Path<BackupPart>, PathRejection>,
+    url: Url<GroupsQuery>,
 ) -> Result<Response, Problem> {
     let Path(part) = part.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
+    let ids = checked(url)?.ids.map(|ids| ids.split(',').map(str::parse).collect()).transpose();
+    let ids = ids.map_err(|_| Problem::bad_request("ids must be numbers, separated by commas".to_owned()))?;
     if setup.backup.get().is_none() {
         return Err(Problem::unavailable("this node does not serve; ask another one"));
     }
@@ -45,7 +55,7 @@ async fn backup(
     let source = Arc::clone(&setup.backup);
     let read = move || {
         let read = source.get().expect("it is never taken away");
-        if let Err(error) = read(part, &mut |piece| send(&pieces, piece)) {
+        if let Err(error) = read(&BackupRequest { part, ids }, &mut |piece| send(&pieces, piece)) {
             tracing::warn!("a backup has failed: {error}");
             // The client may have gone.
             let _ = pieces.blocking_send(Err(io::Error::other(error)));

@@ -7,14 +7,26 @@ use holdfast_log::GroupId;
 use serde::Deserialize;
 use tokio::sync::oneshot;
 
-/// A part of a backup. The sessions come first, so that none is ahead of the messages.
+/// A part of a backup. The sessions come first, so that none is ahead of the messages. The meta group comes last, so
+/// that it knows every boot that the others name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupPart {
-    /// The meta group and the session groups.
+    /// The session groups.
     Sessions,
     /// The partitions.
     Partitions,
+    /// The meta group.
+    Meta,
+}
+
+/// The groups that a backup asks one node for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupRequest {
+    /// Their kind.
+    pub part: BackupPart,
+    /// Their numbers among the groups of this kind, from 0. `None`: all of them.
+    pub ids: Option<Vec<u32>>,
 }
 
 /// A query of a backup, which reads the store on a thread of its own.
@@ -41,4 +53,4 @@ pub enum BackupQuery {
 /// Function that writes a part of a backup in pieces, as long as its argument returns true. Returns the reason if it
 /// cannot.
 pub type BackupReader =
-    Box<dyn Fn(BackupPart, &mut dyn FnMut(Vec<u8>) -> bool) -> Result<(), String> + Send + Sync>;
+    Box<dyn Fn(&BackupRequest, &mut dyn FnMut(Vec<u8>) -> bool) -> Result<(), String> + Send + Sync>;

@@ -43,6 +43,13 @@ pub enum NodeAction {
         /// Whether to drain the node.
         on: bool,
     },
+    /// Moves the replicas of a dead node to other nodes now.
+    Replace,
+    /// Begins or ends its maintenance, during which it gets no replica and is not replaced automatically.
+    Maintain {
+        /// Length of the maintenance from now on. Zero ends it.
+        length: std::time::Duration,
+    },
     /// Removes the node permanently.
     Remove {
         /// Also if it is alive or still votes.
@@ -53,8 +60,8 @@ pub enum NodeAction {
 /// Reason why an action is not carried out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NodeRefusal {
-    /// The cluster has no such node.
-    Unknown,
+    /// The cluster has no node with this number.
+    Unknown(u64),
     /// The action would do harm, for this reason.
     Refused(String),
     /// The asked node does not serve, so it cannot propose the action.
@@ -84,6 +91,13 @@ pub enum Query {
         node: u64,
         /// The action.
         action: NodeAction,
+        /// Channel for the reply.
+        reply: NodeReply,
+    },
+    /// Pause the moves of replicas, or resume them.
+    PauseMoves {
+        /// Whether no move may begin.
+        paused: bool,
         /// Channel for the reply.
         reply: NodeReply,
     },

@@ -175,7 +175,7 @@ impl ApiClient {
     }
 
     /// Sends a GET request, and decodes the body of the response.
-    pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CallError> {
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CallError> {
         self.decode(&self.call(Method::GET, path)?)
     }
 

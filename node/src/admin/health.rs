@@ -57,11 +57,15 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
         };
         add("no_leader", Level::Bad, first.id.to_string(), detail);
     }
-    for node in &cluster.nodes {
-        if node.disk_full {
-            let detail = format!("New messages are refused: the disk of node {} is full.", node.id);
-            add("disk_full", Level::Bad, node.id.to_string(), detail);
-        }
+    if let Some(group) =
+        cluster.session_groups.iter().find(|group| group.leader.is_none() && leaderless.is_empty())
+    {
+        let detail = format!("Session group {} has no leader: its clients cannot connect.", group.id);
+        add("no_leader", Level::Bad, String::new(), detail);
+    }
+    for node in cluster.nodes.iter().filter(|node| node.disk_full) {
+        let (level, detail) = full_disk(cluster, node.id);
+        add("disk_full", level, node.id.to_string(), detail);
     }
     let others = if leaderless.is_empty() { " The others serve everything." } else { "" };
     for node in &cluster.nodes {
@@ -93,6 +97,17 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
     findings.extend(attention);
     findings.sort_by_key(|finding| finding.level);
     Health { level, sentence, detail: reserve(cluster), findings, last_finding: None }
+}
+
+/// The effect of a full disk.
+fn full_disk(cluster: &Cluster, node: u64) -> (Level, String) {
+    let refuses =
+        |one: &Partition| one.refuses_messages && one.replicas.iter().any(|replica| replica.node == node);
+    if cluster.partitions.iter().any(refuses) {
+        (Level::Bad, format!("New messages are refused: the disk of node {node} is full."))
+    } else {
+        (Level::Warn, format!("The disk of node {node} is full: only other nodes store new messages."))
+    }
 }
 
 /// The remedy for a finding about the cluster.
@@ -148,6 +163,7 @@ mod tests {
             votes: 1,
             leads: 1,
             disk_full: false,
+            placement: Default::default(),
             load: NodeLoad::default(),
         }
     }
@@ -159,6 +175,7 @@ mod tests {
         let replica = |node| Replica { node, state: ReplicaState::Follower, r#match: None, behind: 0 };
         Cluster {
             integration_files_differ: Vec::new(),
+            moves: Default::default(),
             cluster_id: "c".into(),
             node_id: 1,
             feature_level: 1,
@@ -171,6 +188,7 @@ mod tests {
                 id: 0,
                 leader: Some(1),
                 preferred_leader: None,
+                refuses_messages: false,
                 term: 1,
                 replicas: (1..=3).map(replica).collect(),
                 first_offset: 0,

@@ -1,4 +1,4 @@
-//! `holdfast drain` and `holdfast remove`: request the action, then wait until it is complete.
+//! Commands that change nodes and their replicas. `drain` and `remove` wait until the action is complete.
 
 use std::time::{Duration, Instant};
 
@@ -102,6 +102,39 @@ fn stopped_without(cluster: &Cluster, node: u64) -> usize {
 pub fn undrain(api: &ApiClient, node: u64) -> Result<String, NodeActionError> {
     api.call(Method::DELETE, &format!("/api/v1/cluster/nodes/{node}/drain"))?;
     Ok(format!("node {node} is a full member again"))
+}
+
+/// Lets other nodes take the replicas of the dead `node`. Returns the result for the operator.
+///
+/// # Errors
+/// [`NodeActionError`] if it is refused, or the node of `api` does not answer. The same for the next two functions.
+pub fn replace(api: &ApiClient, node: u64) -> Result<String, NodeActionError> {
+    api.call(Method::POST, &format!("/api/v1/cluster/nodes/{node}/replace"))?;
+    Ok(format!("other nodes take the replicas of node {node}, as far as they can; see `holdfast status`"))
+}
+
+/// Begins the maintenance of `node`, or ends it without `length`. Returns the result for the operator.
+pub fn maintain(api: &ApiClient, node: u64, length: Option<Duration>) -> Result<String, NodeActionError> {
+    let path = format!("/api/v1/cluster/nodes/{node}/maintenance");
+    let Some(seconds) = length.map(|length| length.as_secs()) else {
+        api.call(Method::DELETE, &path)?;
+        return Ok(format!("the maintenance of node {node} has ended"));
+    };
+    api.call(Method::POST, &format!("{path}?seconds={seconds}"))?;
+    Ok(format!(
+        "node {node} may be stopped for {}: it is not replaced meanwhile",
+        super::words::duration(seconds)
+    ))
+}
+
+/// Pauses the moves of replicas, or resumes them. Returns the result for the operator.
+pub fn pause_moves(api: &ApiClient, paused: bool) -> Result<String, NodeActionError> {
+    api.call(
+        Method::POST,
+        if paused { "/api/v1/cluster/moves/pause" } else { "/api/v1/cluster/moves/resume" },
+    )?;
+    Ok(if paused { "moves are paused: those that run end, and no other begins" } else { "moves are resumed" }
+        .to_owned())
 }
 
 /// Removes `node`, and waits until no group has a replica on it. Parameters and result are as for [`drain`]. `force`:

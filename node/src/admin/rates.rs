@@ -198,6 +198,7 @@ impl Reader {
 /// The cluster without the figures that change with each message or client.
 fn without_figures(mut cluster: Cluster) -> Cluster {
     cluster.sessions = SessionCounts::default();
+    (cluster.moves.bytes, cluster.moves.seconds) = (0, 0);
     cluster
         .nodes
         .iter_mut()

@@ -74,9 +74,10 @@ fn table(cluster: &Cluster) -> String {
         let mut row = vec![node.id.to_string(), node.address.clone(), name(node.state).to_owned()];
         row.extend(counts);
         row.extend([node.version.clone(), node.feature_level.to_string()]);
+        row.push(node.placement.zone.clone().unwrap_or_else(|| "-".to_owned()));
         row
     });
-    let head = ["node", "address", "state", "leads", "votes", "replicas", "version", "knows level"];
+    let head = ["node", "address", "state", "leads", "votes", "replicas", "version", "knows level", "zone"];
     text.push_str(&columns(&head, nodes.collect()));
     text.push('\n');
     let partitions = cluster.partitions.iter().map(partition_row).collect();

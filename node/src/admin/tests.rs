@@ -59,6 +59,7 @@ fn cluster() -> Cluster {
         id: 0,
         leader: Some(1),
         preferred_leader: Some(1),
+        refuses_messages: false,
         term: 2,
         replicas: vec![replica],
         first_offset: 10,
@@ -68,6 +69,7 @@ fn cluster() -> Cluster {
     };
     Cluster {
         integration_files_differ: Vec::new(),
+        moves: Default::default(),
         cluster_id: "c1".into(),
         node_id: 1,
         feature_level: 1,
@@ -85,6 +87,7 @@ fn cluster() -> Cluster {
             votes: 24,
             leads: 23,
             disk_full: false,
+            placement: Default::default(),
             load: NodeLoad::default(),
         }],
         partitions: vec![led.clone(), Partition { id: 1, leader: None, ..led }],
@@ -122,7 +125,8 @@ fn answer(query: Query, ready: bool) {
             drop(reply.send(Err(NodeRefusal::Refused("it is alive".to_owned()))));
         }
         Query::Node { node: 3, reply, .. } => drop(reply.send(Err(NodeRefusal::NotServing))),
-        Query::Node { reply, .. } => drop(reply.send(Err(NodeRefusal::Unknown))),
+        Query::Node { node, reply, .. } => drop(reply.send(Err(NodeRefusal::Unknown(node)))),
+        Query::PauseMoves { reply, .. } => drop(reply.send(Ok(()))),
         Query::Clients { filter: ClientFilter { state, prefix, .. }, page, reply } => {
             let keep =
                 |id: &str| id.starts_with(&prefix) && state.is_none_or(|state| client(id).state == state);
@@ -515,8 +519,8 @@ Messages are acknowledged before they are on disk (storage.fsync).
 
 cluster c1, seen by node 1, feature level 1, storage.fsync = unsafe-none
 
-node  address         state  leads  votes  replicas  version  knows level
-1     127.0.0.1:7883  alive  23     24     25        0.1.0    2
+node  address         state  leads  votes  replicas  version  knows level  zone
+1     127.0.0.1:7883  alive  23     24     25        0.1.0    2            -
 
 partition  leader  term  messages  committed  replicas (lag)
 0          1       2     25        42         1 (2)
@@ -590,6 +594,7 @@ fn the_openapi_description_matches_the_answers() {
         let path = path.replace("{client_id}", "b%2Fc%20d").replace("{node}", "1");
         let path = path.replace("{partition}", "0").replace("{offset}", "1");
         let path = if path.ends_with("/trace") { path + "?topic=x" } else { path };
+        let path = if path.ends_with("/maintenance") { path + "?seconds=1" } else { path };
         for method in methods.as_object().expect("methods").keys() {
             let status = request(&server, &method.to_uppercase(), &path).status;
             // The simulated broker has no accounts, and no store for backups.

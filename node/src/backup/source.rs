@@ -8,7 +8,7 @@ use holdfast_log::{GroupId, RocksStore, StoreView, read_groups};
 use tokio::sync::oneshot;
 
 use super::stream::{encode, encode_end, encode_header};
-use crate::admin::{BackupPart, BackupQuery, Query};
+use crate::admin::{BackupPart, BackupQuery, BackupRequest, Query};
 use crate::channel::{Mailbox, Request};
 use crate::routing::{META, Partition, Routing};
 
@@ -31,17 +31,24 @@ impl BackupSource {
         Self { store: Arc::downgrade(store), hub, identity }
     }
 
-    /// Sends the groups of `part` in pieces, until `send` returns false. They have everything that any node has
+    /// Sends the requested groups in pieces, until `send` returns false. They have everything that any node has
     /// acknowledged before.
     ///
     /// # Errors
     /// The reason for the operator if the groups cannot be read, or are not complete on this node.
-    pub fn read(&self, part: BackupPart, send: &mut dyn FnMut(Vec<u8>) -> bool) -> Result<(), String> {
+    pub fn read(&self, request: &BackupRequest, send: &mut dyn FnMut(Vec<u8>) -> bool) -> Result<(), String> {
         let route = Routing::new(self.identity.partitions, self.identity.session_groups);
-        let groups: Vec<GroupId> = match part {
-            BackupPart::Sessions => [META].into_iter().chain(route.all_session_groups()).collect(),
+        let mut groups: Vec<GroupId> = match request.part {
+            BackupPart::Sessions => route.all_session_groups().collect(),
             BackupPart::Partitions => route.all_partitions().map(Partition::group).collect(),
+            BackupPart::Meta => vec![META],
         };
+        if let Some(ids) = &request.ids {
+            let group = |id: &u32| {
+                groups.get(*id as usize).copied().ok_or(format!("there is no group {id} in this part"))
+            };
+            groups = ids.iter().map(group).collect::<Result<_, _>>()?;
+        }
         let store = self.store.upgrade().ok_or("this node is stopping")?;
         self.catch_up(groups.clone())?;
         // Logs are not cut as long as this exists.
@@ -71,7 +78,7 @@ impl BackupSource {
         self.ask(BackupQuery::CatchUp { groups, reply });
         match answer.blocking_recv() {
             Ok(true) => Ok(()),
-            Ok(false) => Err("a group has no leader; try again when the cluster is well".to_owned()),
+            Ok(false) => Err("a group has no leader, or no replica on this node that keeps up; try again when the cluster is well".to_owned()),
             Err(_) => Err("this node does not serve; ask another one".to_owned()),
         }
     }

@@ -3,7 +3,7 @@
 use holdfast_log::RocksConfig;
 
 use crate::config::{Config, Fsync, HTTP_LISTENER};
-use crate::hub::StorageLimits;
+use crate::hub::{PlacementSettings, StorageLimits};
 use crate::worker::Settings;
 
 /// Bytes of unsettled publishes at which a worker stops reading from its connections.
@@ -65,6 +65,16 @@ pub(super) fn limits(config: &Config) -> StorageLimits {
         hard_bytes: config.retention.hard_bytes,
         store_bytes_max: config.storage.bytes_max.unwrap_or(0),
         reserve_bytes: config.storage.reserve_bytes,
+        low_percent: config.storage.low_percent,
+    }
+}
+
+pub(super) fn placement(config: &Config) -> PlacementSettings {
+    let cluster = &config.cluster;
+    PlacementSettings {
+        zone: cluster.zone.clone(),
+        replace_after: cluster.replace_after,
+        bytes_per_second: cluster.move_rate,
     }
 }
 
@@ -76,6 +86,9 @@ pub(super) fn log_config(config: &Config) -> holdfast_log::Config {
         election_ticks,
         tail_cache_bytes: config.storage.memory.tail_cache as u64,
         state_flush_bytes: config.storage.memory.state_flush as u64,
+        bulk_bytes_per_tick: config.cluster.move_rate
+            * u64::try_from(config.cluster.tick.as_millis()).expect("KEYS keeps it small")
+            / 1_000,
         ..Default::default()
     }
 }

@@ -97,7 +97,7 @@ impl NodeChannels {
         Identity::mark_started(&config.data_dir)?;
         let Membership { identity, members, joined, net, answer, advertised, .. } = membership;
         let source = BackupSource::new(&store, Arc::clone(&self.inbox), identity.clone());
-        backup.get_or_init(|| Box::new(move |part, send| source.read(part, send)));
+        backup.get_or_init(|| Box::new(move |request, send| source.read(request, send)));
         let store: Arc<dyn Store> = store;
         Ok(hub::open(HubConfig {
             identity,
@@ -107,6 +107,7 @@ impl NodeChannels {
             founding_key: random_key()?,
             limits: limits(config),
             replicas: config.replicas,
+            placement: super::settings::placement(config),
             clock: Arc::clone(&self.clock),
             inbox: Arc::clone(&self.inbox),
             workers: self.workers.clone(),

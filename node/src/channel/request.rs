@@ -200,7 +200,7 @@ pub struct PublishBatch {
     pub boot: u64,
     /// The partition.
     pub partition: Partition,
-    /// Number of refusals that the worker had received. A batch that was sent before the worker knew of the latest
+    /// Number of refusals that the worker had received for the partition. A batch that was sent before the worker knew of the latest
     /// refusal is refused too: clients send the refused messages again, and later ones must not overtake them.
     pub refusals: u64,
     /// Records that fit one entry. They are acknowledged cumulatively, in order.

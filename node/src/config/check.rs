@@ -149,6 +149,7 @@ fn storage(layers: &Layers, workers: usize) -> Option<Storage> {
     Some(Storage {
         bytes_max: Some(layers.number("storage.bytes_max")?).filter(|max| *max > 0),
         reserve_bytes: layers.number("storage.reserve_bytes")?,
+        low_percent: layers.number("storage.low")?,
         memory,
         fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },
     })

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_log::{Index, ReadReady};
+use holdfast_log::{GroupId, Index, ReadReady};
 
 use super::Hub;
 use super::feeds::PartitionFeeds;
@@ -247,6 +247,23 @@ fn start_round(hub: &mut Hub, requests: Vec<(Waiter, Vec<Cover>)>, timeout: Opti
             starts,
             waiters,
         });
+    }
+}
+
+/// Asks the leader for the ends that rounds have expected from a replica that is no longer local.
+pub(super) fn ask_leader_instead(hub: &mut Hub, group: GroupId) {
+    let (Some(partition), Some(serving)) = (Partition::of_group(group), &mut hub.serving) else { return };
+    let mut tokens = Vec::new();
+    for round in &mut serving.barriers.rounds {
+        if let Some(open) =
+            round.open.get_mut(&partition).filter(|open| matches!(open.end, End::ReadIndex | End::Index(_)))
+        {
+            open.end = End::Query;
+            tokens.push(round.token);
+        }
+    }
+    for token in tokens {
+        ask_for_end(hub, partition, token);
     }
 }
 

@@ -4,27 +4,30 @@ use holdfast_log::{GroupId, NodeId};
 
 use super::group_reports::GroupReport;
 use super::group_time::{Now, millis};
-use super::groups::Groups;
+use super::groups::{Groups, ReplicaCounts};
 use super::lease::BootLease;
 use super::maintenance::Maintenance;
 use super::members::{ClusterNodes, NodeUsage};
 use super::peer_message::NodeFigures;
 use super::peers::Peers;
+use super::retention::own_partition_bytes_max;
 use super::serving::Serving;
 use super::session_questions::client;
 use crate::admin::{
-    Client, Cluster, Group, LeaderChange, NO_LEASE, Node, NodeLoad, NodeSample, NodeState,
-    Partition as PartitionView, Query, Reason, Replica, ReplicaState, SessionCounts, Time,
+    Client, Cluster, Group, LeaderChange, Moves, NO_LEASE, Node, NodeLoad, NodePlacement, NodeSample,
+    NodeState, Partition as PartitionView, Query, Reason, Replica, ReplicaState, SessionCounts, Time,
 };
 use crate::routing::{META, Partition};
 use crate::state::meta::Node as Row;
 use crate::state::session::SLOW_BEHIND;
-use holdfast_cluster::placement::{MemberState, choose_voters, voter_count};
+use holdfast_cluster::placement::{MemberState, MemberView};
 
 /// Age in ms up to which a sample has the changes of leaders.
 const CHANGE_AGE_MAX: u64 = 60_000;
 /// Slow consumers of a sample.
 const SLOW_MAX: usize = 64;
+/// Moves of empty groups that end in a second, about.
+const MOVES_PER_SECOND: usize = 4;
 
 /// A read-only view of the hub.
 pub(super) struct ClusterView<'a> {
@@ -93,7 +96,7 @@ impl ClusterView<'_> {
         NodeUsage {
             alive: self.lease.cluster.is_alive(number),
             up: self.peers.is_up(node),
-            votes: self.groups.votes(node),
+            votes: self.groups.replica_counts().get(&node).map_or(0, |counts| counts.votes),
         }
     }
 
@@ -124,7 +127,7 @@ impl ClusterView<'_> {
         };
         Some(if self.groups.meta().member_state(self.groups.node.get()) == MemberState::Draining {
             "this node is drained".to_owned()
-        } else if !self.groups.has_all_data() {
+        } else if !self.groups.has_meta() {
             "this node still copies data from the others".to_owned()
         } else {
             format!("no boot epoch was granted yet (asked {requested_ago} ms ago)")
@@ -141,6 +144,14 @@ impl ClusterView<'_> {
             disk_free_bytes: usage.free,
             stored_bytes: usage.used,
             started: self.started(),
+            partition_bytes_max: own_partition_bytes_max(
+                self.groups,
+                self.maintenance.space.retention_bytes(),
+            ),
+            // A replica that has moved counts as gone, also while a backup delays its deletion.
+            low_bytes: self.maintenance.space.low_bytes().map(|low| low + self.groups.removed_bytes()),
+            sync_micros: self.maintenance.syncs.median().and_then(|time| time.as_micros().try_into().ok()),
+            zone: self.nodes.planner.settings.zone.clone(),
             slow_consumers: self
                 .slow_consumers()
                 .filter_map(|client| serde_json::to_string(&client).ok())
@@ -156,6 +167,8 @@ impl ClusterView<'_> {
     /// Nodes and partitions of the cluster.
     pub(super) fn cluster(&self) -> Cluster {
         let meta = self.groups.meta();
+        let (members, counts) = (meta.member_view(), self.groups.replica_counts());
+        let counts_of = |id| counts.get(&NodeId::new(id)).copied().unwrap_or_default();
         let (route, stored) = (self.groups.route, self.groups.stored());
         let group = |(id, group)| self.group(id, group, &self.groups.figures(group).unwrap_or_default());
         Cluster {
@@ -167,12 +180,9 @@ impl ClusterView<'_> {
             routing_rules: self.nodes.local.identity.routing_rules.clone(),
             slot_table_version: meta.founding().map_or(0, |founding| founding.slot_table.version),
             replicas: self.nodes.replicas(meta),
-            nodes: meta.nodes().filter_map(|(id, row)| self.node(id, row)).collect(),
-            partitions: route
-                .all_groups()
-                .enumerate()
-                .filter_map(|(at, group)| self.partition(at, group))
-                .collect(),
+            nodes: meta.nodes().filter_map(|(id, row)| self.node(id, row, counts_of(id))).collect(),
+            partitions: route.all_partitions().map(|partition| self.partition(partition, &members)).collect(),
+            moves: self.moves(),
             session_groups: (0..).zip(route.all_session_groups()).map(group).collect(),
             meta_group: Some(group((0, META))),
             sessions: SessionCounts { connected: stored.connected, disconnected: stored.disconnected },
@@ -199,34 +209,42 @@ impl ClusterView<'_> {
         Group { id, leader, term, replicas: replicas.collect() }
     }
 
-    /// `ordinal` is the position of the group among all groups.
-    fn partition(&self, ordinal: usize, group: GroupId) -> Option<PartitionView> {
-        let (partition, meta) = (Partition::of_group(group)?, self.groups.meta());
+    /// The moves of replicas.
+    pub(super) fn moves(&self) -> Moves {
+        let (planner, totals) = (&self.nodes.planner, self.nodes.planner.moves());
+        Moves {
+            running: totals.running,
+            waiting: totals.waiting,
+            bytes: totals.bytes,
+            seconds: totals.bytes / planner.settings.bytes_per_second
+                + (totals.running + totals.waiting).div_ceil(MOVES_PER_SECOND) as u64,
+            paused: self.groups.meta().placement().is_paused(),
+            replacement_blocked: planner.is_replacement_blocked(),
+        }
+    }
+
+    fn partition(&self, partition: Partition, members: &MemberView) -> PartitionView {
+        let group = partition.group();
         let figures = self.groups.figures(group).unwrap_or_default();
         let Group { id, leader, term, replicas } = self.group(partition.get().into(), group, &figures);
-        let voters = figures.replicas.iter().filter(|replica| replica.votes);
-        let (voting, members): (Vec<NodeId>, _) =
-            (voters.map(|replica| NodeId::new(replica.node)).collect(), meta.member_states());
-        let wanted = voter_count(self.nodes.replicas(meta) as usize, false, &members);
-        Some(PartitionView {
+        let targets = self.nodes.target_nodes(group, self.groups, members);
+        PartitionView {
             id,
             leader,
-            preferred_leader: choose_voters(&members, &voting, ordinal, wanted)
-                .first()
-                .map(|node| node.get()),
+            preferred_leader: targets.first().map(|node| node.get()),
+            refuses_messages: self.maintenance.space.refuses(group),
             term,
             replicas,
             first_offset: figures.first_offset,
             next_offset: figures.next_offset,
             committed: figures.committed,
             lost_entries: figures.lost_entries.max(self.groups.lost_entries(group)),
-        })
+        }
     }
 
     /// A node as the API shows it. A removed node is shown while it has a replica.
-    fn node(&self, id: u64, row: &Row) -> Option<Node> {
+    fn node(&self, id: u64, row: &Row, ReplicaCounts { replicas, votes }: ReplicaCounts) -> Option<Node> {
         let node = NodeId::new(id);
-        let replicas = self.groups.replicas_of(node);
         let state = match row.member_state() {
             MemberState::Removed if replicas == 0 => return None,
             MemberState::Removed => NodeState::Removed,
@@ -236,20 +254,41 @@ impl ClusterView<'_> {
             MemberState::Full => NodeState::Dead,
         };
         let (address, version) = (row.address.clone(), row.version.clone());
-        let (votes, leads) = (self.groups.votes(node), self.groups.leaders.led_by(node).len());
-        let disk_full =
-            if node == self.groups.node { self.maintenance.space.is_low() } else { self.peers.is_full(node) };
-        let feature_level = row.level;
+        let leads = self.groups.leaders.led_by(node).len();
         let own = (node == self.groups.node).then(|| self.figures());
-        let load = own.as_ref().or(self.peers.node_figures(node)).map_or_else(NodeLoad::default, |figures| {
-            NodeLoad {
-                clients: Some(figures.clients),
-                disk_bytes: Some(figures.disk_bytes),
-                disk_free_bytes: Some(figures.disk_free_bytes),
-                stored_bytes: Some(figures.stored_bytes),
-                since: Some(Time(figures.started)),
-            }
+        let (disk_full, disk_slow) = match own {
+            Some(_) => (self.maintenance.space.is_full(), self.maintenance.syncs.is_slow()),
+            None => (self.peers.is_full(node), self.peers.is_slow(node)),
+        };
+        let (feature_level, figures) = (row.level, own.as_ref().or(self.peers.node_figures(node)));
+        let table = self.groups.meta().placement();
+        let placement = NodePlacement {
+            zone: table.zone(id).map(str::to_owned),
+            disk_low: figures
+                .is_some_and(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low)),
+            disk_slow,
+            maintenance_until: table.maintenance_until(id, self.now.group).map(Time),
+            replaced: self.groups.meta().is_replaced(id),
+        };
+        let load = figures.map_or_else(NodeLoad::default, |figures| NodeLoad {
+            clients: Some(figures.clients),
+            disk_bytes: Some(figures.disk_bytes),
+            disk_free_bytes: Some(figures.disk_free_bytes),
+            stored_bytes: Some(figures.stored_bytes),
+            since: Some(Time(figures.started)),
         });
-        Some(Node { id, address, state, version, feature_level, replicas, votes, leads, disk_full, load })
+        Some(Node {
+            id,
+            address,
+            state,
+            version,
+            feature_level,
+            replicas,
+            votes,
+            leads,
+            disk_full,
+            load,
+            placement,
+        })
     }
 }

@@ -86,8 +86,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Loads the state of groups that were replaced by a snapshot. The node then stops serving: its proposals may be in
-    /// the snapshot or not, and its sessions may have changed.
+    /// Loads the state of groups that were replaced by a snapshot. If one is local, the node stops serving: its
+    /// proposals may be in the snapshot or not. Only the meta group stays local while it waits for a snapshot.
     pub(super) fn install_snapshots(&mut self, effects: &mut Effects) -> Result<(), HubError> {
         for (group, _) in effects.installed.drain(..) {
             self.groups.load_snapshot(group)?;
@@ -264,7 +264,7 @@ impl Hub {
             // After the founding this node can request its boot epoch.
             MetaOutcome::Done => self.lease.request_again(),
             // The caller handles it.
-            MetaOutcome::Access(_) => {}
+            MetaOutcome::Access(_) | MetaOutcome::Placement => {}
             MetaOutcome::MemberChanged(node) => self.member_changed(node),
             MetaOutcome::NoBoot { node, nonce, state } => {
                 if node == own && self.lease.is_last_request(&nonce) {

@@ -1,6 +1,10 @@
-//! Disk space: while there is too little of it, here or on another node, new messages are refused.
+//! Disk space. A group refuses new messages and subscriptions while full disks leave it no majority with room.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use holdfast_cluster::placement::GroupMember;
+use holdfast_log::{GroupId, NodeId};
 
 /// Interval between two looks at the disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,6 +31,32 @@ pub struct StorageLimits {
     pub store_bytes_max: u64,
     /// Free bytes of the file system below which new messages are refused.
     pub reserve_bytes: u64,
+    /// Share of the space that the store can get above which the node gets no replica, in percent.
+    pub low_percent: u64,
+}
+
+impl StorageLimits {
+    /// Bytes of all partitions beyond which messages are removed that nobody needs. By default a tenth of the disk, and at
+    /// most half of the space that the store can get: history must not make the node refuse messages.
+    fn retention_bytes(&self, usage: DiskUsage) -> u64 {
+        // If even an empty store leaves less than the reserve, removing history does not help.
+        let bytes =
+            (usage.total / 10).min(self.on_disk(usage).unwrap_or(u64::MAX) / 2).max(RETENTION_BYTES_MIN);
+        let bytes = if self.store_bytes_max > 0 { bytes.min(self.store_bytes_max / 2) } else { bytes };
+        self.node_bytes.unwrap_or(bytes)
+    }
+
+    /// Stored bytes above which the node gets no replica.
+    fn low_bytes(&self, usage: DiskUsage) -> u64 {
+        let on_disk = self.on_disk(usage).unwrap_or(0);
+        let capacity = if self.store_bytes_max > 0 { on_disk.min(self.store_bytes_max) } else { on_disk };
+        capacity / 100 * self.low_percent
+    }
+
+    /// Bytes that the store can get on the disk. `None`: even without it less than the reserve is free.
+    fn on_disk(&self, usage: DiskUsage) -> Option<u64> {
+        usage.used.saturating_add(usage.free).checked_sub(self.reserve_bytes)
+    }
 }
 
 /// Used and free space of a disk, in bytes.
@@ -46,10 +76,14 @@ pub(super) struct DiskSpace {
     /// As of the last look.
     usage: DiskUsage,
     retention_bytes: Option<u64>,
-    /// This node lacks space.
-    low: bool,
-    /// New messages are refused: this or another node lacks space.
-    writes_refused: bool,
+    /// Stored bytes above which this node gets no replica. `None` before the first look.
+    low_bytes: Option<u64>,
+    /// The disk of this node is full.
+    is_full: bool,
+    /// The disk of any node is full.
+    is_any_full: bool,
+    /// Groups without a majority that has room.
+    refusing: BTreeSet<GroupId>,
     checked_at: Duration,
     /// Bytes that were written since the last look.
     unchecked_bytes: u64,
@@ -66,14 +100,24 @@ impl DiskSpace {
         self.retention_bytes
     }
 
-    /// Whether this node lacks space.
-    pub(super) fn is_low(&self) -> bool {
-        self.low
+    /// Stored bytes above which this node gets no replica. `None` before the first look.
+    pub(super) fn low_bytes(&self) -> Option<u64> {
+        self.low_bytes
     }
 
-    /// Whether new messages are refused.
-    pub(super) fn refuses_writes(&self) -> bool {
-        self.writes_refused
+    /// Whether the disk of this node is full.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Whether new messages or subscriptions for a group are refused.
+    pub(super) fn refuses(&self, group: GroupId) -> bool {
+        self.refusing.contains(&group)
+    }
+
+    /// The groups for which [`DiskSpace::refuses`] holds.
+    pub(super) fn refusing(&self) -> &BTreeSet<GroupId> {
+        &self.refusing
     }
 
     /// Counts written bytes.
@@ -93,40 +137,52 @@ impl DiskSpace {
         due
     }
 
-    /// Compares the usage with the limits. Returns whether this node begins to refuse new messages. It also does so
-    /// while `peer_full`: messages that one node cannot store lack a promised replica.
+    /// Compares the usage with the limits. Returns whether this is the first full disk, here or on another node.
     pub(super) fn update(&mut self, usage: DiskUsage, limits: &StorageLimits, peer_full: bool) -> bool {
         let StorageLimits { store_bytes_max, reserve_bytes, .. } = *limits;
         let DiskUsage { used, free, .. } = usage;
-        let slack = if self.low { SLACK_PERCENT } else { 0 };
+        let slack = if self.is_full { SLACK_PERCENT } else { 0 };
         let short = free < reserve_bytes + reserve_bytes / 100 * slack;
         let over = store_bytes_max > 0 && used + store_bytes_max / 100 * slack > store_bytes_max;
-        self.low = short || over;
+        match (std::mem::replace(&mut self.is_full, short || over), self.is_full) {
+            (false, true) => {
+                tracing::error!(free, used, "the disk is full: this node stores no new messages")
+            }
+            (true, false) => {
+                tracing::info!(free, used, "there is space again: this node stores new messages")
+            }
+            _ => {}
+        }
         self.usage = usage;
-        self.retention_bytes =
-            Some(limits.node_bytes.unwrap_or_else(|| default_retention_bytes(usage, limits)));
-        let refused = self.low || peer_full;
-        if refused == self.writes_refused {
-            return false;
+        self.retention_bytes = Some(limits.retention_bytes(usage));
+        self.low_bytes = Some(limits.low_bytes(usage));
+        !std::mem::replace(&mut self.is_any_full, self.is_full || peer_full) && self.is_any_full
+    }
+
+    /// Whether the disk of any node is full.
+    pub(super) fn is_any_full(&self) -> bool {
+        self.is_any_full
+    }
+
+    /// Sets the groups without a majority that has room.
+    pub(super) fn set_refusing(&mut self, groups: BTreeSet<GroupId>) {
+        match (self.refusing.is_empty(), groups.is_empty()) {
+            (true, false) => {
+                tracing::error!(groups = groups.len(), "too many disks are full: new messages are refused")
+            }
+            (false, true) => tracing::info!("every group has room again: new messages are accepted"),
+            _ => {}
         }
-        self.writes_refused = refused;
-        if !refused {
-            tracing::info!(free, used, "there is space again: new messages are accepted");
-        } else if self.low {
-            tracing::error!(free, used, "the disk is full: new messages are refused");
-        } else {
-            tracing::error!("the disk of another node is full: new messages are refused");
-        }
-        refused
+        self.refusing = groups;
     }
 }
 
-/// A tenth of the disk, and at most half of the space that the store can get: history must not make the node refuse messages.
-fn default_retention_bytes(usage: DiskUsage, limits: &StorageLimits) -> u64 {
-    // If even an empty store leaves less than the reserve, removing history does not help.
-    let on_disk = usage.used.saturating_add(usage.free).checked_sub(limits.reserve_bytes).unwrap_or(u64::MAX);
-    let bytes = (usage.total / 10).min(on_disk / 2).max(RETENTION_BYTES_MIN);
-    if limits.store_bytes_max > 0 { bytes.min(limits.store_bytes_max / 2) } else { bytes }
+/// Whether a voter is full, and those that are up and have room are no majority. `is_full` is `None` for a node that is down.
+pub(super) fn lacks_room(members: &[GroupMember], is_full: impl Fn(NodeId) -> Option<bool>) -> bool {
+    let voters: Vec<_> =
+        members.iter().filter(|member| member.votes).map(|member| is_full(member.node)).collect();
+    voters.contains(&Some(true))
+        && 2 * voters.iter().filter(|full| **full == Some(false)).count() <= voters.len()
 }
 
 #[cfg(test)]
@@ -140,6 +196,7 @@ mod tests {
         hard_bytes: 0,
         store_bytes_max: 1_000,
         reserve_bytes: 100,
+        low_percent: 80,
     };
 
     #[test]
@@ -148,7 +205,7 @@ mod tests {
             let usage = DiskUsage { used: 10 << 30, free: free << 30, total: 1_000 << 30 };
             let limits =
                 StorageLimits { store_bytes_max: store_bytes_max << 30, reserve_bytes: 2 << 30, ..LIMITS };
-            default_retention_bytes(usage, &limits) >> 30
+            limits.retention_bytes(usage) >> 30
         };
         assert_eq!([bytes(900, 0), bytes(900, 50), bytes(12, 0), bytes(0, 0)], [100, 25, 10, 4]);
     }
@@ -158,19 +215,34 @@ mod tests {
         let mut space = DiskSpace::default();
         let mut refused = |used, free| {
             space.update(DiskUsage { used, free, total: 0 }, &LIMITS, false);
-            space.refuses_writes()
+            space.is_full()
         };
         assert!(!refused(1_000, 100) && refused(0, 99) && refused(0, 119) && !refused(0, 120));
         assert!(refused(1_001, 500) && refused(801, 500) && !refused(800, 500));
     }
 
     #[test]
-    fn a_full_disk_of_another_node_refuses_messages_and_is_not_this_node_s() {
+    fn a_full_disk_of_another_node_is_reported_once_and_is_not_this_node_s() {
         let mut space = DiskSpace::default();
-        let usage = DiskUsage { used: 0, free: 1_000, total: 0 };
+        let usage = DiskUsage { used: 200, free: 500, total: 0 };
         assert!(space.update(usage, &LIMITS, true) && !space.update(usage, &LIMITS, true));
-        assert!(space.refuses_writes() && !space.is_low());
-        assert!(!space.update(usage, &LIMITS, false) && !space.refuses_writes());
+        assert!(space.is_any_full() && !space.is_full() && space.low_bytes() == Some(480));
+        assert!(!space.update(usage, &LIMITS, false) && !space.is_any_full());
+    }
+
+    #[test]
+    fn a_group_refuses_only_without_a_majority_that_has_room() {
+        let member = |node| GroupMember {
+            replica: holdfast_log::ReplicaId::new(node),
+            node: NodeId::new(node),
+            votes: node < 3,
+        };
+        let refuses = |states: [Option<bool>; 4]| {
+            lacks_room(&[0, 1, 2, 3].map(member), |node| states[node.get() as usize])
+        };
+        let (full, room, down) = (Some(true), Some(false), None);
+        assert!(!refuses([full, room, room, full]) && !refuses([down, down, room, full]));
+        assert!(refuses([full, full, room, room]) && refuses([full, down, room, room]));
     }
 
     #[test]

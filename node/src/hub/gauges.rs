@@ -19,7 +19,7 @@ use holdfast_cluster::placement::MemberState;
 pub(super) fn update_gauges(view: &ClusterView<'_>, maintenance: &Maintenance) -> Result<(), HubError> {
     let groups = view.groups;
     for partition in groups.route.all_partitions() {
-        if let Some(status) = groups.engine.status(partition.group()) {
+        if let Some(status) = groups.engine.status(partition.group()).filter(|status| !status.recovering) {
             set_partition(u32::from(partition.get()), &levels(&status));
         }
     }
@@ -54,6 +54,10 @@ fn gauges(view: &ClusterView<'_>) -> ClusterGauges {
         serving: view.lease.serving(),
         lease_seconds: view.lease.remaining(view.now.monotonic).map(|left| left.as_secs_f64()),
         proposals: view.serving.map_or(0, |serving| serving.proposals.pending_total()) as u64,
+        replicas: view.groups.engine.groups().len() as u64,
+        moves: view.nodes.planner.moves(),
+        groups_without_room: view.maintenance.space.refusing().len() as u64,
+        disk_slow: view.maintenance.syncs.is_slow(),
         ..ClusterGauges::default()
     };
     for (node, row) in view.groups.meta().nodes() {

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_log::{GroupId, GroupStatus, Index, Standing};
+use holdfast_cluster::placement::GroupMember;
+use holdfast_log::{GroupId, GroupStatus, Index, NodeId, ReplicaId, Standing};
 
 use crate::sys_topics::Stored;
 
@@ -29,6 +30,12 @@ pub(super) struct GroupReport {
     pub(super) replicas: Vec<ReplicaReport>,
     #[prost(message, required, tag = "8")]
     pub(super) stored: Stored,
+    /// Highest id that a replica ever had. `None`: the leader's version does not report it.
+    #[prost(uint64, optional, tag = "9")]
+    pub(super) highest_replica: Option<u64>,
+    /// Bytes of the leader's log.
+    #[prost(uint64, tag = "10")]
+    pub(super) log_bytes: u64,
 }
 
 /// One replica of a group.
@@ -41,6 +48,14 @@ pub(super) struct ReplicaReport {
     /// Last index that is known to be on its disk.
     #[prost(uint64, optional, tag = "3")]
     pub(super) matched: Option<u64>,
+    /// Id of the replica. `None`: the leader's version uses the number of the node.
+    #[prost(uint64, optional, tag = "4")]
+    pub(super) replica: Option<u64>,
+}
+
+/// Whether a replica with this standing votes.
+pub(super) fn votes(standing: Standing) -> bool {
+    !matches!(standing, Standing::Learner | Standing::Leaving)
 }
 
 impl GroupReport {
@@ -48,7 +63,8 @@ impl GroupReport {
     pub(super) fn new(status: &GroupStatus, stored: Stored, lost_entries: u64) -> Self {
         let replicas = status.replicas.iter().map(|replica| ReplicaReport {
             node: replica.node.get(),
-            votes: !matches!(replica.standing, Standing::Learner | Standing::Leaving),
+            votes: votes(replica.standing),
+            replica: Some(replica.replica.get()),
             matched: replica.matched.map(Index::get),
         });
         Self {
@@ -60,13 +76,33 @@ impl GroupReport {
             lost_entries,
             replicas: replicas.collect(),
             stored,
+            highest_replica: Some(status.highest_replica.get()),
+            log_bytes: status.log_bytes,
         }
+    }
+
+    /// The members of the group.
+    pub(super) fn members(&self) -> impl Iterator<Item = GroupMember> {
+        self.replicas.iter().map(|one| GroupMember {
+            replica: ReplicaId::new(one.replica.unwrap_or(one.node)),
+            node: NodeId::new(one.node),
+            votes: one.votes,
+        })
+    }
+
+    /// Whether the group has committed the removal of a replica. That is final: no id is used twice.
+    pub(super) fn has_removed(&self, replica: ReplicaId) -> bool {
+        self.highest_replica >= Some(replica.get()) && self.members().all(|member| member.replica != replica)
     }
 
     /// Committed entries that the replica on a node lacks, if that is known.
     pub(super) fn behind(&self, node: u64) -> Option<u64> {
-        let replica = self.replicas.iter().find(|replica| replica.node == node)?;
-        Some(self.committed.saturating_sub(replica.matched?))
+        Some(self.committed.saturating_sub(self.matched(node)?))
+    }
+
+    /// Last index that is known to be on the disk of a node.
+    pub(super) fn matched(&self, node: u64) -> Option<u64> {
+        self.replicas.iter().find(|replica| replica.node == node)?.matched
     }
 }
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_cluster::placement::GroupMember;
 use holdfast_log::{
     Body, Change, Effects, Engine, GroupId, GroupStatus, Index, LostEntry, NodeId, Proposal, Reader, Refusal,
-    ReplicaId, Role, Standing, Term,
+    ReplicaId, Role, Term,
 };
 use prost::Message;
 
 use super::error::HubError;
-use super::group_reports::{GroupReport, GroupReports};
+use super::group_reports::{GroupReport, GroupReports, votes};
 use super::leaders::Leaders;
 use super::state_machines::StateMachines;
 use crate::config::Fault;
@@ -50,6 +51,14 @@ pub(super) struct LeaderChange {
     pub(super) other_leader: bool,
     /// This node has become the leader, or leads in a new term.
     pub(super) elected: bool,
+}
+
+/// The replicas of one node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ReplicaCounts {
+    pub(super) replicas: usize,
+    /// Number of those that vote.
+    pub(super) votes: usize,
 }
 
 impl Groups {
@@ -107,6 +116,10 @@ impl Groups {
     /// # Errors
     /// The [`Refusal`] of the engine. The caller returns it to the proposer.
     pub(super) fn admit(&mut self, proposal: Proposal, producer: ProducerEpoch) -> Result<(), Refusal> {
+        if self.engine.replica(proposal.group).is_none() && self.route.has_group(proposal.group) {
+            // The leader table of the proposer is older than the removal of this node's replica.
+            return Err(Refusal::NotLeader { leader: None });
+        }
         self.machines.admit(self.without_outdated_cut(proposal), producer, &mut self.engine)
     }
 
@@ -154,6 +167,7 @@ impl Groups {
             let next = self.engine.status(group).map_or(0, |status| status.next_offset.get());
             self.machines.next_offsets[partition.index()] = next;
         }
+        self.machines.index_publishers();
         Ok(())
     }
 
@@ -221,32 +235,42 @@ impl Groups {
         }
     }
 
-    /// Standing of each replica of `node`, as far as this node knows.
-    fn standings(&self, node: NodeId) -> impl Iterator<Item = Standing> {
-        let members = self.route.all_groups().filter_map(|group| self.engine.members(group));
-        members
-            .filter_map(move |members| members.all().find(|(_, other, _)| *other == node))
-            .map(|(_, _, standing)| standing)
+    /// The members of a group, as old as [`Groups::figures`]. Empty if they are not known yet.
+    pub(super) fn members(&self, group: GroupId) -> Vec<GroupMember> {
+        match self.engine.members(group).filter(|_| self.has_figures(group)) {
+            Some(members) => members
+                .all()
+                .map(|(replica, node, standing)| GroupMember { replica, node, votes: votes(standing) })
+                .collect(),
+            None => self.reports.get(group).into_iter().flat_map(GroupReport::members).collect(),
+        }
     }
 
-    /// Number of groups in which `node` votes.
-    pub(super) fn votes(&self, node: NodeId) -> usize {
-        self.standings(node).filter(|it| !matches!(it, Standing::Learner | Standing::Leaving)).count()
+    /// Number of the replicas of each node that has any.
+    pub(super) fn replica_counts(&self) -> BTreeMap<NodeId, ReplicaCounts> {
+        let mut counts: BTreeMap<NodeId, ReplicaCounts> = BTreeMap::new();
+        for member in self.route.all_groups().flat_map(|group| self.members(group)) {
+            let counts = counts.entry(member.node).or_default();
+            counts.replicas += 1;
+            counts.votes += usize::from(member.votes);
+        }
+        counts
     }
 
-    /// Number of groups of which `node` has a replica.
-    pub(super) fn replicas_of(&self, node: NodeId) -> usize {
-        self.standings(node).count()
+    /// Bytes of the logs of replicas that are removed from their groups, and still on this disk.
+    pub(super) fn removed_bytes(&self) -> u64 {
+        let is_removed = |own: &GroupStatus| {
+            self.reports.get(own.group).is_some_and(|report| report.has_removed(own.replica))
+        };
+        self.statuses().filter(is_removed).map(|status| status.log_bytes).sum()
     }
 
-    /// Whether this node has all data that it needs to serve any session: no replica waits for a peer.
-    pub(super) fn has_all_data(&self) -> bool {
-        self.route.all_groups().all(|group| {
-            self.engine.status(group).is_some_and(|status| !status.recovering && status.history_whole)
-        })
+    /// Whether this node has the state of the meta group, without which it cannot serve.
+    pub(super) fn has_meta(&self) -> bool {
+        self.engine.members(META).is_some()
     }
 
-    /// Status of all groups.
+    /// Status of all replicas of this node.
     pub(super) fn statuses(&self) -> impl Iterator<Item = GroupStatus> {
         self.route.all_groups().filter_map(|group| self.engine.status(group))
     }
@@ -287,10 +311,7 @@ impl Groups {
     /// Notes the reports of a leader.
     pub(super) fn receive_reports(&mut self, reports: Vec<GroupReport>) {
         for report in reports {
-            let group = GroupId::new(report.group);
-            let is_partition =
-                Partition::of_group(group).is_some_and(|one| one.get() < self.route.partitions());
-            if group == META || is_partition || self.is_session_group(group) {
+            if self.route.has_group(GroupId::new(report.group)) {
                 self.reports.insert(report);
             }
         }

@@ -3,14 +3,13 @@
 //! The leader table has a row for each group. The row of a local group follows this node's replica; any other row follows
 //! the announcements of the leaders, of which the highest term counts.
 //!
-//! Every group has a preferred leader, so that load is spread. A node that stops, drains or lacks disk space leads
+//! Every group has a preferred leader, so that load is spread. A node that stops, drains, or has a full or slow disk leads
 //! nothing if others can.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::placement::{MemberState, choose_voters, voter_count};
 use holdfast_log::{GroupId, GroupStatus, NodeId, ReplicaId, ReplicaStatus, Role, Standing, Term};
 
 use super::group_time::millis;
@@ -68,9 +67,8 @@ struct GroupLeader {
 
 /// Criteria for the choice of a group's leader.
 pub(super) struct BalanceView<'a> {
-    pub(super) members: &'a BTreeMap<NodeId, MemberState>,
-    /// Requested replicas of each group.
-    pub(super) replicas: usize,
+    /// The nodes that should vote in a group, the preferred leader first.
+    pub(super) targets: &'a dyn Fn(GroupId) -> Vec<NodeId>,
     /// This node has to give up leadership.
     pub(super) leave: bool,
     /// Whether another node is able to lead.
@@ -151,8 +149,29 @@ impl Leaders {
         }
         self.unannounced |= self.leads_in(group) != role.leads.then_some(role.term);
         self.roles.insert(group, (role, now));
-        if self.shared.is_local(group) {
-            self.set_row(group, role.term, leader, now);
+        let known = self.groups.get(&group).map_or(Term::new(0), |row| row.term);
+        if self.shared.is_local(group) && role.term >= known {
+            // A candidate that is removed from its group may have a term that no leader ever reaches.
+            self.set_row(group, if role.leader.is_some() { role.term } else { known }, leader, now);
+        }
+    }
+
+    /// The role of this node's replica of `group`.
+    pub(super) fn role(&self, group: GroupId) -> Option<Role> {
+        Some(self.roles.get(&group)?.0)
+    }
+
+    /// Forgets the role of a replica that this node no longer has.
+    pub(super) fn remove_role(&mut self, group: GroupId) {
+        self.roles.remove(&group);
+        self.unresolved.remove(&group);
+    }
+
+    /// Notes that a group is no longer local. Its row follows announcements from now on, and ends with their absence.
+    pub(super) fn follow_announcements(&mut self, group: GroupId, now: Duration) {
+        match self.leader(group) {
+            Some(leader) if leader != self.node => drop(self.announced_at.entry(leader).or_insert(now)),
+            _ => self.unannounced = true,
         }
     }
 
@@ -261,12 +280,12 @@ impl Leaders {
         status: impl Fn(GroupId) -> Option<GroupStatus>,
     ) -> Vec<(GroupId, ReplicaId)> {
         let mut transfers = Vec::new();
-        for (ordinal, group) in route.all_groups().enumerate() {
+        for group in route.all_groups() {
             let movable =
                 |(role, since): &(Role, Duration)| role.leads && (view.leave || now > *since + STAY_MIN);
             if self.roles.get(&group).is_some_and(movable)
                 && let Some(status) = status(group)
-                && let Some(to) = view.successor(self.node, &status, ordinal)
+                && let Some(to) = view.successor(self.node, &status)
             {
                 transfers.push((group, to));
             }
@@ -276,9 +295,8 @@ impl Leaders {
 }
 
 impl BalanceView<'_> {
-    /// The replica that should take over the leadership of a group from `node`. `group_ordinal` is the position of the
-    /// group among all groups.
-    fn successor(&self, node: NodeId, status: &GroupStatus, group_ordinal: usize) -> Option<ReplicaId> {
+    /// The replica that should take over the leadership of a group from `node`.
+    fn successor(&self, node: NodeId, status: &GroupStatus) -> Option<ReplicaId> {
         let able = |peer: &&ReplicaStatus| {
             peer.standing == Standing::Voter
                 && (peer.node == node && !self.leave
@@ -288,8 +306,7 @@ impl BalanceView<'_> {
         };
         let voters = status.replicas.iter().filter(|peer| peer.standing == Standing::Voter);
         let voting: Vec<NodeId> = voters.map(|peer| peer.node).collect();
-        let wanted = voter_count(self.replicas, status.group == META, self.members);
-        let chosen = choose_voters(self.members, &voting, group_ordinal, wanted);
+        let chosen = (self.targets)(status.group);
         let replica_of = |node: &NodeId| status.replicas.iter().find(|peer| peer.node == *node).filter(able);
         let preferred = chosen.first().and_then(replica_of);
         // A node that has to give up leadership accepts any able voter as successor, not only the preferred one.

@@ -46,22 +46,22 @@ pub(super) fn balance_leaders(hub: &mut Hub) {
     if hub.peers.is_single_node() || !hub.groups.leaders.start_balancing(now) {
         return;
     }
-    let Groups { engine, leaders, route, machines, node, .. } = &mut hub.groups;
-    let state = machines.meta.member_state(node.get());
+    let groups = &hub.groups;
+    let (state, members) = (groups.meta().member_state(groups.node.get()), groups.meta().member_view());
     // A leader proposes the CONNECTs of all nodes, for which it needs a boot epoch.
     let lacks_boot = hub.lease.requested_ago(now).is_some_and(|millis| millis > BOOT_WAIT_MILLIS);
     let view = BalanceView {
-        members: &machines.meta.member_states(),
-        replicas: hub.nodes.replicas(&machines.meta) as usize,
-        // If another node lacks space, all nodes refuse messages, so the leaders can stay.
+        targets: &|group| hub.nodes.target_nodes(group, groups, &members),
         leave: hub.stop.is_leaving()
-            || hub.maintenance.space.is_low()
+            || hub.maintenance.space.is_full()
+            || hub.maintenance.syncs.is_slow()
             || state != MemberState::Full
             || lacks_boot,
         may_lead: &|node| hub.peers.may_lead(node),
     };
-    for (group, to) in leaders.transfers(now, *route, &view, |group| engine.status(group)) {
-        engine.transfer(group, to);
+    for (group, to) in groups.leaders.transfers(now, groups.route, &view, |group| groups.engine.status(group))
+    {
+        hub.groups.engine.transfer(group, to);
     }
 }
 

@@ -65,7 +65,7 @@ enum BootState {
 /// Inputs for the state of the lease.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaseView {
-    /// This node is a full member and has all data.
+    /// This node is a full member and has the meta group.
     pub(super) may_request: bool,
     /// The earlier boots of this node are closed in all groups.
     pub(super) earlier_closed: bool,

@@ -48,7 +48,7 @@ pub(super) fn advance_lease(hub: &mut Hub) {
         may_request: hub.lease.is_requesting()
             && hub.groups.meta().member_state(hub.node()) == MemberState::Full
             && hub.nodes.watermarks.is_loaded()
-            && hub.groups.has_all_data(),
+            && hub.groups.has_meta(),
         earlier_closed: !hub.lease.serving()
             && hub.serving.as_ref().is_some_and(Serving::earlier_boots_closed),
         leads_meta: hub.groups.leads(META),

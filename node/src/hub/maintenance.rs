@@ -8,7 +8,7 @@ use holdfast_log::GroupId;
 
 use super::access_queries::delete_ended_blocks;
 use super::backup::Backups;
-use super::disk_space::{DiskSpace, DiskUsage, StorageLimits};
+use super::disk_space::{DiskSpace, DiskUsage, StorageLimits, lacks_room};
 use super::error::HubError;
 use super::group_time::Now;
 use super::groups::Groups;
@@ -16,10 +16,11 @@ use super::on_commit::{OnApplied, OnCommit};
 use super::peers::Peers;
 use super::proposals::ProposalQueue;
 use super::retention::Retention;
+use super::sync_times::{OtherDisks, SyncTimes};
 use super::worker_queues::WorkerQueues;
 use crate::channel::{FlushResult, Request};
 use crate::routing::{META, Partition};
-use crate::state::meta::MetaKind;
+use crate::state::meta::{MetaKind, PLACEMENT_LEVEL};
 use crate::state::partition::{CommandKind, Purge};
 use crate::state::session::op::{Expire, Kind};
 use crate::state::session::{Backlog, BacklogCount};
@@ -34,6 +35,7 @@ const COUNTED_MAX: usize = 512;
 pub(super) struct Maintenance {
     pub(super) limits: StorageLimits,
     pub(super) space: DiskSpace,
+    pub(super) syncs: SyncTimes,
     pub(super) retention: Retention,
     pub(super) backups: Backups,
     /// Backlog of each session group that this node leads. Counting looks at each session, so it is done in steps.
@@ -65,6 +67,7 @@ impl Maintenance {
         Self {
             limits,
             space: DiskSpace::default(),
+            syncs: SyncTimes::default(),
             retention: Retention::new(subscribe_time_max),
             backups: Backups::default(),
             backlogs: BTreeMap::new(),
@@ -121,9 +124,29 @@ impl Maintenance {
             if self.space.update(usage, &self.limits, peers.any_full()) {
                 self.retention.check_soon();
             }
+            self.find_refusing(groups, peers);
+            let slow_is_lower = peers.first_slow().map(|node| node < groups.node);
+            self.syncs.check(now.monotonic, OtherDisks { medians: peers.sync_times(), slow_is_lower });
             actions.push(MaintenanceAction::UpdateGauges);
         }
         Ok(())
+    }
+
+    /// Finds the groups that have no majority with room.
+    fn find_refusing(&mut self, groups: &Groups, peers: &Peers) {
+        let is_full = |node| {
+            if node == groups.node {
+                Some(self.space.is_full())
+            } else {
+                peers.is_up(node).then(|| peers.is_full(node))
+            }
+        };
+        let checked = groups.route.all_groups().filter(|group| self.space.is_any_full() && *group != META);
+        // Below this level a full node gets all messages.
+        let all_refuse = groups.meta().level() < PLACEMENT_LEVEL;
+        let refusing =
+            checked.filter(|group| all_refuse || lacks_room(&groups.members(*group), is_full)).collect();
+        self.space.set_refusing(refusing);
     }
 
     /// Counts the backlog of one session group after the other, in steps.
@@ -153,7 +176,7 @@ impl Maintenance {
             return Ok(());
         }
         groups.engine.cut_logs()?;
-        if self.space.is_low() {
+        if self.space.is_full() {
             groups.engine.request_compaction();
         }
         Ok(())

@@ -6,21 +6,28 @@ use std::time::Duration;
 
 use holdfast_cluster::founding::{JoinGrant, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::Peer;
-use holdfast_cluster::placement::{MemberState, plan_changes, voter_count};
+use holdfast_cluster::placement::{
+    MemberState, MemberView, choose_voters, plan_changes, plan_moves, voter_count_in_zones,
+};
 use holdfast_cluster::{Identity, Member};
 use holdfast_log::{Change, GroupId, GroupStatus, NodeId, Standing};
 
 use super::error::HubError;
 use super::feature_level::KnownLevel;
+use super::group_time::millis;
 use super::groups::Groups;
 use super::on_commit::OnCommit;
 use super::peers::Peers;
+use super::placement::PlacementPlanner;
 use super::proposals::ProposalQueue;
 use super::watermarks::KnownWatermarks;
 use crate::admin::{NodeAction, NodeRefusal};
 use crate::metrics::forget_peer;
 use crate::routing::{META, Routing};
-use crate::state::meta::{Boot, ClusterKey, Drain, Founding, Join, Meta, MetaKind, RecoverAsSingle, Remove};
+use crate::state::meta::{
+    Boot, ClusterKey, Drain, Founding, Join, Meta, MetaKind, NodeChange, PLACEMENT_LEVEL, PlacementOp,
+    RecoverAsSingle, Remove,
+};
 
 /// Interval between two looks at the replicas of the groups that this node leads.
 const ADJUST_INTERVAL: Duration = Duration::from_millis(250);
@@ -52,6 +59,7 @@ pub(super) struct LocalNode {
 pub(super) struct ClusterNodes {
     pub(super) local: LocalNode,
     pub(super) watermarks: KnownWatermarks,
+    pub(super) planner: PlacementPlanner,
     /// Members that the data directory names. They count until the meta group knows them.
     initial_members: Vec<Member>,
     /// Nodes to which the link keeps connections.
@@ -64,8 +72,9 @@ pub(super) struct ClusterNodes {
 }
 
 impl ClusterNodes {
-    pub(super) fn new(local: LocalNode, initial_members: Vec<Member>) -> Self {
+    pub(super) fn new(local: LocalNode, initial_members: Vec<Member>, planner: PlacementPlanner) -> Self {
         Self {
+            planner,
             local,
             watermarks: KnownWatermarks::default(),
             initial_members,
@@ -167,9 +176,10 @@ impl ClusterNodes {
                 wanted.insert(member.node, member.address.clone());
             }
         }
+        let counts = std::cell::LazyCell::new(|| groups.replica_counts());
         for (number, row) in meta.nodes() {
             let removed = row.member_state() == MemberState::Removed;
-            if !removed || groups.replicas_of(NodeId::new(number)) > 0 {
+            if !removed || counts.contains_key(&NodeId::new(number)) {
                 wanted.insert(number, row.address.clone());
             }
             if removed {
@@ -229,28 +239,46 @@ impl ClusterNodes {
         JoinOutcome::Wait("the cluster is adding this node".to_owned())
     }
 
-    /// Starts at most one membership change in each group that this node leads, towards the planned placement.
-    pub(super) fn adjust_replicas(&mut self, now: Duration, groups: &mut Groups, peers: &mut Peers) {
-        if peers.is_single_node() || now < self.adjusted_at + ADJUST_INTERVAL {
-            return;
+    /// The nodes that should vote in a group, the preferred leader first.
+    pub(super) fn target_nodes(&self, group: GroupId, groups: &Groups, members: &MemberView) -> Vec<NodeId> {
+        if let Some(row) = groups.meta().placement().row(group) {
+            return row.nodes().collect();
         }
-        self.adjusted_at = now;
-        self.update_peers(now, groups, peers);
-        let members = groups.meta().member_states();
+        let voting: Vec<NodeId> =
+            groups.members(group).iter().filter(|one| one.votes).map(|one| one.node).collect();
+        let wanted = voter_count_in_zones(self.replicas(groups.meta()) as usize, group == META, members);
+        choose_voters(members, &voting, groups.route.ordinal(group), wanted)
+    }
+
+    /// Whether it is time to look at the replicas. The next look is due an interval later.
+    pub(super) fn start_adjusting(&mut self, now: Duration) -> bool {
+        let is_due = now >= self.adjusted_at + ADJUST_INTERVAL;
+        if is_due {
+            self.adjusted_at = now;
+        }
+        is_due
+    }
+
+    /// Starts at most one membership change in each group that this node leads, towards the planned placement.
+    pub(super) fn adjust_replicas(&self, now: Duration, groups: &mut Groups) {
+        let members = groups.meta().member_view();
         let replicas = self.replicas(groups.meta()) as usize;
-        for (ordinal, group) in groups.route.all_groups().enumerate() {
+        for group in groups.route.all_groups() {
             if groups.leads(group)
                 && let Some(status) = groups.engine.status(group)
                 && has_no_pending_change(&status)
             {
                 let current: Vec<_> =
                     status.replicas.iter().map(|one| (one.replica, one.node, one.standing)).collect();
-                let wanted = voter_count(replicas, group == META, &members);
+                let wanted = voter_count_in_zones(replicas, group == META, &members);
                 let voters = current.iter().filter(|(_, _, standing)| *standing == Standing::Voter).count();
                 // A cluster of one that grows: with two votes the loss of either node would stop both, so the second and the third
                 // node get their votes together.
                 let wanted = if voters == 1 && wanted == 2 && replicas > 2 { 1 } else { wanted };
-                let mut plans = plan_changes(&current, &members, ordinal, wanted);
+                let mut plans = match groups.meta().placement().row(group) {
+                    Some(row) => plan_moves(&current, row, &members.states, replicas, status.replica),
+                    None => plan_changes(&current, &members, groups.route.ordinal(group), wanted),
+                };
                 plans.retain(|plan| !self.is_removal_early(group, plan, now));
                 groups.change_members(group, &plans);
             }
@@ -289,12 +317,20 @@ pub(super) fn node_operation(
     meta: &Meta,
 ) -> Result<Option<MetaKind>, NodeRefusal> {
     let row = meta.node(number).filter(|row| row.member_state() != MemberState::Removed);
-    let state = row.ok_or(NodeRefusal::Unknown)?.member_state();
+    let state = row.ok_or(NodeRefusal::Unknown(number))?.member_state();
     let refuse = |reason: String| Err(NodeRefusal::Refused(reason));
     let members = meta.member_states();
     let full = |(node, state): &(&NodeId, &MemberState)| node.get() != number && **state == MemberState::Full;
     let others = members.iter().filter(full).count();
+    let change = NodeChange { node: number, ..NodeChange::default() };
+    let place =
+        |change| placement_operation(PlacementOp { nodes: vec![change], ..PlacementOp::default() }, meta);
     match action {
+        NodeAction::Maintain { length } => place(NodeChange { maintenance: Some(millis(length)), ..change }),
+        NodeAction::Replace if usage.alive || state != MemberState::Full => {
+            refuse(format!("node {number} is not dead: a drain moves the replicas of a node that runs"))
+        }
+        NodeAction::Replace => place(NodeChange { replaced_boot: row.map(|row| row.boot), ..change }),
         NodeAction::Drain { on } if on == (state == MemberState::Draining) => Ok(None),
         NodeAction::Drain { on: true } | NodeAction::Remove { .. } if others == 0 => {
             refuse(format!("no node would be left to do the work of node {number}"))
@@ -314,6 +350,19 @@ pub(super) fn node_operation(
             Ok(Some(MetaKind::Remove(Remove { node: number })))
         }
     }
+}
+
+/// The operation of the meta group for an operator's change of the placement.
+///
+/// # Errors
+/// [`NodeRefusal::Refused`] while some nodes do not know the placement table.
+pub(super) fn placement_operation(op: PlacementOp, meta: &Meta) -> Result<Option<MetaKind>, NodeRefusal> {
+    if meta.level() < PLACEMENT_LEVEL {
+        return Err(NodeRefusal::Refused(format!(
+            "this needs feature level {PLACEMENT_LEVEL}: upgrade all nodes first"
+        )));
+    }
+    Ok(Some(MetaKind::Placement(op)))
 }
 
 /// All nodes that belong to the cluster.
@@ -370,7 +419,7 @@ mod tests {
         }
         assert!(matches!(
             node_operation(9, NodeAction::Drain { on: true }, usage, &meta),
-            Err(NodeRefusal::Unknown)
+            Err(NodeRefusal::Unknown(9))
         ));
     }
 }

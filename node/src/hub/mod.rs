@@ -13,6 +13,7 @@ mod query_kinds;
 mod results;
 mod publishes;
 mod lease_renewal;
+mod replicas;
 mod leadership;
 mod committed;
 mod takeover_driver;
@@ -30,11 +31,13 @@ mod watermarks;
 mod lease;
 mod cluster_leases;
 mod members;
+mod placement;
 mod feature_level;
 mod maintenance;
 mod backup;
 mod retention;
 mod disk_space;
+mod sync_times;
 mod barriers;
 mod reads;
 mod dispatcher_terms;
@@ -101,6 +104,7 @@ use on_commit::{OnApplied, OnCommit};
 pub use open::{HubConfig, OpenError, OpenedHub, open};
 pub use peers::NonMemberAnswer;
 use peers::Peers;
+pub use placement::PlacementSettings;
 use serving::Serving;
 use session_limit::NewSessions;
 use share::ShareExchange;
@@ -218,7 +222,7 @@ impl Hub {
             leadership::forget_absent_leaders(self);
         }
         self.sys_topics.publish_if_due(self.clock.now(), &self.groups, &mut self.workers);
-        self.nodes.adjust_replicas(self.clock.monotonic(), &mut self.groups, &mut self.peers);
+        replicas::advance(self)?;
         self.propose_feature_level();
         for (group, role) in self.groups.resolved_leaders() {
             self.role_changed(group, role);
@@ -300,6 +304,7 @@ impl Hub {
             let Latencies { append, fsync, .. } = &self.groups.latencies;
             append.record(collected - start);
             fsync.record(synced - collected);
+            self.maintenance.syncs.record(synced - collected);
         }
         self.peers.send_messages(&mut effects.send_after);
         if let Some((group, fault)) = effects.stopped.first() {
@@ -313,6 +318,14 @@ impl Hub {
         }
         for (group, role) in effects.roles.drain(..) {
             self.role_changed(group, role);
+            replicas::update_local(self, group);
+        }
+        for (group, _) in effects.members.drain(..) {
+            replicas::update_local(self, group);
+            if self.groups.leads(group) {
+                // Other nodes open and retire their replicas by the report of the leader.
+                self.peers.send_status_soon();
+            }
         }
         for ready in effects.reads.drain(..) {
             self.peers.queries.received.confirmed(&ready);
@@ -336,9 +349,7 @@ impl Hub {
         for group in self.groups.route.all_groups() {
             self.start_leader_duties(group);
         }
-        // The key of the cluster exists since the founding.
-        let machines = &mut self.groups.machines;
-        machines.sessions.iter_mut().for_each(|group| group.index_publishers(machines.meta.key()));
+        self.groups.machines.index_publishers();
         self.access.load(self.groups.meta(), &mut self.workers);
         self.workers.boot_changed(self.boot());
         self.send_status();

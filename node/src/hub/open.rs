@@ -23,7 +23,9 @@ use super::maintenance::Maintenance;
 use super::members::{ClusterNodes, LocalNode};
 use super::node_questions::NodeQuestions;
 use super::peers::{NonMemberAnswer, Peers};
+use super::placement::{PlacementPlanner, PlacementSettings};
 use super::reads::subscribe_time_max;
+use super::replicas::should_be_local;
 use super::share::ShareExchange;
 use super::state_machines::{StateMachineError, StateMachines};
 use super::stop_phase::StopPhase;
@@ -34,7 +36,7 @@ use crate::channel::{Event, Mailbox, Request};
 use crate::clock::Clock;
 use crate::config::Fault;
 use crate::log_reader::LogAccess;
-use crate::routing::{Partition, Routing};
+use crate::routing::{META, Partition, Routing};
 use crate::shared_state::SharedState;
 use crate::state::meta::ClusterKey;
 use crate::sys_topics::SysTopics;
@@ -62,6 +64,8 @@ pub struct HubConfig {
     pub limits: StorageLimits,
     /// Requested replicas of each group.
     pub replicas: u32,
+    /// Settings for the placement of replicas.
+    pub placement: PlacementSettings,
     /// Clock of the process.
     pub clock: Arc<dyn Clock>,
     /// Mailbox of the hub.
@@ -183,7 +187,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         clock: HubClock::new(config.clock, last),
         lease,
         serving: None,
-        nodes: ClusterNodes::new(local, config.members),
+        nodes: ClusterNodes::new(local, config.members, PlacementPlanner::new(config.placement)),
         feeds: PartitionFeeds::new(route, config.seed, Arc::clone(&shared)),
         shares: ShareExchange::default(),
         maintenance: Maintenance::new(config.limits, config.flush_on_thread, subscribe_time_max),
@@ -224,11 +228,16 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
     let mut machines = StateMachines::new(route, node, config.fault);
     restore_all(&mut startup, &mut machines, route, &existing)?;
     let mut engine = startup.start(config.clock.monotonic())?;
-    for group in route.all_groups().filter(|group| !existing.contains(group)) {
+    // Any other replica is opened when its leader reports it. A single node has no such reports.
+    let is_needed = |group: &GroupId| *group == META || config.members.is_empty();
+    for group in route.all_groups().filter(|group| is_needed(group) && !existing.contains(group)) {
         engine.open(placement.blank_spec(group, is_partition(group)))?;
     }
     let mut groups = Groups::new(engine, machines, leaders, route);
     groups.fault = config.fault;
+    for group in route.all_groups().filter(|_| !config.members.is_empty()) {
+        groups.leaders.shared().set_local(group, should_be_local(&groups, group, false));
+    }
     Ok(groups)
 }
 
@@ -274,8 +283,9 @@ fn is_partition(group: GroupId) -> bool {
 
 /// The replicas that the data directory contains, or with which a founder starts.
 fn specs(config: &HubConfig, route: Routing, placement: &Placement) -> Result<Vec<GroupSpec>, LogError> {
-    if config.joined {
-        return Startup::groups(&*config.store);
+    let stored = Startup::groups(&*config.store)?;
+    if config.joined || !stored.is_empty() {
+        return Ok(stored);
     }
     let groups = route.all_groups();
     Ok(groups.map(|group| placement.spec(group, is_partition(group))).collect())

@@ -111,6 +111,9 @@ pub(super) struct NodeStatus {
     /// Its disk is full.
     #[prost(bool, tag = "2")]
     pub(super) full: bool,
+    /// Its disk is much slower than the others, so it should lead nothing.
+    #[prost(bool, tag = "10")]
+    pub(super) slow: bool,
     /// It has a boot epoch, so it serves clients or is about to.
     #[prost(bool, tag = "3")]
     pub(super) serving: bool,
@@ -158,6 +161,18 @@ pub(super) struct NodeFigures {
     /// Slow consumers in the session groups that it leads, each as the JSON of the admin API.
     #[prost(string, repeated, tag = "8")]
     pub(super) slow_consumers: Vec<String>,
+    /// Bytes that each of its partitions may have, so that all together fit `retention_bytes`. `None`: they fit.
+    #[prost(uint64, optional, tag = "9")]
+    pub(super) partition_bytes_max: Option<u64>,
+    /// Stored bytes above which it gets no replica. `None`: it has not looked at the disk yet.
+    #[prost(uint64, optional, tag = "10")]
+    pub(super) low_bytes: Option<u64>,
+    /// Median of its recent syncs, in microseconds.
+    #[prost(uint64, optional, tag = "11")]
+    pub(super) sync_micros: Option<u64>,
+    /// Its zone.
+    #[prost(string, optional, tag = "12")]
+    pub(super) zone: Option<String>,
 }
 
 /// Request to confirm that a change of access control is in force.

@@ -154,12 +154,23 @@ impl Peers {
         self.is_up(node) && (!self.statuses.contains_key(&node) || self.node_figures(node).is_some())
     }
 
-    /// The lowest limit of another node for the bytes of all partitions.
-    pub(super) fn retention_bytes(&self) -> Option<u64> {
-        self.statuses.keys().filter_map(|node| self.node_figures(*node)?.retention_bytes).min()
+    /// The median sync times that other nodes have reported lately.
+    pub(super) fn sync_times(&self) -> Vec<Duration> {
+        let micros = self.statuses.keys().filter_map(|node| self.node_figures(*node)?.sync_micros);
+        micros.map(Duration::from_micros).collect()
     }
 
-    /// Whether another node refuses new messages because its disk is full.
+    /// The lowest other node that leads nothing because its disk is slow.
+    pub(super) fn first_slow(&self) -> Option<NodeId> {
+        self.statuses.keys().copied().find(|node| self.is_slow(*node))
+    }
+
+    /// Whether a node leads nothing because its disk is slow.
+    pub(super) fn is_slow(&self, node: NodeId) -> bool {
+        self.recent_status(node).is_some_and(|status| status.slow)
+    }
+
+    /// Whether the disk of another node is full.
     pub(super) fn any_full(&self) -> bool {
         self.statuses.keys().any(|node| self.is_full(*node))
     }
@@ -171,7 +182,7 @@ impl Peers {
 
     /// Whether the node is able to lead.
     pub(super) fn may_lead(&self, node: NodeId) -> bool {
-        let able = |status: &NodeStatus| status.serving && !status.stopping && !status.full;
+        let able = |status: &NodeStatus| status.serving && !status.stopping && !status.full && !status.slow;
         self.is_up(node) && self.recent_status(node).is_some_and(able)
     }
 

@@ -68,7 +68,7 @@ impl LeaderQuery for FindTokens {
 
 /// Proposes or refuses the publishes of a worker.
 ///
-/// Batches that a worker sent before it knew of the last refusal are refused too: its clients will send the refused
+/// Batches that a worker sent before it knew of the last refusal in their partition are refused too: its clients will send the refused
 /// messages again, and later ones must not be stored before them.
 pub(super) fn accept(hub: &mut Hub, batch: PublishBatch) {
     let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == batch.boot) else { return };
@@ -76,7 +76,9 @@ pub(super) fn accept(hub: &mut Hub, batch: PublishBatch) {
     if let Some(deferred) = proposals.deferred.get_mut(&batch.partition) {
         return deferred.push(batch);
     }
-    if hub.maintenance.space.refuses_writes() || batch.refusals < hub.workers.refusals(batch.worker) {
+    if hub.maintenance.space.refuses(batch.partition.group())
+        || batch.refusals < hub.workers.refusals(batch.worker, batch.partition)
+    {
         return refuse(hub, batch);
     }
     let early = Fault::AckBeforeSync.is_in(fault)

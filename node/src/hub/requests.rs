@@ -9,7 +9,7 @@ use super::barriers::{self, Waiter};
 use super::confirmations::{ChangeAnswer, Confirmed};
 use super::error::HubError;
 use super::lookups;
-use super::members::node_operation;
+use super::members::{node_operation, placement_operation};
 use super::on_commit::{OnApplied, OnCommit};
 use super::peer_message::{self, AppFrame, ChangeConfirmed, ConfirmChange, NodeStatus, PeerMessageKind};
 use super::quotas::QuotaView;
@@ -20,6 +20,7 @@ use super::{access_queries, credentials, leadership, publishes, query_kinds, res
 use crate::admin::{NodeAction, NodeRefusal, NodeReply, PublishOutcome, Query};
 use crate::channel::{Event, Refused, Request, RetainedScan, ShareMessageKind};
 use crate::metrics::Direction;
+use crate::state::meta::{MetaKind, PlacementOp};
 use crate::state::session::op::Kind;
 use crate::sys_topics::reads_sys_topics;
 
@@ -35,7 +36,7 @@ impl Hub {
             Request::Interest(changes) => self.feeds.change_filters(changes, self.groups.route),
             Request::Publish(batch) => publishes::accept(self, batch),
             Request::SessionOp { from, group, op } => match *op {
-                Kind::Subscribe(_) if self.maintenance.space.refuses_writes() => {
+                Kind::Subscribe(_) if self.maintenance.space.refuses(group) => {
                     self.workers.reply(from, Err(Refused::Full));
                 }
                 Kind::Attach(attach) => takeover::connect(self, Box::new(attach), false),
@@ -96,6 +97,10 @@ impl Hub {
         // The receiver of a reply may have given up, so errors are ignored.
         match query {
             Query::Node { node, action, reply } => self.run_node_action(node, action, reply),
+            Query::PauseMoves { paused, reply } => {
+                let op = PlacementOp { paused: Some(paused), ..PlacementOp::default() };
+                self.propose_for_operator(placement_operation(op, self.groups.meta()), reply);
+            }
             Query::HandOver { reply } => {
                 self.stop = self.stop.max(StopPhase::HandingOver);
                 // The others do not hand leaders over to this node any more.
@@ -116,7 +121,8 @@ impl Hub {
             }
             Query::ChangeSubscription(request) => subscription_changes::begin(self, request),
             Query::Publish { message, reply } => {
-                let full = self.maintenance.space.refuses_writes();
+                let full =
+                    self.maintenance.space.refuses(self.groups.route.partition(&message.topic).group());
                 match &mut self.serving {
                     Some(serving) if !full => serving.proposals.push_published(&message, reply, &self.groups),
                     Some(_) => drop(reply.send(PublishOutcome::Full)),
@@ -146,11 +152,12 @@ impl Hub {
     /// Proposes an operator's action on a node. The reply follows when it is committed.
     fn run_node_action(&mut self, number: u64, action: NodeAction, reply: NodeReply) {
         let usage = self.view().usage(number);
-        let operation = match self.serving {
-            Some(_) => node_operation(number, action, usage, self.groups.meta()),
-            None => Err(NodeRefusal::NotServing),
-        };
+        self.propose_for_operator(node_operation(number, action, usage, self.groups.meta()), reply);
+    }
+
+    fn propose_for_operator(&mut self, operation: Result<Option<MetaKind>, NodeRefusal>, reply: NodeReply) {
         match (operation, &mut self.serving) {
+            (_, None) => drop(reply.send(Err(NodeRefusal::NotServing))),
             (Ok(Some(operation)), Some(serving)) => {
                 serving.proposals.push_meta(operation, OnCommit::NodeAction(reply));
             }
@@ -324,7 +331,8 @@ impl Hub {
         let status = NodeStatus {
             wall: self.clock.wall(),
             leads: self.groups.leaders.announcement(),
-            full: self.maintenance.space.is_low(),
+            full: self.maintenance.space.is_full(),
+            slow: self.maintenance.syncs.is_slow(),
             serving: boot.is_some(),
             stopping: self.stop.is_leaving(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),

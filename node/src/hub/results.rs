@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::link::{Frame, Proposed};
-use holdfast_log::{Body, BootEpoch, GroupId, NodeId, Proposal, Sequence, Stamp};
+use holdfast_log::{Body, BootEpoch, GroupId, NodeId, Proposal, Proposer, Sequence, Stamp};
 use prost::Message;
 
 use super::Hub;
@@ -31,15 +31,23 @@ pub(super) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Propos
 pub(super) fn send(hub: &mut Hub) {
     let mut frames: BTreeMap<NodeId, ProposalResults> = BTreeMap::new();
     for (group, last) in hub.peers.results.take_due() {
-        let outcomes = hub.groups.machines.kept_outcomes(group, last);
-        let result =
-            GroupResult { group: group.get(), boot: last.boot.get(), through: last.sequence.get(), outcomes };
-        frames.entry(last.node).or_default().groups.push(result);
+        frames.entry(last.node).or_default().groups.push(result_through(hub, group, last));
     }
     for (node, results) in frames {
         // If the frame is lost, the proposer sends its proposals again.
         let _ = hub.peers.send(node, PeerMessageKind::ProposalResults(results));
     }
+}
+
+/// The result of the proposals up to `last`, from this node's replica.
+fn result_through(hub: &Hub, group: GroupId, last: Proposer) -> GroupResult {
+    let outcomes = hub.groups.machines.kept_outcomes(group, last);
+    GroupResult { group: group.get(), boot: last.boot.get(), through: last.sequence.get(), outcomes }
+}
+
+/// Completes the proposals up to `last`, which this node's replica has applied.
+pub(super) fn complete_applied(hub: &mut Hub, group: GroupId, last: Proposer) {
+    receive(hub, ProposalResults { groups: vec![result_through(hub, group, last)] });
 }
 
 /// Completes the proposals that a leader reports as committed.

@@ -154,13 +154,15 @@ fn propose_log_starts(hub: &mut Hub) {
     let Hub { groups, peers, maintenance, clock, serving: Some(serving), .. } = hub else { return };
     let (engine, limits) = (&groups.engine, maintenance.limits);
     let older_than = Stamp::new(clock.now().group.saturating_sub(millis(limits.age)));
-    // All replicas of a partition begin at the same offset, so the smallest disk decides.
-    let node_bytes = maintenance.space.retention_bytes().into_iter().chain(peers.retention_bytes()).min();
-    let on_disk = groups.statuses().filter(|status| Partition::of_group(status.group).is_some());
-    let sizes = on_disk.map(|status| status.log_bytes).collect();
-    let bytes = limits.bytes.min(partition_bytes_max(sizes, node_bytes.unwrap_or(u64::MAX)));
+    let own_bytes_max = own_partition_bytes_max(groups, maintenance.space.retention_bytes());
     for (partition, led) in &mut maintenance.retention.partitions {
         let group = partition.group();
+        // All replicas of a partition begin at the same offset, so the node with the least room decides.
+        let others = groups
+            .members(group)
+            .into_iter()
+            .filter_map(|one| peers.node_figures(one.node)?.partition_bytes_max);
+        let bytes = others.chain(own_bytes_max).fold(limits.bytes, u64::min);
         let soft = engine.log_start_for(group, older_than, bytes).map_or(0, Offset::get);
         let hard = engine.log_start_for(group, Stamp::new(0), limits.hard_bytes).map_or(0, Offset::get);
         let start = soft.min(led.floor.floor(groups.route.session_groups())).max(hard);
@@ -171,6 +173,13 @@ fn propose_log_starts(hub: &mut Hub) {
             serving.proposals.push(group, Body::LogStart(Offset::new(start)), OnCommit::Nothing);
         }
     }
+}
+
+/// Bytes that each partition of this node may have, so that all together fit `node_bytes`. `None`: they fit.
+pub(super) fn own_partition_bytes_max(groups: &Groups, node_bytes: Option<u64>) -> Option<u64> {
+    let on_disk = groups.statuses().filter(|status| Partition::of_group(status.group).is_some());
+    let bytes = partition_bytes_max(on_disk.map(|status| status.log_bytes).collect(), node_bytes?);
+    (bytes < u64::MAX).then_some(bytes)
 }
 
 /// The size to which the largest partitions are cut so that all together have `total` bytes (max-min fairness).

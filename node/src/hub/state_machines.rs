@@ -140,10 +140,18 @@ impl StateMachines {
         if loaded { Ok(()) } else { Err(StateMachineError::Row { group, key: key.to_vec() }) }
     }
 
-    /// Clears the derived state of a group: a snapshot replaces it.
+    /// Builds the missing indexes from publishers to client ids. They need the key, which exists since the founding.
+    pub(super) fn index_publishers(&mut self) {
+        if self.meta.founding().is_some() {
+            self.sessions.iter_mut().for_each(|group| group.index_publishers(self.meta.key()));
+        }
+    }
+
+    /// Clears the derived state of a group: a snapshot replaces it, or its replica is retired.
     pub(super) fn reset(&mut self, group: GroupId) {
         match Partition::of_group(group) {
             Some(partition) => {
+                self.next_offsets[partition.index()] = 0;
                 self.partitions[partition.index()] = PartitionState::default();
                 self.admissions[partition.index()].clear();
             }

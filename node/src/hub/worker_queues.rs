@@ -1,5 +1,6 @@
 //! Queues between the hub and the workers: the requests of the workers, and the events of the current turn for them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,13 +29,19 @@ struct WorkerQueue {
     settled: Vec<Event>,
     /// Whether the worker gets the feeds of the partitions.
     receives_entries: bool,
-    /// Number of refused batches that the worker was informed of.
-    refusals: u64,
+    /// Number of refused batches that the worker was informed of, by partition.
+    refusals: BTreeMap<Partition, u64>,
 }
 
 impl WorkerQueue {
     fn new(mailbox: Arc<Mailbox<Event>>) -> Self {
-        Self { mailbox, events: Vec::new(), settled: Vec::new(), receives_entries: false, refusals: 0 }
+        Self {
+            mailbox,
+            events: Vec::new(),
+            settled: Vec::new(),
+            receives_entries: false,
+            refusals: BTreeMap::new(),
+        }
     }
 }
 
@@ -134,14 +141,14 @@ impl WorkerQueues {
         self.queues[worker as usize].mailbox.send_one(event);
     }
 
-    /// Number of refused batches that the worker was informed of.
-    pub(super) fn refusals(&self, worker: u32) -> u64 {
-        self.queues[worker as usize].refusals
+    /// Number of refused batches of a partition that the worker was informed of.
+    pub(super) fn refusals(&self, worker: u32, partition: Partition) -> u64 {
+        self.queues[worker as usize].refusals.get(&partition).copied().unwrap_or(0)
     }
 
     /// Counts a refused batch.
-    pub(super) fn add_refusal(&mut self, worker: u32) {
-        self.queues[worker as usize].refusals += 1;
+    pub(super) fn add_refusal(&mut self, worker: u32, partition: Partition) {
+        *self.queues[worker as usize].refusals.entry(partition).or_default() += 1;
     }
 
     /// Informs the workers of the boot epoch that they serve under. `None`: the node does not serve, and they close
@@ -149,7 +156,7 @@ impl WorkerQueues {
     pub(super) fn boot_changed(&mut self, boot: Option<u64>) {
         for queue in &mut self.queues {
             queue.settled.clear();
-            queue.refusals = 0;
+            queue.refusals.clear();
             // Its next connection begins at the next offsets of that time.
             queue.receives_entries = false;
             queue.events.push(Event::Boot(boot.unwrap_or(0)));
@@ -196,11 +203,11 @@ mod tests {
         let mailbox = Arc::new(Mailbox::blocking());
         let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), vec![Arc::clone(&mailbox)]);
         workers.settle(0, Partition::new(0), 1, None);
-        workers.add_refusal(0);
+        workers.add_refusal(0, Partition::new(0));
         workers.boot_changed(None);
         workers.flush();
         let mut events = Vec::new();
         mailbox.take(&mut events);
-        assert!(matches!(events[..], [Event::Boot(0)]) && workers.refusals(0) == 0);
+        assert!(matches!(events[..], [Event::Boot(0)]) && workers.refusals(0, Partition::new(0)) == 0);
     }
 }

@@ -154,6 +154,15 @@ impl Index {
         Ok(())
     }
 
+    /// Deletes the rows of a partition whose replica was retired.
+    pub(super) fn remove(&mut self, partition: Partition) -> Result<(), ReadError> {
+        if !self.reader.side_scan(&marker(partition, 0)[..4], &[], 1)?.is_empty() {
+            self.forget(partition, u64::MAX)?;
+        }
+        (self.open[partition.index()], self.kept[partition.index()]) = (0, 0);
+        Ok(())
+    }
+
     /// Deletes the rows of segments below `segment`, which the log no longer contains.
     fn forget(&mut self, partition: Partition, segment: u64) -> Result<(), ReadError> {
         let kept = &mut self.kept[partition.index()];

@@ -118,6 +118,9 @@ impl LogReader {
         let is_held = |number: &u16| self.local.has_replica(Partition::new(*number));
         let number = (self.next..self.partitions).find(is_held).unwrap_or(self.partitions - 1);
         self.next = (number + 1) % self.partitions;
+        if self.next == 0 {
+            self.local.remove_retired()?;
+        }
         if !busy || self.next == 0 {
             self.retry_waiting()?;
             self.local.index_next(Partition::new(number))?;

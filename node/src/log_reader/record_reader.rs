@@ -24,6 +24,8 @@ const FETCH_READS_MAX: usize = 8;
 pub(super) struct RecordReader {
     reader: Reader,
     index: Index,
+    /// Whether the index may have rows of each partition.
+    is_indexed: Vec<bool>,
 }
 
 /// Result of a read. The fields are those of [`crate::channel::ReadAnswer`].
@@ -47,12 +49,30 @@ fn bytes_of(excerpts: &[Excerpt]) -> u64 {
 
 impl RecordReader {
     pub(super) fn new(reader: Reader, partitions: u16) -> Self {
-        Self { index: Index::new(reader.clone(), partitions), reader }
+        Self {
+            index: Index::new(reader.clone(), partitions),
+            reader,
+            is_indexed: vec![true; usize::from(partitions)],
+        }
     }
 
     /// Whether this node has a replica of the partition.
     pub(super) fn has_replica(&self, partition: Partition) -> bool {
         self.reader.bounds(partition.group()).is_some()
+    }
+
+    /// Deletes the index of the partitions of which this node has no replica any more.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the store has failed. The caller ends the process.
+    pub(super) fn remove_retired(&mut self) -> Result<(), ReadError> {
+        for partition in (0..).map(Partition::new).take(self.is_indexed.len()) {
+            let has_replica = self.has_replica(partition);
+            if std::mem::replace(&mut self.is_indexed[partition.index()], has_replica) && !has_replica {
+                self.index.remove(partition)?;
+            }
+        }
+        Ok(())
     }
 
     /// Indexes the next full segment of a partition, if there is one.

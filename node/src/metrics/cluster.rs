@@ -4,6 +4,7 @@ use holdfast_log::NodeId;
 use std::collections::BTreeMap;
 
 use holdfast_cluster::link::{PeerFigures, QUEUE_NAMES};
+use holdfast_cluster::placement::MoveTotals;
 use metrics::{Counter, counter, gauge};
 
 /// Direction of a message.
@@ -123,6 +124,14 @@ pub struct ClusterGauges {
     pub led: [u64; 3],
     /// Number of proposals of this node that are not committed yet.
     pub proposals: u64,
+    /// Number of replicas on this node.
+    pub replicas: u64,
+    /// The moves of replicas that remain in the cluster.
+    pub moves: MoveTotals,
+    /// Number of groups without a majority that has room.
+    pub groups_without_room: u64,
+    /// This node leads nothing because its disk is slow.
+    pub disk_slow: bool,
 }
 
 impl ClusterGauges {
@@ -143,6 +152,12 @@ pub fn set_cluster_gauges(gauges: &ClusterGauges) {
     gauge!("holdfast_nodes", "state" => "dead").set(gauges.dead as f64);
     gauge!("holdfast_nodes", "state" => "draining").set(gauges.draining as f64);
     gauge!("holdfast_proposals_open").set(gauges.proposals as f64);
+    gauge!("holdfast_replicas").set(gauges.replicas as f64);
+    gauge!("holdfast_moves", "state" => "running").set(gauges.moves.running as f64);
+    gauge!("holdfast_moves", "state" => "waiting").set(gauges.moves.waiting as f64);
+    gauge!("holdfast_moves_bytes").set(gauges.moves.bytes as f64);
+    gauge!("holdfast_groups_without_room").set(gauges.groups_without_room as f64);
+    gauge!("holdfast_disk_slow").set(f64::from(u8::from(gauges.disk_slow)));
     for (at, group) in GroupKind::LABELS.into_iter().enumerate() {
         gauge!("holdfast_groups_without_leader", "group" => group).set(gauges.leaderless[at] as f64);
         gauge!("holdfast_groups_led", "group" => group).set(gauges.led[at] as f64);

@@ -139,6 +139,17 @@ pub const METRICS: &[Metric] = &[
     level("holdfast_nodes", "Nodes of the cluster, by state (alive, dead, draining) as this node knows it."),
     level("holdfast_groups_led", "Groups that this node leads, by group (meta, session, partition)."),
     level("holdfast_groups_without_leader", "Groups without a leader that this node knows, by group."),
+    level(
+        "holdfast_groups_without_room",
+        "Groups that refuse new data because too many of their disks are full.",
+    ),
+    level("holdfast_replicas", "Groups of which this node has a replica."),
+    level("holdfast_moves", "Groups of the cluster that have to move, by state (running, waiting)."),
+    level("holdfast_moves_bytes", "Bytes of the replicas that these moves copy."),
+    level(
+        "holdfast_disk_slow",
+        "1 while this node leads nothing because its disk is much slower than the others.",
+    ),
     total("holdfast_leader_changes_total", "Changes of the leader that this node has seen, by group."),
     total("holdfast_elections_won_total", "Times that this node became leader, by group."),
     level("holdfast_proposals_open", "Proposals of this node that are not committed yet."),

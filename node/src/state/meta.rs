@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::placement::MemberState;
+use holdfast_cluster::placement::{MemberState, MemberView};
 use holdfast_log::NodeId;
 use prost::Message as _;
 
@@ -13,12 +13,14 @@ use crate::state::access::{self, AccessOutcome, AccessTable, OperationTime};
 use crate::state::changes::Changes;
 
 mod op;
+mod placement;
 mod key;
 
 pub use key::ClusterKey;
 pub use op::{
     Boot, Drain, ExpireBoot, FeatureLevel, Founding, Join, MetaKind, MetaOp, Node, RecoverAsSingle, Remove,
 };
+pub use placement::{NodeChange, PlacementOp, PlacementTable};
 
 /// Highest feature level that this version knows. It rises with each kind of entry, record or message that earlier
 /// versions do not know.
@@ -27,7 +29,11 @@ pub use op::{
 /// | --- | --- |
 /// | 2 | rows of access control in the meta group and in session groups |
 /// | 3 | integrations, the extension block of records, lifecycle events, actions of operators on clients |
-pub const LEVEL: u32 = 3;
+/// | 4 | the placement table: a node has only its share of the groups |
+pub const LEVEL: u32 = 4;
+
+/// Feature level from which the placement table exists.
+pub const PLACEMENT_LEVEL: u32 = 4;
 
 /// Feature level from which integrations, extension blocks and lifecycle events exist.
 pub const INTEGRATIONS_LEVEL: u32 = 3;
@@ -87,6 +93,8 @@ pub enum MetaOutcome {
     SingleNode,
     /// Rows of access control were changed, or not.
     Access(AccessOutcome),
+    /// The placement table was changed, or not.
+    Placement,
 }
 
 /// State of the meta group.
@@ -99,6 +107,7 @@ pub struct Meta {
     /// Feature level; 0: the first.
     level: u32,
     access: AccessTable,
+    placement: PlacementTable,
 }
 
 impl Meta {
@@ -125,6 +134,10 @@ impl Meta {
             MetaKind::RecoverAsSingle(op) => self.recover_as_single_node(op, changes),
             MetaKind::RaiseLevel(raise) => self.raise(raise, changes),
             MetaKind::Access(op) => MetaOutcome::Access(self.access.apply(at, op, changes)),
+            MetaKind::Placement(op) => {
+                self.placement.apply(op, at.stamp, self.highest(), changes);
+                MetaOutcome::Placement
+            }
         }
     }
 
@@ -255,6 +268,7 @@ impl Meta {
                 true
             }
             Some((&(access::ROW | access::AUDIT), _)) => self.access.load(key, value),
+            Some((kind, _)) if placement::KEYS.contains(kind) => self.placement.load(key, value).is_some(),
             _ => false,
         }
     }
@@ -322,6 +336,31 @@ impl Meta {
     /// States of all nodes.
     pub fn member_states(&self) -> BTreeMap<NodeId, MemberState> {
         self.nodes().map(|(number, row)| (NodeId::new(number), row.member_state())).collect()
+    }
+
+    /// The placement table.
+    pub fn placement(&self) -> &PlacementTable {
+        &self.placement
+    }
+
+    /// Whether a node is dead, and its replicas move to other nodes. That ends with its next boot.
+    pub fn is_replaced(&self, number: u64) -> bool {
+        let row = self.nodes.get(&number).filter(|row| row.member_state() == MemberState::Full);
+        row.is_some_and(|row| {
+            row.closed == row.boot && self.placement.replaced_boot(number) == Some(row.boot)
+        })
+    }
+
+    /// States and zones of all nodes, for the choice of voters.
+    pub fn member_view(&self) -> MemberView {
+        let mut view = MemberView { states: self.member_states(), zones: BTreeMap::new() };
+        for (node, state) in &mut view.states {
+            view.zones.extend(self.placement.zone(node.get()).map(|zone| (*node, zone.to_owned())));
+            if self.is_replaced(node.get()) {
+                *state = MemberState::Draining;
+            }
+        }
+        view
     }
 
     /// The node with this UUID.

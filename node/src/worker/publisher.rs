@@ -34,14 +34,14 @@ pub(super) struct Publisher {
     pub(super) unawaited_bytes: usize,
     /// Buffer for the extension block of a record.
     pub(super) block: Vec<u8>,
-    /// Number of refusals that the hub has reported.
-    refusals: u64,
 }
 
 /// Records of this turn for one partition, and earlier ones that are not settled.
 #[derive(Debug, Default)]
 struct PartitionBatch {
     entries: Vec<PackedRecords>,
+    /// Number of refusals that the hub has reported.
+    refusals: u64,
     /// Bytes of the first entry of the last turn. The next one gets that much memory, so it is seldom moved.
     last_bytes: usize,
     /// One for each record that is not settled, in order.
@@ -108,7 +108,6 @@ impl Publisher {
             unsettled_bytes: 0,
             unawaited_bytes: 0,
             block: Vec::new(),
-            refusals: 0,
         }
     }
 
@@ -122,7 +121,6 @@ impl Publisher {
         }
         self.filled.clear();
         self.unawaited_bytes = 0;
-        self.refusals = 0;
     }
 
     /// Handles a PUBLISH.
@@ -340,7 +338,7 @@ impl Publisher {
 
     /// End of turn: sends the batches to the hub.
     pub(super) fn send_batches(&mut self, env: &mut Environment) {
-        let (worker, boot, refusals) = (env.context.worker, env.context.boot, self.refusals);
+        let (worker, boot) = (env.context.worker, env.context.boot);
         for partition in self.filled.drain(..) {
             let batch = &mut self.batches[partition.index()];
             batch.last_bytes = batch.entries[0].bytes().min(ENTRY_BYTES_MAX);
@@ -350,7 +348,7 @@ impl Publisher {
                     worker,
                     boot,
                     partition,
-                    refusals,
+                    refusals: batch.refusals,
                     records,
                 }));
             }
@@ -364,7 +362,7 @@ impl Publisher {
         count: u32,
         refused: Option<Refused>,
     ) -> SettledRun {
-        self.refusals += u64::from(refused == Some(Refused::Full));
+        self.batches[partition.index()].refusals += u64::from(refused == Some(Refused::Full));
         SettledRun { partition, count, refused, unacknowledged: None }
     }
 

@@ -51,7 +51,12 @@ impl Cluster {
 
     /// Like [`Cluster::three`], but prepares the directories first.
     pub(crate) fn three_with(prepare: impl Fn(&Self)) -> Self {
-        let mut cluster = Self::new(3, &["--partitions", "4"]);
+        Self::start_new(3, prepare)
+    }
+
+    /// Starts a number of nodes with few groups. `prepare` may change their directories.
+    pub(crate) fn start_new(number: usize, prepare: impl Fn(&Self)) -> Self {
+        let mut cluster = Self::new(number, &["--partitions", "4"]);
         for home in &cluster.homes {
             home.configure("session_groups = 2\nworkers = 1\n");
         }
@@ -169,6 +174,21 @@ impl Cluster {
         self.wait_spread();
     }
 
+    /// Waits until no replica has to move, and each group has three, as all running nodes see it.
+    pub(crate) fn wait_placed(&mut self) {
+        let running = self.running();
+        eventually("the replicas are placed", || {
+            let views: Vec<_> = running.iter().map(|number| replicas(self.node(*number))).collect();
+            let (_, view) = super::request(self.node(running[0]), "GET", "/api/v1/cluster", "");
+            let has_share = |node: &serde_json::Value| {
+                node["state"] != "alive" || node["disk_low"] == true || node["replicas"].as_u64() > Some(2)
+            };
+            views.iter().all(|view| *view == views[0] && view.iter().all(|nodes| nodes.len() == 3))
+                && view["nodes"].as_array().expect("nodes").iter().all(has_share)
+                && (view["moves"]["running"] == 0 && view["moves"]["waiting"] == 0)
+        });
+    }
+
     /// Waits until all running nodes serve, and all groups have a leader.
     pub(crate) fn wait_well(&mut self) {
         let until = Instant::now() + PATIENCE;
@@ -203,4 +223,15 @@ pub(crate) fn nodes(node: &Node) -> Vec<(u64, String, [u64; 3])> {
         (number(&node["id"]), node["state"].as_str().expect("a state").to_owned(), counts)
     });
     nodes.collect()
+}
+
+/// The nodes with a replica of each session group and partition, as one node sees it.
+pub(crate) fn replicas(node: &Node) -> Vec<BTreeSet<u64>> {
+    let (_, cluster) = super::request(node, "GET", "/api/v1/cluster", "");
+    let list = |value: &serde_json::Value| value.as_array().expect("a list").clone();
+    let groups = [list(&cluster["session_groups"]), list(&cluster["partitions"])].concat();
+    let nodes = |group: &serde_json::Value| {
+        list(&group["replicas"]).iter().filter_map(|one| one["node"].as_u64()).collect()
+    };
+    groups.iter().map(nodes).collect()
 }

@@ -23,6 +23,9 @@ pub(super) fn finish(layers: &Layers) -> Option<Cluster> {
         election_timeout_min: layers.time("cluster.election_timeout_min")?,
         election_timeout_max: layers.time("cluster.election_timeout_max")?,
         lease: layers.time("cluster.lease")?,
+        zone: layers.text("cluster.zone").filter(|zone| !zone.is_empty()).map(str::to_owned),
+        replace_after: layers.time("cluster.replace_after")?,
+        move_rate: layers.number("cluster.move_rate")?,
     })
 }
 

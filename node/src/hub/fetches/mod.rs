@@ -132,10 +132,16 @@ struct Nodes<'a> {
 }
 
 impl Replicas for Nodes<'_> {
-    /// The leader first, then the other nodes in turn. A node without a replica refuses.
+    /// The leader first, then the other members in turn; all nodes if none is known. A node without a replica refuses.
     fn choose(&self, partition: Partition, attempt: usize) -> NodeId {
-        let nodes: Vec<NodeId> = self.peers.connected_nodes().chain([self.groups.node]).collect();
-        let leader = self.groups.leaders.leader(partition.group());
+        let mut nodes: Vec<NodeId> = self.peers.connected_nodes().chain([self.groups.node]).collect();
+        let (leader, members) =
+            (self.groups.leaders.leader(partition.group()), self.groups.members(partition.group()));
+        let has_replica =
+            |node: &NodeId| Some(*node) == leader || members.iter().any(|member| member.node == *node);
+        if nodes.iter().any(has_replica) {
+            nodes.retain(has_replica);
+        }
         let first = nodes.iter().position(|node| Some(*node) == leader).unwrap_or(partition.index());
         nodes[(first + attempt) % nodes.len()]
     }

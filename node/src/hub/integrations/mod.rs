@@ -183,7 +183,14 @@ pub(super) fn answer(hub: &mut Hub, query: IntegrationQuery) {
     match query {
         IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
         IntegrationQuery::Publish { record, reply } => match (&mut hub.serving, Record::decode(&record)) {
-            _ if !own.admit(record.len(), hub.maintenance.space.refuses_writes()) => {
+            (_, decoded)
+                if !own.admit(
+                    record.len(),
+                    decoded.is_some_and(|(record, _)| {
+                        hub.maintenance.space.refuses(groups.route.partition(record.topic).group())
+                    }),
+                ) =>
+            {
                 let _ = reply.send(PublishOutcome::Full);
             }
             (Some(serving), Some((record, _))) => serving.proposals.push_own_record(&record, reply, groups),

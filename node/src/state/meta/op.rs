@@ -3,7 +3,8 @@
 use holdfast_cluster::Member;
 use holdfast_cluster::placement::MemberState;
 
-use super::ClusterKey;
+use super::key::ClusterKey;
+use super::placement::PlacementOp;
 use crate::routing::SlotTable;
 use crate::state::access::AccessOp;
 
@@ -11,7 +12,7 @@ use crate::state::access::AccessOp;
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MetaOp {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
-    #[prost(oneof = "MetaKind", tags = "1, 2, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "MetaKind", tags = "1, 2, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<MetaKind>,
 }
 
@@ -45,6 +46,9 @@ pub enum MetaKind {
     /// Changes rows of access control.
     #[prost(message, tag = "10")]
     Access(AccessOp),
+    /// Changes the placement table.
+    #[prost(message, tag = "11")]
+    Placement(PlacementOp),
 }
 
 /// The founding of a cluster. Its values never change.

@@ -17,8 +17,8 @@ import { Legend, replicaColumn } from './cluster/replicas.js';
 
 /** The request and the effect of each action on a node. */
 const ACTIONS = {
-  Drain: ['POST', '/drain', 'Its clients are sent to other nodes, which lead and vote in its place.'],
-  Undrain: ['DELETE', '/drain', 'It takes clients, votes and leaders again.'],
+  Drain: ['POST', '/drain', 'Its clients are sent to other nodes, which take its replicas and leaders.'],
+  Undrain: ['DELETE', '/drain', 'It takes clients, replicas and leaders again.'],
   Remove: ['DELETE', '', 'It leaves the cluster for good. Its number is never used again.'],
 };
 const ACTIONS_BY_STATE = { alive: ['Drain'], draining: ['Undrain', 'Remove'], dead: ['Remove'], joining: ['Remove'] };
@@ -67,7 +67,7 @@ function AddNode({ nodes }) {
   const command = `holdfast start --seeds ${shellWord(seeds.join(','))} --cluster ITS_ADDRESS:7883 --data-dir EMPTY_FOLDER`;
   return html`<div class="panel stack spaced">
     <div class="row">
-      <p>Start it with these nodes as seeds. It joins, gets its copies, and takes its share of the leaders.</p>
+      <p>Start it with these nodes as seeds. It joins, and takes its share of the replicas and leaders.</p>
       <${Copy} text=${command} />
     </div>
     <pre>${command}</pre>

@@ -1,0 +1,191 @@
+//! The operator of a simulated cluster with more nodes than replicas: nodes join, are drained, die for good, and are
+//! replaced. At the end each group has to be on exactly as many disks as it has replicas.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_node::admin::{NodeAction, Query};
+use holdfast_node::cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
+use holdfast_node::cluster::link::{Frame, Reply};
+use holdfast_node::routing::{META, Routing};
+use tokio::sync::oneshot;
+
+use super::Sim;
+use super::host::{Host, Presence};
+use super::node_config::REPLICAS;
+use super::rot::Rot;
+use super::world::World;
+use crate::history::EventKind;
+use crate::rows;
+use crate::seed::Seed;
+
+/// Added to the seed, to get another random stream.
+const STREAM: u64 = 0x6d6f_7665;
+/// Interval between two repetitions of a request, in microseconds.
+const REPEAT_MICROS: u64 = 300_000;
+/// Actions on nodes in a storm, at most.
+const ACTIONS_MAX: u64 = 8;
+
+/// State of the operator.
+pub(super) struct Operator {
+    seed: Seed,
+    actions: u64,
+    /// The node that may be lost for good. Only its disk has damaged entries, so no entry loses two copies.
+    mortal: Option<usize>,
+    /// Whether the next node wants to join, and whether the cluster has added it.
+    is_join_due: bool,
+    is_granted: Arc<AtomicBool>,
+    /// Whether the storm is over.
+    is_calm: bool,
+    repeat_at: u64,
+}
+
+impl Operator {
+    pub(super) fn draw(sim: &Sim) -> Operator {
+        let mut seed = Seed::new(sim.seed ^ STREAM);
+        let has_spare = usize::from(sim.nodes) > REPLICAS;
+        let actions = if has_spare { 1 + seed.below(ACTIONS_MAX) } else { 0 };
+        let mortal = (has_spare && seed.below(3) == 0).then(|| Rot::draw(sim).host());
+        Operator {
+            seed,
+            actions,
+            mortal,
+            is_join_due: false,
+            is_granted: Arc::default(),
+            is_calm: false,
+            repeat_at: 0,
+        }
+    }
+
+    /// Acts at random. Called once in each of the `steps` of a storm.
+    pub(super) fn inject(&mut self, world: &mut World, steps: u64) {
+        self.is_join_due |= self.seed.below(steps) < 4;
+        if self.seed.below(steps) < self.actions {
+            let host = self.seed.below(world.hosts.len() as u64) as usize;
+            let action = match self.seed.below(5) {
+                0 | 1 => NodeAction::Drain { on: true },
+                2 | 3 => NodeAction::Drain { on: false },
+                _ => NodeAction::Replace,
+            };
+            world.counts.add("actions on nodes");
+            world.recorder.record(EventKind::Struck(format!("{action:?} for node {}", host + 1)));
+            self.request(world, host, action);
+        }
+        if let Some(host) = self.mortal.filter(|host| world.hosts[*host].is_serving())
+            && self.seed.below(steps) < 2
+        {
+            world.counts.add("nodes lost for good");
+            world.recorder.record(EventKind::Struck(format!("node {} is lost for good", host + 1)));
+            world.crash(host);
+            world.hosts[host].presence = Presence::Lost;
+        }
+        self.repeat_requests(world);
+    }
+
+    /// Whether the operator acts in this simulation.
+    pub(super) fn is_active(&self) -> bool {
+        self.actions > 0
+    }
+
+    /// Ends the storm: all nodes join, drains end, and a lost node is removed.
+    pub(super) fn calm_down(&mut self) {
+        self.is_calm = true;
+    }
+
+    /// Repeats the requests that may not have been carried out yet.
+    pub(super) fn repeat_requests(&mut self, world: &mut World) {
+        if !self.is_active() || world.now() < self.repeat_at {
+            return;
+        }
+        self.repeat_at = world.now() + REPEAT_MICROS;
+        self.join_next(world);
+        if !self.is_calm {
+            return;
+        }
+        for host in 0..world.hosts.len() {
+            match world.hosts[host].presence {
+                Presence::Lost => self.request(world, host, NodeAction::Remove { force: false }),
+                Presence::Member if !world.hosts[host].is_serving() => {
+                    self.request(world, host, NodeAction::Drain { on: false });
+                }
+                Presence::Member | Presence::Joining => {}
+            }
+        }
+    }
+
+    fn join_next(&mut self, world: &mut World) {
+        let Some(host) = world.hosts.iter().position(|host| host.presence == Presence::Joining) else {
+            return;
+        };
+        if self.is_granted.load(Ordering::Relaxed) {
+            (self.is_granted, self.is_join_due) = (Arc::default(), false);
+            world.counts.add("nodes that joined");
+            world.recorder.record(EventKind::Struck(format!("node {} joins", host + 1)));
+            world.hosts[host].presence = Presence::Member;
+        } else if self.is_join_due || self.is_calm {
+            let (identity, is_granted) = (&world.hosts[host].config.identity, Arc::clone(&self.is_granted));
+            let request = JoinRequest::new(
+                identity.node_uuid.clone(),
+                Some(identity.node_id),
+                "joining:7883".to_owned(),
+            );
+            let reply = Reply::new(move |frame| {
+                let Frame::App(answer) = frame else { return };
+                let outcome = JoinAnswer::outcome_of(&answer);
+                is_granted.fetch_or(matches!(outcome, Some(JoinOutcome::Joined(_))), Ordering::Relaxed);
+            });
+            if let (Some(network), Some(asked)) = (&world.network, self.serving_host(world)) {
+                network.ask(asked, world.now(), request.encode(), reply);
+            }
+        }
+    }
+
+    /// Asks a node that serves for an action on another one. The request may be lost or refused.
+    fn request(&mut self, world: &World, host: usize, action: NodeAction) {
+        // Two drains at once could take the last node that serves, and nobody could undo them.
+        let serving = world.hosts.iter().filter(|host| host.is_serving()).count();
+        if action == (NodeAction::Drain { on: true }) && serving <= REPLICAS {
+            return;
+        }
+        if let Some(node) = self.serving_host(world).and_then(|asked| world.hosts[asked].node.as_ref()) {
+            node.ask(Query::Node { node: host as u64 + 1, action, reply: oneshot::channel().0 });
+        }
+    }
+
+    fn serving_host(&mut self, world: &World) -> Option<usize> {
+        let serving: Vec<usize> =
+            (0..world.hosts.len()).filter(|host| world.hosts[*host].is_serving()).collect();
+        serving.get(self.seed.below(serving.len().max(1) as u64) as usize).copied()
+    }
+}
+
+/// The nodes whose disks have data of each session group and partition. `counts` selects the disks.
+fn holders(world: &World, counts: impl Fn(&Host) -> bool) -> impl Iterator<Item = (u32, Vec<usize>)> {
+    let identity = &world.hosts[0].config.identity;
+    let groups = Routing::new(identity.partitions, identity.session_groups).all_groups();
+    groups.filter(|group| *group != META).map(move |group| {
+        // A replica has the commit index 0 until it has installed its first snapshot.
+        let has_data =
+            |host: &Host| matches!(rows::vote(&*host.environment.disk, group.get()), Ok(Some((_, 1..))));
+        let hosts = (1..).zip(&world.hosts).filter(|(_, host)| counts(host) && has_data(host));
+        (group.get(), hosts.map(|(node, _)| node).collect())
+    })
+}
+
+/// Describes a group that is on fewer disks than it has replicas: one was deleted before its successor had the data.
+pub(super) fn find_missing_replica(world: &World) -> Option<String> {
+    let wanted = REPLICAS.min(world.hosts.len());
+    let (group, nodes) = holders(world, |_| true).find(|(_, nodes)| nodes.len() < wanted)?;
+    Some(format!("group {group} is only on the nodes {nodes:?}"))
+}
+
+/// Describes a node that does not serve, or a group that is not on exactly as many running nodes as it has replicas.
+pub(super) fn find_unsettled(world: &World) -> Option<String> {
+    let is_left = |host: &Host| host.presence != Presence::Lost;
+    if let Some(host) = world.hosts.iter().position(|host| is_left(host) && !host.is_serving()) {
+        return Some(format!("node {} does not serve", host + 1));
+    }
+    let wanted = REPLICAS.min(world.hosts.len());
+    let (group, nodes) = holders(world, is_left).find(|(_, nodes)| nodes.len() != wanted)?;
+    Some(format!("group {group} is on the nodes {nodes:?}"))
+}

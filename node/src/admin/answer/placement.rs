@@ -1,0 +1,38 @@
+//! The placement of replicas in the answers of the admin API.
+
+use serde::{Deserialize, Serialize};
+
+use super::Time;
+
+/// The moves of replicas that are necessary for a balanced cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moves {
+    /// Groups that move now.
+    pub running: usize,
+    /// Groups whose move has not begun.
+    pub waiting: usize,
+    /// Bytes of the replicas that these moves copy.
+    pub bytes: u64,
+    /// Time that they take at `cluster.move_rate`, about.
+    pub seconds: u64,
+    /// Whether an operator has paused them, so that none begins.
+    pub paused: bool,
+    /// Whether too many nodes are missing for an automatic replacement.
+    pub replacement_blocked: bool,
+}
+
+/// What decides the share of replicas that a node has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodePlacement {
+    /// Its zone, `cluster.zone`.
+    pub zone: Option<String>,
+    /// Whether it stores more than `storage.low`, so that it gets no replica.
+    pub disk_low: bool,
+    /// Whether its disk is much slower than the others, so that it leads nothing.
+    pub disk_slow: bool,
+    /// End of its maintenance. Until then it gets no replica, and is not replaced automatically.
+    pub maintenance_until: Option<Time>,
+    /// Whether it is dead, and its replicas move to other nodes.
+    pub replaced: bool,
+}

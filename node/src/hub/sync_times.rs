@@ -1,0 +1,117 @@
+//! The times of this node's syncs. A node whose disk is much slower than the others leads nothing, so that majorities
+//! of other nodes acknowledge.
+
+use std::time::Duration;
+
+/// Median above which a disk may be slow.
+const SLOW_MIN: Duration = Duration::from_millis(100);
+/// Factor by which a slow disk exceeds the median of the other nodes.
+const SLOW_FACTOR: u32 = 10;
+/// Time for which a disk has to be slow before its node gives its leaders away.
+const SLOW_FOR: Duration = Duration::from_secs(30);
+/// Time for which it has to be good before the node leads again.
+const GOOD_FOR: Duration = Duration::from_secs(600);
+/// Syncs of which the median is taken, at most.
+const SAMPLES_MAX: usize = 64;
+
+/// The sync times of one node.
+#[derive(Debug, Default)]
+pub(super) struct SyncTimes {
+    /// Times since the last check.
+    samples: Vec<Duration>,
+    /// Median of the last check that had samples.
+    median: Option<Duration>,
+    is_slow: bool,
+    /// Time since which all checks have contradicted `is_slow`.
+    differs_since: Option<Duration>,
+}
+
+/// The other nodes.
+#[derive(Debug)]
+pub(super) struct OtherDisks {
+    /// Their median sync times.
+    pub(super) medians: Vec<Duration>,
+    /// Whether one of them counts as slow, and if so, whether it has a lower number than this node.
+    pub(super) slow_is_lower: Option<bool>,
+}
+
+impl SyncTimes {
+    /// Notes the time of a sync.
+    pub(super) fn record(&mut self, time: Duration) {
+        if self.samples.len() < SAMPLES_MAX {
+            self.samples.push(time);
+        }
+    }
+
+    /// Median of the recent syncs.
+    pub(super) fn median(&self) -> Option<Duration> {
+        self.median
+    }
+
+    /// Whether this node should lead nothing.
+    pub(super) fn is_slow(&self) -> bool {
+        self.is_slow
+    }
+
+    /// Compares the syncs since the last check with those of the others. Only one node counts as slow at a time.
+    pub(super) fn check(&mut self, now: Duration, mut others: OtherDisks) {
+        self.median = median(&mut self.samples).or(self.median);
+        self.samples.clear();
+        let limit = median(&mut others.medians).map(|usual| SLOW_MIN.max(usual * SLOW_FACTOR));
+        let is_slow = limit.is_some() && self.median > limit;
+        if is_slow == self.is_slow {
+            self.differs_since = None;
+        } else if now >= *self.differs_since.get_or_insert(now) + if is_slow { SLOW_FOR } else { GOOD_FOR }
+            && (!is_slow || others.slow_is_lower.is_none())
+        {
+            (self.is_slow, self.differs_since) = (is_slow, None);
+            if is_slow {
+                tracing::warn!(median = ?self.median, "the disk is slow: this node gives its leaders away");
+            }
+        }
+        self.is_slow &= others.slow_is_lower != Some(true);
+    }
+}
+
+fn median(times: &mut [Duration]) -> Option<Duration> {
+    times.sort_unstable();
+    times.get(times.len().checked_sub(1)? / 2).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs these seconds with syncs of `own` ms here and of `usual` ms elsewhere. Returns whether the disk is slow then.
+    fn run(
+        times: &mut SyncTimes,
+        seconds: std::ops::Range<u64>,
+        (own, usual): (u64, u64),
+        other: Option<bool>,
+    ) -> bool {
+        for second in seconds {
+            times.record(Duration::from_millis(own));
+            let others = OtherDisks { medians: vec![Duration::from_millis(usual); 4], slow_is_lower: other };
+            times.check(Duration::from_secs(second), others);
+        }
+        times.is_slow()
+    }
+
+    #[test]
+    fn a_disk_is_slow_after_thirty_seconds_and_good_after_ten_minutes() {
+        let mut times = SyncTimes::default();
+        assert!(!run(&mut times, 0..100, (90, 1), None) && !run(&mut times, 100..200, (500, 60), None));
+        assert!(!run(&mut times, 200..230, (500, 2), None) && run(&mut times, 230..231, (500, 2), None));
+        assert!(run(&mut times, 231..831, (2, 2), None) && !run(&mut times, 831..832, (2, 2), None));
+    }
+
+    #[test]
+    fn only_one_disk_counts_as_slow_at_a_time() {
+        let mut times = SyncTimes::default();
+        assert!(!run(&mut times, 0..100, (500, 2), Some(false)) && run(&mut times, 100..101, (500, 2), None));
+        assert!(
+            run(&mut times, 101..102, (500, 2), Some(false))
+                && !run(&mut times, 102..103, (500, 2), Some(true))
+        );
+    }
+}
