@@ -45,11 +45,14 @@ fn a_node_that_joins_and_a_backup_route_by_the_rules_of_the_founding() {
     let mut cluster =
         Cluster::three_with(|cluster| (0..3).for_each(|number| cluster.home(number).configure(SETTINGS)));
     let joined = cluster.join();
+    cluster.wait_placed();
     cluster.node(0).durable(5, "device").0.subscribe("device/17/#", 1);
     publish_numbers(cluster.node(joined));
     let copy = Home::new();
     let (http, to) = (cluster.node(joined).http.to_string(), copy.data().display().to_string());
-    let (code, text) = holdfast(&["backup", "--http", &http, "--out", &to]);
+    // Each group is on three of the four nodes, so two nodes have all groups.
+    let other = cluster.node(0).http.to_string();
+    let (code, text) = holdfast(&["backup", "--http", &http, "--other-http", &other, "--out", &to]);
     assert_eq!(code, 0, "{text}");
     assert!(holdfast(&["status", "--http", &http]).1.contains(r#"routing_rules = ["device/+"]"#));
     expect_rules_and_messages(cluster.node(1));

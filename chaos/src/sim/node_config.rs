@@ -38,6 +38,33 @@ pub(super) struct NodeConfig {
     pub(super) placement: PlacementSettings,
 }
 
+fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
+    Settings {
+        limits: PacketLimits::default(),
+        connect_bytes_max: 65_536,
+        connect_timeout_ms: 10_000,
+        receive_maximum: 100,
+        topic_alias_maximum: 4,
+        topic_alias_out_max: 4,
+        keep_alive_max: u16::MAX,
+        session_expiry_max: u32::MAX - 1,
+        inflight_max: [1, 3, 10, 100][seed.below(4) as usize],
+        out_bytes_max: [1_024, 65_536][seed.below(2) as usize],
+        subscriptions_max: 100,
+        subscribe_filters_max: 100,
+        connections_max: usize::MAX,
+        replay: true,
+        retained_available: true,
+        outstanding_bytes_max: [4_096, 1 << 20][seed.below(2) as usize],
+        tail_bytes_max: 32 << 20,
+        share_window: [1, 4, 64][seed.below(3) as usize],
+        listeners: Vec::new(),
+        close_refused_3x: false,
+        events: Default::default(),
+        fault,
+    }
+}
+
 impl NodeConfig {
     pub(super) fn draw(seed: &mut Seed, fault: Option<Fault>, ignore_local_replicas: bool) -> NodeConfig {
         // Key and routing rules come from a copy of the seed's stream, so that they change no other draw.
@@ -71,30 +98,7 @@ impl NodeConfig {
             reserve_bytes: 1 << 20,
             low_percent: 80,
         };
-        let settings = Settings {
-            limits: PacketLimits::default(),
-            connect_bytes_max: 65_536,
-            connect_timeout_ms: 10_000,
-            receive_maximum: 100,
-            topic_alias_maximum: 4,
-            topic_alias_out_max: 4,
-            keep_alive_max: u16::MAX,
-            session_expiry_max: u32::MAX - 1,
-            inflight_max: [1, 3, 10, 100][seed.below(4) as usize],
-            out_bytes_max: [1_024, 65_536][seed.below(2) as usize],
-            subscriptions_max: 100,
-            subscribe_filters_max: 100,
-            connections_max: usize::MAX,
-            replay: true,
-            retained_available: true,
-            outstanding_bytes_max: [4_096, 1 << 20][seed.below(2) as usize],
-            tail_bytes_max: 32 << 20,
-            share_window: [1, 4, 64][seed.below(3) as usize],
-            listeners: Vec::new(),
-            close_refused_3x: false,
-            events: Default::default(),
-            fault,
-        };
+        let settings = draw_worker_settings(seed, fault);
         let workers = 1 + seed.below(3) as u32;
         let (members, lease) = (Vec::new(), Duration::from_secs(6));
         let (key, settings) = (ClusterKey::new(key), Arc::new(settings));
