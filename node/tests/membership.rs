@@ -126,7 +126,10 @@ fn a_node_joins_while_another_stands_still() {
 
 #[test]
 fn nodes_join_take_their_part_and_others_are_drained_and_removed_under_load() {
-    let mut cluster = Cluster::three();
+    // Leaders are spread for each kind of group. So each of five nodes must lead one of five partitions.
+    let mut cluster = Cluster::new(3, &["--partitions", "5"]);
+    (0..3).for_each(|number| cluster.home(number).configure("session_groups = 2\nworkers = 1\n"));
+    cluster.start_all();
     cluster.node(0).durable(5, "diver").0.subscribe("kelp/#", 1);
     let load = Load::begin(&mut cluster);
     load.wait_for_more();
@@ -140,8 +143,8 @@ fn nodes_join_take_their_part_and_others_are_drained_and_removed_under_load() {
                 state == "alive" && *votes > 1 && replicas == votes
             })
             && seen.iter().filter(|(number, _, [leads, ..])| *number > 3 && *leads > 0).count() == 2
-            // Three votes of each group, and five of the meta group.
-            && votes == 3 * (GROUPS - 1) + 5
+            // Three votes of each partition and session group, and five of the meta group.
+            && votes == 3 * (5 + 2) + 5
     });
     load.wait_for_more();
     let (code, text) = run_command(cluster.node(1), "remove", 1, &[]);

@@ -183,8 +183,11 @@ impl Cluster {
             let has_share = |node: &serde_json::Value| {
                 node["state"] != "alive" || node["disk_low"] == true || node["replicas"].as_u64() > Some(2)
             };
-            views.iter().all(|view| *view == views[0] && view.iter().all(|nodes| nodes.len() == 3))
-                && view["nodes"].as_array().expect("nodes").iter().all(has_share)
+            let nodes = view["nodes"].as_array().expect("nodes");
+            // A node that has just joined or returned may be missing or dead in the view.
+            nodes.iter().filter(|node| node["state"] == "alive").count() == running.len()
+                && nodes.iter().all(has_share)
+                && views.iter().all(|view| *view == views[0] && view.iter().all(|nodes| nodes.len() == 3))
                 && (view["moves"]["running"] == 0 && view["moves"]["waiting"] == 0)
         });
     }
