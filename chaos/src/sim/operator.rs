@@ -31,7 +31,7 @@ pub(super) struct Operator {
     seed: Seed,
     actions: u64,
     /// The node that may be lost for good. Only its disk has damaged entries, so no entry loses two copies.
-    mortal: Option<usize>,
+    node_to_lose: Option<usize>,
     /// Whether the next node wants to join, and whether the cluster has added it.
     is_join_due: bool,
     is_granted: Arc<AtomicBool>,
@@ -45,11 +45,11 @@ impl Operator {
         let mut seed = Seed::new(sim.seed ^ STREAM);
         let has_spare = usize::from(sim.nodes) > REPLICAS;
         let actions = if has_spare { 1 + seed.below(ACTIONS_MAX) } else { 0 };
-        let mortal = (has_spare && seed.below(3) == 0).then(|| Rot::draw(sim).host());
+        let node_to_lose = (has_spare && seed.below(3) == 0).then(|| Rot::draw(sim).host());
         Operator {
             seed,
             actions,
-            mortal,
+            node_to_lose,
             is_join_due: false,
             is_granted: Arc::default(),
             is_calm: false,
@@ -71,7 +71,7 @@ impl Operator {
             world.recorder.record(EventKind::Struck(format!("{action:?} for node {}", host + 1)));
             self.request(world, host, action);
         }
-        if let Some(host) = self.mortal.filter(|host| world.hosts[*host].is_serving())
+        if let Some(host) = self.node_to_lose.filter(|host| world.hosts[*host].is_serving())
             && self.seed.below(steps) < 2
         {
             world.counts.add("nodes lost for good");
@@ -88,7 +88,7 @@ impl Operator {
     }
 
     /// Ends the storm: all nodes join, drains end, and a lost node is removed.
-    pub(super) fn calm_down(&mut self) {
+    pub(super) fn end_storm(&mut self) {
         self.is_calm = true;
     }
 
@@ -180,7 +180,7 @@ pub(super) fn find_missing_replica(world: &World) -> Option<String> {
 }
 
 /// Describes a node that does not serve, or a group that is not on exactly as many running nodes as it has replicas.
-pub(super) fn find_unsettled(world: &World) -> Option<String> {
+pub(super) fn find_misplaced(world: &World) -> Option<String> {
     let is_left = |host: &Host| host.presence != Presence::Lost;
     if let Some(host) = world.hosts.iter().position(|host| is_left(host) && !host.is_serving()) {
         return Some(format!("node {} does not serve", host + 1));

@@ -5,7 +5,7 @@
 use super::client::Role;
 use super::faults::FaultRates;
 use super::host::Presence;
-use super::operator::{Operator, find_missing_replica, find_unsettled};
+use super::operator::{Operator, find_misplaced, find_missing_replica};
 use super::rot::Rot;
 use super::targeted_faults::TargetedFaults;
 use super::world::World;
@@ -188,23 +188,23 @@ pub(super) fn drain(world: &mut World, sim: &Sim) {
 
 /// Waits until all nodes that are left serve, and no replica is missing or surplus.
 fn wait_for_placement(world: &mut World, mut operator: Operator) {
-    operator.calm_down();
-    let (until, mut look_at, mut unsettled_at) = (world.now() + WAIT_MICROS_MAX, 0, world.now());
+    operator.end_storm();
+    let (until, mut look_at, mut misplaced_at) = (world.now() + WAIT_MICROS_MAX, 0, world.now());
     while world.failures.is_empty() {
         operator.repeat_requests(world);
         step(world, QUIET_STEP_MICROS_MAX, true);
         if world.now() >= look_at {
             look_at = world.now() + READER_IDLE_MICROS;
             run_idle_readers(world);
-            match find_unsettled(world) {
-                Some(unsettled) if world.now() > until => {
+            match find_misplaced(world) {
+                Some(misplaced) if world.now() > until => {
                     world
                         .failures
-                        .push(format!("the placement did not settle after the faults: {unsettled}"));
+                        .push(format!("the placement was not reached after the faults: {misplaced}"));
                 }
-                Some(_) => unsettled_at = world.now(),
+                Some(_) => misplaced_at = world.now(),
                 // A drain that was requested during the storm may be committed late.
-                None if operator.is_active() && world.now() < unsettled_at + QUIET_MICROS => {}
+                None if operator.is_active() && world.now() < misplaced_at + QUIET_MICROS => {}
                 None => return,
             }
         }

@@ -11,7 +11,7 @@ const GIB: u64 = 1 << 30;
 struct Model {
     nodes: BTreeMap<NodeId, NodeFacts>,
     groups: Vec<GroupFacts>,
-    limits: Limits,
+    limits: MoveLimits,
     /// Replicas that were added since the last look.
     copies: usize,
 }
@@ -32,7 +32,7 @@ impl Model {
             has_leader: true,
         };
         let groups = (0..groups).map(group).collect();
-        let mut model = Self { nodes: BTreeMap::new(), groups, limits: Limits::Usual, copies: 0 };
+        let mut model = Self { nodes: BTreeMap::new(), groups, limits: MoveLimits::Usual, copies: 0 };
         model.join(1..=1, |_| None);
         model
     }
@@ -175,9 +175,9 @@ fn a_dead_node_keeps_its_replicas_until_it_is_replaced_and_then_only_they_move()
     let held = model.held(5);
     model.facts(5).is_available = false;
     assert_eq!(model.settle(), 0);
-    (model.facts(5).is_leaving, model.limits) = (true, Limits::Paused);
+    (model.facts(5).is_leaving, model.limits) = (true, MoveLimits::Paused);
     assert_eq!(model.settle(), 0);
-    model.limits = Limits::Usual;
+    model.limits = MoveLimits::Usual;
     let copies = model.settle();
     assert!(model.held(5) == 0 && copies <= held + held / 4, "{copies} copies for {held} replicas");
     model.assert_balanced();

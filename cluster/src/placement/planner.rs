@@ -23,7 +23,7 @@ const EXCHANGE_GAIN_MIN: u64 = 256 << 20;
 
 /// Number of moves that the planner may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limits {
+pub enum MoveLimits {
     /// None. Preferred leaders are still balanced.
     Paused,
     /// One large move to and from each node at a time, and for balance one for each ten nodes.
@@ -49,7 +49,7 @@ pub fn plan(
     nodes: &BTreeMap<NodeId, NodeFacts>,
     groups: &[GroupFacts],
     replicas: usize,
-    limits: Limits,
+    limits: MoveLimits,
 ) -> Vec<PlacementRow> {
     let mut planned = Planner::new(nodes, groups, replicas, limits).run();
     let may_lead: Vec<NodeId> =
@@ -68,7 +68,7 @@ pub fn remaining_moves(
     groups: &[GroupFacts],
     replicas: usize,
 ) -> MoveTotals {
-    let planned = Planner::new(nodes, groups, replicas, Limits::Unlimited).run();
+    let planned = Planner::new(nodes, groups, replicas, MoveLimits::Unlimited).run();
     let mut totals = MoveTotals::default();
     for (new, old) in planned.iter().zip(groups).filter(|(_, old)| !old.members.is_empty()) {
         // The learner of a cluster of two has its copy, and waits for a third node.
@@ -104,7 +104,7 @@ struct Planner<'a> {
     wanted: usize,
     /// Replicas of a group in one zone, at most.
     per_zone: usize,
-    limits: Limits,
+    limits: MoveLimits,
 }
 
 impl<'a> Planner<'a> {
@@ -112,7 +112,7 @@ impl<'a> Planner<'a> {
         nodes: &'a BTreeMap<NodeId, NodeFacts>,
         groups: &[GroupFacts],
         replicas: usize,
-        limits: Limits,
+        limits: MoveLimits,
     ) -> Self {
         let wanted = replicas.min(nodes.len());
         let mut planner = Self {
@@ -138,7 +138,7 @@ impl<'a> Planner<'a> {
         for at in order.iter().copied() {
             self.give_up_blocked(at);
         }
-        if self.limits == Limits::Paused {
+        if self.limits == MoveLimits::Paused {
             return self.groups;
         }
         order.iter().for_each(|at| self.add_missing(*at));
@@ -231,12 +231,12 @@ impl<'a> Planner<'a> {
     }
 
     fn may_send(&self, at: usize, node: NodeId) -> bool {
-        self.limits == Limits::Unlimited
+        self.limits == MoveLimits::Unlimited
             || self.loads[&node].outgoing + weight(&self.groups[at]) <= WEIGHT_MAX
     }
 
     fn may_receive(&self, at: usize, node: NodeId) -> bool {
-        self.limits == Limits::Unlimited
+        self.limits == MoveLimits::Unlimited
             || self.loads[&node].incoming + weight(&self.groups[at]) <= WEIGHT_MAX
     }
 
@@ -311,7 +311,7 @@ impl<'a> Planner<'a> {
 
     fn may_balance(&self) -> bool {
         let running: usize = self.loads.values().map(|load| load.incoming).sum();
-        self.limits == Limits::Unlimited || running < WEIGHT_MAX * (self.nodes.len() / 10).max(1)
+        self.limits == MoveLimits::Unlimited || running < WEIGHT_MAX * (self.nodes.len() / 10).max(1)
     }
 
     /// Groups of a kind whose replica may move from one node to the other for balance.

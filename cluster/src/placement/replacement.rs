@@ -1,12 +1,12 @@
-//! The brake on the automatic replacement of dead nodes.
+//! The rule that suspends the automatic replacement of dead nodes.
 //!
 //! Many missing nodes point to a fault of the network or of a zone. Copies of all their data would overload the rest.
 
 use std::collections::BTreeMap;
 
-/// A node that counts for the brake: it is neither drained nor replaced.
+/// Liveness of a node that is neither drained nor replaced.
 #[derive(Clone, Copy, Debug)]
-pub struct MissingNode<'a> {
+pub struct NodeLiveness<'a> {
     /// Its zone, if it has one.
     pub zone: Option<&'a str>,
     /// Whether its lease has ended.
@@ -14,7 +14,7 @@ pub struct MissingNode<'a> {
 }
 
 /// Whether two or more nodes are missing that are at least a quarter of all, or a whole zone.
-pub fn is_replacement_blocked(nodes: &[MissingNode<'_>]) -> bool {
+pub fn is_replacement_blocked(nodes: &[NodeLiveness<'_>]) -> bool {
     let mut zones: BTreeMap<&str, Vec<bool>> = BTreeMap::new();
     for node in nodes {
         if let Some(zone) = node.zone {
@@ -33,7 +33,7 @@ mod tests {
     /// The first `missing` of `count` nodes are missing. Zones have `per_zone` nodes.
     fn is_blocked(count: usize, missing: usize, per_zone: usize) -> bool {
         let names: Vec<String> = (0..count).map(|at| (at / per_zone).to_string()).collect();
-        let node = |at: usize| MissingNode { zone: Some(&names[at]), is_missing: at < missing };
+        let node = |at: usize| NodeLiveness { zone: Some(&names[at]), is_missing: at < missing };
         is_replacement_blocked(&(0..count).map(node).collect::<Vec<_>>())
     }
 

@@ -114,7 +114,7 @@ pub struct Node {
     /// Its clients and its disk.
     #[serde(flatten)]
     pub load: NodeLoad,
-    /// What decides its share of the replicas.
+    /// Zone and states that decide its share of the replicas.
     #[serde(flatten)]
     pub placement: NodePlacement,
 }

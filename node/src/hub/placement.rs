@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::placement::{
-    GroupFacts, Limits, MemberState, MissingNode, MoveTotals, NodeFacts, PlacementRow,
+    GroupFacts, MemberState, MoveLimits, MoveTotals, NodeFacts, NodeLiveness, PlacementRow,
     is_replacement_blocked, plan, remaining_moves,
 };
 use holdfast_log::{GroupId, NodeId, ReplicaId};
@@ -34,13 +34,15 @@ pub struct PlacementSettings {
     pub bytes_per_second: u64,
 }
 
-/// What the planner reads.
+/// The parts of the hub that the planner reads.
 pub(super) struct PlacementView<'a> {
     pub(super) groups: &'a Groups,
     pub(super) peers: &'a Peers,
     pub(super) leases: &'a ClusterLeases,
-    /// Figures of this node, and whether its disk is full.
-    pub(super) own: (NodeFigures, bool),
+    /// Figures of this node.
+    pub(super) own_figures: NodeFigures,
+    /// Whether the disk of this node is full.
+    pub(super) is_full: bool,
     /// Requested replicas of each group.
     pub(super) replicas: usize,
     pub(super) now: Now,
@@ -84,7 +86,7 @@ impl PlacementPlanner {
         let dead = counted.iter().filter(|node| !view.leases.is_alive(**node));
         self.dead_since =
             dead.map(|node| (*node, self.dead_since.get(node).copied().unwrap_or(now))).collect();
-        let missing = |node: &u64| MissingNode {
+        let missing = |node: &u64| NodeLiveness {
             zone: meta.placement().zone(*node),
             is_missing: self.dead_since.contains_key(node),
         };
@@ -112,7 +114,7 @@ impl PlacementPlanner {
         let mut rows: Vec<_> =
             unplaced.map(|group| PlacementRow::first(group, &first_targets(group))).collect();
         if rows.is_empty() {
-            let limits = if table.is_paused() { Limits::Paused } else { Limits::Usual };
+            let limits = if table.is_paused() { MoveLimits::Paused } else { MoveLimits::Usual };
             rows = plan(&view.nodes(), &view.placed_groups(), view.replicas, limits);
         }
         (!rows.is_empty()).then(|| PlacementOp { rows, ..PlacementOp::default() })
@@ -147,7 +149,7 @@ impl PlacementView<'_> {
     /// The figures of a node, unless it is silent.
     fn figures(&self, node: u64) -> Option<&NodeFigures> {
         if node == self.groups.node.get() {
-            Some(&self.own.0)
+            Some(&self.own_figures)
         } else {
             self.peers.node_figures(NodeId::new(node))
         }
@@ -165,7 +167,7 @@ impl PlacementView<'_> {
                 // A drained node has no lease.
                 is_available: (self.leases.is_alive(number) || is_draining && figures.is_some())
                     && meta.placement().maintenance_until(number, self.now.group).is_none(),
-                is_full: if node == self.groups.node { self.own.1 } else { self.peers.is_full(node) },
+                is_full: if node == self.groups.node { self.is_full } else { self.peers.is_full(node) },
                 stored_bytes: figures.map_or(0, |figures| figures.stored_bytes),
                 low_bytes: figures.and_then(|figures| figures.low_bytes).unwrap_or(0),
             };

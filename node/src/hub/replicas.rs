@@ -49,13 +49,14 @@ pub(super) fn advance(hub: &mut Hub) -> Result<(), HubError> {
 
 /// Observes the placement, and proposes its next change if this node leads the meta group.
 fn plan(hub: &mut Hub) {
-    let (groups, own) = (&hub.groups, (hub.view().figures(), hub.maintenance.space.is_full()));
+    let groups = &hub.groups;
     let replicas = hub.nodes.replicas(groups.meta()) as usize;
     let view = PlacementView {
         groups,
         peers: &hub.peers,
         leases: &hub.lease.cluster,
-        own,
+        own_figures: hub.view().figures(),
+        is_full: hub.maintenance.space.is_full(),
         replicas,
         now: hub.clock.now(),
     };
@@ -168,7 +169,7 @@ pub(super) fn update_local(hub: &mut Hub, group: GroupId) {
     }
     let groups = &mut hub.groups;
     let is_local = should_be_local(groups, group, hub.maintenance.space.is_full());
-    let last = groups.is_local(group).then(|| groups.figures(group)).flatten();
+    let last = (groups.is_local(group) && !is_local).then(|| groups.figures(group)).flatten();
     if !groups.leaders.shared().set_local(group, is_local) {
         return;
     }

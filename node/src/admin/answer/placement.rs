@@ -21,7 +21,7 @@ pub struct Moves {
     pub replacement_blocked: bool,
 }
 
-/// What decides the share of replicas that a node has.
+/// Zone and states of a node that decide its share of the replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodePlacement {

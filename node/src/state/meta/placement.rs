@@ -49,7 +49,7 @@ pub struct NodeChange {
 
 /// Settings of a node for the placement.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-struct NodePlacement {
+struct NodeSettings {
     /// Its zone, `cluster.zone`.
     #[prost(string, optional, tag = "1")]
     zone: Option<String>,
@@ -65,7 +65,7 @@ struct NodePlacement {
 #[derive(Debug, Default)]
 pub struct PlacementTable {
     rows: BTreeMap<GroupId, PlacementRow>,
-    nodes: BTreeMap<u64, NodePlacement>,
+    nodes: BTreeMap<u64, NodeSettings>,
     paused: bool,
 }
 
@@ -109,7 +109,7 @@ impl PlacementTable {
             }
             (&NODE, node) => {
                 self.nodes
-                    .insert(u64::from_be_bytes(node.try_into().ok()?), NodePlacement::decode(value).ok()?);
+                    .insert(u64::from_be_bytes(node.try_into().ok()?), NodeSettings::decode(value).ok()?);
             }
             _ => self.paused = bool::decode(value).ok()?,
         }
