@@ -190,7 +190,8 @@ impl Routing {
         if filter.starts_with('$') && !LOGGED_PREFIXES.iter().any(|prefix| filter.starts_with(prefix)) {
             return Cover::None;
         }
-        if self.key(filter).contains(['+', '#']) { Cover::All } else { Cover::One(self.partition(filter)) }
+        let has_wildcard = self.key(filter).bytes().any(|byte| byte == b'+' || byte == b'#');
+        if has_wildcard { Cover::All } else { Cover::One(self.partition(filter)) }
     }
 }
 

@@ -26,6 +26,10 @@ use holdfast_node::state::session::op::{Attach, Detach, Kind, Subscribe};
 use holdfast_node::state::session::record::{NEVER, Owner, Position, Subscription, Will};
 use nix::time::{ClockId, clock_gettime};
 
+/// The allocator of a node. The system's one merges freed blocks in bursts, which no node sees.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const PARTITIONS: u16 = 16;
 /// Longest turn of the hub. Unit: processor time, so that other work on the machine does not count.
 const TURN_MAX: Duration = Duration::from_millis(5);

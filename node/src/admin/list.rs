@@ -10,9 +10,9 @@ use super::problem::Problem;
 
 /// Maximum number of answers for one page. A filter that matches little leads to a page with few or no items, and a
 /// cursor.
-const ANSWERS_MAX: usize = 16;
+const ANSWERS_MAX: usize = 32;
 /// Answers that a page asks for even on a slow machine, so that a short list is always one page.
-const ANSWERS_MIN: usize = 4;
+const ANSWERS_MIN: usize = 8;
 /// Time after which a page with [`ANSWERS_MIN`] answers asks no more.
 const SEARCH_TIME: Duration = Duration::from_millis(15);
 /// Bytes of large items after which a page asks no more.

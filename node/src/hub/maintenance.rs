@@ -16,7 +16,7 @@ use super::on_commit::{OnApplied, OnCommit};
 use super::peers::Peers;
 use super::proposals::ProposalQueue;
 use super::retention::Retention;
-use super::sync_times::{OtherDisks, SyncTimes};
+use super::sync_times::{FirstSlow, OtherDisks, SyncTimes};
 use super::worker_queues::WorkerQueues;
 use crate::channel::{FlushResult, Request};
 use crate::routing::{META, Partition};
@@ -28,7 +28,9 @@ use crate::state::session::{Backlog, BacklogCount};
 /// Interval between two counts of the backlog of a session group.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Sessions whose backlog is counted in one turn, so that the count delays nothing else.
-const COUNTED_MAX: usize = 512;
+const COUNTED_MAX: usize = 128;
+/// Turns in a row that count. Then the count pauses for a tick, so that it takes a small part of the time.
+const COUNTING_TURNS: u32 = 4;
 
 /// Maintenance of one node.
 #[derive(Debug)]
@@ -43,6 +45,8 @@ pub(super) struct Maintenance {
     /// Groups that have still to be counted in this pass. The last one is counted now.
     uncounted: Vec<GroupId>,
     backlog_at: Duration,
+    /// Turns that have counted since the last pause.
+    counting_turns: u32,
     deadlines_at: Duration,
     /// A flush is running.
     flushing: bool,
@@ -58,6 +62,8 @@ pub(super) enum MaintenanceAction {
     UpdateGauges,
     /// Compact the logs, and check the members of shared subscriptions.
     CleanUp,
+    /// Begin the next turn at once.
+    WakeHub,
 }
 
 impl Maintenance {
@@ -73,6 +79,7 @@ impl Maintenance {
             backlogs: BTreeMap::new(),
             uncounted: Vec::new(),
             backlog_at: Duration::ZERO,
+            counting_turns: 0,
             deadlines_at: Duration::ZERO,
             flushing: false,
             flush_on_thread,
@@ -114,6 +121,9 @@ impl Maintenance {
             }
         }
         self.count_backlog(now.monotonic, groups);
+        if self.backlog_at <= now.monotonic {
+            actions.push(MaintenanceAction::WakeHub);
+        }
         if self.space.is_check_due(now.monotonic, &self.limits) {
             let usage = groups.reader.usage()?;
             let usage = DiskUsage {
@@ -125,8 +135,12 @@ impl Maintenance {
                 self.retention.check_soon();
             }
             self.find_refusing(groups, peers);
-            let slow_is_lower = peers.first_slow().map(|node| node < groups.node);
-            self.syncs.check(now.monotonic, OtherDisks { medians: peers.sync_times(), slow_is_lower });
+            let first_slow = match peers.first_slow() {
+                None => FirstSlow::None,
+                Some(node) if node < groups.node => FirstSlow::Lower,
+                Some(_) => FirstSlow::Higher,
+            };
+            self.syncs.check(now.monotonic, OtherDisks { medians: peers.sync_times(), first_slow });
             actions.push(MaintenanceAction::UpdateGauges);
         }
         Ok(())
@@ -163,7 +177,8 @@ impl Maintenance {
         let count = self.backlogs.entry(group).or_default();
         if !count.step(groups.machines.sessions_of(group), groups.route, &groups.ends(), COUNTED_MAX) {
             self.uncounted.push(group);
-            self.backlog_at = now + super::TICK;
+            self.counting_turns = (self.counting_turns + 1) % COUNTING_TURNS;
+            self.backlog_at = if self.counting_turns == 0 { now + super::TICK } else { now };
         }
     }
 

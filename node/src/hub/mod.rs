@@ -382,6 +382,7 @@ impl Hub {
                     serving.proposals.push_delayed();
                 }
                 (MaintenanceAction::ProposeExpired, None) => {}
+                (MaintenanceAction::WakeHub, _) => self.workers.wake_hub(),
                 (MaintenanceAction::CleanUp, _) => {
                     orphans::check(self);
                     self.maintenance.cut_logs(&mut self.groups)?;

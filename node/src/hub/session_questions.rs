@@ -24,7 +24,7 @@ pub(super) use trace::{RecordedSession, is_allowed};
 /// Time that the leaders have to answer. It covers an election, and is shorter than the admin thread waits.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Sessions, subscriptions or retained topics that a node reads for one answer of a list, about a millisecond.
-const LOOKED_MAX: usize = 2_048;
+const LOOKED_MAX: usize = 1_024;
 
 /// A question to a session group. Each variant names the type of its answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]

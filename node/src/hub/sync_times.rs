@@ -31,8 +31,18 @@ pub(super) struct SyncTimes {
 pub(super) struct OtherDisks {
     /// Their median sync times.
     pub(super) medians: Vec<Duration>,
-    /// Whether one of them counts as slow, and if so, whether it has a lower number than this node.
-    pub(super) slow_is_lower: Option<bool>,
+    pub(super) first_slow: FirstSlow,
+}
+
+/// The lowest other node that counts as slow, compared with this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FirstSlow {
+    /// No other node is slow.
+    None,
+    /// Its number is lower, so this node does not count as slow.
+    Lower,
+    /// Its number is higher.
+    Higher,
 }
 
 impl SyncTimes {
@@ -62,14 +72,14 @@ impl SyncTimes {
         if is_slow == self.is_slow {
             self.differs_since = None;
         } else if now >= *self.differs_since.get_or_insert(now) + if is_slow { SLOW_FOR } else { GOOD_FOR }
-            && (!is_slow || others.slow_is_lower.is_none())
+            && (!is_slow || others.first_slow == FirstSlow::None)
         {
             (self.is_slow, self.differs_since) = (is_slow, None);
             if is_slow {
                 tracing::warn!(median = ?self.median, "the disk is slow: this node gives its leaders away");
             }
         }
-        self.is_slow &= others.slow_is_lower != Some(true);
+        self.is_slow &= others.first_slow != FirstSlow::Lower;
     }
 }
 
@@ -87,11 +97,11 @@ mod tests {
         times: &mut SyncTimes,
         seconds: std::ops::Range<u64>,
         (own, usual): (u64, u64),
-        other: Option<bool>,
+        first_slow: FirstSlow,
     ) -> bool {
         for second in seconds {
             times.record(Duration::from_millis(own));
-            let others = OtherDisks { medians: vec![Duration::from_millis(usual); 4], slow_is_lower: other };
+            let others = OtherDisks { medians: vec![Duration::from_millis(usual); 4], first_slow };
             times.check(Duration::from_secs(second), others);
         }
         times.is_slow()
@@ -100,18 +110,30 @@ mod tests {
     #[test]
     fn a_disk_is_slow_after_thirty_seconds_and_good_after_ten_minutes() {
         let mut times = SyncTimes::default();
-        assert!(!run(&mut times, 0..100, (90, 1), None) && !run(&mut times, 100..200, (500, 60), None));
-        assert!(!run(&mut times, 200..230, (500, 2), None) && run(&mut times, 230..231, (500, 2), None));
-        assert!(run(&mut times, 231..831, (2, 2), None) && !run(&mut times, 831..832, (2, 2), None));
+        assert!(
+            !run(&mut times, 0..100, (90, 1), FirstSlow::None)
+                && !run(&mut times, 100..200, (500, 60), FirstSlow::None)
+        );
+        assert!(
+            !run(&mut times, 200..230, (500, 2), FirstSlow::None)
+                && run(&mut times, 230..231, (500, 2), FirstSlow::None)
+        );
+        assert!(
+            run(&mut times, 231..831, (2, 2), FirstSlow::None)
+                && !run(&mut times, 831..832, (2, 2), FirstSlow::None)
+        );
     }
 
     #[test]
     fn only_one_disk_counts_as_slow_at_a_time() {
         let mut times = SyncTimes::default();
-        assert!(!run(&mut times, 0..100, (500, 2), Some(false)) && run(&mut times, 100..101, (500, 2), None));
         assert!(
-            run(&mut times, 101..102, (500, 2), Some(false))
-                && !run(&mut times, 102..103, (500, 2), Some(true))
+            !run(&mut times, 0..100, (500, 2), FirstSlow::Higher)
+                && run(&mut times, 100..101, (500, 2), FirstSlow::None)
+        );
+        assert!(
+            run(&mut times, 101..102, (500, 2), FirstSlow::Higher)
+                && !run(&mut times, 102..103, (500, 2), FirstSlow::Lower)
         );
     }
 }

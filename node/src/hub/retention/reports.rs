@@ -13,8 +13,9 @@ use crate::hub::integrations::LimitedFloor;
 use crate::hub::leader_queries::{LeaderQuery, QueryOrigin};
 use crate::state::session::FloorSearch;
 
-/// Sessions that are searched in one turn, so that the search delays nothing else.
-const SEARCHED_MAX: usize = 512;
+/// Positions that are searched in one turn, so that the search delays nothing else. A filter with wildcards has one in
+/// every partition.
+const SEARCHED_MAX: usize = 2_048;
 /// Time for which the result of a search answers all nodes.
 const REUSE_MAX: Duration = Duration::from_secs(5);
 /// Time from an election to the first search. Proposals that have waited for a leader are committed meanwhile.
@@ -112,21 +113,20 @@ impl FloorSearches {
         Some((*began_at, floors))
     }
 
-    /// Continues one search. Returns whether there was one.
+    /// Continues the oldest search, so that none waits for ever. Returns whether there was one.
     pub(super) fn step(&mut self, now: Duration, groups: &Groups) -> bool {
-        for (group, one) in &mut self.groups {
-            if let SearchStage::Running { began_at, search } = &mut one.stage
-                && groups.leads(*group)
-            {
-                if let Some(floors) =
-                    search.step(groups.machines.sessions_of(*group), groups.route, SEARCHED_MAX)
-                {
-                    one.stage =
-                        SearchStage::Done { began_at: *began_at, ended_at: now, floors: floors.to_vec() };
-                }
-                return true;
-            }
+        let running = self.groups.iter_mut().filter_map(|(group, one)| match one.stage {
+            SearchStage::Running { began_at, .. } if groups.leads(*group) => Some((began_at, *group, one)),
+            _ => None,
+        });
+        let Some((began_at, group, one)) = running.min_by_key(|(began_at, ..)| *began_at) else {
+            return false;
+        };
+        if let SearchStage::Running { search, .. } = &mut one.stage
+            && let Some(floors) = search.step(groups.machines.sessions_of(group), groups.route, SEARCHED_MAX)
+        {
+            one.stage = SearchStage::Done { began_at, ended_at: now, floors: floors.to_vec() };
         }
-        false
+        true
     }
 }

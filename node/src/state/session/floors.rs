@@ -4,6 +4,9 @@ use super::apply::Sessions;
 use super::record::{Position, SessionRecord};
 use crate::routing::{Partition, Routing};
 
+/// Positions that take as long as the look at a session itself, about.
+const SESSION_POSITIONS: usize = 8;
+
 /// Searches the sessions of a group in steps.
 ///
 /// The offsets that a session needs fall only with a hold, so the results of earlier steps stay valid.
@@ -27,22 +30,21 @@ impl FloorSearch {
         self.ignored_since = time;
     }
 
-    /// Reads at most `max` more sessions. Returns the floors, one for each partition, when it is done.
-    pub fn step(&mut self, group: &Sessions, route: Routing, max: usize) -> Option<&[u64]> {
-        let mut looked = 0;
-        let mut last = None;
-        for record in group.sessions_after(self.after.as_deref()).take(max) {
-            looked += 1;
-            last = Some(&record.core.client_id);
+    /// Reads sessions until they have `positions_max` positions. Returns the floors, one for each partition, when it is done.
+    pub fn step(&mut self, group: &Sessions, route: Routing, positions_max: usize) -> Option<&[u64]> {
+        let mut positions = 0;
+        for record in group.sessions_after(self.after.as_deref()) {
             // The caller has the floors of integrations, whose backlog is limited.
             if record.core.durable() && record.core.configured == 0 && record.core.since < self.ignored_since
             {
                 lower_for_session(group, record, route, &mut self.floors);
             }
-        }
-        if looked == max {
-            self.after = last.cloned().or(self.after.take());
-            return None;
+            let starts: usize = record.subscriptions.iter().map(|one| one.starts.len()).sum();
+            positions += SESSION_POSITIONS + starts + record.window.flights.len();
+            if positions >= positions_max {
+                self.after = Some(record.core.client_id.clone());
+                return None;
+            }
         }
         for (_, share) in group.shares() {
             lower(&mut self.floors, &share.window.next);

@@ -1,6 +1,6 @@
 //! Backlog: messages between the committed cursors and the ends of the partitions.
 
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
 
 use super::apply::Sessions;
 use super::record::{Position, SessionRecord};
@@ -30,7 +30,7 @@ impl SessionRecord {
         if !self.core.durable() || self.window.follows_tail {
             return Vec::new();
         }
-        let mut firsts: BTreeMap<u32, u64> = BTreeMap::new();
+        let mut firsts: SmallVec<[(u32, u64); 32]> = SmallVec::new();
         // A shared subscription has a cursor of its own.
         for subscription in self.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
             let covered = match route.covers(&subscription.filter) {
@@ -40,14 +40,23 @@ impl SessionRecord {
             };
             for partition in covered.map(u32::from) {
                 let start = subscription.starts.get(partition).unwrap_or(0);
-                firsts.entry(partition).and_modify(|first| *first = start.min(*first)).or_insert(start);
+                // After a filter that reads all partitions, each is at the index of its number.
+                let at = match firsts.get(partition as usize) {
+                    Some((there, _)) if *there == partition => partition as usize,
+                    _ => firsts.partition_point(|(lower, _)| *lower < partition),
+                };
+                match firsts.get_mut(at).filter(|(there, _)| *there == partition) {
+                    Some((_, first)) => *first = start.min(*first),
+                    None => firsts.insert(at, (partition, start)),
+                }
             }
         }
-        let read = firsts.into_iter().filter_map(|(partition, first)| {
+        let mut lag = Vec::with_capacity(firsts.len());
+        lag.extend(firsts.into_iter().filter_map(|(partition, first)| {
             let next = self.window.next.get(partition).unwrap_or(first).max(first);
             Some((partition, ends.get(partition as usize)?.saturating_sub(next)))
-        });
-        read.collect()
+        }));
+        lag
     }
 }
 
