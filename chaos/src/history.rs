@@ -227,7 +227,7 @@ pub struct View {
     pub partition: u16,
     /// Time of the request.
     pub asked: Duration,
-    /// Current term.
+    /// Term of the last leader that the node has heard from since its start.
     pub term: u64,
     /// Index of the leader of this term, counted from 0, if the node knows it.
     pub leader: Option<u16>,
@@ -237,6 +237,8 @@ pub struct View {
     pub next: u64,
     /// Committed index.
     pub committed: u64,
+    /// Term in which `committed` was known. A node that has just started knows it before it knows a leader.
+    pub committed_term: u64,
     /// Last index of its log.
     pub last: u64,
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use common::cluster::{Cluster, link_addresses};
-use common::{Home, Node, ask};
+use common::{Home, Node, ask, eventually};
 use nix::sys::signal::Signal;
 
 const MISUSED: i32 = 2;
@@ -282,4 +282,26 @@ fn bytes_of_strangers_do_not_hinder_a_founding() {
         let _ = stranger.send_to(&[0xff; 1_200], &cluster.links[number]);
     }
     cluster.wait_well();
+}
+
+#[test]
+fn a_node_that_starts_alone_shows_its_committed_index_with_the_term_in_which_it_was_known() {
+    let mut cluster = Cluster::three();
+    cluster.wait_well();
+    let partition =
+        |node: &Node| common::request(node, "GET", "/api/v1/cluster", "").1["partitions"][0].take();
+    eventually("it has committed entries", || partition(cluster.node(0))["committed"].as_u64() > Some(0));
+    let before = partition(cluster.node(0));
+    (0..3).for_each(|number| cluster.stop(number));
+
+    let http = tcp_address();
+    let mut args = cluster.args(0);
+    args.extend(["--http".to_owned(), http.to_string()]);
+    let mut node = cluster.home(0).spawn(&args.iter().map(String::as_str).collect::<Vec<_>>());
+    node.http = http;
+    eventually("it answers", || TcpStream::connect(http).is_ok() && partition(&node).is_object());
+    let alone = partition(&node);
+    assert!(alone["leader"].is_null() && alone["term"] == 0, "it has heard from no leader: {alone}");
+    assert!(alone["committed"].as_u64() > Some(0), "{alone}");
+    assert!(alone["committed_term"].as_u64() >= before["term"].as_u64(), "{alone} after {before}");
 }

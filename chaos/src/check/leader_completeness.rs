@@ -68,9 +68,10 @@ fn from_views(history: &History) -> Vec<String> {
             }));
         }
         // Keep a report only if no other one has a committed index as high in a term as low.
-        known.retain(|(_, term, committed)| *term < view.term || *committed > view.committed);
-        if known.iter().all(|(_, term, committed)| *term > view.term || *committed < view.committed) {
-            known.push((event.at, view.term, view.committed));
+        known.retain(|(_, term, committed)| *term < view.committed_term || *committed > view.committed);
+        if known.iter().all(|(_, term, committed)| *term > view.committed_term || *committed < view.committed)
+        {
+            known.push((event.at, view.committed_term, view.committed));
         }
     }
     broken

@@ -348,7 +348,19 @@ fn a_message_that_two_members_of_a_qos_2_group_get_is_detected() {
 
 fn view(node: u16, term: u64, leader: Option<u16>) -> View {
     let asked = Duration::from_secs(100);
-    View { node, start: 1, partition: 4, asked, term, leader, first: 0, next: 9, committed: 9, last: 9 }
+    View {
+        node,
+        start: 1,
+        partition: 4,
+        asked,
+        term,
+        leader,
+        first: 0,
+        next: 9,
+        committed: 9,
+        committed_term: term,
+        last: 9,
+    }
 }
 
 #[test]
@@ -356,6 +368,14 @@ fn two_leaders_are_a_violation_in_one_term_and_not_in_two() {
     let seen = |one, other| violations_in_cluster(vec![EventKind::View(one), EventKind::View(other)]);
     assert_only(&seen(view(0, 5, Some(0)), view(1, 5, Some(1))), "election_safety");
     assert_eq!(seen(view(0, 5, Some(0)), view(1, 6, Some(1))), []);
+}
+
+#[test]
+fn a_committed_index_binds_only_leaders_from_the_term_in_which_it_was_known() {
+    let restarted = View { committed: 20, committed_term: 5, last: 20, ..view(0, 0, None) };
+    let seen = |leader| violations_in_cluster(vec![EventKind::View(restarted), EventKind::View(leader)]);
+    assert_eq!(seen(view(1, 4, Some(1))), []);
+    assert_only(&seen(view(1, 5, Some(1))), "leader_completeness");
 }
 
 #[test]

@@ -58,6 +58,8 @@ pub struct Partition {
     pub next_offset: u64,
     /// Committed index.
     pub committed: u64,
+    /// Term in which `committed` was known. `None`: the node's version does not report it.
+    pub committed_term: Option<u64>,
 }
 
 /// A replica of a partition.

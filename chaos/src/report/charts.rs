@@ -155,6 +155,7 @@ mod tests {
             first,
             next,
             committed,
+            committed_term: term,
             last,
         })
     }

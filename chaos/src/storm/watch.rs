@@ -72,6 +72,7 @@ fn seen(
         first: partition.first_offset,
         next: partition.next_offset,
         committed: partition.committed,
+        committed_term: partition.committed_term.unwrap_or(partition.term),
         last: mine.and_then(|replica| replica.r#match).unwrap_or(u64::MAX),
     }
 }

@@ -157,6 +157,9 @@ pub struct Partition {
     pub next_offset: u64,
     /// Committed index of the log.
     pub committed: u64,
+    /// Term in which `committed` was known. It is above `term` while this node has not heard from the present leader.
+    #[serde(default)]
+    pub committed_term: u64,
     /// Entries that no replica can read, as far as this node has found out since its start. Their messages are lost.
     #[serde(default)]
     pub lost_entries: u64,

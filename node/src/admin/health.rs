@@ -194,6 +194,7 @@ mod tests {
                 first_offset: 0,
                 next_offset: 0,
                 committed: 0,
+                committed_term: 0,
                 lost_entries: 0,
             }],
             ..Cluster::default()

@@ -65,6 +65,7 @@ fn cluster() -> Cluster {
         first_offset: 10,
         next_offset: 35,
         committed: 42,
+        committed_term: 3,
         lost_entries: 0,
     };
     Cluster {

@@ -238,6 +238,7 @@ impl ClusterView<'_> {
             first_offset: figures.first_offset,
             next_offset: figures.next_offset,
             committed: figures.committed,
+            committed_term: figures.replica_term.unwrap_or(figures.term),
             lost_entries: figures.lost_entries.max(self.groups.lost_entries(group)),
         }
     }

@@ -36,6 +36,9 @@ pub(super) struct GroupReport {
     /// Bytes of the leader's log.
     #[prost(uint64, tag = "10")]
     pub(super) log_bytes: u64,
+    /// Term of the local replica whose figures these are, if `term` is that of the last leader it knew.
+    #[prost(uint64, optional, tag = "11")]
+    pub(super) replica_term: Option<u64>,
 }
 
 /// One replica of a group.
@@ -78,6 +81,7 @@ impl GroupReport {
             stored,
             highest_replica: Some(status.highest_replica.get()),
             log_bytes: status.log_bytes,
+            replica_term: None,
         }
     }
 

@@ -185,7 +185,7 @@ impl Groups {
             && let Some(last) = self.figures(group)
         {
             // The figures of the group must not go back to those of the last status.
-            self.reports.insert(GroupReport { term: term.get(), ..last });
+            self.reports.insert(GroupReport { term: term.get(), replica_term: Some(last.term), ..last });
         }
         self.leaders.set(group, role, leader, now);
         let leads = role.leads.then_some(role.term);

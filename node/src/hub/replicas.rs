@@ -179,7 +179,8 @@ pub(super) fn update_local(hub: &mut Hub, group: GroupId) {
     } else {
         // The figures of the group must not go back to those of the last status.
         let term = groups.leaders.lead(group).term();
-        groups.receive_reports(last.map(|last| GroupReport { term, ..last }).into_iter().collect());
+        let last = last.map(|last| GroupReport { term, replica_term: Some(last.term), ..last });
+        groups.receive_reports(last.into_iter().collect());
         groups.leaders.follow_announcements(group, hub.clock.monotonic());
         barriers::ask_leader_instead(hub, group);
     }
