@@ -4,7 +4,7 @@
 //! pending. A leader accepts them only in that order. After a loss, sending resumes at the first one that the
 //! leader lacks, and each proposal is committed once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Proposal, Refusal, Sequence, Stamp};
@@ -20,6 +20,8 @@ pub struct Proposals<T> {
     node: NodeId,
     boot: BootEpoch,
     queues: BTreeMap<GroupId, GroupQueue<T>>,
+    /// Groups that may have pending proposals. [`Proposals::send`] visits only these.
+    open: BTreeSet<GroupId>,
     /// Number of proposals that had to be sent again.
     resent: u64,
 }
@@ -50,7 +52,7 @@ pub struct PendingProposal<T> {
 impl<T> Proposals<T> {
     /// Starts without proposals. `boot` is the epoch that the meta group granted to this process alone.
     pub fn new(node: NodeId, boot: BootEpoch) -> Self {
-        Self { node, boot, queues: BTreeMap::new(), resent: 0 }
+        Self { node, boot, queues: BTreeMap::new(), open: BTreeSet::new(), resent: 0 }
     }
 
     /// Queues a proposal for `group`. The next [`Proposals::send`] sends it.
@@ -62,6 +64,7 @@ impl<T> Proposals<T> {
             paused_until: Duration::ZERO,
             progress_at: Duration::ZERO,
         });
+        self.open.insert(group);
         let sequence = queue.next;
         queue.next = sequence.next();
         queue.pending.push_back(PendingProposal { sequence, body, tag });
@@ -79,7 +82,9 @@ impl<T> Proposals<T> {
         now: Duration,
         mut send: impl FnMut(Proposal) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        for (group, queue) in &mut self.queues {
+        self.open.retain(|group| !self.queues[group].pending.is_empty());
+        for group in &self.open {
+            let queue = self.queues.get_mut(group).expect("an open group has a queue");
             if queue.next_unsent > 0 && now > queue.progress_at + RESEND_AFTER {
                 self.resent += queue.rewind(0);
             }

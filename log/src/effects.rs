@@ -5,7 +5,8 @@ use std::sync::Arc;
 use crate::bulk::Bulk;
 use crate::committed_entry::CommittedEntry;
 use crate::fault::Fault;
-use crate::id::{GroupId, Index, ReplicaId, Term};
+use crate::heartbeat::NodeHeartbeat;
+use crate::id::{GroupId, Index, NodeId, ReplicaId, Term};
 use crate::members::Members;
 use crate::message::Message;
 
@@ -14,6 +15,9 @@ use crate::message::Message;
 pub struct Effects {
     /// Filled by `collect`: a leader's messages, which may leave before this node's disk has synced.
     pub send_now: Vec<Message>,
+    /// Filled by `collect`: node heartbeats with their receivers, which may leave before the sync. Empty until
+    /// [`Engine::allow_hibernation`](crate::Engine::allow_hibernation) is called on this or another node.
+    pub heartbeats: Vec<(NodeId, NodeHeartbeat)>,
     /// Filled by `commit`: votes and acknowledgements, which may leave only after the sync.
     pub send_after: Vec<Message>,
     /// Filled by `commit`: entries to apply, in order within each group.
@@ -54,6 +58,7 @@ impl Effects {
     /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.send_now.is_empty()
+            && self.heartbeats.is_empty()
             && self.send_after.is_empty()
             && self.committed.is_empty()
             && self.roles.is_empty()
@@ -68,6 +73,7 @@ impl Effects {
     /// Empties all lists and keeps their memory.
     pub fn clear(&mut self) {
         self.send_now.clear();
+        self.heartbeats.clear();
         self.send_after.clear();
         self.committed.clear();
         self.roles.clear();

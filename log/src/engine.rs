@@ -2,6 +2,7 @@
 
 mod turn;
 mod maintenance;
+mod node_heartbeats;
 mod transfers;
 mod groups;
 mod recovering;
@@ -24,11 +25,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft::eraftpb::MessageType;
+
 use crate::bulk::Bulk;
 use crate::config::Config;
 use crate::error::LogError;
 use crate::group::{GroupSpec, GroupStatus};
 use crate::group_table::GROUPS_MAX;
+use crate::heartbeat::NodeHeartbeat;
 use crate::id::{BootEpoch, GroupId, Index, NodeId, Offset, ReplicaId, Sequence, Stamp};
 use crate::journal::Journal;
 use crate::key;
@@ -41,12 +45,14 @@ use crate::replica::{Replica, ReplicaStart};
 use crate::store::{Batch, Range, Space};
 use counters::EngineCounters;
 use groups::Groups;
+use node_heartbeats::NodeHeartbeats;
 use transfers::Transfers;
 
 /// Engine for all groups of a node. One thread drives it in turns:
 ///
-/// 1. any number of [`Engine::propose`], [`Engine::step`], [`Engine::step_bulk`] and [`Engine::tick`];
-/// 2. [`Engine::collect`], then the driver sends `effects.send_now` and `effects.bulk`;
+/// 1. any number of [`Engine::propose`], [`Engine::step`], [`Engine::step_bulk`], [`Engine::step_heartbeat`] and
+///    [`Engine::tick`];
+/// 2. [`Engine::collect`], then the driver sends `effects.send_now`, `effects.heartbeats` and `effects.bulk`;
 /// 3. [`Engine::commit`], then it sends `effects.send_after`, loads the state of
 ///    the groups in `effects.installed` with [`Engine::state`], and applies `effects.committed`;
 /// 4. [`Engine::persist`] for each group that had something to apply;
@@ -60,6 +66,7 @@ pub struct Engine {
     groups: Groups,
     /// Snapshots, histories and damaged entries in transfer.
     transfers: Transfers,
+    heartbeats: NodeHeartbeats,
     batch: Batch,
     sync: bool,
     in_turn: bool,
@@ -110,6 +117,7 @@ impl Engine {
             seed,
             groups,
             transfers,
+            heartbeats: NodeHeartbeats::default(),
             batch,
             sync,
             in_turn,
@@ -274,6 +282,23 @@ impl Engine {
         }
     }
 
+    /// Lets idle groups hibernate from now on. Call this only when all nodes know [`NodeHeartbeat`], and send
+    /// `effects.heartbeats`. Does nothing if the shortest election timeout is below three heartbeat intervals.
+    pub fn allow_hibernation(&mut self) {
+        self.heartbeats.allow(&self.config);
+    }
+
+    /// Processes a node heartbeat of node `from`. Parts for unknown groups or other replicas are dropped.
+    pub fn step_heartbeat(&mut self, from: NodeId, heartbeat: NodeHeartbeat) {
+        for request in heartbeat.requests {
+            self.step(request.into_message(MessageType::MsgHeartbeat, from));
+            self.heartbeats.respond(&mut self.groups, from, request);
+        }
+        for response in heartbeat.responses {
+            self.step(response.into_message(MessageType::MsgHeartbeatResponse, from));
+        }
+    }
+
     /// Processes a frame from a peer. A frame for another replica, or from an unknown one, is dropped.
     ///
     /// # Errors
@@ -311,7 +336,7 @@ impl Engine {
         }
         let stalled = late > self.config.tick * (self.config.heartbeat_ticks + 1);
         self.ticked_until = if stalled { now } else { self.ticked_until + self.config.tick };
-        self.groups.all_running_mut().for_each(Replica::tick);
+        self.heartbeats.tick(&mut self.groups, self.config.heartbeat_ticks);
         self.transfers.tick(&mut self.groups);
         self.tick_read_throttle();
         if !stalled {
@@ -330,7 +355,8 @@ impl Engine {
 
     /// Whether a turn has work to do.
     pub fn is_busy(&self) -> bool {
-        self.groups.all_running().any(|(_, replica)| replica.is_busy())
+        self.groups.is_any_busy()
+            || !self.heartbeats.outgoing.is_empty()
             || self.transfers.is_busy()
             || self.groups.all_recovering().any(|(_, group)| group.is_busy(self.transfers.may_work()))
     }

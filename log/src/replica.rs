@@ -11,6 +11,7 @@
 //! Raft's `Ready` and its random election timeout are hidden in this module.
 
 mod change;
+pub(crate) mod hibernation;
 mod status;
 mod admission;
 mod peers;

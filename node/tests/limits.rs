@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use common::client::Client;
 use common::cluster::Cluster;
-use common::{Home, Node, eventually, get, wire};
+use common::{Home, Node, eventually, get, metric, wire};
 use wire::{Connect, Message, PUBACK};
 
 const QUOTA_EXCEEDED: u8 = 0x97;
@@ -20,13 +20,6 @@ fn node(settings: &str) -> (Home, Node) {
     home.configure(settings);
     let node = home.start();
     (home, node)
-}
-
-/// Value of a series that this node serves; 0 if there is none.
-fn metric(node: &Node, series: &str) -> u64 {
-    let page = get(node, "/metrics");
-    let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-    value.and_then(|count| count.trim().parse().ok()).unwrap_or(0)
 }
 
 fn limited(node: &Node, limit: &str) -> u64 {

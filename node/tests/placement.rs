@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use common::cluster::{Cluster, nodes, replicas};
 use common::wire::{self, Message};
-use common::{Home, Node, eventually, get, holdfast};
+use common::{Home, Node, eventually, holdfast, metric};
 
 const MESSAGES: usize = 90;
 const SETTINGS: &str = "session_groups = 2\nworkers = 1\n";
@@ -58,8 +58,7 @@ fn wait_for_status(node: &Node, words: &str) {
 
 /// Number of the replicas that a node has open, the meta group included.
 fn open_replicas(node: &Node) -> usize {
-    let metrics = get(node, "/metrics");
-    metrics.lines().find_map(|line| line.strip_prefix("holdfast_replicas ")?.parse().ok()).unwrap_or(0)
+    metric(node, "holdfast_replicas") as usize
 }
 
 fn groups_on(node: &Node, number: u64) -> usize {

@@ -333,7 +333,10 @@ impl State {
             return Err(SendError::NotConnected);
         }
         self.leaders.on_frame(from, frame);
-        let of_raft = matches!(frame, Frame::Raft(_));
+        let of_raft = match frame {
+            Frame::App(bytes) => holdfast_node::hub::is_node_heartbeat(bytes),
+            other => matches!(other, Frame::Raft(_)),
+        };
         let bytes = frame.encode().map_err(|_| SendError::TooLarge)?.slice(LENGTH_BYTES..);
         let at = self.at(from, to);
         let max = self.settings.lane_bytes_max;

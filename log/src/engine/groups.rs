@@ -1,20 +1,25 @@
 //! Groups of a node. Each has a replica that takes part, or one that recovers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::recovering::{Recovered, RecoveringReplica};
 use super::transfer_queue::PeerFrame;
 use crate::bulk::Bulk;
+use crate::error::LogError;
 use crate::group::{Contacts, GroupSpec, GroupStatus};
 use crate::id::{GroupId, NodeId, ReplicaId};
 use crate::progress::Progress;
 use crate::replica::Replica;
+use crate::store::Batch;
 
 /// Groups of a node. Each group is either running or recovering.
 #[derive(Default)]
 pub(super) struct Groups {
     /// Replicas that take part in their groups.
     running: BTreeMap<GroupId, Replica>,
+    /// Running groups that may have output: they were changed since the last turn, or it has left them busy. A turn
+    /// visits only these, so an idle group costs it nothing.
+    changed: BTreeSet<GroupId>,
     /// Replicas that need data from a peer, or replay their log.
     recovering: BTreeMap<GroupId, RecoveringReplica>,
 }
@@ -64,8 +69,11 @@ impl Groups {
         self.running.get(&group)
     }
 
+    /// Replica of a running group. The next turn visits it.
     pub(super) fn running_mut(&mut self, group: GroupId) -> Option<&mut Replica> {
-        self.running.get_mut(&group)
+        let replica = self.running.get_mut(&group)?;
+        self.changed.insert(group);
+        Some(replica)
     }
 
     /// All running groups, in order.
@@ -73,8 +81,48 @@ impl Groups {
         self.running.iter().map(|(group, replica)| (*group, replica))
     }
 
-    pub(super) fn all_running_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
-        self.running.values_mut()
+    /// Changes all running groups, in order. The next turn visits those that have output then.
+    pub(super) fn update_running(&mut self, mut update: impl FnMut(&mut Replica)) {
+        for (group, replica) in &mut self.running {
+            update(replica);
+            if replica.is_busy() {
+                self.changed.insert(*group);
+            }
+        }
+    }
+
+    /// Adds all outdated hard states to a batch that will be synced.
+    pub(super) fn write_hard_states(&mut self, batch: &mut Batch) {
+        self.running.values_mut().for_each(|replica| replica.write_hard_state(batch));
+    }
+
+    /// Visits the changed groups, in order, until the first error.
+    pub(super) fn try_for_each_changed(
+        &mut self,
+        mut visit: impl FnMut(&mut Replica) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        self.changed.iter().try_for_each(|group| self.running.get_mut(group).map_or(Ok(()), &mut visit))
+    }
+
+    /// Visits the changed groups, in order.
+    pub(super) fn for_each_changed(&mut self, mut visit: impl FnMut(&mut Replica)) {
+        for group in &self.changed {
+            self.running.get_mut(group).map(&mut visit);
+        }
+    }
+
+    /// Ends a turn: only groups that have more output count as changed.
+    pub(super) fn forget_changes(&mut self) {
+        self.changed.retain(|group| self.running.get(group).is_some_and(Replica::is_busy));
+        debug_assert!(
+            self.all_running().all(|(group, replica)| self.changed.contains(&group) || !replica.is_busy()),
+            "a replica gets output only by a change"
+        );
+    }
+
+    /// Whether a running group has output.
+    pub(super) fn is_any_busy(&self) -> bool {
+        self.changed.iter().any(|group| self.running.get(group).is_some_and(Replica::is_busy))
     }
 
     /// Replica of a recovering group.
@@ -117,6 +165,7 @@ impl Groups {
 
     /// Adds a group that takes part.
     pub(super) fn run(&mut self, replica: Replica) {
+        self.changed.insert(replica.spec().id);
         self.running.insert(replica.spec().id, replica);
     }
 

@@ -79,7 +79,7 @@ impl Engine {
     pub fn flush_begin(&mut self) -> Result<Flush, LogError> {
         assert!(!self.in_turn, "a collect is followed by a commit");
         let mut batch = Batch::default();
-        self.groups.all_running_mut().for_each(|replica| replica.write_hard_state(&mut batch));
+        self.groups.write_hard_states(&mut batch);
         if !batch.is_empty() {
             self.journal.store().write_log(&batch, true)?;
         }

@@ -36,10 +36,11 @@ impl Engine {
         self.transfers.give_up_entries(&self.groups)?;
         effects.lost.append(&mut self.journal.take_lost());
         self.transfers.drain(&mut effects.bulk);
-        for replica in self.groups.all_running_mut() {
+        effects.heartbeats.extend(std::mem::take(&mut self.heartbeats.outgoing));
+        self.groups.try_for_each_changed(|replica| {
             self.sync |= replica.collect(&mut self.batch, effects)?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Second half of a turn: writes and syncs the changes of all groups together.
@@ -57,9 +58,7 @@ impl Engine {
             assert!(self.batch.is_empty(), "every entry asks for a sync");
         }
         let mut sync_commits = false;
-        for replica in self.groups.all_running_mut() {
-            sync_commits |= replica.persisted(effects);
-        }
+        self.groups.for_each_changed(|replica| sync_commits |= replica.persisted(effects));
         if sync_commits {
             // The commit index of a change of members is on disk before any message reveals it; see
             // `replica/change.rs`.
@@ -67,6 +66,7 @@ impl Engine {
             self.write_hard_states()?;
         }
         self.keep_members()?;
+        self.groups.forget_changes();
         self.replay_committed(effects)?;
         self.journal.evict();
         self.in_turn = false;
@@ -75,9 +75,7 @@ impl Engine {
 
     /// Adds the outdated hard states to the batch, and writes and syncs it.
     fn write_hard_states(&mut self) -> Result<(), LogError> {
-        for replica in self.groups.all_running_mut() {
-            replica.write_hard_state(&mut self.batch);
-        }
+        self.groups.write_hard_states(&mut self.batch);
         self.journal.store().write_log(&self.batch, true)?;
         self.counters.log_written(self.batch.bytes());
         Ok(())
@@ -85,8 +83,10 @@ impl Engine {
 
     /// Persists changes of members after which the node has nothing to persist.
     fn keep_members(&mut self) -> Result<(), LogError> {
-        let kept = |replica: &mut Replica| Some((replica.spec().id, replica.keep_members()?));
-        let kept: Vec<_> = self.groups.all_running_mut().filter_map(kept).collect();
+        let mut kept = Vec::new();
+        self.groups.for_each_changed(|replica| {
+            kept.extend(replica.keep_members().map(|records| (replica.spec().id, records)));
+        });
         for (group, kept) in kept {
             self.write_state(&state_batch(group, StateBatch::default(), kept))?;
         }

@@ -136,6 +136,22 @@ impl RaftNode {
         }
     }
 
+    /// Drops the queued heartbeats for a follower, except those that confirm a read.
+    pub(super) fn drop_heartbeats(&mut self, to: ReplicaId) {
+        self.node.raft.msgs.retain(|message| !is_plain(message, MessageType::MsgHeartbeat, to));
+    }
+
+    /// Removes the response to a heartbeat of `leader` if Raft has no other output. Returns whether it did.
+    pub(super) fn take_only_heartbeat_response(&mut self, leader: ReplicaId) -> bool {
+        let is_response = |last: &mut _| is_plain(last, MessageType::MsgHeartbeatResponse, leader);
+        let Some(response) = self.node.raft.msgs.pop_if(is_response) else { return false };
+        let is_only = !self.node.has_ready();
+        if !is_only {
+            self.node.raft.msgs.push(response);
+        }
+        is_only
+    }
+
     /// Appends an entry at the leader. Returns false if Raft refuses it: during a transfer of the leadership,
     /// and above the limit of uncommitted bytes.
     pub(super) fn append(&mut self, entry: eraftpb::Entry) -> bool {
@@ -245,6 +261,11 @@ impl RaftNode {
         let ticks = self.election_timeouts.timeout(self.node.raft.term);
         self.node.raft.set_randomized_election_timeout(ticks);
     }
+}
+
+/// Whether a message has this kind and receiver, and confirms no read.
+fn is_plain(message: &eraftpb::Message, kind: MessageType, to: ReplicaId) -> bool {
+    message.get_msg_type() == kind && message.to == to.get() && message.context.is_empty()
 }
 
 fn is_paused(progress: &raft::Progress) -> bool {

@@ -31,6 +31,8 @@ pub(crate) struct Node {
 enum Frame {
     Raft(Bytes),
     Bulk(Bytes),
+    /// A node heartbeat and its sender.
+    Heartbeat(NodeId, NodeHeartbeat),
 }
 
 pub(crate) struct Fleet {
@@ -64,11 +66,13 @@ pub(crate) struct Fleet {
     pub(crate) homes: BTreeMap<(GroupId, ReplicaId), usize>,
     /// Voters whose disk was emptied, until they are removed.
     pub(crate) lost: BTreeSet<(GroupId, ReplicaId)>,
-    /// Numbers of bulk frames by kind, of installed snapshots, of damaged entries, and of changes of members.
+    /// Numbers of frames by kind, of installed snapshots, of damaged entries, and of changes of members.
     pub(crate) kinds: BTreeMap<&'static str, usize>,
     pub(crate) installed: usize,
     pub(crate) damaged_entries: usize,
     pub(crate) member_changes: usize,
+    /// Answers to `Engine::read_index`.
+    pub(crate) reads: Vec<ReadReady>,
     pub(crate) trace: u64,
     /// Whether nodes retire removed replicas.
     pub(crate) retires_removed: bool,
@@ -116,6 +120,7 @@ impl Fleet {
             installed: 0,
             damaged_entries: 0,
             member_changes: 0,
+            reads: Vec::new(),
             trace: 0,
             retires_removed: true,
             may_stop: false,
@@ -187,6 +192,10 @@ impl Fleet {
             self.nodes[at].machines.insert(group, machine);
         }
         self.nodes[at].engine = Some(startup.start(Duration::ZERO).unwrap());
+        // The other seeds are clusters below the feature level of hibernation.
+        if self.seed % 4 != 3 {
+            self.engine_mut(at).allow_hibernation();
+        }
         self.nodes[at].started = self.now;
         self.nodes[at].boot += 1;
     }
@@ -253,6 +262,7 @@ impl Fleet {
         let bulk: usize = effects.bulk.iter().map(Bulk::encoded_len).sum();
         assert!(bulk < 40 * CHUNK_BYTES as usize, "seed {}: {bulk} bytes of bulk in a turn", self.seed);
         self.post(at, &mut effects.send_now);
+        self.post_heartbeats(at, &mut effects.heartbeats);
         self.post_bulk(at, &mut effects.bulk);
         // A power cut between sending and syncing: the messages of a leader have left, and its disk has
         // nothing.
@@ -270,6 +280,7 @@ impl Fleet {
             engine.state(group, &mut |key, value| machine.load(key, value)).unwrap();
             self.nodes[at].machines.insert(group, machine);
         }
+        self.reads.append(&mut effects.reads);
         self.check(&effects.committed);
         for entry in effects.committed.drain(..) {
             self.note(entry.index.get() ^ (u64::from(entry.group.get()) << 32) ^ (at as u64) << 40);
@@ -360,6 +371,7 @@ impl Fleet {
 
     fn post(&mut self, at: usize, messages: &mut Vec<Message>) {
         for message in messages.drain(..) {
+            *self.kinds.entry(message.kind()).or_default() += 1;
             let Some(to) = message.node().map(node_index) else {
                 panic!("seed {}: node {at}: no address for {message:?}", self.seed)
             };
@@ -369,6 +381,15 @@ impl Fleet {
             let mut bytes = BytesMut::new();
             message.encode(&mut bytes);
             self.wire.push((to, Frame::Raft(bytes.freeze())));
+        }
+    }
+
+    fn post_heartbeats(&mut self, at: usize, heartbeats: &mut Vec<(NodeId, NodeHeartbeat)>) {
+        for (to, heartbeat) in heartbeats.drain(..) {
+            *self.kinds.entry("node_heartbeat").or_default() += 1;
+            if !self.gets_lost(at, node_index(to)) {
+                self.wire.push((node_index(to), Frame::Heartbeat(node_id(at), heartbeat)));
+            }
         }
     }
 
@@ -405,6 +426,7 @@ impl Fleet {
             let Some(engine) = &mut self.nodes[to].engine else { continue };
             match bytes {
                 Frame::Raft(bytes) => engine.step(Message::decode(bytes).unwrap()),
+                Frame::Heartbeat(from, heartbeat) => engine.step_heartbeat(from, heartbeat),
                 Frame::Bulk(bytes) => engine.step_bulk(Bulk::decode(bytes).unwrap()).unwrap(),
             }
             // The entries of this message are not on disk yet, and a flush must not treat them as if they

@@ -86,7 +86,7 @@ use crate::admin::Query;
 use crate::channel::{Event, Request};
 use crate::metrics::Latencies;
 use crate::routing::META;
-use crate::state::meta::MetaKind;
+use crate::state::meta::{HIBERNATION_LEVEL, MetaKind};
 use crate::state::session::op::Kind;
 use crate::state::session::record::Owner;
 use access_control::AccessControl;
@@ -102,6 +102,7 @@ use members::ClusterNodes;
 use node_questions::NodeQuestions;
 use on_commit::{OnApplied, OnCommit};
 pub use open::{HubConfig, OpenError, OpenedHub, open};
+pub use peer_message::is_node_heartbeat;
 pub use peers::NonMemberAnswer;
 use peers::Peers;
 pub use placement::PlacementSettings;
@@ -214,6 +215,9 @@ impl Hub {
             serving.outbox.start_events(start, &self.groups, &mut serving.proposals);
         }
         fetches::advance(self);
+        if self.groups.meta().level() >= HIBERNATION_LEVEL {
+            self.groups.engine.allow_hibernation();
+        }
         self.groups.engine.tick(self.clock.monotonic());
         lease_renewal::advance_lease(self);
         self.run_maintenance()?;
@@ -295,6 +299,7 @@ impl Hub {
         let start = self.clock.monotonic();
         self.groups.engine.collect(&mut effects)?;
         self.peers.send_messages(&mut effects.send_now);
+        self.peers.send_heartbeats(&mut effects.heartbeats);
         self.peers.send_bulk(&mut effects.bulk);
         let collected = self.clock.monotonic();
         let syncs = self.groups.engine.figures().syncs;

@@ -4,7 +4,7 @@
 //! frame of the log.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_log::{Bulk, BulkError};
+use holdfast_log::{Bulk, BulkError, NodeHeartbeat};
 use prost::Message;
 
 use super::group_reports::GroupReport;
@@ -20,6 +20,8 @@ use crate::sys_topics::Report;
 
 const MESSAGE: u8 = 1;
 const BULK: u8 = 2;
+/// Tag of [`PeerMessageKind::NodeHeartbeat`].
+const NODE_HEARTBEAT_TAG: u32 = 44;
 
 /// A message to another hub.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -27,7 +29,7 @@ pub(super) struct PeerMessage {
     /// Kind of the message. `None` is a kind of a later version, which is ignored.
     #[prost(
         oneof = "PeerMessageKind",
-        tags = "1, 2, 3, 8, 10, 11, 13, 14, 15, 30, 31, 40, 41, 42, 43, 70, 80"
+        tags = "1, 2, 3, 8, 10, 11, 13, 14, 15, 30, 31, 40, 41, 42, 43, 44, 70, 80"
     )]
     pub(super) kind: Option<PeerMessageKind>,
 }
@@ -53,6 +55,9 @@ pub(super) enum PeerMessageKind {
     /// Proposals of the receiver are committed.
     #[prost(message, tag = "43")]
     ProposalResults(ProposalResults),
+    /// Heartbeats of hibernating groups.
+    #[prost(message, tag = "44")]
+    NodeHeartbeat(NodeHeartbeat),
     /// Messages about the owners of sessions.
     #[prost(message, tag = "2")]
     Takeover(super::takeover_message::Batch),
@@ -302,6 +307,12 @@ pub(super) fn encode_bulk(bulk: &Bulk) -> Bytes {
     out.freeze()
 }
 
+/// Whether the bytes of an application frame are a node heartbeat. A simulated network treats it as a Raft message.
+pub fn is_node_heartbeat(frame: &[u8]) -> bool {
+    let [MESSAGE, message @ ..] = frame else { return false };
+    prost::encoding::decode_key(&mut &*message).is_ok_and(|(tag, _)| tag == NODE_HEARTBEAT_TAG)
+}
+
 /// Decodes the bytes of an application frame.
 ///
 /// # Errors
@@ -333,6 +344,12 @@ mod tests {
             let frame = [vec![kind], bytes].concat();
             let _understood = decode(Bytes::from(frame));
         }
+    }
+
+    #[test]
+    fn a_node_heartbeat_is_known_by_its_tag() {
+        assert!(is_node_heartbeat(&PeerMessageKind::NodeHeartbeat(NodeHeartbeat::default()).into_bytes()));
+        assert!(!is_node_heartbeat(&PeerMessageKind::NodeStatus(Box::default()).into_bytes()));
     }
 
     #[test]

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError};
-use holdfast_log::{BootEpoch, Bulk, GroupId, Message, NodeId, Proposal, Refusal};
+use holdfast_log::{BootEpoch, Bulk, GroupId, Message, NodeHeartbeat, NodeId, Proposal, Refusal};
+use prost::Message as _;
 
 use super::groups::Groups;
 use super::leader_queries::LeaderQueries;
@@ -323,6 +324,21 @@ impl Peers {
                 let _ = self.net.send(node, lane, &Frame::Raft(packed));
             }
         }
+    }
+
+    /// Sends node heartbeats and empties the list. A lost one is followed by the next.
+    pub(super) fn send_heartbeats(&mut self, heartbeats: &mut Vec<(NodeId, NodeHeartbeat)>) {
+        for (node, heartbeat) in heartbeats.drain(..) {
+            if self.is_up(node) {
+                self.count_heartbeat(Direction::Out, &heartbeat);
+                let _ = self.send_on(node, Lane::Control, PeerMessageKind::NodeHeartbeat(heartbeat));
+            }
+        }
+    }
+
+    /// Counts a node heartbeat among the Raft messages.
+    pub(super) fn count_heartbeat(&mut self, direction: Direction, heartbeat: &NodeHeartbeat) {
+        self.traffic.raft("node_heartbeat", direction, heartbeat.encoded_len());
     }
 
     /// Sends snapshots and history and empties the list. What finds no room is dropped: the receiver asks again.

@@ -276,6 +276,10 @@ impl Hub {
     fn receive_peer_message(&mut self, from: NodeId, message: PeerMessageKind) {
         match message {
             PeerMessageKind::NodeStatus(status) => self.receive_status(from, *status),
+            PeerMessageKind::NodeHeartbeat(heartbeat) => {
+                self.peers.count_heartbeat(Direction::In, &heartbeat);
+                self.groups.engine.step_heartbeat(from, heartbeat);
+            }
             PeerMessageKind::Watermark(watermark) => super::watermarks::receive(self, watermark),
             PeerMessageKind::Announcement(led) => leadership::receive_announcement(self, from, &led),
             PeerMessageKind::LeaderQueries(queries) => query_kinds::receive_queries(self, from, queries),

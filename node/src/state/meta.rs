@@ -30,7 +30,11 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 /// | 2 | rows of access control in the meta group and in session groups |
 /// | 3 | integrations, the extension block of records, lifecycle events, actions of operators on clients |
 /// | 4 | the placement table: a node has only its share of the groups |
-pub const LEVEL: u32 = 4;
+/// | 5 | node heartbeats: idle groups hibernate |
+pub const LEVEL: u32 = 5;
+
+/// Feature level from which idle groups hibernate.
+pub const HIBERNATION_LEVEL: u32 = 5;
 
 /// Feature level from which the placement table exists.
 pub const PLACEMENT_LEVEL: u32 = 4;

@@ -338,6 +338,13 @@ pub(crate) fn get(node: &Node, path: &str) -> String {
     text
 }
 
+/// Value of a series of `/metrics`, with its labels; 0 if it is missing.
+pub(crate) fn metric(node: &Node, series: &str) -> u64 {
+    let page = get(node, "/metrics");
+    let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    value.and_then(|count| count.trim().parse().ok()).unwrap_or(0)
+}
+
 /// Sends a GET request to the admin API. Returns the response.
 pub(crate) fn ask(node: &Node, path: &str) -> String {
     use std::io::{Read, Write};
