@@ -102,7 +102,7 @@ def test_kafka_keys_are_in_the_partitions_of_the_java_client(node, tansu, name):
     messages = numbered(name, MESSAGES)
     node.publish_all(messages)
     node.wait_delivered(name, MESSAGES, SECONDS)
-    records = read_topic(tansu.servers, name, SECONDS)
+    records = read_topic(tansu.servers, name, SECONDS, at_least=MESSAGES)
     assert_once_and_in_order(records, messages)
     ours = {(record.key(), record.partition()) for record in records}
     assert ours == set(partitions_by_librdkafka(tansu.servers, name, dict(ours)).items())
@@ -116,7 +116,7 @@ def test_a_kafka_batch_whose_answer_is_lost_is_stored_once(node, tansu, name):
     messages = numbered(name, 2_000)
     node.publish_all(messages)
     assert node.wait_delivered(name, len(messages))["errors"]
-    assert_once_and_in_order(read_topic(tansu.servers, name), messages)
+    assert_once_and_in_order(read_topic(tansu.servers, name, at_least=len(messages)), messages)
 
 
 def test_a_node_that_is_killed_while_it_writes_to_kafka_loses_nothing(holdfast_only, tansu, name, tmp_path):
@@ -151,7 +151,7 @@ def test_large_kafka_batches_are_compressed_and_read_back(node, tansu, name, com
     messages = [(name, bytes([255, number]) * 100_000) for number in range(12)]
     node.publish_all(messages)
     node.wait_delivered(name, 12)
-    assert_once_and_in_order(read_topic(tansu.servers, name), messages)
+    assert_once_and_in_order(read_topic(tansu.servers, name, at_least=len(messages)), messages)
     assert (tansu.produced_bytes < 100_000) == (compression != "none")
 
 

@@ -27,20 +27,27 @@ PRODUCE, METADATA, SASL_HANDSHAKE, API_VERSIONS, INIT_PRODUCER_ID, SASL_AUTHENTI
 PARTITIONS = 6
 
 
-def read_topic(servers, topic, seconds=WAIT_SECONDS, **settings):
-    """All records that a topic has now. librdkafka reads them, and verifies their checksums."""
+def read_topic(servers, topic, seconds=WAIT_SECONDS, at_least=0, **settings):
+    """All records that a topic has now. librdkafka reads them, and verifies their checksums.
+
+    Tansu names the second offset of the last batch as the end of a partition. So the sum of the ends is too low, and a
+    caller that knows a number of records names it in `at_least`.
+    """
     consumer = confluent_kafka.Consumer({"bootstrap.servers": ",".join(servers), "group.id": "tests", "check.crcs": True,
                                          "enable.auto.commit": False, "fetch.wait.max.ms": 20,
                                          "fetch.queue.backoff.ms": 20, **settings})
     with contextlib.closing(consumer):
         partitions = [confluent_kafka.TopicPartition(topic, number, 0) for number in range(PARTITIONS)]
-        count = sum(consumer.get_watermark_offsets(partition, WAIT_SECONDS)[1] for partition in partitions)
+        missing = {one.partition: consumer.get_watermark_offsets(one, WAIT_SECONDS)[1] for one in partitions}
         consumer.assign(partitions)
-        records, deadline = [], time.monotonic() + seconds
-        while len(records) < count:
-            assert time.monotonic() < deadline, f"{len(records)} of {count}"
-            records += consumer.consume(10_000, 0.05)
-    assert not [record.error() for record in records if record.error()]
+        records, more, deadline = [], [], time.monotonic() + seconds
+        while more or len(records) < at_least or max(missing.values()) > 0:
+            assert time.monotonic() < deadline, f"{len(records)} records, and at least {missing} missing by partition"
+            more = consumer.consume(10_000, 0.05)
+            records += more
+            for record in more:
+                assert not record.error(), record.error()
+                missing[record.partition()] -= 1
     return records
 
 
