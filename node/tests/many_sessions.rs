@@ -33,6 +33,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const PARTITIONS: u16 = 16;
 /// Longest turn of the hub. Unit: processor time, so that other work on the machine does not count.
 const TURN_MAX: Duration = Duration::from_millis(5);
+/// Rounds of each measurement. A shared machine runs at half its speed for a second at a time, so they must last longer.
+const ROUNDS: usize = 12;
 /// Longest wait for the first page of a list.
 const PAGE_MAX: Duration = Duration::from_millis(50);
 
@@ -230,10 +232,10 @@ fn processor_time() -> Duration {
 #[test]
 fn no_turn_takes_long_with_a_hundred_thousand_sessions() {
     let mut bench = Bench::new(100_000);
-    // The best of three counts: what the hub does is the same each time, and what else the machine does is not.
-    let best = |mut measure: Box<dyn FnMut() -> Duration + '_>| (0..3).map(|_| measure()).min();
+    // The best round counts: what the hub does is the same each time, and what else the machine does is not.
+    let best = |mut measure: Box<dyn FnMut() -> Duration + '_>| (0..ROUNDS).map(|_| measure()).min();
     // Half a minute: all that is done by the clock comes several times.
-    let by_clock = best(Box::new(|| (0..600).map(|_| bench.turn()).max().expect("some"))).expect("three");
+    let by_clock = best(Box::new(|| (0..600).map(|_| bench.turn()).max().expect("some"))).expect("rounds");
     println!("longest turn by the clock: {by_clock:?}");
     let mut pages = BTreeMap::new();
     let asked = best(Box::new(|| {
@@ -244,7 +246,7 @@ fn no_turn_takes_long_with_a_hundred_thousand_sessions() {
         }
         longest
     }));
-    let asked = asked.expect("three");
+    let asked = asked.expect("rounds");
     println!("longest turn while lists are read: {asked:?}");
     for (path, took) in &pages {
         println!("{took:>12?} {path}");
