@@ -24,6 +24,7 @@ mod faults;
 mod rot;
 mod world;
 mod isolation;
+mod minority;
 mod host;
 mod owner;
 mod node;

@@ -268,7 +268,11 @@ impl World {
             until_ms / 1_000,
             until_ms % 1_000
         ));
-        self.recorder.record(EventKind::Isolated(some));
+        if some.count_ones() == 1 {
+            self.recorder.record(EventKind::Isolated(some));
+        } else {
+            self.isolations.minorities.begin(some, &self.hosts);
+        }
         self.isolations.begin(Isolation { start: self.now(), end: until, nodes: some });
     }
 
@@ -338,6 +342,10 @@ impl World {
         self.owners.record_overdue(|at| hosts[at].is_running(), lease, &mut self.recorder);
         for isolation in self.isolations.take_ended(now) {
             self.recorder.record(EventKind::Rejoined(isolation.nodes));
+        }
+        for nodes in self.isolations.minorities.take_confirmed() {
+            self.counts.add("minorities of several voters");
+            self.recorder.record(EventKind::Isolated(nodes));
         }
         for isolation in self.isolations.take_due(now) {
             self.isolate(isolation.nodes, isolation.end);

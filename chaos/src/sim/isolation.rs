@@ -1,5 +1,7 @@
 //! Isolated nodes of a simulated cluster. They reach only each other, until a given time.
 
+use super::minority::MinorityChecks;
+
 /// Isolation of some nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Isolation {
@@ -15,6 +17,7 @@ pub(super) struct Isolation {
 pub(super) struct Isolations {
     current: Vec<Isolation>,
     planned: Vec<Isolation>,
+    pub(super) minorities: MinorityChecks,
 }
 
 impl Isolations {
@@ -41,12 +44,14 @@ impl Isolations {
 
     /// Returns the isolations that have ended.
     pub(super) fn take_ended(&mut self, now: u64) -> Vec<Isolation> {
-        self.current.extract_if(.., |isolation| isolation.end <= now).collect()
+        let ended = self.current.extract_if(.., |isolation| isolation.end <= now);
+        ended.inspect(|isolation| self.minorities.end(isolation.nodes)).collect()
     }
 
     /// Ends all isolations, and drops the planned ones. Returns those that had begun.
     pub(super) fn end_all(&mut self) -> Vec<Isolation> {
         self.planned.clear();
+        self.minorities = MinorityChecks::default();
         std::mem::take(&mut self.current)
     }
 }
