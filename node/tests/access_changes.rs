@@ -453,7 +453,10 @@ fn users_do_not_use_up_the_limits_of_others() {
     node.wait_ready();
     done(&node, "PUT", "roles/all", &role(&[("allow", "both", "#")]));
     let (ann, eve) = (add_user(&node, "ann", &["all"]), add_user(&node, "eve", &["all"]));
-    drop(enter(&node, ("ann", &ann), Connect::durable("pump")));
+    let mut pump = enter(&node, ("ann", &ann), Connect::durable("pump"));
+    // The listener has room again when the node has closed the connection.
+    pump.send(&[wire::DISCONNECT, 0]);
+    assert_eq!(pump.next(), None);
     for reason in [NOT_AUTHORIZED, NOT_AUTHORIZED, NOT_AUTHORIZED, CONNECTION_RATE_EXCEEDED] {
         assert_eq!(try_enter(&node, 5, Some(("eve", &eve)), Connect::clean("pump")).1, reason);
     }

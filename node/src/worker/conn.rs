@@ -80,6 +80,11 @@ impl Peer {
         });
         self.permit.is_some()
     }
+
+    /// Stops counting this client for its listener.
+    pub(super) fn release(&mut self) {
+        self.permit = None;
+    }
 }
 
 /// State of a connection.

@@ -252,6 +252,8 @@ impl Worker {
     pub fn close(&mut self, key: ConnectionKey, close: Close) {
         let Some(conn) = self.conns.get(key).filter(|conn| !conn.is_closing()) else { return };
         let has_connected = conn.has_connected();
+        // The client may connect again as soon as it learns of the end, before its socket is removed.
+        conn.peer.release();
         self.authentication.renewals.remove(key);
         let version = conn.session().map(|session| session.version);
         if has_connected {
