@@ -171,7 +171,7 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     let (mut writer, mut written) = (GroupWriter::create(out)?, Ok(()));
     for (group, source) in &sources {
-        read_groups(&source.store.view(), &[*group], &mut |space, key, value| {
+        read_groups(&source.store.view()?, &[*group], &mut |space, key, value| {
             written = writer.put(space, key, value.to_vec());
             written.is_ok()
         })?;

@@ -5,10 +5,15 @@
 
 mod options;
 mod unfinished_blobs;
+mod write_buffer;
+
+#[cfg(test)]
+mod tests;
 
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use rocksdb::{
@@ -18,6 +23,7 @@ use rocksdb::{
 
 use super::{Batch, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
 pub use options::RocksConfig;
+use write_buffer::WriteBuffer;
 
 /// Bytes that RocksDB adds to an operation in a batch, and bytes of the header of a batch, at most.
 const OPERATION_BYTES: usize = 16;
@@ -29,6 +35,8 @@ pub struct RocksStore {
     path: PathBuf,
     log: DB,
     state: DB,
+    /// The newest writes to `state`. They are written before anything else uses it.
+    buffer: Mutex<WriteBuffer>,
     sync: bool,
     stopped: AtomicBool,
     /// Whether compactions collect the garbage of blob files.
@@ -69,6 +77,7 @@ impl RocksStore {
             path,
             log,
             state,
+            buffer: Mutex::default(),
             sync: config.sync,
             stopped: AtomicBool::new(false),
             blob_gc: AtomicBool::new(false),
@@ -77,8 +86,49 @@ impl RocksStore {
 
     /// The store as it is now, whatever is written later. Both halves are of the same moment only if nobody writes
     /// meanwhile. While it exists, [`Store::reclaim`] must not be called: it deletes files that the view needs.
-    pub fn view(&self) -> StoreView<'_> {
-        StoreView { log: self.log.snapshot(), state: self.state.snapshot(), store: self }
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the newest changes of the state cannot be written.
+    pub fn view(&self) -> Result<StoreView<'_>, StoreError> {
+        self.write_buffered(&mut self.buffer())?;
+        Ok(StoreView { log: self.log.snapshot(), state: self.state.snapshot(), store: self })
+    }
+
+    /// Database and column family of a space, with all writes so far.
+    fn current(&self, space: Space) -> Result<(&DB, &ColumnFamily), StoreError> {
+        if !space.in_log() {
+            self.write_buffered(&mut self.buffer())?;
+        }
+        Ok(self.db(space))
+    }
+
+    fn buffer(&self) -> MutexGuard<'_, WriteBuffer> {
+        self.buffer.lock().expect("no write panics")
+    }
+
+    /// Empties the buffer into the state half. After a failure the buffer stays, so no read returns an old value.
+    fn write_buffered(&self, buffer: &mut WriteBuffer) -> Result<(), StoreError> {
+        if buffer.is_empty() {
+            return Ok(());
+        }
+        let mut batch = WriteBatch::default();
+        for (space, key, value) in buffer.last_changes() {
+            match value {
+                Some(value) => batch.put_cf(self.db(space).1, key, value),
+                None => batch.delete_cf(self.db(space).1, key),
+            }
+        }
+        self.write_memtables(batch)?;
+        buffer.clear();
+        Ok(())
+    }
+
+    fn write_memtables(&self, batch: WriteBatch) -> Result<(), StoreError> {
+        self.check()?;
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        self.state.write_opt(batch, &options).map_err(|error| self.fatal(&error))
     }
 
     fn db(&self, space: Space) -> (&DB, &ColumnFamily) {
@@ -170,6 +220,15 @@ impl RocksStore {
     }
 }
 
+impl Drop for RocksStore {
+    fn drop(&mut self) {
+        // RocksDB flushes its memtables when it closes. After a failure the next start replays the log instead.
+        if let Ok(mut buffer) = self.buffer.lock() {
+            drop(self.write_buffered(&mut buffer));
+        }
+    }
+}
+
 /// A store as it was at one moment.
 pub struct StoreView<'a> {
     store: &'a RocksStore,
@@ -216,13 +275,17 @@ impl Store for RocksStore {
     fn write_state(&self, batch: &Batch) -> Result<(), StoreError> {
         self.check()?;
         assert!(!batch.ops().iter().any(|op| op.space().in_log()), "only state spaces go to the state half");
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        self.state.write_opt(self.translate(batch), &options).map_err(|error| self.fatal(&error))
+        let mut buffer = self.buffer();
+        let is_buffered = buffer.try_add(batch);
+        if !is_buffered || buffer.is_full() {
+            self.write_buffered(&mut buffer)?;
+        }
+        if is_buffered { Ok(()) } else { self.write_memtables(self.translate(batch)) }
     }
 
     fn flush_state(&self) -> Result<(), StoreError> {
         self.check()?;
+        self.write_buffered(&mut self.buffer())?;
         let spaces = [self.db(Space::State).1, self.db(Space::Side).1];
         let mut options = FlushOptions::default();
         options.set_wait(true);
@@ -230,7 +293,7 @@ impl Store for RocksStore {
     }
 
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let (db, cf) = self.db(space);
+        let (db, cf) = self.current(space)?;
         let found = db.get_pinned_cf(cf, key).map_err(|error| self.read_error(&error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
@@ -239,7 +302,7 @@ impl Store for RocksStore {
         if range.from >= range.to {
             return Ok(());
         }
-        let (db, cf) = self.db(range.space);
+        let (db, cf) = self.current(range.space)?;
         self.read_all(db.raw_iterator_cf_opt(cf, bounded(range)), visit)
     }
 
@@ -247,7 +310,7 @@ impl Store for RocksStore {
         if range.from >= range.to {
             return Ok(None);
         }
-        let (db, cf) = self.db(range.space);
+        let (db, cf) = self.current(range.space)?;
         let mut iterator = db.raw_iterator_cf_opt(cf, bounded(range));
         iterator.seek_to_last();
         let found = iterator.item().map(|(k, v)| (Bytes::copy_from_slice(k), Bytes::copy_from_slice(v)));
@@ -259,7 +322,7 @@ impl Store for RocksStore {
         if range.from >= range.to {
             return Ok(());
         }
-        let (db, cf) = self.db(range.space);
+        let (db, cf) = self.current(range.space)?;
         // Files that are inside the range are deleted at once. Other files shrink when RocksDB compacts them
         // next.
         // RocksDB includes the end of the range, and that key stays.
@@ -385,59 +448,4 @@ fn io_error(path: &Path, error: &std::io::Error) -> StoreError {
         return StoreError::Full { path, detail };
     }
     StoreError::Io { path, detail }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_table_that_ends_with_the_first_kept_entry_is_not_deleted() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
-        let (db, cf) = store.db(Space::Entry);
-        [[1, 255], [2, 0]].iter().for_each(|key| db.put_cf(cf, key, [7]).unwrap());
-        db.compact_range_cf(cf, None::<&[u8]>, None::<&[u8]>);
-        let stays = |to: [u8; 2]| {
-            store.reclaim(Range { space: Space::Entry, from: &[1, 0], to: &to }).unwrap();
-            store.get(Space::Entry, &[2, 0]).unwrap().is_some()
-        };
-        assert_eq!([[2, 0], [2, 1]].map(stays), [true, false]);
-    }
-
-    #[test]
-    fn a_compaction_frees_the_deleted_part_of_the_newest_blob_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
-        let (db, cf) = store.db(Space::Entry);
-        (0..10).for_each(|index| db.put_cf(cf, [index], [7; 10_000]).unwrap());
-        db.flush_cf(cf).unwrap();
-        db.delete_range_cf(cf, [0], [8]).unwrap();
-        assert!(store.compact(Range { space: Space::Entry, from: &[0], to: &[8] }).unwrap());
-        let bytes = sum(&store, [Space::Entry, Space::Meta], c"rocksdb.live-blob-file-size").unwrap();
-        assert_eq!(bytes / 10_000, 2);
-    }
-
-    #[test]
-    fn blob_files_are_rewritten_only_while_much_of_them_is_deleted() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
-        let (db, cf) = store.db(Space::Entry);
-        // Each of four files has entries of four groups.
-        for index in 0..4 {
-            (0..4).for_each(|group| db.put_cf(cf, [group, index], [7; 10_000]).unwrap());
-            db.flush_cf(cf).unwrap();
-        }
-        let mut options = rocksdb::CompactOptions::default();
-        options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
-        let garbage_after_deleting = |groups: u8| {
-            db.delete_range_cf(cf, [0], [groups]).unwrap();
-            store.reclaim(Range { space: Space::Entry, from: &[0], to: &[groups] }).unwrap();
-            db.compact_range_cf_opt(cf, None::<&[u8]>, None::<&[u8]>, &options);
-            sum(&store, [Space::Entry, Space::Meta], c"rocksdb.live-blob-file-garbage-size").unwrap() / 10_000
-        };
-        assert_eq!([1, 1, 3].map(garbage_after_deleting), [4, 4, 12]);
-        assert_eq!([3; 6].map(garbage_after_deleting)[5], 0);
-        assert!(!store.blob_gc.load(Ordering::Relaxed));
-    }
 }

@@ -18,6 +18,7 @@ pub fn run(fresh: &dyn Fn() -> Box<dyn Fn() -> Arc<dyn Store>>) {
         a_value_can_be_read,
         spaces_are_separate,
         a_batch_keeps_its_order,
+        writes_of_the_state_keep_their_order,
         a_range_ends_before_its_end,
         a_scan_stops_when_told,
         the_last_key_is_found,
@@ -62,6 +63,27 @@ fn a_batch_keeps_its_order(open: Reopen<'_>) {
     batch.delete(Space::Entry, b"e");
     store.write_log(&batch, true).expect("write");
     assert_eq!(keys(&*store, Space::Entry, b"", b"z"), ["c"]);
+}
+
+fn writes_of_the_state_keep_their_order(open: Reopen<'_>) {
+    let store = open();
+    let value = |key: &[u8]| store.get(Space::State, key).expect("get");
+    for number in 0..2_000_u32 {
+        put(&*store, Space::State, b"counter", &number.to_be_bytes());
+    }
+    assert_eq!(value(b"counter").expect("it was put"), 1_999_u32.to_be_bytes()[..]);
+    put(&*store, Space::State, b"large", b"small");
+    put(&*store, Space::State, b"large", &vec![7; 1 << 20]);
+    assert_eq!(value(b"large").expect("it was put").len(), 1 << 20);
+    put(&*store, Space::State, b"before", b"v");
+    let mut batch = Batch::default();
+    batch.delete_range(Space::State, b"a", b"z");
+    store.write_state(&batch).expect("write");
+    put(&*store, Space::State, b"after", b"v");
+    assert_eq!(keys(&*store, Space::State, b"", b"z"), ["after"]);
+    put(&*store, Space::State, b"last", b"v");
+    let last = store.last(Range { space: Space::State, from: b"a", to: b"z" }).expect("last");
+    assert_eq!(last.expect("there are keys").0, "last");
 }
 
 fn a_range_ends_before_its_end(open: Reopen<'_>) {

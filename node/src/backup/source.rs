@@ -4,7 +4,7 @@ use std::sync::mpsc::{channel, sync_channel};
 use std::sync::{Arc, Weak};
 
 use holdfast_cluster::Identity;
-use holdfast_log::{GroupId, RocksStore, StoreView, read_groups};
+use holdfast_log::{GroupId, RocksStore, StoreError, StoreView, read_groups};
 use tokio::sync::oneshot;
 
 use super::stream::{encode, encode_end, encode_header};
@@ -55,6 +55,7 @@ impl BackupSource {
         let reader = Arc::new(());
         let view = (0..ATTEMPTS_MAX).find_map(|_| self.view(&store, &reader));
         let view = view.ok_or("this node is too busy, or stopping; try again")?;
+        let view = view.map_err(|error| format!("{error}; ask another node"))?;
         let mut piece = encode_header(&self.identity);
         let mut is_wanted = true;
         let read = read_groups(&view, &groups, &mut |space, key, value| {
@@ -84,7 +85,7 @@ impl BackupSource {
     }
 
     /// Takes a view of the store while the hub writes nothing. `None` if the hub did not wait long enough.
-    fn view<'a>(&self, store: &'a RocksStore, reader: &Arc<()>) -> Option<StoreView<'a>> {
+    fn view<'a>(&self, store: &'a RocksStore, reader: &Arc<()>) -> Option<Result<StoreView<'a>, StoreError>> {
         let (begun, begins) = sync_channel(1);
         let (end, ended) = channel();
         self.ask(BackupQuery::StandStill { reader: Arc::downgrade(reader), begun, end: ended });

@@ -342,18 +342,17 @@ fn unknown(group: GroupId) -> StateMachineError {
 
 /// Converts changes to a batch. Of several changes of a key the last one counts.
 fn batch(changes: Changes) -> StateBatch {
-    let mut last = std::collections::HashMap::with_capacity(changes.rows.len());
-    for (key, value) in changes.rows {
-        last.insert(key, value);
-    }
+    let mut rows = changes.rows;
+    // The sort is stable, and `dedup_by` keeps the first of equal keys.
+    rows.reverse();
+    rows.sort_by(|(one, _), (other, _)| one.cmp(other));
+    rows.dedup_by(|(one, _), (other, _)| one == other);
     let mut batch = StateBatch::default();
-    for (key, value) in last {
+    for (key, value) in rows {
         match value {
             Some(value) => batch.puts.push((key, value)),
             None => batch.deletes.push(key),
         }
     }
-    batch.puts.sort_unstable();
-    batch.deletes.sort_unstable();
     batch
 }

@@ -110,6 +110,9 @@ impl KeptOutcomes {
 
     /// Removes the outcomes of the proposer up to the sequence `received`, and those of its earlier boots.
     pub fn remove_received(&mut self, by: Proposer, received: u64, changes: &mut Changes) {
+        if self.entries.is_empty() {
+            return;
+        }
         let (node, boot) = (by.node.get(), by.boot.get());
         for (id, _) in self.entries.extract_if([node, 0, 0]..=[node, boot, received], |_, _| true) {
             changes.delete(key(id));

@@ -1,0 +1,116 @@
+//! Buffer for small writes to the state half.
+//!
+//! Each applied entry overwrites the applied index of its group, and a short session puts and deletes its record. A
+//! memtable keeps every version. The buffer passes only the last change of a key on, and many changes in one write.
+//!
+//! It holds whole batches and is written as one. So the state on disk still ends with a whole batch after a crash.
+
+use std::ops::Range;
+
+use crate::store::{Batch, Op, Space};
+
+/// Changes from which the buffer is full.
+const CHANGES_MAX: usize = 512;
+/// Bytes of keys and values from which the buffer is full.
+const BYTES_MAX: usize = 64 * 1024;
+
+/// Puts and deletes that RocksDB does not have yet.
+#[derive(Debug, Default)]
+pub(super) struct WriteBuffer {
+    /// Keys and values, in the order of their changes.
+    bytes: Vec<u8>,
+    changes: Vec<Change>,
+}
+
+/// A put or delete. The ranges are in [`WriteBuffer::bytes`].
+#[derive(Debug)]
+struct Change {
+    space: Space,
+    key: Range<usize>,
+    /// `None`: the key is deleted.
+    value: Option<Range<usize>>,
+}
+
+impl WriteBuffer {
+    /// Adds a batch. Returns `false` and adds nothing if the batch is large or deletes a range.
+    pub(super) fn try_add(&mut self, batch: &Batch) -> bool {
+        if batch.ops().len() >= CHANGES_MAX
+            || batch.bytes() >= BYTES_MAX as u64
+            || batch.ops().iter().any(|op| matches!(op, Op::DeleteRange(..)))
+        {
+            return false;
+        }
+        for op in batch.ops() {
+            let (key, value) = match op {
+                Op::Put(_, key, value) => (self.append(key), Some(self.append(value))),
+                Op::Delete(_, key) => (self.append(key), None),
+                Op::DeleteRange(..) => unreachable!("such a batch was refused"),
+            };
+            self.changes.push(Change { space: op.space(), key, value });
+        }
+        true
+    }
+
+    fn append(&mut self, part: &[u8]) -> Range<usize> {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(part);
+        start..self.bytes.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.changes.len() >= CHANGES_MAX || self.bytes.len() >= BYTES_MAX
+    }
+
+    /// The last change of each key, by space and key. A value of `None` deletes the key.
+    pub(super) fn last_changes(&mut self) -> impl Iterator<Item = (Space, &[u8], Option<&[u8]>)> {
+        let bytes = &self.bytes;
+        let key = move |change: &Change| (change.space, &bytes[change.key.clone()]);
+        // The sort is stable, so the changes of one key keep their order.
+        self.changes.sort_by_key(key);
+        self.changes
+            .chunk_by(move |one, next| key(one) == key(next))
+            .filter_map(<[Change]>::last)
+            .map(move |last| (last.space, key(last).1, last.value.clone().map(|value| &bytes[value])))
+    }
+
+    /// Removes all changes and keeps their memory.
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.changes.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_change_of_a_key_is_written() {
+        let (mut buffer, mut first, mut second) =
+            (WriteBuffer::default(), Batch::default(), Batch::default());
+        first.put(Space::Side, b"a", "side");
+        first.put(Space::State, b"b", "old");
+        first.delete(Space::State, b"a");
+        second.delete(Space::State, b"b");
+        second.put(Space::State, b"a", "");
+        assert!(buffer.try_add(&first) && buffer.try_add(&second));
+        let mut last = buffer.last_changes();
+        assert_eq!(last.next(), Some((Space::State, &b"a"[..], Some(&b""[..]))));
+        assert_eq!(last.next(), Some((Space::State, &b"b"[..], None)));
+        assert_eq!(last.next(), Some((Space::Side, &b"a"[..], Some(&b"side"[..]))));
+        assert_eq!(last.next(), None);
+    }
+
+    #[test]
+    fn a_batch_is_added_whole_or_not_at_all() {
+        let (mut buffer, mut range, mut large) = (WriteBuffer::default(), Batch::default(), Batch::default());
+        range.put(Space::State, b"a", "v");
+        range.delete_range(Space::State, b"a", b"z");
+        large.put(Space::State, b"a", vec![0; BYTES_MAX]);
+        assert!(!buffer.try_add(&range) && !buffer.try_add(&large) && buffer.is_empty());
+    }
+}
