@@ -24,7 +24,7 @@ use merge::{items_per_group, merge};
 pub(super) use retained::ListRetained;
 
 /// Items of one answer. An item costs about ten times as much as a look.
-const ITEMS_MAX: usize = 256;
+const ITEMS_MAX: usize = 128;
 /// Connections or members of shared subscriptions that are looked up for one answer.
 const LOOKUPS_MAX: usize = 512;
 
