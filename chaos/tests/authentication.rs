@@ -172,7 +172,13 @@ fn measure_deliveries(node: &Node, stop: &AtomicBool) -> Vec<Duration> {
         wire::publish(&mut packet, Level::V4, &message);
         let (start, mut is_here) = (Instant::now(), false);
         client.send(&packet).expect("it is served");
+        let mut sent_at = start;
         while !is_here {
+            // A leader that moves drops QoS 0.
+            if sent_at.elapsed() > Duration::from_secs(1) {
+                client.send(&packet).expect("it is served");
+                sent_at = Instant::now();
+            }
             let read = client.read(|packet| {
                 is_here |= matches!(packet, Packet::Publish { .. });
                 true

@@ -70,7 +70,9 @@ fn nothing_synced_is_lost_when_the_process_is_killed() {
             let line = line.unwrap();
             if let Some(offset) = line.strip_prefix("synced ") {
                 synced = offset.parse().unwrap();
-                if started.get_or_insert_with(Instant::now).elapsed() > patience {
+                // On a slow disk a round lasts until it has its share of the records.
+                let has_share = synced > 10 * (round + 1);
+                if started.get_or_insert_with(Instant::now).elapsed() > patience && has_share {
                     break;
                 }
             }

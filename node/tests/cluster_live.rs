@@ -114,7 +114,7 @@ fn a_publisher_goes_on_when_leaders_die_and_what_arrives_is_in_order() {
         listen(&mut subscriber, Duration::from_millis(50)).is_some_and(|least| least + 5 > newest)
     });
     cluster.start(2);
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     let newest = speak(&mut publisher) - 1;
     eventually("every topic's last message has come again", || {
         listen(&mut subscriber, Duration::from_millis(50)) == Some(newest)

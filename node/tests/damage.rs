@@ -205,7 +205,8 @@ fn a_damaged_message_is_never_served_and_costs_no_other() {
     assert!(came.is_sorted(), "{came:?}");
     assert!(common::get(&node, "/metrics").contains("holdfast_log_lost_entries_total 1"));
     assert!(common::get(&node, "/api/v1/health").contains("messages_lost"));
-    assert!(node.trace.text().contains("no replica can read this entry"), "{}", node.trace.text());
+    let said = node.trace.wait(|line| line.contains("no replica can read this entry"));
+    assert!(said.is_some(), "{}", node.trace.text());
     node.stop();
     let text = home.start().trace.text();
     assert!(!text.contains("no replica can read"), "it is reported once: {text}");

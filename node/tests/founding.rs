@@ -289,7 +289,7 @@ fn a_node_that_starts_alone_shows_its_committed_index_with_the_term_in_which_it_
     let mut cluster = Cluster::three();
     cluster.wait_well();
     let partition =
-        |node: &Node| common::request(node, "GET", "/api/v1/cluster", "").1["partitions"][0].take();
+        |node: &Node| common::request(node, "GET", "/api/v1/cluster", "").1["partitions"][0].clone();
     eventually("it has committed entries", || partition(cluster.node(0))["committed"].as_u64() > Some(0));
     let before = partition(cluster.node(0));
     (0..3).for_each(|number| cluster.stop(number));

@@ -187,8 +187,9 @@ fn retained_messages_wait_for_the_limit() {
         publisher.expect(PUBACK);
     }
     let mut subscriber = node.clean(5, "subscriber");
-    subscriber.subscribe("r/#", 0);
     let taken = seconds(|| {
+        // The limit counts from here on, however late this thread reads the SUBACK.
+        subscriber.subscribe("r/#", 0);
         let mut all = received(&mut subscriber, 25);
         all.sort();
         assert_eq!(all, (0..25_u8).map(|number| vec![number]).collect::<Vec<_>>());
@@ -413,11 +414,13 @@ fn clients_share_the_total_in_turn() {
     let mut clients = ["a", "b"].map(|id| node.clean(5, id));
     for (client, topic) in clients.iter_mut().zip(["a", "b"]) {
         client.subscribe(topic, 1);
-        for number in 1..=100_u16 {
-            client.publish(&Message::new(topic, 1, &number.to_be_bytes()).id(number));
-        }
     }
     let taken = seconds(|| {
+        for (client, topic) in clients.iter_mut().zip(["a", "b"]) {
+            for number in 1..=100_u16 {
+                client.publish(&Message::new(topic, 1, &number.to_be_bytes()).id(number));
+            }
+        }
         // Each gets its acknowledgements and messages, although the other has as much to send.
         for client in &mut clients {
             let mut messages = Vec::new();

@@ -194,6 +194,11 @@ fn a_shared_subscription_is_listed_everywhere_and_continues_where_an_operator_sa
     assert_eq!(reset(cluster.node(0), name, "yesterday"), 400);
     assert_eq!(reset(cluster.node(0), "crew", "now"), 404);
     drop((first, second));
+    // A member whose end is not noticed yet would get the next message, and keep it over the reset.
+    for id in ["first", "second"] {
+        let path = format!("/api/v1/clients/{id}");
+        eventually("it has gone", || ask(cluster.node(2), &path)["state"] == "disconnected");
+    }
     publisher.store("kelp/missed", b"x");
     assert_eq!(reset(cluster.node(1), name, "now"), 202);
     eventually("nothing is behind", || {

@@ -199,7 +199,7 @@ fn what_a_client_sends_takes_effect_in_order_on_one_node() {
 #[test]
 fn what_a_client_sends_takes_effect_in_order_on_three_nodes() {
     let mut cluster = Cluster::three();
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     let nodes: Vec<SocketAddr> = (0..3).map(|number| cluster.node(number).mqtt).collect();
     what_a_client_sends_takes_effect_in_order(&nodes);
 }

@@ -23,6 +23,8 @@ const BANNED: u8 = 0x8a;
 const MAXIMUM_CONNECT_TIME: u8 = 0xa0;
 /// The shared secret of the tokens, in the file `jwt.key`.
 const SECRET: &str = "a secret of the issuer of tokens";
+/// The password `kelp`.
+const HASH: &str = "$6$FhtcpxNjGPYAg2fk$aHZw9B4g2nPeQGy4A4VaDn2dndbyjNCDCynIM/wQD83rOm1Jgh+S8tnBJeCCyIn9PMgMTlXFT1V10psZXCYOtQ==";
 
 fn file(home: &Home, name: &str) -> PathBuf {
     home.file().with_file_name(name)
@@ -434,8 +436,6 @@ fn public_keys_are_read_from_their_address() {
 
 #[test]
 fn an_address_that_guesses_is_slowed_and_its_known_clients_are_not() {
-    /// The password `kelp`.
-    const HASH: &str = "$6$FhtcpxNjGPYAg2fk$aHZw9B4g2nPeQGy4A4VaDn2dndbyjNCDCynIM/wQD83rOm1Jgh+S8tnBJeCCyIn9PMgMTlXFT1V10psZXCYOtQ==";
     let home = Home::new();
     let users = file(&home, "passwd");
     std::fs::write(&users, format!("ann:{HASH}\nbob:{HASH}\n")).expect("written");
@@ -496,7 +496,8 @@ fn a_method_that_is_switched_off_ends_its_connections() {
 fn a_neighbour_that_guesses_does_not_hold_up_known_clients_of_any_provider() {
     let (_home, node) = node();
     put(&node, "roles/all", &json!({ "rules": [{ "allow": "both", "topic": "#" }] }));
-    let ann = json!({ "roles": ["all"], "password": "kelp" });
+    // A hash that is quick to check: a wrong secret is forgiven after ten seconds.
+    let ann = json!({ "roles": ["all"], "password_hash": HASH });
     assert!(matches!(call(&node, "PUT", "/api/v1/access/users/ann", &ann).0, 200 | 204));
     put(&node, "providers/passwords", &json!({ "position": 1, "basic": {} }));
     put(

@@ -144,6 +144,10 @@ fn a_message_that_expires_while_the_node_is_down_does_not_come() {
     let home = Home::new();
     let node = home.start();
     node.durable(5, "absent").0.subscribe("t", 1);
+    // A message that was sent before the end was noticed would come again, expired or not.
+    common::eventually("it has gone", || {
+        common::request(&node, "GET", "/api/v1/clients/absent", "").1["state"] == "disconnected"
+    });
     let mut publisher = node.clean(5, "publisher");
     let one_second = [0x02, 0, 0, 0, 1];
     publisher.publish(&Message::new("t", 1, b"short").id(1).properties(&one_second).retained());

@@ -92,16 +92,16 @@ fn each_filter_of_a_subscribe_has_its_own_answer_also_beyond_what_is_granted() {
 }
 
 /// The timer of the socket that a node has for a client, as the kernel shows it: its kind, and its hundredths of a second.
-fn timer(client: &Client) -> (u8, u64) {
+/// `None`: the table is read in parts, and may leave a socket out while others close.
+fn timer(client: &Client) -> Option<(u8, u64)> {
     let [node, own] = [client.stream.peer_addr(), client.stream.local_addr()]
         .map(|address| format!(":{:04X}", address.expect("it is open").port()));
     let table = std::fs::read_to_string("/proc/net/tcp").expect("this is Linux");
     let row = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let row =
-        row.into_iter().find(|row| row[1].ends_with(&node) && row[2].ends_with(&own)).expect("a socket");
+    let row = row.into_iter().find(|row| row[1].ends_with(&node) && row[2].ends_with(&own))?;
     let (kind, left) = row[5].split_once(':').expect("the kernel's words");
     let hex = |text| u64::from_str_radix(text, 16).expect("a number");
-    (u8::try_from(hex(kind)).expect("a digit"), hex(left))
+    Some((u8::try_from(hex(kind)).expect("a digit"), hex(left)))
 }
 
 #[test]
@@ -113,14 +113,14 @@ fn the_kernel_asks_silent_sockets_whether_anybody_is_there() {
         let mut found = (0, 0);
         // While something of the node is not acknowledged there is another timer.
         eventually("the timer runs", || {
-            found = timer(&client);
+            found = timer(&client).unwrap_or_default();
             found.0 == KEEP_ALIVE
         });
         assert!(found.1 <= most * 100 && found.1 > most * 50, "{found:?}");
     }
     let (_home, node) = node("[mqtt]\ntcp_keep_alive = \"0s\"\n");
     let client = node.clean(4, "silent");
-    eventually("no timer runs", || timer(&client).0 == 0);
+    eventually("no timer runs", || timer(&client).is_some_and(|(kind, _)| kind == 0));
 }
 
 #[test]

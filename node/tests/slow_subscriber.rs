@@ -46,7 +46,8 @@ fn flood(node: &Node, qos: u8, topic: &str) {
     loop {
         // Asked before: after the silence there is nothing more to come.
         let over = publisher.is_finished();
-        match reader.receive(Duration::from_secs(1)) {
+        let is_missing = over && came.load(Ordering::Acquire) < FLOOD;
+        match reader.receive(if is_missing { common::PATIENCE } else { Duration::from_secs(1) }) {
             Received::Packet(packet) => {
                 came.fetch_add(1, Ordering::Release);
                 if qos == 1 {

@@ -56,6 +56,8 @@ def test_a_bridge_with_default_settings_is_let_in_at_once_and_carries_both_ways(
     bridged = request.getfixturevalue("bridged")
     assert "Refused" not in bridged.wait("CONNACK") + next(bridged.process.stderr)
     bridged.wait("SUBACK")
+    # The retained message follows SUBACK. A device that subscribes sooner gets it without the flag.
+    bridged.wait(f"'{name}/state'")
     device = connect(broker=bridged, version=V311)
     device.subscribe(f"{name}/#", 1)
     state = device.message()

@@ -47,6 +47,8 @@ class Client:
 
     def connect(self):
         """Connects and waits for CONNACK, which is kept in `flags`, `reason` and `connack`."""
+        # paho starts no new thread while that of the last connection still runs.
+        self.paho.loop_stop()
         self.closed.clear()
         extra = {}
         if self.version == V5:

@@ -78,6 +78,8 @@ def test_the_backlog_counts_what_absent_sessions_and_shared_subscriptions_have_s
     for client in clients:
         client.connect()
         client.payloads(7)
+        # paho sends PUBACK after it hands a message over. This answer comes after the last one has left.
+        client.unsubscribe(f"{name}/none")
         client.disconnect()
     wait_for_backlog(own, (0, 0))
 

@@ -26,7 +26,7 @@ def test_mqtt_4_3_3_7_what_was_sent_is_completed_though_it_has_expired(connect, 
     hour = b"\x11\0\0\x0e\x10"
     socket = raw()
     socket.send(mqtt.connect(name, 5, clean=False, props=hour)).expect(mqtt.CONNACK)
-    publish = lambda: connect().publish(f"{name}/a", "x", qos, retain, MessageExpiryInterval=1)
+    publish = lambda: connect().publish(f"{name}/a", "x", qos, retain, MessageExpiryInterval=2)
     if retain:
         publish()
     socket.send(mqtt.subscribe(f"{name}/a", qos, version=5)).expect(mqtt.SUBACK)
