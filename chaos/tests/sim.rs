@@ -36,9 +36,11 @@ const REGRESSIONS_OF_SEVERAL: [u64; 17] = [
     430_713,
     12_250_573,
 ];
-/// Seed that once broke a promise over five nodes: a late handover of an earlier owner was taken for that of the last
-/// one.
-const REGRESSIONS_OF_FIVE: [u64; 1] = [70_147];
+/// Seed that once broke a promise over four nodes: drains at the same time left no node that could undo them.
+const REGRESSION_OF_FOUR: u64 = 126_000_250;
+/// Seeds that once failed over five nodes: a late handover of an earlier owner was taken for that of the last one; the
+/// checker took two of three voters for a minority.
+const REGRESSIONS_OF_FIVE: [u64; 2] = [70_147, 122_800_443];
 /// Seeds until a fault of one node must be found.
 const FAULT_SEEDS_MAX: u64 = 60;
 /// Seeds until a fault of several nodes must be found.
@@ -81,6 +83,7 @@ fn one_simulated_node_keeps_every_promise() {
 fn several_simulated_nodes_keep_every_promise() {
     (1..=30).chain(REGRESSIONS_OF_SEVERAL).for_each(|seed| keeps_promises_of(3, seed, steps(3)));
     (1..=5).for_each(|seed| keeps_promises_of(5, seed, 5_000));
+    keeps_promises_of(4, REGRESSION_OF_FOUR, steps(4));
     REGRESSIONS_OF_FIVE.into_iter().for_each(|seed| keeps_promises_of(5, seed, steps(5)));
 }
 
@@ -162,6 +165,15 @@ fn simulations_of_several_nodes_inject_every_kind_of_fault() {
     let missing: Vec<_> =
         expected.iter().filter(|what| fault_counts.get(*what).is_none_or(|times| *times == 0)).collect();
     assert!(missing.is_empty(), "forty simulations without {missing:?}; there were {fault_counts:?}");
+}
+
+#[test]
+fn simulations_of_five_nodes_check_minorities_of_several_voters() {
+    let checks = |seed| {
+        let counts = Sim::new(seed, 5).run().fault_counts;
+        counts.into_iter().any(|(what, times)| what == "minorities of several voters" && times > 0)
+    };
+    assert!((1..=20).any(checks), "no isolated nodes have confirmed that they are a minority");
 }
 
 #[test]

@@ -142,7 +142,7 @@ impl Operator {
 
     /// Asks a node that serves for an action on another one. The request may be lost or refused.
     fn request(&mut self, world: &World, host: usize, action: NodeAction) {
-        // Two drains at once could take the last node that serves, and nobody could undo them.
+        // The last nodes that are not drained could be lost or not joined yet, and nobody could undo the drains.
         let serving = world.hosts.iter().filter(|host| host.is_serving()).count();
         if action == (NodeAction::Drain { on: true }) && serving <= REPLICAS {
             return;

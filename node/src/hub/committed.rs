@@ -10,6 +10,7 @@ use super::confirmations::{ChangeAnswer, Confirmed};
 use super::credentials;
 use super::error::HubError;
 use super::groups::group_kind;
+use super::members::last_full_member_refusal;
 use super::on_commit::{OnApplied, OnCommit};
 use super::peer_message::{ChangeConfirmed, ConfirmChange, PeerMessageKind};
 use super::serving::Serving;
@@ -260,12 +261,14 @@ impl Hub {
     fn meta_applied(&mut self, outcome: MetaOutcome, tag: Option<OnCommit>) {
         let (now, own) = (self.clock.monotonic(), self.node());
         self.access.follow_level(self.groups.meta());
+        let mut answer = Ok(());
         match outcome {
             // After the founding this node can request its boot epoch.
             MetaOutcome::Done => self.lease.request_again(),
             // The caller handles it.
             MetaOutcome::Access(_) | MetaOutcome::Placement => {}
             MetaOutcome::MemberChanged(node) => self.member_changed(node),
+            MetaOutcome::LastFullMember(node) => answer = Err(last_full_member_refusal(node)),
             MetaOutcome::NoBoot { node, nonce, state } => {
                 if node == own && self.lease.is_last_request(&nonce) {
                     tracing::info!(?state, "the cluster grants this node no boot epoch");
@@ -314,7 +317,7 @@ impl Hub {
         }
         if let Some(OnCommit::NodeAction(reply)) = tag {
             // The receiver may have given up.
-            let _ = reply.send(Ok(()));
+            let _ = reply.send(answer);
         }
     }
 

@@ -319,9 +319,6 @@ pub(super) fn node_operation(
     let row = meta.node(number).filter(|row| row.member_state() != MemberState::Removed);
     let state = row.ok_or(NodeRefusal::Unknown(number))?.member_state();
     let refuse = |reason: String| Err(NodeRefusal::Refused(reason));
-    let members = meta.member_states();
-    let full = |(node, state): &(&NodeId, &MemberState)| node.get() != number && **state == MemberState::Full;
-    let others = members.iter().filter(full).count();
     let change = NodeChange { node: number, ..NodeChange::default() };
     let place =
         |change| placement_operation(PlacementOp { nodes: vec![change], ..PlacementOp::default() }, meta);
@@ -332,8 +329,8 @@ pub(super) fn node_operation(
         }
         NodeAction::Replace => place(NodeChange { replaced_boot: row.map(|row| row.boot), ..change }),
         NodeAction::Drain { on } if on == (state == MemberState::Draining) => Ok(None),
-        NodeAction::Drain { on: true } | NodeAction::Remove { .. } if others == 0 => {
-            refuse(format!("no node would be left to do the work of node {number}"))
+        NodeAction::Drain { on: true } | NodeAction::Remove { .. } if meta.is_last_full_member(number) => {
+            Err(last_full_member_refusal(number))
         }
         NodeAction::Drain { on } => Ok(Some(MetaKind::Drain(Drain { node: number, on }))),
         NodeAction::Remove { force } => {
@@ -350,6 +347,11 @@ pub(super) fn node_operation(
             Ok(Some(MetaKind::Remove(Remove { node: number })))
         }
     }
+}
+
+/// The answer to a drain or removal of the last full member.
+pub(super) fn last_full_member_refusal(number: u64) -> NodeRefusal {
+    NodeRefusal::Refused(format!("no node would be left to do the work of node {number}"))
 }
 
 /// The operation of the meta group for an operator's change of the placement.

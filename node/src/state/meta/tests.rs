@@ -167,6 +167,22 @@ fn a_drained_node_gets_no_boot_until_it_is_a_full_member_again() {
 }
 
 #[test]
+fn drains_that_were_proposed_at_the_same_time_leave_one_full_member() {
+    let (mut meta, mut changes) = (founded(&[1, 2]), Changes::default());
+    meta.level = LAST_FULL_MEMBER_LEVEL;
+    let drain = |node| MetaKind::Drain(Drain { node, on: true });
+    assert_eq!(meta.apply(AT, &drain(1), &mut changes), MetaOutcome::MemberChanged(1));
+    for op in [drain(2), MetaKind::Remove(Remove { node: 2 })] {
+        assert_eq!(meta.apply(AT, &op, &mut changes), MetaOutcome::LastFullMember(2));
+    }
+    assert_eq!(meta.node(2).map(Node::member_state), Some(MemberState::Full));
+    assert_eq!(
+        meta.apply(AT, &MetaKind::Remove(Remove { node: 1 }), &mut changes),
+        MetaOutcome::MemberChanged(1)
+    );
+}
+
+#[test]
 fn single_node_recovery_removes_all_other_nodes_once() {
     let (mut meta, mut changes) = (Meta::default(), Changes::default());
     let founding = Founding { cluster_id: "old".to_owned(), key: key(1), ..Founding::default() };
