@@ -35,7 +35,7 @@ pub struct RocksStore {
     path: PathBuf,
     log: DB,
     state: DB,
-    /// The newest writes to `state`. They are written before anything else uses it.
+    /// The newest writes to [`Space::State`]. They are written before a read of it, a flush, or another write to `state`.
     buffer: Mutex<WriteBuffer>,
     sync: bool,
     stopped: AtomicBool,
@@ -97,7 +97,7 @@ impl RocksStore {
 
     /// Database and column family of a space, with all writes so far.
     fn current(&self, space: Space) -> Result<(&DB, &ColumnFamily), StoreError> {
-        if !space.in_log() {
+        if space == Space::State {
             self.write_buffered(&mut self.buffer())?;
         }
         Ok(self.db(space))
@@ -112,11 +112,11 @@ impl RocksStore {
         if buffer.is_empty() {
             return Ok(());
         }
-        let mut batch = WriteBatch::default();
-        for (space, key, value) in buffer.last_changes() {
+        let (mut batch, (_, cf)) = (WriteBatch::default(), self.db(Space::State));
+        for (key, value) in buffer.last_changes() {
             match value {
-                Some(value) => batch.put_cf(self.db(space).1, key, value),
-                None => batch.delete_cf(self.db(space).1, key),
+                Some(value) => batch.put_cf(cf, key, value),
+                None => batch.delete_cf(cf, key),
             }
         }
         self.write_memtables(batch)?;
@@ -280,6 +280,7 @@ impl Store for RocksStore {
         if !is_buffered || buffer.is_full() {
             self.write_buffered(&mut buffer)?;
         }
+        drop(buffer);
         if is_buffered { Ok(()) } else { self.write_memtables(self.translate(batch)) }
     }
 

@@ -1,9 +1,10 @@
-//! Buffer for small writes to the state half.
+//! Buffer for small writes to [`Space::State`].
 //!
 //! Each applied entry overwrites the applied index of its group, and a short session puts and deletes its record. A
 //! memtable keeps every version. The buffer passes only the last change of a key on, and many changes in one write.
 //!
 //! It holds whole batches and is written as one. So the state on disk still ends with a whole batch after a crash.
+//! The side table is not buffered: threads of low priority read it, and the hub must not wait for their lock.
 
 use std::ops::Range;
 
@@ -25,18 +26,17 @@ pub(super) struct WriteBuffer {
 /// A put or delete. The ranges are in [`WriteBuffer::bytes`].
 #[derive(Debug)]
 struct Change {
-    space: Space,
     key: Range<usize>,
     /// `None`: the key is deleted.
     value: Option<Range<usize>>,
 }
 
 impl WriteBuffer {
-    /// Adds a batch. Returns `false` and adds nothing if the batch is large or deletes a range.
+    /// Adds a batch. Returns `false` and adds nothing if the batch is large, deletes a range, or changes another space.
     pub(super) fn try_add(&mut self, batch: &Batch) -> bool {
         if batch.ops().len() >= CHANGES_MAX
             || batch.bytes() >= BYTES_MAX as u64
-            || batch.ops().iter().any(|op| matches!(op, Op::DeleteRange(..)))
+            || batch.ops().iter().any(|op| op.space() != Space::State || matches!(op, Op::DeleteRange(..)))
         {
             return false;
         }
@@ -46,7 +46,7 @@ impl WriteBuffer {
                 Op::Delete(_, key) => (self.append(key), None),
                 Op::DeleteRange(..) => unreachable!("such a batch was refused"),
             };
-            self.changes.push(Change { space: op.space(), key, value });
+            self.changes.push(Change { key, value });
         }
         true
     }
@@ -65,16 +65,16 @@ impl WriteBuffer {
         self.changes.len() >= CHANGES_MAX || self.bytes.len() >= BYTES_MAX
     }
 
-    /// The last change of each key, by space and key. A value of `None` deletes the key.
-    pub(super) fn last_changes(&mut self) -> impl Iterator<Item = (Space, &[u8], Option<&[u8]>)> {
+    /// The last change of each key, by key. A value of `None` deletes the key.
+    pub(super) fn last_changes(&mut self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let bytes = &self.bytes;
-        let key = move |change: &Change| (change.space, &bytes[change.key.clone()]);
+        let key = move |change: &Change| &bytes[change.key.clone()];
         // The sort is stable, so the changes of one key keep their order.
         self.changes.sort_by_key(key);
         self.changes
             .chunk_by(move |one, next| key(one) == key(next))
             .filter_map(<[Change]>::last)
-            .map(move |last| (last.space, key(last).1, last.value.clone().map(|value| &bytes[value])))
+            .map(move |last| (key(last), last.value.clone().map(|value| &bytes[value])))
     }
 
     /// Removes all changes and keeps their memory.
@@ -92,16 +92,16 @@ mod tests {
     fn only_the_last_change_of_a_key_is_written() {
         let (mut buffer, mut first, mut second) =
             (WriteBuffer::default(), Batch::default(), Batch::default());
-        first.put(Space::Side, b"a", "side");
+        first.put(Space::State, b"c", "once");
         first.put(Space::State, b"b", "old");
         first.delete(Space::State, b"a");
         second.delete(Space::State, b"b");
         second.put(Space::State, b"a", "");
         assert!(buffer.try_add(&first) && buffer.try_add(&second));
         let mut last = buffer.last_changes();
-        assert_eq!(last.next(), Some((Space::State, &b"a"[..], Some(&b""[..]))));
-        assert_eq!(last.next(), Some((Space::State, &b"b"[..], None)));
-        assert_eq!(last.next(), Some((Space::Side, &b"a"[..], Some(&b"side"[..]))));
+        assert_eq!(last.next(), Some((&b"a"[..], Some(&b""[..]))));
+        assert_eq!(last.next(), Some((&b"b"[..], None)));
+        assert_eq!(last.next(), Some((&b"c"[..], Some(&b"once"[..]))));
         assert_eq!(last.next(), None);
     }
 
@@ -111,6 +111,8 @@ mod tests {
         range.put(Space::State, b"a", "v");
         range.delete_range(Space::State, b"a", b"z");
         large.put(Space::State, b"a", vec![0; BYTES_MAX]);
-        assert!(!buffer.try_add(&range) && !buffer.try_add(&large) && buffer.is_empty());
+        let mut side = Batch::default();
+        side.put(Space::Side, b"a", "v");
+        assert!([range, large, side].iter().all(|batch| !buffer.try_add(batch)) && buffer.is_empty());
     }
 }
