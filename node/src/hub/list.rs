@@ -23,8 +23,9 @@ use crate::state::session::FURTHEST_MAX;
 use merge::{items_per_group, merge};
 pub(super) use retained::ListRetained;
 
-/// Items of one answer. An item costs about ten times as much as a look.
-const ITEMS_MAX: usize = 128;
+/// Items of one answer. An item costs about ten times as much as a look. The answers that a page asks for even on a
+/// slow machine must still fill the largest page (`admin/list.rs`).
+const ITEMS_MAX: usize = 192;
 /// Connections or members of shared subscriptions that are looked up for one answer.
 const LOOKUPS_MAX: usize = 512;
 
