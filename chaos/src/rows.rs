@@ -1,5 +1,5 @@
 //! Rows on a node's disk, read without its engine. The keys are those of ARCHITECTURE.md: entries `1 group index`;
-//! term, vote and commit `3 group`; applied index `5 group`; derived state `6 group ...`.
+//! term, vote and commit `3 group`; applied index `5 group`; derived state `6 group ...`; marker of a snapshot `9 group`.
 
 use holdfast_node::log::StoreError;
 use holdfast_node::log::store::{Range, Space, Store};
@@ -8,6 +8,9 @@ const ENTRY: u8 = 1;
 const VOTE: u8 = 3;
 const APPLIED: u8 = 5;
 const DERIVED: u8 = 6;
+const INSTALL: u8 = 9;
+/// Second byte of the marker while a snapshot is not installed completely.
+const INCOMPLETE: u8 = 1;
 
 /// An entry of a Raft log.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +64,7 @@ pub(crate) fn vote(store: &dyn Store, group: u32) -> Result<Option<(u64, u64)>, 
     Ok(row.and_then(|row| Some((u64_at(&row, 1)?, u64_at(&row, 17)?))))
 }
 
-/// Derived state of each group: group, applied index, checksum.
+/// Derived state of each group that the node would use: group, applied index, checksum.
 pub(crate) fn derived(store: &dyn Store) -> Result<Vec<(u32, u64, u32)>, StoreError> {
     let mut sums: Vec<(u32, u64, crc32fast::Hasher)> = Vec::new();
     let range = Range { space: Space::State, from: &[APPLIED], to: &[DERIVED + 1] };
@@ -78,7 +81,21 @@ pub(crate) fn derived(store: &dyn Store) -> Result<Vec<(u32, u64, u32)>, StoreEr
         }
         true
     })?;
-    Ok(sums.into_iter().map(|(group, index, sum)| (group, index, sum.finalize())).collect())
+    let mut usable = Vec::new();
+    for (group, index, sum) in sums {
+        if is_state_usable(store, group)? {
+            usable.push((group, index, sum.finalize()));
+        }
+    }
+    Ok(usable)
+}
+
+/// Whether a node would start from the state of a group. A crash may leave parts of the state of a deleted replica. Its
+/// successor has the commit index 0 until it has installed a snapshot.
+fn is_state_usable(store: &dyn Store, group: u32) -> Result<bool, StoreError> {
+    let marker = store.get(Space::State, &[&[INSTALL], &group.to_be_bytes()[..]].concat())?;
+    let is_installing = marker.is_some_and(|marker| marker.get(1) == Some(&INCOMPLETE));
+    Ok(!is_installing && matches!(vote(store, group)?, Some((_, 1..))))
 }
 
 fn entry(key: &[u8], value: &[u8]) -> Option<Entry> {
