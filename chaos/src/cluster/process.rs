@@ -139,6 +139,8 @@ impl Process {
     pub(super) fn stop(&self, timeout: Duration) -> io::Result<()> {
         // The lock is released while the caller waits for the process to end.
         let Some(mut child) = self.state().child.take() else { return Ok(()) };
+        // Another fault may have started the process just now.
+        let is_starting = lacks_sigterm_handler(&child);
         send_signal(&mut child, Signal::SIGTERM)?;
         // A frozen process does not handle SIGTERM.
         send_signal(&mut child, Signal::SIGCONT)?;
@@ -146,7 +148,10 @@ impl Process {
         while Instant::now() < deadline {
             if let Some(status) = child.try_wait()? {
                 let state = self.state();
-                return if state.exit_expected || state.left_cluster { Ok(()) } else { check_status(status) };
+                let is_expected = state.exit_expected
+                    || state.left_cluster
+                    || (is_starting && status.signal() == Some(Signal::SIGTERM as i32));
+                return if is_expected { Ok(()) } else { check_status(status) };
             }
             thread::sleep(Duration::from_millis(10));
         }
@@ -265,6 +270,14 @@ fn send_signal(child: &mut Child, which: Signal) -> io::Result<()> {
     signal::kill(Pid::from_raw(child.id() as i32), which).map_err(io::Error::from)
 }
 
+/// Whether SIGTERM would end the process at once. The kernel lists the signals with a handler as bits of `SigCgt`.
+fn lacks_sigterm_handler(child: &Child) -> bool {
+    let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
+    let caught =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
+    caught.is_some_and(|caught| caught & (1 << (Signal::SIGTERM as u32 - 1)) == 0)
+}
+
 fn check_status(status: ExitStatus) -> io::Result<()> {
     match (status.success(), status.signal()) {
         (true, _) => Ok(()),
@@ -292,6 +305,13 @@ mod tests {
         while process.state().child.as_mut().unwrap().try_wait().unwrap().is_none() {
             thread::yield_now();
         }
+    }
+
+    #[test]
+    fn stopping_a_process_before_it_handles_sigterm_is_no_error() {
+        let (_directory, process) = process("exec sleep 60");
+        process.start().unwrap();
+        process.stop(Duration::from_secs(10)).unwrap();
     }
 
     #[test]
