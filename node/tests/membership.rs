@@ -119,8 +119,10 @@ fn a_node_joins_while_another_stands_still() {
         cluster.wait_well();
         cluster.wait_placed();
         // The meta group, three of twelve replicas of partitions, and one of six of session groups.
-        let states = nodes(cluster.node(joined));
-        assert!(states.iter().any(|(id, _, [.., replicas])| *id == 4 && *replicas >= 5), "{states:?}");
+        // The nodes report their numbers late.
+        eventually("the new node has its share", || {
+            nodes(cluster.node(joined)).iter().any(|(id, _, [.., replicas])| *id == 4 && *replicas >= 5)
+        });
     }
 }
 
