@@ -35,7 +35,7 @@ def test_mqtt_4_3_3_7_what_was_sent_is_completed_though_it_has_expired(connect, 
     kind, flags, first = socket.receive()
     assert (kind, flags) == (mqtt.PUBLISH, qos << 1 | retain)
     socket.close()
-    time.sleep(2.1)  # as above
+    time.sleep(3.1)  # as above, with an interval of two seconds
     socket = raw()
     socket.send(mqtt.connect(name, 5, clean=False, props=hour)).expect(mqtt.CONNACK)
     kind, flags, again = socket.receive()
