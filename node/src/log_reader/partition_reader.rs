@@ -327,6 +327,8 @@ impl PartitionReader {
         budget: &mut u64,
     ) -> Vec<u64> {
         let marks = |time: &u64| self.reader.marks_around(partition.group(), Stamp::new(*time));
+        // The first mark may be older than the first message. An estimate must not count messages before that one.
+        let ((first, _), oldest) = (self.bounds(partition), self.first_time(partition).unwrap_or(0));
         let mut offsets = Vec::with_capacity(times.len());
         for between in times.chunk_by(|one, other| marks(one) == marks(other)).rev() {
             let wide =
@@ -340,7 +342,8 @@ impl PartitionReader {
                     let at = entries.partition_point(|entry| entry.stamp.get() < *time);
                     entries.get(at).map_or(*end, |entry| entry.base).get()
                 }
-                None => self.offset_about(partition, time.saturating_sub(1)),
+                None if *time <= oldest => first,
+                None => self.offset_about(partition, time - 1),
             }));
         }
         offsets.reverse();
@@ -404,26 +407,36 @@ mod tests {
 
     /// A log with an entry for each time. Its first message goes to `a/rare`, and `count - 1` others go to `a/b`.
     fn log(times: impl Iterator<Item = u64>, count: u32) -> PartitionReader {
+        let body = messages(count);
+        log_of(times.map(|time| (time, body.clone())))
+    }
+
+    fn messages(count: u32) -> Body {
+        let mut records = Vec::new();
+        for topic in (0..count).map(|at| if at == 0 { "a/rare" } else { "a/b" }) {
+            Value { topic: topic.to_owned(), text: String::new(), fixed: false }
+                .record()
+                .encode(&mut records);
+        }
+        Body::Records { count, bytes: assemble(EntryFlags::default(), &records).into() }
+    }
+
+    /// A log with these entries and their times.
+    fn log_of(entries: impl Iterator<Item = (u64, Body)>) -> PartitionReader {
         let (group, replica, node) = (Partition::new(0).group(), ReplicaId::new(1), NodeId::new(1));
         let spec = GroupSpec { id: group, history: true, replica, voters: vec![(replica, node)] };
         let mut startup =
             Startup::new(Arc::new(MemoryStore::new()), Config::default(), 1, vec![spec]).unwrap();
         startup.state(group, &mut |_, _| {}).unwrap();
         while startup.replay(group, 1_000).unwrap().is_some() {}
-        let (mut engine, mut records) = (startup.start(std::time::Duration::ZERO).unwrap(), Vec::new());
-        for topic in (0..count).map(|at| if at == 0 { "a/rare" } else { "a/b" }) {
-            Value { topic: topic.to_owned(), text: String::new(), fixed: false }
-                .record()
-                .encode(&mut records);
-        }
-        for (seq, time) in (1..).zip(times.map(Some).chain([None])) {
+        let mut engine = startup.start(std::time::Duration::ZERO).unwrap();
+        for (seq, entry) in (1..).zip(entries.map(Some).chain([None])) {
             while engine.is_busy() {
                 let mut effects = Effects::default();
                 engine.collect(&mut effects).unwrap();
                 engine.commit(&mut effects).unwrap();
             }
-            let Some(stamp) = time.map(Stamp::new) else { break };
-            let body = Body::Records { count, bytes: assemble(EntryFlags::default(), &records).into() };
+            let Some((time, body)) = entry else { break };
             engine
                 .propose(Proposal {
                     group,
@@ -431,7 +444,7 @@ mod tests {
                     boot: BootEpoch::new(1),
                     seq: Sequence::new(seq),
                     body,
-                    stamp,
+                    stamp: Stamp::new(time),
                 })
                 .unwrap();
         }
@@ -467,5 +480,12 @@ mod tests {
         let times = [1_000, 2_000, 3_000, 4_000, u64::MAX];
         assert_eq!(reader.offsets_at(Partition::new(0), &times, 1_000, &mut 9_000), [0, 6, 6, 6, 8]);
         assert_eq!(reader.first_time(Partition::new(0)), Some(1_000));
+    }
+
+    #[test]
+    fn no_message_counts_before_the_first_one_if_the_log_begins_with_an_entry_without_messages() {
+        let boot = Body::CloseBoot { node: NodeId::new(1), boot: BootEpoch::new(0) };
+        let reader = log_of([(900, boot), (1_010, messages(5)), (1_020, messages(5))].into_iter());
+        assert_eq!(reader.offsets_at(Partition::new(0), &[1_000, u64::MAX], 1_000, &mut 9_000), [0, 10]);
     }
 }
