@@ -108,13 +108,8 @@ impl MessagesArgs {
         for (name, value) in others {
             path += &value.as_ref().map_or_else(String::new, |value| format!("&{name}={}", encode(value)));
         }
-        let mut page: Value = api.get(&path)?;
-        let (mut items, limit) = (items(&page).to_vec(), usize::from(self.limit));
-        // A page ends early if few messages match.
-        while let Some(cursor) = page["next_cursor"].as_str().filter(|_| items.len() < limit) {
-            page = api.get(&format!("{path}&cursor={cursor}"))?;
-            items.extend_from_slice(self::items(&page));
-        }
+        let limit = usize::from(self.limit);
+        let (mut items, page) = read_pages(api, &path, limit)?;
         let continues = items.len() > limit || !page["next_cursor"].is_null();
         items.truncate(limit);
         let rows = items.iter().map(|item| {
@@ -162,6 +157,17 @@ impl TraceArgs {
     }
 }
 
+/// Reads pages of a list until they have `limit` items, because a page may end early. Returns their items and the last page.
+fn read_pages(api: &ApiClient, path: &str, limit: usize) -> Result<(Vec<Value>, Value), CallError> {
+    let mut page: Value = api.get(path)?;
+    let mut found = items(&page).to_vec();
+    while let Some(cursor) = page["next_cursor"].as_str().filter(|_| found.len() < limit) {
+        page = api.get(&format!("{path}&cursor={cursor}"))?;
+        found.extend_from_slice(items(&page));
+    }
+    Ok((found, page))
+}
+
 impl ClientsArgs {
     /// Lists sessions.
     ///
@@ -173,10 +179,11 @@ impl ClientsArgs {
             None if self.behind => "&order=backlog".to_owned(),
             None => String::new(),
         };
-        let page: Value = api.get(&format!("/api/v1/clients?limit={}{which}", self.limit))?;
+        let limit = usize::from(self.limit);
+        let (items, _) = read_pages(api, &format!("/api/v1/clients?limit={limit}{which}"), limit)?;
         let names =
             ["client_id", "state", "node", "address", "since", "subscriptions", "inflight", "backlog"];
-        let rows = items(&page).iter().map(|item| {
+        let rows = items.iter().take(limit).map(|item| {
             let cell = |name: &&str| match &item[*name] {
                 Value::Null => "-".to_owned(),
                 Value::String(text) => text.clone(),
