@@ -157,6 +157,24 @@ fn a_repeat_of_a_qos_2_message_that_was_refused_unheard_is_refused_again() {
     );
 }
 
+#[test]
+fn a_message_whose_refusal_was_lost_is_not_stored_after_later_ones() {
+    // Message 7 was refused, and the later message 8 may be stored. The client has heard of neither.
+    let (refused, intents) = (vec![Refusal { packet_id: 7, hash: 70 }], vec![intent(8, 80, 6)]);
+    let mut inbound = Inbound::resume(&Core { refused, intents, next_token: 7, ..Core::default() }, true);
+    assert_eq!(inbound.qos2_arrives(7, 70, true), Qos2Arrival::Refused);
+    let first = inbound.push(7, Ack::PubRec);
+    assert_eq!(inbound.qos2_arrives(8, 80, true), Qos2Arrival::Propose(6));
+    let second = inbound.push(8, Ack::PubRec);
+    inbound.settle(second, ReasonCode::Success);
+    inbound.settle(first, ReasonCode::QuotaExceeded);
+    let sent: Vec<_> =
+        std::iter::from_fn(|| inbound.next_ack()).map(|ack| (ack.packet_id, ack.reason)).collect();
+    assert_eq!(sent, [(7, ReasonCode::QuotaExceeded), (8, ReasonCode::Success)]);
+    // The refusal has used no token: only a message that the client sends anew follows message 8.
+    assert_eq!(inbound.qos2_arrives(7, 70, false), Qos2Arrival::Propose(7));
+}
+
 fn intent(packet_id: u32, hash: u64, token: u64) -> Intent {
     Intent { packet_id, hash, token, partition: Some(0) }
 }
