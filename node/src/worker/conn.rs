@@ -82,7 +82,7 @@ impl Peer {
     }
 
     /// Stops counting this client for its listener.
-    pub(super) fn release(&mut self) {
+    pub(super) fn release_permit(&mut self) {
         self.permit = None;
     }
 }

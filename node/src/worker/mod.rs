@@ -253,7 +253,7 @@ impl Worker {
         let Some(conn) = self.conns.get(key).filter(|conn| !conn.is_closing()) else { return };
         let has_connected = conn.has_connected();
         // The client may connect again as soon as it learns of the end, before its socket is removed.
-        conn.peer.release();
+        conn.peer.release_permit();
         self.authentication.renewals.remove(key);
         let version = conn.session().map(|session| session.version);
         if has_connected {
