@@ -348,6 +348,11 @@ impl TopicRates {
     pub fn add(&mut self, batch: TopicBatch) {
         let interval = batch.second * 1_000 / INTERVAL;
         if interval > self.interval {
+            if self.interval == 0 {
+                // The admin API may have counted before any worker has reported the time. Those topics are not idle.
+                self.topics.values_mut().chain([&mut self.others]).for_each(|rate| rate.interval = interval);
+                self.pending.iter_mut().for_each(|(counted, _)| *counted = interval);
+            }
             self.interval = interval;
             let idle_max = if self.is_full() { 1 } else { IDLE_MAX };
             self.sweep =

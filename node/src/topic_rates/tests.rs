@@ -31,6 +31,16 @@ fn a_new_topic_shows_at_once_and_those_beyond_the_limit_count_as_others() {
     assert_eq!((rates.topics.len(), rates.names), (1, 3));
 }
 
+#[test]
+fn a_topic_that_was_counted_before_the_first_report_of_the_time_stays() {
+    let mut rates = TopicRates::default();
+    rates.add(batch(0, &[("a", 1)]));
+    rates.add(batch(180_000_000, &[]));
+    while rates.apply_pending() {}
+    let question = TopicsQuestion { limit: 9, ..TopicsQuestion::default() };
+    assert_eq!(names(&rates, &question), [("a".to_owned(), 1, 1, true)]);
+}
+
 proptest::proptest! {
     #[test]
     fn a_page_has_the_first_levels_with_the_sums_of_all_their_topics(
