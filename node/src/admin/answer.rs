@@ -64,6 +64,8 @@ pub struct Group {
     pub id: u32,
     /// Number of the leader's node, if there is a leader.
     pub leader: Option<u64>,
+    /// The node that leads it while all nodes are well.
+    pub preferred_leader: Option<u64>,
     /// Term of the leader.
     pub term: u64,
     /// Replicas of the group.

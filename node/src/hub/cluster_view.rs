@@ -170,7 +170,8 @@ impl ClusterView<'_> {
         let (members, counts) = (meta.member_view(), self.groups.replica_counts());
         let counts_of = |id| counts.get(&NodeId::new(id)).copied().unwrap_or_default();
         let (route, stored) = (self.groups.route, self.groups.stored());
-        let group = |(id, group)| self.group(id, group, &self.groups.figures(group).unwrap_or_default());
+        let group =
+            |(id, group)| self.group(id, group, &self.groups.figures(group).unwrap_or_default(), &members);
         Cluster {
             integration_files_differ: Vec::new(),
             cluster_id: self.nodes.local.identity.cluster_id.clone(),
@@ -190,7 +191,7 @@ impl ClusterView<'_> {
     }
 
     /// Leader and replicas of a group. `id` is its number among the groups of its kind.
-    fn group(&self, id: u32, group: GroupId, figures: &GroupReport) -> Group {
+    fn group(&self, id: u32, group: GroupId, figures: &GroupReport, members: &MemberView) -> Group {
         let leaders = &self.groups.leaders;
         let (leader, term) = (leaders.leader(group).map(NodeId::get), leaders.lead(group).term());
         // Only the leader knows the progress of all replicas.
@@ -206,7 +207,9 @@ impl ClusterView<'_> {
             behind: reported.unwrap_or(figures).behind(replica.node).unwrap_or(0),
             r#match: replica.matched,
         });
-        Group { id, leader, term, replicas: replicas.collect() }
+        let preferred_leader =
+            self.nodes.target_nodes(group, self.groups, members).first().map(|node| node.get());
+        Group { id, leader, preferred_leader, term, replicas: replicas.collect() }
     }
 
     /// The moves of replicas.
@@ -226,12 +229,12 @@ impl ClusterView<'_> {
     fn partition(&self, partition: Partition, members: &MemberView) -> PartitionView {
         let group = partition.group();
         let figures = self.groups.figures(group).unwrap_or_default();
-        let Group { id, leader, term, replicas } = self.group(partition.get().into(), group, &figures);
-        let targets = self.nodes.target_nodes(group, self.groups, members);
+        let Group { id, leader, preferred_leader, term, replicas } =
+            self.group(partition.get().into(), group, &figures, members);
         PartitionView {
             id,
             leader,
-            preferred_leader: targets.first().map(|node| node.get()),
+            preferred_leader,
             refuses_messages: self.maintenance.space.refuses(group),
             term,
             replicas,
