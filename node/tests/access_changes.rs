@@ -235,7 +235,7 @@ fn a_withdrawn_credential_ends_its_connections_and_their_wills_are_published() {
 #[test]
 fn clients_stay_when_the_leaders_of_their_credentials_die_and_follow_the_new_ones() {
     let mut cluster = Cluster::three();
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     done(cluster.node(0), "PUT", "roles/all", &role(&[("allow", "both", "#")]));
     let view = request(cluster.node(0), "GET", "/api/v1/cluster", "").1;
     let leads = |number: &usize| {

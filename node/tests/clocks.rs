@@ -49,7 +49,7 @@ fn one_clock_is_off(hours: i64, words: &str) {
             cluster.kill(number);
         }
         cluster.start_all();
-        cluster.wait_spread();
+        cluster.wait_preferred_leaders();
     }
     for number in 0..3 {
         let said = cluster

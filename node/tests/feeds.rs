@@ -60,7 +60,7 @@ fn no_message_is_missed_without_a_local_replica() {
         }
         assert_eq!(receive(&mut subscriber, 6 * TOPICS), [[0, 1, 2, 3, 4, 5]; TOPICS]);
         cluster.start(dying);
-        cluster.wait_spread();
+        cluster.wait_preferred_leaders();
     }
     subscriber.expect_silence();
 }

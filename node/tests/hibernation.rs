@@ -26,7 +26,7 @@ fn idle_groups_hibernate_and_a_leader_that_dies_meanwhile_is_replaced() {
     let mut cluster = Cluster::new(3, &["--partitions", "64"]);
     cluster.start_all();
     cluster.wait_well();
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     let (mut diver, _) = cluster.node(1).durable(5, "diver");
     diver.subscribe("kelp/#", 1);
     // Without hibernation its 21 partitions send 420 a second. Reads of leases and floors still need some.

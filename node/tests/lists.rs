@@ -14,7 +14,7 @@ fn three_nodes() -> Cluster {
             cluster.home(number).set_variable("HOLDFAST_RETENTION_BYTES", "1MiB");
         }
     });
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     cluster
 }
 

@@ -217,7 +217,9 @@ fn health_says_in_a_sentence_what_is_wrong() {
         let node = cluster.node(number);
         eventually("all is well", || sentence(node) == "All is well.");
     }
-    assert_eq!(ask(cluster.node(0), "/api/v1/health")["detail"], "Any one node may fail.");
+    eventually("the leaders have reported their replicas", || {
+        ask(cluster.node(0), "/api/v1/health")["detail"] == "Any one node may fail."
+    });
     cluster.kill(2);
     for number in 0..2 {
         let node = cluster.node(number);

@@ -210,7 +210,7 @@ fn patient() -> Cluster {
         let settings = "session_groups = 2\nworkers = 1\n[cluster]\nlease = \"60s\"\n";
         (0..3).for_each(|number| cluster.home(number).configure(settings));
     });
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     cluster
 }
 
@@ -351,7 +351,7 @@ fn mqtt_4_6_0_5_an_older_retained_value_does_not_come_behind_a_newer_one() {
     let node = home.start();
     the_newest_value_comes_last(&[node.mqtt]);
     let mut cluster = Cluster::three();
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     let nodes: Vec<SocketAddr> = (0..3).map(|number| cluster.node(number).mqtt).collect();
     the_newest_value_comes_last(&nodes);
 }

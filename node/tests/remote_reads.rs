@@ -10,7 +10,7 @@ fn three_without_replicas() -> Cluster {
     let mut cluster = Cluster::three_with(|cluster| {
         (0..3).for_each(|number| cluster.home(number).set_variable("HOLDFAST_IGNORE_LOCAL_REPLICAS", "1"));
     });
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     cluster
 }
 

@@ -139,7 +139,7 @@ fn the_lowest_limit_of_a_node_cuts_the_largest_partitions_on_all_nodes() {
     let mut cluster = common::cluster::Cluster::three_with(|cluster| {
         cluster.home(2).set_variable("HOLDFAST_RETENTION_NODE_BYTES", "2MiB");
     });
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     let mut publisher = cluster.node(0).clean(5, "publisher");
     publisher
         .store_all((0..6_400).map(|number| Message::new(&format!("t/{}", number % 64), 1, &[7; KIB])), 200);

@@ -52,7 +52,7 @@ fn a_service_manager_learns_when_the_node_serves_and_when_it_stops() {
 #[test]
 fn a_node_hands_its_leaders_over_and_serves_its_clients_until_it_is_stopped() {
     let mut cluster = Cluster::three();
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     let http = cluster.node(1).http.to_string();
     assert_eq!(holdfast(&["ready", "--http", &http]), (0, "ready\n".to_owned()));
     let mut client = cluster.node(1).clean(5, "client");
@@ -70,7 +70,7 @@ fn a_node_hands_its_leaders_over_and_serves_its_clients_until_it_is_stopped() {
     let (code, text) = holdfast(&["ready", "--http", &http]);
     assert!(code == FAILED && text.contains("no answer from"), "{text}");
     cluster.start(1);
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
 }
 
 #[test]

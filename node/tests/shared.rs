@@ -195,7 +195,7 @@ fn mqtt_4_8_2_4_qos_2_comes_once_while_the_dispatching_node_dies() {
         next += 10;
         collect(&mut members, &mut got, &numbers(0..next));
         cluster.start(0);
-        cluster.wait_spread();
+        cluster.wait_preferred_leaders();
     }
     assert_once(&got);
 }

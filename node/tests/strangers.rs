@@ -73,7 +73,7 @@ fn a_takeover_of_one_client_id_shuts_out_no_client_id_that_was_made_to_look_like
             cluster.home(number).configure("session_groups = 2\nworkers = 1\n[cluster]\nlease = \"60s\"\n");
         }
     });
-    cluster.wait_spread();
+    cluster.wait_preferred_leaders();
     let [victim, stranger] = TWINS;
     let mut client = cluster.node(2).clean(5, victim);
     // Each connect raises the owner epoch of the one client id above that of the other.

@@ -4,7 +4,7 @@ import concurrent.futures
 import pathlib
 import socket
 
-from broker import Broker
+from broker import Broker, call, until
 
 
 class Node(Broker):
@@ -32,6 +32,12 @@ class Cluster:
     def start(self):
         with concurrent.futures.ThreadPoolExecutor() as pool:
             list(pool.map(Node.start, self.nodes))
+
+    def wait_for_preferred_leaders(self):
+        """Waits until leaders stay. One that moves drops QoS 0, and a shared subscription repeats QoS 1."""
+        for node in self.nodes:
+            until(lambda: call(node, "GET", "cluster")[1], lambda view: all(
+                one["leader"] and one["leader"] == one["preferred_leader"] for one in view["partitions"] + view["session_groups"]))
 
     def stop(self):
         with concurrent.futures.ThreadPoolExecutor() as pool:

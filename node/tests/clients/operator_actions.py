@@ -65,10 +65,7 @@ def nodes(tmp_path_factory):
     cluster.nodes[2].config += 'mqtt.receive_maximum = 7\nmqtt.packet_bytes_max = "1024KiB"\nlisteners.ws = "127.0.0.1:0"\n'
     try:
         cluster.start()
-        # A leader that moves drops QoS 0.
-        for node in cluster.nodes:
-            until(lambda: call(node, "GET", "cluster")[1]["partitions"],
-                  lambda partitions: all(one["leader"] and one["leader"] == one["preferred_leader"] for one in partitions))
+        cluster.wait_for_preferred_leaders()
         yield cluster.nodes
     finally:
         cluster.stop()

@@ -39,6 +39,7 @@ def three(tmp_path, monkeypatch):
     cluster = Cluster(tmp_path)
     try:
         cluster.start()
+        cluster.wait_for_preferred_leaders()
         yield cluster.nodes
     finally:
         cluster.stop()

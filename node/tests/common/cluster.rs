@@ -151,27 +151,28 @@ impl Cluster {
         (0..self.nodes.len()).filter(|number| self.nodes[*number].is_some()).collect()
     }
 
-    /// Waits until all running nodes agree on the leaders, and each leads its share of the partitions.
-    pub(crate) fn wait_spread(&mut self) {
+    /// Waits until all nodes agree that each group has its preferred leader, and each node leads its share of the partitions.
+    /// Leaders that are spread by chance still move. That drops QoS 0, and leaves a group without a leader for a moment.
+    pub(crate) fn wait_preferred_leaders(&mut self) {
         let running = self.running();
+        for number in &running {
+            eventually("each group has its preferred leader", || {
+                let (_, view) = super::request(self.node(*number), "GET", "/api/v1/cluster", "");
+                let mut all = ["partitions", "session_groups"]
+                    .iter()
+                    .flat_map(|kind| view[kind].as_array().expect("groups"));
+                all.all(|one| one["leader"].is_u64() && one["leader"] == one["preferred_leader"])
+            });
+        }
         eventually("leaders are spread", || {
             let views: Vec<Vec<u64>> = running.iter().map(|number| leaders(self.node(*number))).collect();
             let count = |node: u64| views[0].iter().filter(|leader| **leader == node).count();
             let nodes: BTreeSet<u64> = views[0].iter().copied().collect();
             views.iter().all(|view| *view == views[0])
+                && !nodes.contains(&0)
                 && nodes.len() == running.len()
                 && nodes.iter().all(|node| count(*node) >= views[0].len() / running.len())
         });
-    }
-
-    /// Waits until each partition has its preferred leader. Leaders that are spread by chance still move, which drops QoS 0.
-    pub(crate) fn wait_preferred_leaders(&mut self) {
-        eventually("each partition has its preferred leader", || {
-            let (_, view) = super::request(self.node(0), "GET", "/api/v1/cluster", "");
-            let mut all = view["partitions"].as_array().expect("partitions").iter();
-            all.all(|one| one["leader"].is_u64() && one["leader"] == one["preferred_leader"])
-        });
-        self.wait_spread();
     }
 
     /// Waits until no replica has to move, and each group has three, as all running nodes see it.
