@@ -25,6 +25,8 @@ mod binary;
 
 /// Longer than any step takes, also on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// Pause of a client that was refused.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Threads that connect clients.
 const THREADS: usize = 16;
 const PASSWORD: &str = "kelp and weed";
@@ -55,6 +57,11 @@ fn api(node: &Node) -> ApiClient {
     ApiClient::new(node.api().expect("a local node has one")).expect("its key can be read")
 }
 
+/// CONNECT of a client that may stay silent. The large cases take longer than the usual Keep Alive.
+fn silent_connect(client_id: &str) -> Connect<'_> {
+    Connect { keep_alive: 0, ..clean_connect(client_id) }
+}
+
 /// Connects a user whose client id is its name, and tries again until the node accepts it.
 fn enter(node: &Node, user: &str, connect: &Connect<'_>) -> Client {
     let access = Arc::new(ClientAccess::of_user(user, PASSWORD));
@@ -65,6 +72,8 @@ fn enter(node: &Node, user: &str, connect: &Connect<'_>) -> Client {
             Ok((client, connack)) if connack.code == 0 => return client,
             other => assert!(Instant::now() < until, "{user}: {:?}", other.map(|(_, connack)| connack)),
         }
+        // Attempts without a pause take the processor from the threads that hash, which have a low priority.
+        thread::sleep(RETRY_INTERVAL);
     }
 }
 
@@ -92,7 +101,7 @@ fn enter_all(nodes: &[&Node], users: &[usize]) -> (Duration, Vec<Client>) {
                     let own = users.iter().enumerate().skip(first).step_by(THREADS);
                     own.map(|(at, user)| {
                         let name = format!("user-{user}");
-                        enter(nodes[at % nodes.len()], &name, &clean_connect(&name))
+                        enter(nodes[at % nodes.len()], &name, &silent_connect(&name))
                     })
                     .collect::<Vec<_>>()
                 })
@@ -224,7 +233,7 @@ fn credentials_are_imported_while_clients_are_served() {
     let before: Vec<f64> = nodes.iter().map(|node| memory(node)).collect();
     let connected = nodes.iter().zip(["one", "two", "three"]);
     let connected: Vec<Client> = connected
-        .map(|(node, id)| Client::open(node.mqtt(), &clean_connect(id), TIMEOUT).expect("it serves").0)
+        .map(|(node, id)| Client::open(node.mqtt(), &silent_connect(id), TIMEOUT).expect("it serves").0)
         .collect();
     let stop = AtomicBool::new(false);
     let (times, took) = thread::scope(|scope| {
