@@ -39,8 +39,9 @@ const REGRESSIONS_OF_SEVERAL: [u64; 17] = [
 /// Seed that once broke a promise over four nodes: drains at the same time left no node that could undo them.
 const REGRESSION_OF_FOUR: u64 = 126_000_250;
 /// Seeds that once failed over five nodes: a late handover of an earlier owner was taken for that of the last one; the
-/// checker took two of three voters for a minority; it compared what a crash had left of a deleted replica.
-const REGRESSIONS_OF_FIVE: [u64; 3] = [70_147, 122_800_443, 126_050_954];
+/// checker took two of three voters for a minority; it compared what a crash had left of a deleted replica; messages of
+/// QoS 2 passed earlier ones whose refusal came in the same turn of the worker.
+const REGRESSIONS_OF_FIVE: [u64; 4] = [70_147, 122_800_443, 126_050_954, 127_100_058];
 /// Seeds until a fault of one node must be found.
 const FAULT_SEEDS_MAX: u64 = 60;
 /// Seeds until a fault of several nodes must be found.

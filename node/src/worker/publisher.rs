@@ -42,6 +42,9 @@ struct PartitionBatch {
     entries: Vec<PackedRecords>,
     /// Number of refusals that the hub has reported.
     refusals: u64,
+    /// That number when the first deferred publish of this turn was added. The entries are sent with it, so the hub refuses
+    /// them after a refusal in between: that one is not committed yet.
+    refusals_before_deferred: Option<u64>,
     /// Bytes of the first entry of the last turn. The next one gets that much memory, so it is seldom moved.
     last_bytes: usize,
     /// One for each record that is not settled, in order.
@@ -305,7 +308,8 @@ impl Publisher {
     ) {
         let number = conns.open_session(key).inbound.push(deferred.packet_id, deferred.ack);
         let waiter = Waiter::Client { key, number };
-        let record = &deferred.record;
+        let (record, batch) = (&deferred.record, &mut self.batches[partition.index()]);
+        batch.refusals_before_deferred.get_or_insert(batch.refusals);
         self.add_record(partition, deferred.flags, waiter, |batch| batch.extend_from_slice(record));
     }
 
@@ -342,13 +346,14 @@ impl Publisher {
         for partition in self.filled.drain(..) {
             let batch = &mut self.batches[partition.index()];
             batch.last_bytes = batch.entries[0].bytes().min(ENTRY_BYTES_MAX);
+            let refusals = batch.refusals_before_deferred.take().unwrap_or(batch.refusals);
             for records in batch.entries.drain(..) {
                 env.settle_times.sent(partition, records.count(), env.now.monotonic);
                 env.out.requests.push(Request::Publish(PublishBatch {
                     worker,
                     boot,
                     partition,
-                    refusals: batch.refusals,
+                    refusals,
                     records,
                 }));
             }
@@ -500,6 +505,33 @@ mod tests {
         let mut run = publisher.begin_settle(partition, 1, None);
         assert_eq!(publisher.settle(&mut conns, &mut run), None);
         assert_eq!((output(&mut conns, key), publisher.unsettled_bytes), (vec![0x40, 2, 0, 2], 0));
+    }
+
+    #[test]
+    fn a_deferred_publish_does_not_pass_a_refusal_that_is_reported_later_in_its_turn() {
+        let (mut publisher, mut conns) = (Publisher::new(4), Connections::sample());
+        let key = conns.add_client("diver", Version::V5, 0);
+        let partition = publish(&mut publisher, &mut conns, &[key]);
+        let (sample, mut record) = (Record::sample("a", b"y"), Vec::new());
+        sample.encode(&mut record);
+        let (flags, ack) = (sample.entry_flags(), Ack::PubAck);
+        let deferred =
+            DeferredPublish { partition: Some(partition), record, flags, ack, packet_id: 2, intent: None };
+        publisher.send_deferred_record(&mut conns, key, partition, &deferred);
+        let mut run = publisher.begin_settle(partition, 1, Some(Refused::Full));
+        assert_eq!(publisher.settle(&mut conns, &mut run), None);
+        publisher.send_batches(&mut conns.env);
+        publisher.send_deferred_record(
+            &mut conns,
+            key,
+            partition,
+            &DeferredPublish { packet_id: 3, ..deferred },
+        );
+        publisher.send_batches(&mut conns.env);
+        let [Request::Publish(before), Request::Publish(after)] = &conns.env.out.requests[..] else {
+            panic!("one batch for each turn")
+        };
+        assert_eq!((before.refusals, after.refusals), (0, 1));
     }
 
     #[test]
