@@ -1,7 +1,7 @@
 //! Publishes of the workers: the hub proposes them, or refuses them while there is too little disk space.
 //!
-//! A record whose token is in the log is not refused: its client would send it again as a new message. Without a local
-//! replica the leader is asked for the tokens, and later batches of the partition wait for the answer.
+//! A record whose token is in the log is not refused: its client would send it again as a new message. The leader is
+//! asked for the tokens, because a local replica may lag. Later batches of the partition wait for the answer.
 
 use std::time::Duration;
 
@@ -92,9 +92,8 @@ pub(super) fn accept(hub: &mut Hub, batch: PublishBatch) {
 
 fn refuse(hub: &mut Hub, batch: PublishBatch) {
     let (query, group) = (FindTokens::of(&batch), batch.partition.group());
-    if query.fields.is_empty() || hub.groups.is_local(group) {
-        let stored = query.find(batch.partition, hub);
-        return finish_refusal(hub, &batch, &stored);
+    if query.fields.is_empty() {
+        return finish_refusal(hub, &batch, &[]);
     }
     let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == batch.boot) else { return };
     serving.proposals.deferred.entry(batch.partition).or_default();

@@ -90,6 +90,8 @@ pub struct DeferredPublish {
     pub packet_id: u16,
     /// Intent that must be committed first.
     pub intent: Option<Intent>,
+    /// Its number in the order of acknowledgements. [`Inbound::defer`] sets it, except at QoS 0.
+    pub number: Option<u64>,
 }
 
 impl DeferredPublish {
@@ -97,7 +99,7 @@ impl DeferredPublish {
     pub fn qos0(message: &Record<'_>) -> Self {
         let (mut record, flags) = (Vec::new(), EntryFlags::default());
         message.encode(&mut record);
-        Self { partition: None, record, flags, ack: Ack::None, packet_id: 0, intent: None }
+        Self { partition: None, record, flags, ack: Ack::None, packet_id: 0, intent: None, number: None }
     }
 }
 
@@ -153,6 +155,12 @@ impl Inbound {
         !self.deferred.is_empty() || self.committing.is_some() || !self.refusals.is_empty()
     }
 
+    /// Defers a publish. It keeps its place in the order of acknowledgements [MQTT-4.6.0-2], [MQTT-4.6.0-3].
+    pub fn defer(&mut self, publish: DeferredPublish) {
+        let number = (publish.ack != Ack::None).then(|| self.push(publish.packet_id, publish.ack));
+        self.deferred.push_back(DeferredPublish { number, ..publish });
+    }
+
     /// Whether a QoS 0 publish without RETAIN has to wait behind an earlier one of QoS 0.
     #[inline]
     pub fn must_defer_qos0(&self) -> bool {
@@ -170,9 +178,10 @@ impl Inbound {
         self.deferred.iter().take_while(is_ready).count()
     }
 
-    /// Number of publishes that were proposed, or are about to be, and are not settled.
+    /// Number of publishes that were proposed, or are about to be, and are not settled. Deferred ones do not count.
     pub fn unsettled(&self) -> usize {
-        self.queue.iter().filter(|queued| queued.done.is_none()).count()
+        let deferred = self.deferred.iter().filter(|deferred| deferred.number.is_some()).count();
+        self.queue.iter().filter(|queued| queued.done.is_none()).count() - deferred
     }
 
     /// Whether fewer than `maximum` are certainly outstanding. This is cheaper than counting.

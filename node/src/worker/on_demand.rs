@@ -49,10 +49,11 @@ impl Publisher {
 
     /// Adds a record that nobody waits for. It is counted as `dropped` if it is not stored.
     fn add_unawaited(&mut self, env: &mut Environment, record: &Record<'_>, dropped: Dropped) {
-        if self.unawaited_bytes >= UNAWAITED_BYTES_MAX || env.context.boot == 0 {
+        let partition = env.context.route.partition_of_slot(record.slot);
+        if self.unawaited_bytes >= UNAWAITED_BYTES_MAX || env.context.boot == 0 || self.is_refusing(partition)
+        {
             return env.counters.dropped(dropped);
         }
-        let partition = env.context.route.partition_of_slot(record.slot);
         self.add_record(partition, EntryFlags::default(), Waiter::Nobody(dropped), |batch| {
             record.encode(batch)
         });

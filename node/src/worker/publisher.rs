@@ -42,9 +42,13 @@ struct PartitionBatch {
     entries: Vec<PackedRecords>,
     /// Number of refusals that the hub has reported.
     refusals: u64,
-    /// That number when the first deferred publish of this turn was added. The entries are sent with it, so the hub refuses
-    /// them after a refusal in between: that one is not committed yet.
-    refusals_before_deferred: Option<u64>,
+    /// That number when the first record of `entries` was added. The hub refuses them if it has risen since.
+    refusals_at_first: u64,
+    /// Whether records from before a refusal are not settled. No record is added then: the hub would refuse it too, and
+    /// under steady load the refusals would never end.
+    is_refusing: bool,
+    /// Connections whose deferred publishes wait for the end of `is_refusing`.
+    waiting: Vec<ConnectionKey>,
     /// Bytes of the first entry of the last turn. The next one gets that much memory, so it is seldom moved.
     last_bytes: usize,
     /// One for each record that is not settled, in order.
@@ -286,11 +290,14 @@ impl Publisher {
         let partition = conns.env.context.route.partition_of_slot(record.slot);
         let session = conns.open_session(key);
         let flags = record.entry_flags();
-        if session.inbound.must_defer() {
-            let mut bytes = Vec::new();
-            record.encode(&mut bytes);
-            let partition = Some(partition);
-            let deferred = DeferredPublish { partition, record: bytes, flags, ack, packet_id, intent: None };
+        if session.inbound.must_defer() || self.is_refusing(partition) {
+            let deferred = DeferredPublish {
+                partition: Some(partition),
+                ack,
+                packet_id,
+                flags,
+                ..DeferredPublish::qos0(&record)
+            };
             return self.defer(conns, key, deferred);
         }
         let number = session.inbound.push(packet_id, ack);
@@ -306,11 +313,22 @@ impl Publisher {
         partition: Partition,
         deferred: &DeferredPublish,
     ) {
-        let number = conns.open_session(key).inbound.push(deferred.packet_id, deferred.ack);
+        let inbound = &mut conns.open_session(key).inbound;
+        let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
         let waiter = Waiter::Client { key, number };
-        let (record, batch) = (&deferred.record, &mut self.batches[partition.index()]);
-        batch.refusals_before_deferred.get_or_insert(batch.refusals);
+        let record = &deferred.record;
         self.add_record(partition, deferred.flags, waiter, |batch| batch.extend_from_slice(record));
+    }
+
+    /// Whether no record may be added to a partition, because records from before a refusal are not settled.
+    pub(super) fn is_refusing(&self, partition: Partition) -> bool {
+        self.batches[partition.index()].is_refusing
+    }
+
+    /// Whether the first deferred publish of a connection goes to such a partition. It continues when that ends.
+    pub(super) fn waits_for_refusals(&mut self, key: ConnectionKey, first: Option<&DeferredPublish>) -> bool {
+        let partition = first.and_then(|first| first.partition).filter(|one| self.is_refusing(*one));
+        partition.inspect(|partition| self.batches[partition.index()].waiting.push(key)).is_some()
     }
 
     pub(super) fn add_record(
@@ -323,6 +341,7 @@ impl Publisher {
         let batch = &mut self.batches[partition.index()];
         if batch.entries.is_empty() {
             self.filled.push(partition);
+            batch.refusals_at_first = batch.refusals;
             batch.entries.push(PackedRecords::with_capacity(batch.last_bytes + batch.last_bytes / 4));
         }
         let entry = batch.entries.last_mut().expect("pushed when empty");
@@ -346,14 +365,13 @@ impl Publisher {
         for partition in self.filled.drain(..) {
             let batch = &mut self.batches[partition.index()];
             batch.last_bytes = batch.entries[0].bytes().min(ENTRY_BYTES_MAX);
-            let refusals = batch.refusals_before_deferred.take().unwrap_or(batch.refusals);
             for records in batch.entries.drain(..) {
                 env.settle_times.sent(partition, records.count(), env.now.monotonic);
                 env.out.requests.push(Request::Publish(PublishBatch {
                     worker,
                     boot,
                     partition,
-                    refusals,
+                    refusals: batch.refusals_at_first,
                     records,
                 }));
             }
@@ -367,7 +385,10 @@ impl Publisher {
         count: u32,
         refused: Option<Refused>,
     ) -> SettledRun {
-        self.batches[partition.index()].refusals += u64::from(refused == Some(Refused::Full));
+        if refused == Some(Refused::Full) {
+            let batch = &mut self.batches[partition.index()];
+            (batch.refusals, batch.is_refusing) = (batch.refusals + 1, true);
+        }
         SettledRun { partition, count, refused, unacknowledged: None }
     }
 
@@ -402,6 +423,11 @@ impl Publisher {
             {
                 return Some(SettleAction::Close(last, close));
             }
+        }
+        let batch = &mut self.batches[run.partition.index()];
+        if batch.is_refusing && batch.unsettled.is_empty() {
+            batch.is_refusing = false;
+            self.deferring.append(&mut batch.waiting);
         }
         let last = run.unacknowledged.take()?;
         self.acknowledge(conns, last).err().map(|close| SettleAction::Close(last, close))
@@ -508,30 +534,45 @@ mod tests {
     }
 
     #[test]
-    fn a_deferred_publish_does_not_pass_a_refusal_that_is_reported_later_in_its_turn() {
+    fn a_publish_does_not_pass_a_refusal_of_its_turn_and_later_ones_wait_until_the_refusals_end() {
         let (mut publisher, mut conns) = (Publisher::new(4), Connections::sample());
         let key = conns.add_client("diver", Version::V5, 0);
         let partition = publish(&mut publisher, &mut conns, &[key]);
-        let (sample, mut record) = (Record::sample("a", b"y"), Vec::new());
-        sample.encode(&mut record);
-        let (flags, ack) = (sample.entry_flags(), Ack::PubAck);
-        let deferred =
-            DeferredPublish { partition: Some(partition), record, flags, ack, packet_id: 2, intent: None };
-        publisher.send_deferred_record(&mut conns, key, partition, &deferred);
-        let mut run = publisher.begin_settle(partition, 1, Some(Refused::Full));
-        assert_eq!(publisher.settle(&mut conns, &mut run), None);
-        publisher.send_batches(&mut conns.env);
-        publisher.send_deferred_record(
-            &mut conns,
-            key,
-            partition,
-            &DeferredPublish { packet_id: 3, ..deferred },
-        );
-        publisher.send_batches(&mut conns.env);
-        let [Request::Publish(before), Request::Publish(after)] = &conns.env.out.requests[..] else {
-            panic!("one batch for each turn")
+        let add = |publisher: &mut Publisher, conns: &mut Connections, packet_id| {
+            publisher.publish_logged(
+                conns,
+                key,
+                Record::sample("a", b"x"),
+                AckForm { ack: Ack::PubAck, packet_id },
+            );
         };
-        assert_eq!((before.refusals, after.refusals), (0, 1));
+        let refuse = |publisher: &mut Publisher, conns: &mut Connections| {
+            let mut run = publisher.begin_settle(partition, 1, Some(Refused::Full));
+            assert_eq!(publisher.settle(conns, &mut run), None);
+        };
+        add(&mut publisher, &mut conns, 2);
+        refuse(&mut publisher, &mut conns);
+        add(&mut publisher, &mut conns, 3);
+        publisher.send_batches(&mut conns.env);
+        let [Request::Publish(batch)] = &conns.env.out.requests[..] else { panic!("one batch") };
+        assert_eq!((batch.refusals, batch.records.count()), (0, 1), "the hub refuses 2, and 3 is deferred");
+
+        publisher.deferring.clear();
+        assert!(publisher.waits_for_refusals(key, conns.open_session(key).inbound.deferred.front()));
+        assert_eq!(conns.open_session(key).inbound.unsettled(), 1);
+        let forbidden = AckForm { ack: Ack::PubAck, packet_id: 4 };
+        publisher.settle_at_once(&mut conns, key, forbidden, ReasonCode::NotAuthorized).expect("it stays");
+        refuse(&mut publisher, &mut conns);
+        assert!(!publisher.is_refusing(partition) && publisher.deferring.contains(&key));
+        let deferred = conns.open_session(key).inbound.deferred.pop_front().expect("message 3");
+        publisher.send_deferred_record(&mut conns, key, partition, &deferred);
+        publisher.send_batches(&mut conns.env);
+        let [_, Request::Publish(batch)] = &conns.env.out.requests[..] else { panic!("two batches") };
+        assert_eq!(batch.refusals, 2);
+        assert_eq!(output(&mut conns, key), [0x40, 3, 0, 1, 0x97, 0x40, 3, 0, 2, 0x97]);
+        let mut run = publisher.begin_settle(partition, 1, None);
+        assert_eq!(publisher.settle(&mut conns, &mut run), None);
+        assert_eq!(output(&mut conns, key), [0x40, 2, 0, 3, 0x40, 3, 0, 4, 0x87]);
     }
 
     #[test]

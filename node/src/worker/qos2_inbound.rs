@@ -76,6 +76,7 @@ impl Publisher {
                     ack: form.ack,
                     packet_id: form.packet_id,
                     intent: Some(intent),
+                    number: None,
                 };
                 self.defer(conns, key, deferred);
             }
@@ -87,8 +88,9 @@ impl Publisher {
     pub(super) fn defer(&mut self, conns: &mut Connections, key: ConnectionKey, deferred: DeferredPublish) {
         let inbound = &mut conns.open_session(key).inbound;
         self.unsettled_bytes += deferred.record.len();
-        inbound.deferred.push_back(deferred);
-        if inbound.committing.is_none() {
+        inbound.defer(deferred);
+        // Later ones continue with the first.
+        if inbound.committing.is_none() && inbound.deferred.len() == 1 {
             self.deferring.push(key);
         }
     }
@@ -105,6 +107,9 @@ impl Publisher {
             let Some(session) = conns.session(key) else { continue };
             let inbound = &mut session.inbound;
             if inbound.committing.is_some() {
+                continue;
+            }
+            if inbound.refusals.is_empty() && self.waits_for_refusals(key, inbound.deferred.front()) {
                 continue;
             }
             let ready = inbound.ready_deferred();
@@ -127,6 +132,8 @@ impl Publisher {
     ) {
         let Some(session) = conns.session(key) else { return };
         let count = session.inbound.committing.take().unwrap_or_default();
+        // They may have to wait for their partition. Their intents are not committed again then.
+        session.inbound.deferred.iter_mut().take(count).for_each(|deferred| deferred.intent = None);
         if !session.inbound.refusals.is_empty() {
             // A message was refused meanwhile. That is committed before the deferred publishes are stored.
             return commit_intents(conns, key, count, Vec::new());
@@ -143,7 +150,11 @@ impl Publisher {
         count: usize,
     ) {
         for _ in 0..count {
-            let Some(deferred) = conns.open_session(key).inbound.deferred.pop_front() else { break };
+            let queue = &mut conns.open_session(key).inbound.deferred;
+            if self.waits_for_refusals(key, queue.front()) {
+                return;
+            }
+            let Some(deferred) = queue.pop_front() else { break };
             self.unsettled_bytes -= deferred.record.len();
             if let Some(partition) = deferred.partition {
                 self.send_deferred_record(conns, key, partition, &deferred);
