@@ -33,6 +33,8 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Creates directories and addresses without starting nodes. All nodes get `args`.
     pub(crate) fn new(number: usize, args: &[&str]) -> Self {
+        // The turn comes first: a port that is free now may be in use after the wait.
+        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let links = link_addresses(number);
         Self {
             homes: (0..number).map(|_| Home::new()).collect(),
@@ -40,7 +42,7 @@ impl Cluster {
             links,
             nodes: (0..number).map(|_| None).collect(),
             args: args.iter().map(ToString::to_string).collect(),
-            _turn: TURN.lock().unwrap_or_else(PoisonError::into_inner),
+            _turn: turn,
         }
     }
 
