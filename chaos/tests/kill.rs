@@ -60,8 +60,9 @@ fn a_broker_without_persistence_fails_when_it_is_killed_and_passes_when_it_is_no
     let verdict =
         kill_test(Launcher::Mosquitto(mosquitto.clone()), 4, 1).run().expect("this machine can run a broker");
     assert_broken(verdict, &["session_present_is_honest", "acked_is_delivered"]);
-    let verdict =
-        kill_test(Launcher::Mosquitto(mosquitto), 0, 1).run().expect("this machine can run a broker");
+    // Mosquitto 2.0.11 has reordered messages on a busy machine. At this rate a subscriber stays below its Receive Maximum.
+    let calm = KillTest { rate: 10, ..kill_test(Launcher::Mosquitto(mosquitto), 0, 1) };
+    let verdict = calm.run().expect("this machine can run a broker");
     assert!(verdict.passed(), "{}", verdict.summary());
 }
 
