@@ -286,7 +286,9 @@ fn bytes_of_strangers_do_not_hinder_a_founding() {
 
 #[test]
 fn a_node_that_starts_alone_shows_its_committed_index_with_the_term_in_which_it_was_known() {
-    let mut cluster = Cluster::three();
+    // The test is about the node's own replica.
+    let mut cluster =
+        Cluster::three_with(|cluster| cluster.home(0).set_variable("HOLDFAST_IGNORE_LOCAL_REPLICAS", "0"));
     cluster.wait_well();
     let partition =
         |node: &Node| common::request(node, "GET", "/api/v1/cluster", "").1["partitions"][0].clone();
