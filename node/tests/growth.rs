@@ -62,7 +62,6 @@ fn a_single_node_becomes_the_first_of_three_and_nothing_is_lost() {
         assert_knows(cluster.node(number), &password);
     }
 
-    cluster.complete_changes_of_voters(2);
     // The first node is no longer needed.
     cluster.kill(0);
     cluster.wait_well();

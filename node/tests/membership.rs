@@ -192,7 +192,6 @@ fn a_dead_node_is_replaced_by_a_new_one_with_an_empty_disk() {
         let seen = nodes(cluster.node(1));
         seen.len() == 3 && seen.iter().all(|(_, _, counts)| counts[1..] == [GROUPS, GROUPS])
     });
-    cluster.complete_changes_of_voters(2);
     load.follow(&mut cluster);
     // So another node may fail.
     cluster.kill(1);
@@ -239,7 +238,6 @@ fn founders_are_replaced_one_by_one_until_none_is_left() {
             let seen = nodes(cluster.node(other));
             seen.len() == 3 && seen.iter().all(|(_, _, counts)| counts[1..] == [GROUPS, GROUPS])
         });
-        cluster.complete_changes_of_voters(place);
     }
     eventually("it serves", || store(cluster.node(0).mqtt, "kelp/0", "1"));
 }

@@ -56,9 +56,10 @@ pub(super) struct ReplicaReport {
     pub(super) replica: Option<u64>,
 }
 
-/// Whether a replica with this standing votes.
+/// Whether a replica with this standing counts as a voter. A joint change still needs a majority of the former voters, so a
+/// new vote counts only after it.
 pub(super) fn votes(standing: Standing) -> bool {
-    !matches!(standing, Standing::Learner | Standing::Leaving)
+    matches!(standing, Standing::Voter | Standing::Outgoing)
 }
 
 impl GroupReport {

@@ -148,13 +148,6 @@ impl Cluster {
         self.nodes[number].take().expect("it runs").stop();
     }
 
-    /// Restarts a node that has just got its votes. The API counts them during the joint configuration, which still needs a
-    /// majority of the former voters. A start commits an entry in every group, after the one that ends that configuration.
-    pub(crate) fn complete_changes_of_voters(&mut self, number: usize) {
-        self.stop(number);
-        self.start(number);
-    }
-
     /// The numbers of the nodes that run.
     pub(crate) fn running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|number| self.nodes[*number].is_some()).collect()
