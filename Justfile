@@ -109,6 +109,10 @@ bench *args: build
 bench-scale *args: build
     {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" scale "$@"' scale {{args}}
 
+# Measure acknowledgements at half load while a node joins, is drained and dies (arguments: --rate N, --messages N)
+bench-moves *args: build
+    {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" moves "$@"' moves {{args}}
+
 # A storm over real nodes and every promise checked; the report is storm.html: `./just chaos seed=7 --duration 10m --nodes 5`
 chaos seed=`date +%s` *args="--duration 2m": build
     {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" storm --seed "$@"' chaos {{trim_start_match(seed, "seed=")}} {{args}}

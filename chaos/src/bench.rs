@@ -16,9 +16,11 @@ use crate::broker::{self, Instance, find_holdfast};
 use crate::endpoint::ClientArgs;
 use crate::load::{Figures, LoadArgs};
 pub use access::memory;
+pub use moves::MovesArgs;
 pub use scale::ScaleArgs;
 use table::{Better, Setup, TABLE, Workload};
 
+mod moves;
 mod scale;
 mod table;
 mod machine;

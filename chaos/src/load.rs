@@ -173,13 +173,18 @@ impl LoadArgs {
     pub fn measure(&self) -> io::Result<Figures> {
         process::raise_open_files();
         match self.workload {
-            Workload::FanIn | Workload::FanOut | Workload::P2p => steady::run(self),
+            Workload::FanIn | Workload::FanOut | Workload::P2p => steady::run(self, &|| true),
             Workload::Connect => connect::run(self),
             Workload::Idle => idle::run(self),
             Workload::Backlog => backlog::run(self),
             Workload::Resume => resume::run(self),
             Workload::Retained => retained::run(self),
         }
+    }
+
+    /// Runs fan-in, fan-out or pairs for `duration`, and then until `is_done`. Errors as for [`LoadArgs::measure`].
+    pub(crate) fn measure_until(&self, is_done: &dyn Fn() -> bool) -> io::Result<Figures> {
+        steady::run(self, is_done)
     }
 
     /// All nodes. The first one is used where there is a single connection.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 
-use holdfast_chaos::bench::{BenchArgs, ScaleArgs};
+use holdfast_chaos::bench::{BenchArgs, MovesArgs, ScaleArgs};
 use holdfast_chaos::broker::{Launcher, find_holdfast};
 use holdfast_chaos::failover::FailoverArgs;
 use holdfast_chaos::kill::KillTest;
@@ -32,6 +32,8 @@ enum Command {
     Bench(BenchArgs),
     /// Measure the costs of the same work on clusters of different sizes; prints a Markdown table
     Scale(ScaleArgs),
+    /// Measure acknowledgements while a node joins, is drained or dies; prints a Markdown table
+    Moves(MovesArgs),
     /// Inject faults into a cluster under load, and check its promises; exit code 1 if one was broken
     Storm(StormArgs),
     /// Kill the leader of a partition again and again, and measure the interruption; prints a Markdown table
@@ -81,6 +83,7 @@ fn main() -> ExitCode {
         Command::Storm(args) => args.run(&mut io::stderr(), &mut io::stdout()),
         Command::Failover(args) => failover(&args).map(|()| true),
         Command::Sim(args) => args.run(&mut io::stdout().lock()),
+        Command::Moves(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Scale(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Bench(args) => args.run().and_then(|table| print(&table)).map(|()| true),
     };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_chaos::bench::{BenchArgs, ScaleArgs};
+use holdfast_chaos::bench::{BenchArgs, MovesArgs, ScaleArgs};
 use holdfast_chaos::broker::{Broker, Instance, Launcher};
 use holdfast_chaos::endpoint::ClientArgs;
 use holdfast_chaos::load::{Figures, LoadArgs, Workload};
@@ -120,13 +120,35 @@ fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
 
 #[test]
 fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
-    let args =
-        ScaleArgs { holdfast: Some(binary::holdfast()), nodes: vec![3], duration: 1, quick: true, dir: None };
+    let args = ScaleArgs {
+        holdfast: Some(binary::holdfast()),
+        nodes: vec![3],
+        duration: 1,
+        sessions: 10_000,
+        messages: 100_000,
+        quick: true,
+        dir: None,
+    };
     let table = args.run().expect("all loads complete");
     for row in ["bytes on the links", "bytes on disk", "all are back", "entries in partitions"] {
         assert!(
             table.lines().any(|line| line.contains(row) && line.ends_with("| 1.00 |")),
             "{row}:\n{table}"
         );
+    }
+}
+
+#[test]
+fn no_client_is_disconnected_and_no_message_is_lost_while_a_node_joins_is_drained_and_dies() {
+    let args = MovesArgs {
+        holdfast: Some(binary::holdfast()),
+        duration: 1,
+        messages: 10_000,
+        rate: Some(200),
+        dir: None,
+    };
+    let table = args.run().expect("all loads complete");
+    for row in ["joins", "is drained", "dies"] {
+        assert!(table.contains(row), "{row}:\n{table}");
     }
 }

@@ -39,8 +39,8 @@ pub(super) fn spread_load(load: LoadArgs, nodes: &[Node]) -> LoadArgs {
 }
 
 /// Waits until each node has and leads its share of the partitions, as in a cluster that has run for a while.
-fn wait_for_balanced_leaders(cluster: &Cluster) -> io::Result<()> {
-    let nodes = cluster.nodes();
+pub(super) fn wait_for_balanced_leaders(cluster: &Cluster) -> io::Result<()> {
+    let nodes = &cluster.nodes()[..cluster.founders()];
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         if let Ok(view) = nodes[0].view() {

@@ -33,6 +33,12 @@ pub struct ScaleArgs {
     /// Measured seconds of a steady load
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub duration: u64,
+    /// Durable sessions whose clients are absent
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1_000..))]
+    pub sessions: u32,
+    /// Messages of the backlog; each takes about 150 bytes in the log
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..))]
+    pub messages: u32,
     /// A tenth of the sessions and messages
     #[arg(long)]
     pub quick: bool,
@@ -115,21 +121,28 @@ impl ScaleArgs {
 
     /// Memory of absent sessions, and disk space of a backlog.
     fn stored_costs(&self, cluster: &Cluster) -> io::Result<Rows> {
-        let (load, sessions, messages) =
-            (self.load(cluster.nodes()), self.count(10_000), self.count(100_000));
+        let (load, sessions, messages) = (
+            self.load(cluster.nodes()),
+            self.count(self.sessions as usize),
+            self.count(self.messages as usize),
+        );
         let stored = || metric(cluster.nodes(), |series| series == "holdfast_storage_bytes");
-        let resident = process::usage(&load.pid)?.rss_bytes as f64;
+        let memory = || io::Result::Ok(process::usage(&load.pid)?.rss_bytes as f64);
+        let (empty_disk, empty_memory) = (stored()?, memory()?);
         // Few connections exist at a time, so that their memory hardly counts.
         (0..sessions / 100).try_for_each(|_| DurableClients::connect(&load, 100).map(drop))?;
         let before = stored()?;
-        let resident = process::usage(&load.pid)?.rss_bytes as f64 - resident;
+        let resident = memory()? - empty_memory;
         store_backlog(&load, messages as u64)?;
+        let (after, nodes) = (stored()?, cluster.nodes().len() as f64);
         Ok(vec![
             (
                 format!("{} absent sessions: resident bytes per session", number(sessions as f64)),
                 resident / sessions as f64,
             ),
-            (format!("backlog {}: bytes on disk", number(messages as f64)), stored()? - before),
+            (format!("backlog {}: bytes on disk", number(messages as f64)), after - before),
+            ("both: bytes that a node adds to its disk".into(), (after - empty_disk) / nodes),
+            ("both: bytes that a node adds to its memory".into(), (memory()? - empty_memory) / nodes),
         ])
     }
 
@@ -153,7 +166,7 @@ impl ScaleArgs {
 }
 
 /// Sum of some series over these nodes, after their next update.
-fn metric(nodes: &[Node], wanted: fn(&str) -> bool) -> io::Result<f64> {
+pub(super) fn metric(nodes: &[Node], wanted: fn(&str) -> bool) -> io::Result<f64> {
     std::thread::sleep(GAUGE_DELAY);
     nodes
         .iter()

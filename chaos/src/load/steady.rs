@@ -21,6 +21,9 @@ const LOST_AFTER: Duration = Duration::from_secs(1);
 /// Time that the last deliveries have to arrive.
 const DRAIN_WAIT: Duration = Duration::from_secs(10);
 
+/// Interval between two checks whether a load of open length is done.
+const DONE_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Clients, topics and windows of a load.
 struct Participants {
     subscribers: Vec<LoadClient>,
@@ -31,7 +34,8 @@ struct Participants {
     groups: Vec<FlowGroup>,
 }
 
-pub(super) fn run(args: &LoadArgs) -> io::Result<Figures> {
+/// Runs the load. The measurement lasts `args.duration`, and then until `is_done`.
+pub(super) fn run(args: &LoadArgs, is_done: &dyn Fn() -> bool) -> io::Result<Figures> {
     let participants = participants(args);
     let mut connections = args.connections(args.payload as usize)?;
     let mut flow = Flow::new(args.qos, participants.groups.clone());
@@ -59,6 +63,9 @@ pub(super) fn run(args: &LoadArgs) -> io::Result<Figures> {
     let (published, delivered) = (load.flow.published(), load.flow.delivered);
     let meter = Meter::start(&args.pid)?;
     load.run_for(args.duration())?;
+    while !is_done() {
+        load.run_for(DONE_INTERVAL)?;
+    }
     let reading = meter.read()?;
     let counts = (load.flow.published() - published, load.flow.delivered - delivered);
     let figures = describe(args, &load.flow, &reading, counts);
@@ -211,7 +218,9 @@ fn describe(args: &LoadArgs, flow: &Flow, reading: &Reading, (published, deliver
         figures.set(&format!("latency_{name}_us"), flow.latency.value_at_quantile(quantile));
     }
     if !flow.ack_latency.is_empty() {
-        figures.set("ack_latency_p50_us", flow.ack_latency.value_at_quantile(0.5));
+        for (name, quantile) in [("p50", 0.5), ("p99", 0.99), ("max", 1.0)] {
+            figures.set(&format!("ack_latency_{name}_us"), flow.ack_latency.value_at_quantile(quantile));
+        }
     }
     figures.set_round("payload_mb_per_second", (published * u64::from(args.payload)) as f64 / seconds / 1e6);
     reading.describe(&mut figures);
