@@ -15,6 +15,8 @@ const FILE: &str = "IDENTITY";
 const STARTED: &str = "STARTED";
 /// Name of the marker file that exists once the node was removed from its cluster.
 const REMOVED: &str = "REMOVED";
+/// Name of the marker file that exists while a recovery in place changes the directory.
+const RECOVERING: &str = "RECOVERING";
 
 /// Cluster and node that a data directory belongs to, with the numbers that never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,9 +36,12 @@ pub struct Identity {
     /// Routing rules, sorted; set when the cluster was founded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routing_rules: Vec<String>,
-    /// UUIDs of the clusters that this directory belonged to before each recovery as a single node, oldest first.
+    /// UUIDs of the cluster before each recovery, oldest first.
     #[serde(rename = "former", default, skip_serializing_if = "Vec::is_empty")]
     pub former_cluster_ids: Vec<String>,
+    /// Numbers of the nodes that the last recovery of this directory has given up. The meta group may not know them all.
+    #[serde(rename = "lost", default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_nodes: Vec<u64>,
 }
 
 /// A member of the cluster: number, directory and address.
@@ -64,8 +69,8 @@ pub struct ClusterRecord {
     /// Requested replicas per group, not capped by the number of nodes. 0 if the file does not have the field.
     #[serde(default)]
     pub replicas: u16,
-    /// The founders in address order, or the members at the time when this node joined. Empty for a cluster of
-    /// one.
+    /// The founders in address order, or the members at the time when this node joined or was recovered. Empty for a
+    /// cluster of one.
     #[serde(default)]
     pub members: Vec<Member>,
     /// Whether the node joined an existing cluster. Such a node votes only in the groups that promoted it later.
@@ -141,6 +146,12 @@ pub enum IdentityError {
         /// Number that the node had.
         node: u64,
     },
+    /// A recovery in place was interrupted.
+    #[error("the recovery of {path} is not complete; run `holdfast recover` again, with the same lists")]
+    Recovering {
+        /// The directory.
+        path: PathBuf,
+    },
     /// The directory has data but no identity file.
     #[error("{path} has data but no {FILE} file; restore the file or use an empty directory")]
     IdentityMissing {
@@ -187,15 +198,44 @@ impl ClusterRecord {
     /// # Errors
     /// [`IdentityError`] if the file cannot be written. The caller can repeat the call.
     pub fn recover_as_single_node(mut self, dir: &Path) -> Result<Self, IdentityError> {
-        let own = self.identity.node_id;
-        let address = self.members.iter().find(|member| member.node == own);
-        let address = address.map_or_else(String::new, |member| member.address.clone());
-        self.members = vec![Member { node: own, uuid: self.identity.node_uuid.clone(), address }];
+        self.members = vec![self.own_member()];
         self.identity
             .former_cluster_ids
             .push(std::mem::replace(&mut self.identity.cluster_id, Identity::new_uuid()));
         self.replace(dir)?;
         Ok(self)
+    }
+
+    /// Makes this record that of `dir`, as the first step of a recovery in place. [`Identity::check_node`] refuses the
+    /// directory until [`ClusterRecord::end_recovery`].
+    ///
+    /// # Errors
+    /// [`IdentityError`] if a file cannot be written. The caller can repeat the call.
+    pub fn begin_recovery(&self, dir: &Path) -> Result<(), IdentityError> {
+        create_marker(dir, RECOVERING)?;
+        self.replace(dir)
+    }
+
+    /// Records that the recovery of `dir` is complete, if one was begun.
+    ///
+    /// # Errors
+    /// [`IdentityError::Io`] if the marker file cannot be removed. The caller can repeat the call.
+    pub fn end_recovery(dir: &Path) -> Result<(), IdentityError> {
+        let path = dir.join(RECOVERING);
+        match fs::remove_file(&path) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                Err(IdentityError::Io { path, source })
+            }
+            _ => sync_dir(dir),
+        }
+    }
+
+    /// The node of this directory. Its address is empty in a cluster of one.
+    pub fn own_member(&self) -> Member {
+        let node = self.identity.node_id;
+        let address = self.members.iter().find(|member| member.node == node);
+        let address = address.map_or_else(String::new, |member| member.address.clone());
+        Member { node, uuid: self.identity.node_uuid.clone(), address }
     }
 
     /// Whether other nodes know an address of a member. A cluster of one has none, and neither has a backup.
@@ -261,6 +301,15 @@ pub(crate) fn write_temp_file<T: Serialize>(
     Ok(temp_file)
 }
 
+/// Creates an empty file, and syncs it and its directory.
+fn create_marker(dir: &Path, name: &str) -> Result<(), IdentityError> {
+    let path = dir.join(name);
+    File::create(&path)
+        .and_then(|file| file.sync_all())
+        .map_err(|source| IdentityError::Io { path, source })?;
+    sync_dir(dir)
+}
+
 /// Syncs the directory, which makes links, renames and removals in it durable.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), IdentityError> {
     let failed = |source| IdentityError::Io { path: dir.to_owned(), source };
@@ -306,13 +355,7 @@ impl Identity {
     /// # Errors
     /// [`IdentityError::Io`] if the marker file cannot be written. The caller must stop the node.
     pub fn mark_started(dir: &Path) -> Result<(), IdentityError> {
-        let path = dir.join(STARTED);
-        if path.exists() {
-            return Ok(());
-        }
-        let failed = |source| IdentityError::Io { path: path.clone(), source };
-        File::create(&path).and_then(|file| file.sync_all()).map_err(failed)?;
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)
+        if Self::was_started(dir) { Ok(()) } else { create_marker(dir, STARTED) }
     }
 
     /// Records that the node was removed from its cluster. [`Identity::check_node`] refuses the directory from
@@ -322,23 +365,20 @@ impl Identity {
     /// [`IdentityError::Io`] if the marker file cannot be written. The caller can ignore it: the cluster refuses
     /// the node too.
     pub fn mark_removed(dir: &Path) -> Result<(), IdentityError> {
-        let path = dir.join(REMOVED);
-        File::create(&path)
-            .and_then(|file| file.sync_all())
-            .map_err(|source| IdentityError::Io { path, source })?;
-        sync_dir(dir)
+        create_marker(dir, REMOVED)
     }
 
-    /// Checks that the node was not removed, and that `node_id`, if the operator set one, is the owner of the
+    /// Checks that the node was not removed, that no recovery is half done, and that `node_id`, if the operator set one, is the owner of the
     /// directory.
     ///
     /// # Errors
-    /// [`IdentityError::Removed`] or [`IdentityError::OtherNode`]. The caller must not start the node.
+    /// [`IdentityError::Removed`], [`IdentityError::Recovering`] or [`IdentityError::OtherNode`]. The caller must not start the node.
     pub fn check_node(&self, dir: &Path, node_id: Option<u64>) -> Result<(), IdentityError> {
         match node_id {
             _ if dir.join(REMOVED).exists() => {
                 Err(IdentityError::Removed { path: dir.to_owned(), node: self.node_id })
             }
+            _ if dir.join(RECOVERING).exists() => Err(IdentityError::Recovering { path: dir.to_owned() }),
             Some(wanted) if wanted != self.node_id => {
                 Err(IdentityError::OtherNode { path: dir.to_owned(), found: self.node_id, wanted })
             }
@@ -366,6 +406,7 @@ mod tests {
             session_groups: 8,
             routing_rules: vec!["device/+".to_owned()],
             former_cluster_ids: Vec::new(),
+            lost_nodes: Vec::new(),
         }
     }
 

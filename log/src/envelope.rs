@@ -3,7 +3,7 @@
 //! | bytes | field |
 //! | --- | --- |
 //! | 0 | version, 1 |
-//! | 1 | kind: 1 records, 2 command, 3 close boot, 4 log start |
+//! | 1 | kind: 1 records, 2 command, 3 close boot, 4 log start, 5 recovered |
 //! | 2..4 | reserved, 0 |
 //! | 4..8 | count, u32 |
 //! | 8..12 | group, u32 |
@@ -20,7 +20,7 @@
 //!
 //! Integers are little-endian. The checksum covers group, term and index, so an entry at the wrong position
 //! is detected like a flipped bit. The payload of a close boot is `node u64, boot u64`, that of a log start
-//! `offset u64`.
+//! `offset u64`, that of a recovery `gap u64`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -44,6 +44,13 @@ pub enum Kind {
     LogStart {
         /// The first offset that is kept.
         offset: Offset,
+    },
+    /// The group was recovered after the loss of its majority, so entries before this one may be missing. Other groups
+    /// may refer to them, so the derived state must not use their numbers again. The entry has no proposer.
+    Recovered {
+        /// Amount by which counters advance. In a group with history, the base of the entry is as far above the
+        /// end of the entry before it.
+        gap: u64,
     },
 }
 
@@ -126,6 +133,7 @@ impl Header {
                 out.put_u64_le(boot.get());
             }
             Kind::LogStart { offset } => out.put_u64_le(offset.get()),
+            Kind::Recovered { gap } => out.put_u64_le(gap),
         }
         let sum = crc32fast::hash(&out);
         out.put_u32_le(sum);
@@ -155,6 +163,12 @@ impl Header {
             count,
             stamp: Stamp::new(u64_at(bytes, 64)),
         })
+    }
+
+    /// Whether the base fits a log whose next offset is `next`.
+    pub(crate) fn follows(&self, next: Offset) -> bool {
+        let gap = if let Kind::Recovered { gap } = self.kind { gap } else { 0 };
+        self.base == next || next.get().checked_add(gap) == Some(self.base.get())
     }
 
     /// Returns an error if the envelope belongs to another position.
@@ -192,6 +206,7 @@ fn kind_number(kind: Kind) -> u8 {
         Kind::Command => COMMAND,
         Kind::CloseBoot { .. } => CLOSE_BOOT,
         Kind::LogStart { .. } => LOG_START,
+        Kind::Recovered { .. } => RECOVERED,
     }
 }
 
@@ -204,7 +219,8 @@ fn kind_of(number: u8, count: u32, payload: &[u8]) -> Result<Kind, EnvelopeError
             boot: BootEpoch::new(u64_at(payload, 8)),
         }),
         (LOG_START, 0, 8) => Ok(Kind::LogStart { offset: Offset::new(u64_at(payload, 0)) }),
-        (RECORDS..=LOG_START, _, length) => {
+        (RECOVERED, 0, 8) => Ok(Kind::Recovered { gap: u64_at(payload, 0) }),
+        (RECORDS..=RECOVERED, _, length) => {
             Err(EnvelopeError::Shape { kind: number, count, payload: length })
         }
         _ => Err(EnvelopeError::Kind(number)),
@@ -230,6 +246,7 @@ const RECORDS: u8 = 1;
 const COMMAND: u8 = 2;
 const CLOSE_BOOT: u8 = 3;
 const LOG_START: u8 = 4;
+const RECOVERED: u8 = 5;
 
 #[cfg(test)]
 mod tests {
@@ -254,7 +271,9 @@ mod tests {
     fn every_kind_round_trips() {
         let close = Kind::CloseBoot { node: NodeId::new(8), boot: BootEpoch::new(9) };
         let start = Kind::LogStart { offset: Offset::new(10) };
-        for (kind, count) in [(Kind::Records, 5), (Kind::Command, 0), (close, 0), (start, 0)] {
+        for (kind, count) in
+            [(Kind::Records, 5), (Kind::Command, 0), (close, 0), (start, 0), (Kind::Recovered { gap: 11 }, 0)]
+        {
             let bytes = header(kind, count).encode(b"payload");
             assert_eq!(verify(&bytes), Ok(()));
             assert_eq!(Header::peek(&bytes), Ok(header(kind, count)));

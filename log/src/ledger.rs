@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::envelope::{Header, Kind};
 use crate::fault::LedgerViolation;
-use crate::id::{BootEpoch, NodeId, Offset, Sequence, Stamp};
+use crate::id::{BootEpoch, NodeId, Offset, Proposer, Sequence, Stamp};
 
 /// Conditions for the next entry of one group. Invariant: `start <= next`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,17 +34,10 @@ pub(crate) struct Boots {
 impl Ledger {
     /// Checks whether an entry with this header may come next.
     pub(crate) fn check(&self, header: &Header) -> Result<(), LedgerViolation> {
-        let proposer = header.proposer;
-        if let Some(boot) = self.closed(proposer.node).filter(|closed| proposer.boot <= *closed) {
-            return Err(LedgerViolation::Closed { node: proposer.node, boot });
+        if !matches!(header.kind, Kind::Recovered { .. }) {
+            self.check_proposer(header.proposer)?;
         }
-        let (got, expected) = (proposer.sequence, self.expected(proposer.node, proposer.boot));
-        match got.cmp(&expected) {
-            std::cmp::Ordering::Less => return Err(LedgerViolation::Repeat { got, expected }),
-            std::cmp::Ordering::Greater => return Err(LedgerViolation::Gap { got, expected }),
-            std::cmp::Ordering::Equal => {}
-        }
-        if header.base != self.next {
+        if !header.follows(self.next) {
             return Err(LedgerViolation::Base { got: header.base, expected: self.next });
         }
         if header.stamp < self.stamp {
@@ -58,15 +51,29 @@ impl Ledger {
         }
     }
 
+    fn check_proposer(&self, proposer: Proposer) -> Result<(), LedgerViolation> {
+        if let Some(boot) = self.closed(proposer.node).filter(|closed| proposer.boot <= *closed) {
+            return Err(LedgerViolation::Closed { node: proposer.node, boot });
+        }
+        let (got, expected) = (proposer.sequence, self.expected(proposer.node, proposer.boot));
+        match got.cmp(&expected) {
+            std::cmp::Ordering::Less => Err(LedgerViolation::Repeat { got, expected }),
+            std::cmp::Ordering::Greater => Err(LedgerViolation::Gap { got, expected }),
+            std::cmp::Ordering::Equal => Ok(()),
+        }
+    }
+
     /// Applies an entry that has been checked.
     pub(crate) fn apply(&mut self, header: &Header) {
         debug_assert_eq!(self.check(header), Ok(()));
         let proposer = header.proposer;
-        self.next = self.next.after(header.count);
+        self.next = header.base.after(header.count);
         self.stamp = header.stamp;
-        self.nodes.entry(proposer.node).or_default().last.insert(proposer.boot, proposer.sequence);
+        if !matches!(header.kind, Kind::Recovered { .. }) {
+            self.nodes.entry(proposer.node).or_default().last.insert(proposer.boot, proposer.sequence);
+        }
         match header.kind {
-            Kind::Records | Kind::Command => {}
+            Kind::Records | Kind::Command | Kind::Recovered { .. } => {}
             Kind::LogStart { offset } => self.start = offset,
             Kind::CloseBoot { node, boot } => {
                 let boots = self.nodes.entry(node).or_default();
@@ -96,7 +103,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{GroupId, Index, Proposer, Term};
+    use crate::id::{GroupId, Index, Term};
 
     fn header(boot: u64, sequence: u64, kind: Kind, base: u64) -> Header {
         Header {
@@ -128,6 +135,16 @@ mod tests {
         assert!(matches!(ledger.check(&late), Err(LedgerViolation::Stamp { .. })));
         let start = Kind::LogStart { offset: Offset::new(3) };
         assert!(matches!(ledger.check(&header(1, 2, start, 2)), Err(LedgerViolation::LogStart { .. })));
+    }
+
+    #[test]
+    fn only_a_recovery_skips_offsets_and_it_takes_no_sequence() {
+        let mut ledger = Ledger::default();
+        ledger.apply(&header(1, 1, Kind::Records, 0));
+        let recovered = |base| header(1, 9, Kind::Recovered { gap: 100 }, base);
+        assert!(matches!(ledger.check(&recovered(50)), Err(LedgerViolation::Base { .. })));
+        ledger.apply(&recovered(102));
+        assert_eq!(ledger.check(&header(1, 2, Kind::Records, 102)), Ok(()));
     }
 
     #[test]

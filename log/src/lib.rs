@@ -56,7 +56,7 @@ pub use members::{Change, Members, Standing};
 pub use message::{Message, MessageError};
 pub use proposal::{Body, ChangeRefusal, Proposal, Refusal};
 pub use reader::{ReadError, Reader, SideRows};
-pub use recover::{GroupReport, KeptGroup, Recovery, RecoveryOutcome};
+pub use recover::{Continuation, GroupReport, KeptGroup, Recovery, RecoveryOutcome};
 pub use startup::Startup;
 pub use store::{
     HalfFigures, MemoryStore, RocksConfig, RocksStore, Space, Store, StoreError, StoreView, Usage,

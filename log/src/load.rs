@@ -89,7 +89,7 @@ fn check_new_group(spec: &GroupSpec) -> Result<(), &'static str> {
 }
 
 /// Adds the records of a new group. Its log begins after a fixed position, the same on all founding replicas.
-fn put_new_group(spec: &GroupSpec, batch: &mut Batch) {
+pub(crate) fn put_new_group(spec: &GroupSpec, batch: &mut Batch) {
     let origin = Origin::new(spec, (FIRST_ORIGIN, FIRST_TERM));
     let hard_state = HardState { term: FIRST_TERM, vote: None, commit: FIRST_ORIGIN };
     batch.put(Space::Meta, &key::origin::key(spec.id), origin.encode());
@@ -168,15 +168,26 @@ pub(crate) fn delete_state(store: &dyn Store, group: GroupId) -> Result<(), Stor
 pub(crate) fn delete_log(store: &dyn Store, group: GroupId, replica: ReplicaId) -> Result<(), StoreError> {
     let mut batch = Batch::default();
     batch.put(Space::Meta, &key::tombstone::key(group), key::tombstone::encode(replica));
+    put_log_deletion(group, &mut batch);
+    store.write_log(&batch, true)?;
+    let [from, to] = [0, u64::MAX].map(|index| key::entry::key(group, Index::new(index)));
+    store.reclaim(Range { space: Space::Entry, from: &from, to: &to })
+}
+
+/// Adds the deletion of the log, the hard state and the record of a replica.
+pub(crate) fn put_log_deletion(group: GroupId, batch: &mut Batch) {
     let (low, high) = (Index::new(0), Index::new(u64::MAX));
-    let (from, to) = (key::entry::key(group, low), key::entry::key(group, high));
-    batch.delete_range(Space::Entry, &from, &to);
+    batch.delete_range(Space::Entry, &key::entry::key(group, low), &key::entry::key(group, high));
     batch.delete_range(Space::Meta, &key::mark::key(group, low), &key::mark::key(group, high));
     for key in [key::hard_state::key(group), key::origin::key(group), key::history::key(group)] {
         batch.delete(Space::Meta, &key);
     }
-    store.write_log(&batch, true)?;
-    store.reclaim(Range { space: Space::Entry, from: &from, to: &to })
+}
+
+/// The last replica of a group that was retired on this disk.
+pub(crate) fn read_tombstone(store: &dyn Store, group: GroupId) -> Result<Option<ReplicaId>, LogError> {
+    let value = store.get(Space::Meta, &key::tombstone::key(group))?;
+    value.map(|value| key::tombstone::decode(&value).map_err(|error| damaged(group, error))).transpose()
 }
 
 /// Creates the records of a replica that joins an existing group and needs its first snapshot.
@@ -189,20 +200,23 @@ pub(crate) fn create_joining(store: &dyn Store, spec: &GroupSpec) -> Result<(), 
     if read_origin(store, spec.id)?.is_some() {
         return Err(refuse("the disk has a replica of the group"));
     }
-    if let Some(value) = store.get(Space::Meta, &key::tombstone::key(spec.id))?
-        && spec.replica <= key::tombstone::decode(&value).map_err(|error| damaged(spec.id, error))?
-    {
+    if read_tombstone(store, spec.id)? >= Some(spec.replica) {
         return Err(refuse("this replica or a later one was retired on this disk"));
     }
     delete_state(store, spec.id)?;
+    let mut batch = Batch::default();
+    put_joining(spec, &mut batch);
+    Ok(store.write_log(&batch, true)?)
+}
+
+/// Adds the records of a replica that needs its first snapshot.
+pub(crate) fn put_joining(spec: &GroupSpec, batch: &mut Batch) {
     let GroupSpec { history, replica, ref voters, .. } = *spec;
     let (index, term, voters) = (Index::default(), Term::default(), voters.clone());
     let origin = Origin { history, replica, index, term, voters, joining: true };
     let hard_state = HardState { term: FIRST_TERM, vote: None, commit: index };
-    let mut batch = Batch::default();
     batch.put(Space::Meta, &key::origin::key(spec.id), origin.encode());
     batch.put(Space::Meta, &key::hard_state::key(spec.id), hard_state.encode());
-    Ok(store.write_log(&batch, true)?)
 }
 
 /// Result of loading a group.
@@ -453,5 +467,5 @@ fn space_name(space: Space) -> &'static str {
 
 /// Position before the log of a new group. Not 0, because Raft treats a snapshot at 0 as none, and so that a
 /// founding replica differs from a blank one.
-const FIRST_ORIGIN: Index = Index::new(5);
-const FIRST_TERM: Term = Term::new(1);
+pub(crate) const FIRST_ORIGIN: Index = Index::new(5);
+pub(crate) const FIRST_TERM: Term = Term::new(1);

@@ -93,8 +93,14 @@ pub(crate) enum ChangeStep {
     LeaveJoint,
     /// Changes one replica that has no vote, before or after.
     Simple(Change),
-    /// Makes this replica the only member. Written to a closed log after a majority was lost.
-    Recover(ReplicaId, NodeId),
+    /// Replaces all members. Written to a closed log after a majority was lost.
+    Recover {
+        /// The only voter.
+        voter: (ReplicaId, NodeId),
+        learners: Vec<(ReplicaId, NodeId)>,
+        /// No later replica gets an id up to this one.
+        highest: ReplicaId,
+    },
 }
 
 impl Members {
@@ -141,6 +147,13 @@ impl Members {
         self.by_id.iter().filter(|(_, member)| member.is_voter).map(|(replica, _)| *replica)
     }
 
+    /// The sets of replicas of which a decision needs a majority: the voters, and during a joint change also the former ones.
+    pub fn voter_sets(&self) -> Vec<Vec<ReplicaId>> {
+        let former = self.by_id.iter().filter(|(_, member)| member.was_voter).map(|(replica, _)| *replica);
+        let sets = [self.voters().collect::<Vec<_>>(), former.collect()];
+        sets.into_iter().filter(|set| !set.is_empty()).collect()
+    }
+
     fn has_voter(&self) -> bool {
         self.voters().next().is_some()
     }
@@ -182,10 +195,15 @@ impl Members {
             ChangeStep::Simple(change) if !self.is_joint() && self.keeps_voters(*change) => {
                 next.apply(*change)?
             }
-            ChangeStep::Recover(replica, node) => {
-                let member = Member { node: *node, is_voter: true, was_voter: false, is_leaving: false };
-                next.by_id = [(*replica, member)].into();
-                next.highest = next.highest.max(*replica);
+            ChangeStep::Recover { voter, learners, highest } => {
+                let member = |&(replica, node): &(ReplicaId, NodeId)| {
+                    (
+                        replica,
+                        Member { node, is_voter: replica == voter.0, was_voter: false, is_leaving: false },
+                    )
+                };
+                next.by_id = learners.iter().chain([voter]).map(member).collect();
+                next.highest = next.by_id.keys().copied().fold(next.highest.max(*highest), ReplicaId::max);
             }
             ChangeStep::LeaveJoint | ChangeStep::Simple(_) => return None,
         }
@@ -257,7 +275,7 @@ impl Members {
             }
             ChangeStep::Simple(one) => change.set_changes(vec![self.conf_change_single(*one)].into()),
             ChangeStep::LeaveJoint => {}
-            ChangeStep::Recover(..) => return None,
+            ChangeStep::Recover { .. } => return None,
         }
         Some(change)
     }
@@ -321,6 +339,8 @@ impl Members {
 /// | 2..6 | number of changes, u32 |
 /// | then | per change: 1 add learner, 2 promote, 3 remove, 4 demote u8; replica u64; node u64, 0 where none is needed |
 /// | n-4..n | CRC-32 of all before, u32 |
+///
+/// A recovery has the changes "add learner" for its voter, "remove" for the highest id, and "add learner" for each learner.
 impl ChangeStep {
     /// Encodes the payload of the entry.
     pub(crate) fn encode(&self) -> Bytes {
@@ -328,7 +348,16 @@ impl ChangeStep {
             Self::EnterJoint(changes) => (ENTER_JOINT, changes.clone()),
             Self::LeaveJoint => (LEAVE_JOINT, Vec::new()),
             Self::Simple(change) => (SIMPLE, vec![*change]),
-            Self::Recover(replica, node) => (RECOVER, vec![Change::AddLearner(*replica, *node)]),
+            Self::Recover { voter, learners, highest } => {
+                let add = |&(replica, node): &(ReplicaId, NodeId)| Change::AddLearner(replica, node);
+                (
+                    RECOVER,
+                    [add(voter), Change::Remove(*highest)]
+                        .into_iter()
+                        .chain(learners.iter().map(add))
+                        .collect(),
+                )
+            }
         };
         let mut out = BytesMut::new();
         out.put_slice(&[VERSION, kind]);
@@ -375,7 +404,21 @@ impl ChangeStep {
             (ENTER_JOINT, _) => Some(Self::EnterJoint(changes)),
             (LEAVE_JOINT, []) => Some(Self::LeaveJoint),
             (SIMPLE, [change]) => Some(Self::Simple(*change)),
-            (RECOVER, [Change::AddLearner(replica, node)]) => Some(Self::Recover(*replica, *node)),
+            // Earlier versions wrote only the voter.
+            (RECOVER, &[Change::AddLearner(replica, node)]) => {
+                Some(Self::Recover { voter: (replica, node), learners: Vec::new(), highest: replica })
+            }
+            (RECOVER, &[Change::AddLearner(replica, node), Change::Remove(highest), ref learners @ ..]) => {
+                let learners = learners.iter().map(|change| match *change {
+                    Change::AddLearner(replica, node) => Some((replica, node)),
+                    _ => None,
+                });
+                Some(Self::Recover {
+                    voter: (replica, node),
+                    learners: learners.collect::<Option<_>>()?,
+                    highest,
+                })
+            }
             _ => None,
         }
     }

@@ -41,8 +41,8 @@ pub enum ReadError {
         /// The first offset that is on this node.
         first: Offset,
     },
-    /// No replica can read the entry with this record, so its records are lost.
-    #[error("the records below {next} are lost: no replica can read their entry")]
+    /// No replica can read the entry with this record, or a recovery has skipped its offset.
+    #[error("the records below {next} are lost: no replica has their entry")]
     Lost {
         /// The first offset after the lost records.
         next: Offset,
@@ -101,7 +101,8 @@ impl Reader {
                 found.map_err(|error| self.read_error(group, from, error))?
             }
         };
-        // Offsets have no gaps, apart from those of entries that no replica can read. The answer ends before one.
+        // Offsets have no gaps, apart from those of a recovery and of entries that no replica can read. The answer
+        // ends before one.
         let dense = found.windows(2).take_while(|pair| pair[0].end() == pair[1].base).count();
         found.truncate(dense + 1);
         match found.first().map_or(next, |entry| entry.base) {

@@ -58,8 +58,9 @@ fn one_of_three_recovers_alone_and_new_replicas_join_it() {
         let survivor = (seed % 3) as usize;
         let (mut fleet, store) = disaster(seed, survivor);
         let before = fleet.acknowledged.len();
-        let plan = Recovery::plan(store.clone(), node_id(survivor)).unwrap();
+        let mut plan = Recovery::plan(store.clone(), node_id(survivor)).unwrap();
         assert_eq!(plan.reports().len(), 2);
+        GROUPS.iter().for_each(|(group, _)| plan.keep(GroupId::new(*group), Continuation::default()));
         let accounts = plan.accept_data_loss().unwrap();
         for account in &accounts {
             let saved = saved(account);

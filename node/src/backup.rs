@@ -134,7 +134,7 @@ pub fn save(apis: &[ApiClient], dir: &Path) -> Result<String, BackupError> {
     };
     writer.finish()?;
     let (node, former) = (identity.node_id, identity.cluster_id.clone());
-    let report = recover::separate_copy(dir, identity)?;
+    let report = recover::separate_copy(dir, identity, recover::Source::Backup)?;
     if !report.whole {
         return Err(BackupError::Incomplete(report.text));
     }

@@ -142,8 +142,8 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Recovers from the permanent loss of a majority: prints which data the directory of a stopped node has; with
-    /// --i-accept-data-loss this node continues as the only member of its cluster
+    /// Recovers from the permanent loss of a majority: prints which data the directory of a stopped node has; with --lists
+    /// the remaining nodes continue together, else with --i-accept-data-loss this one alone
     Recover(RecoverArgs),
     /// Copies all data of the running cluster to a directory, with which a new cluster can be started
     Backup(BackupArgs),

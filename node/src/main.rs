@@ -418,8 +418,11 @@ fn save_backup(args: &BackupArgs) -> u8 {
 }
 
 fn recover(args: RecoverArgs) -> u8 {
-    let RecoverArgs { data_dir, other_dir, out, i_accept_data_loss } = args;
+    let RecoverArgs { data_dir, write_list, lists, lost, other_dir, out, i_accept_data_loss } = args;
     let result = match (other_dir.is_empty(), i_accept_data_loss) {
+        _ if let Some(file) = write_list => recover::write_list(&data_dir, &file),
+        (_, true) if !lists.is_empty() => recover::recover_in_place(&data_dir, &lists, &lost),
+        (_, false) if !lists.is_empty() => recover::report_in_place(&data_dir, &lists, &lost),
         (true, true) => recover::recover_as_single_node(&data_dir),
         (true, false) => recover::report(&data_dir),
         (false, true) if out.is_none() => {

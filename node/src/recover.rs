@@ -1,10 +1,15 @@
-//! Recovery after the permanent loss of a majority of the nodes: reports what data the directory of a stopped node has,
-//! and makes this node the only member of its cluster. If it has only some groups, the best replicas of several
-//! directories are merged into a new one.
+//! Recovery after the permanent loss of a majority: reports what data the directory of a stopped node has, and lets the
+//! cluster continue. Either all remaining nodes recover the affected groups in place, or one node continues alone: with its
+//! own directory, or with a new one into which the best replicas of several are merged.
 //!
 //! Only an operator starts this, who confirms that the other nodes are lost. The cluster gets a new id, so nodes of the
 //! old cluster cannot connect to it.
 
+mod in_place;
+mod plan;
+mod list;
+
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,12 +17,17 @@ use std::sync::Arc;
 use holdfast_cluster::founding::DirectoryState;
 use holdfast_cluster::{ClusterRecord, Identity, IdentityError};
 use holdfast_log::{
-    CopyError, GroupId, GroupReport, GroupWriter, KeptGroup, LogError, NodeId, Recovery, RecoveryOutcome,
-    RocksConfig, RocksStore, Standing, StoreError, read_groups,
+    Continuation, CopyError, GroupId, GroupReport, GroupWriter, KeptGroup, LogError, Members, NodeId,
+    Recovery, RecoveryOutcome, RocksConfig, RocksStore, Standing, StoreError, read_groups,
 };
 
 use crate::admin::{Time, columns};
 use crate::routing::{META, Partition, Routing};
+pub use in_place::{recover_in_place, report_in_place, write_list};
+pub use list::ListError;
+
+/// Amount by which a recovered group advances its offsets and counters. Its lost entries are assumed to have used fewer.
+const GAP: u64 = 1 << 32;
 
 /// Report for the operator.
 #[derive(Debug)]
@@ -60,7 +70,7 @@ pub enum RecoverError {
     },
     /// The directory has only its share of the groups.
     #[error(
-        "{path} has no replica of {group}; name the directories of other nodes with --other-dir; nothing was changed"
+        "{path} has no replica of {group}; recover all remaining nodes with --lists, or merge their directories with --other-dir; nothing was changed"
     )]
     Elsewhere {
         /// The directory.
@@ -77,6 +87,9 @@ pub enum RecoverError {
     /// The new directory is in use.
     #[error("{0} is not empty; name a new directory")]
     NotEmpty(PathBuf),
+    /// A list of replicas cannot be used.
+    #[error(transparent)]
+    List(#[from] ListError),
     /// The groups cannot be copied.
     #[error("cannot copy the groups")]
     Copy(#[from] CopyError),
@@ -93,7 +106,7 @@ impl RecoverError {
     pub fn is_misuse(&self) -> bool {
         match self {
             Self::Blank { .. } | Self::Identity(_) | Self::InUse { .. } | Self::Alone { .. } => true,
-            Self::Elsewhere { .. } | Self::OtherCluster(_) | Self::NotEmpty(_) => true,
+            Self::Elsewhere { .. } | Self::OtherCluster(_) | Self::NotEmpty(_) | Self::List(_) => true,
             Self::Missing(_) | Self::Copy(_) | Self::Store(_) | Self::Log(_) | Self::NoMeta { .. } => false,
         }
     }
@@ -132,7 +145,7 @@ pub fn recover_as_single_node(dir: &Path) -> Result<RecoveryReport, RecoverError
     if table.is_single_node() && record.members.len() <= 1 {
         return Err(RecoverError::Alone { path: dir.to_owned() });
     }
-    make_single_node(dir, record, recovery)
+    make_single_node(dir, record, recovery, Source::RemainingNodes)
 }
 
 /// Chooses for each group the replica with the highest term and last entry among `dirs`, which are not changed. With `out`
@@ -179,26 +192,40 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
     }
     writer.finish()?;
     // The meta group is the first, and it knows the node of its directory.
-    separate_copy(out, sources[0].1.record.identity.clone())
+    separate_copy(out, sources[0].1.record.identity.clone(), Source::RemainingNodes)
+}
+
+/// Origin of the groups of a directory that continues alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// Any group may lack entries to which another one refers.
+    RemainingNodes,
+    /// Session groups were copied first, so only they may lack such entries.
+    Backup,
 }
 
 /// Makes copied groups the only member of a new cluster. `identity` is that of the node whose meta group was copied.
 ///
 /// # Errors
 /// As for [`recover_as_single_node`].
-pub(crate) fn separate_copy(dir: &Path, mut identity: Identity) -> Result<RecoveryReport, RecoverError> {
+pub(crate) fn separate_copy(
+    dir: &Path,
+    mut identity: Identity,
+    source: Source,
+) -> Result<RecoveryReport, RecoverError> {
     // Even a copy that is not complete must never be taken for a node of the living cluster.
     identity.former_cluster_ids.push(std::mem::replace(&mut identity.cluster_id, Identity::new_uuid()));
     ClusterRecord { identity, replicas: 0, members: Vec::new(), joined: false }.create(dir)?;
     Identity::mark_started(dir)?;
     let Directory { record, recovery, .. } = open(dir)?;
-    make_single_node(dir, record, recovery)
+    make_single_node(dir, record, recovery, source)
 }
 
 fn make_single_node(
     dir: &Path,
-    record: ClusterRecord,
-    recovery: Recovery,
+    mut record: ClusterRecord,
+    mut recovery: Recovery,
+    source: Source,
 ) -> Result<RecoveryReport, RecoverError> {
     let table = GroupTable::new(&record, recovery.reports());
     if !table.has_meta {
@@ -206,8 +233,25 @@ fn make_single_node(
     }
     let (mut text, whole) = (table.text(&record.identity, dir), table.whole);
     let former = record.identity.cluster_id.clone();
+    let members = recovery.reports().iter().flat_map(|report| &report.configurations).flat_map(Members::all);
+    let others: BTreeSet<u64> =
+        members.map(|(_, node, _)| node.get()).filter(|node| *node != record.identity.node_id).collect();
+    record.identity.lost_nodes = others.into_iter().collect();
     let record = record.recover_as_single_node(dir)?;
+    for report in recovery.reports().to_vec() {
+        let is_session_group = report.group != META && Partition::of_group(report.group).is_none();
+        let may_lack_entries = match source {
+            Source::RemainingNodes => kept(&report).is_some_and(|kept| !kept.alone),
+            Source::Backup => is_session_group,
+        };
+        recovery.keep(
+            report.group,
+            Continuation { gap: may_lack_entries.then_some(GAP), ..Continuation::default() },
+        );
+    }
     recovery.accept_data_loss()?;
+    // A recovery in place may have been interrupted before.
+    ClusterRecord::end_recovery(dir)?;
     let Identity { node_id, cluster_id, .. } = record.identity;
     let _ = write!(
         text,
@@ -219,8 +263,7 @@ fn make_single_node(
 const MEANING: &str = "\
 The directory has all data up to the last entry. Entries after the committed one, and offsets from the safe one on,
 may differ from what was acknowledged. Data that was acknowledged after the last entry is lost, unless another remaining
-directory has it. A session that had read beyond the next offset skips new messages until the log is there again, so
-prefer directories of nodes that ran to the end and were not full.";
+directory has it. A recovered partition continues 2^32 offsets later, and each session that reads it counts that gap as lost.";
 
 const ADVICE: &str = "\
 Nothing was changed. If a majority of the nodes can still be started, start them instead: no data is lost. Otherwise run
@@ -228,8 +271,8 @@ this command for every remaining directory, and choose the one with the highest 
 first. Then run, for this directory only:";
 
 const SHARE_ADVICE: &str = "\
-Nothing was changed. This node has only its share of the groups. Copy the directories of the other remaining nodes to
-this machine, and name them with --other-dir.";
+Nothing was changed. This node has only its share of the groups. Run this command with --write-list FILE on each
+remaining node, and then with --lists and --lost. Or copy their directories to this machine, and name them with --other-dir.";
 
 const MERGE_ADVICE: &str = "\
 Nothing was changed. If a majority of each group can still be started, start those nodes instead: no data is lost.

@@ -66,6 +66,7 @@ impl Bench {
                 session_groups: 8,
                 routing_rules: Vec::new(),
                 former_cluster_ids: Vec::new(),
+                lost_nodes: Vec::new(),
             },
             store: Arc::new(RocksStore::open(dir.path(), &RocksConfig::default()).expect("a store")),
             log: Config::default(),

@@ -1,13 +1,16 @@
-//! Permanent loss of a majority: report on the data of one directory, and recovery as a single node.
+//! Permanent loss of a majority: report on the data of one directory, recovery as a single node, and
+//! recovery of single groups in place.
 
 mod common;
 
+use std::collections::BTreeSet;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-use common::cluster::{Cluster, leaders};
+use common::cluster::{Cluster, leaders, replicas};
 use common::wire::{self, Message};
-use common::{Home, Node, eventually, get};
+use common::{Home, Node, ask, eventually, get, metric, request};
 
 const FAILED: i32 = 1;
 const MISUSED: i32 = 2;
@@ -165,4 +168,265 @@ fn an_account_alone_changes_nothing_and_what_cannot_be_recovered_is_named() {
     let (code, text) = recover(&dir, &[ACCEPT]);
     assert_eq!(code, FAILED, "{text}");
     assert!(text.contains("is damaged"), "{text}");
+}
+
+/// Session groups of the test clusters. They come first in [`replicas`].
+const SESSION_GROUPS: usize = 2;
+/// Clients and topics of a round: enough for all groups.
+const CLIENTS: usize = 4;
+const TOPICS: usize = 16;
+
+fn payloads(round: usize) -> impl Iterator<Item = (usize, usize, Vec<u8>)> {
+    let all = (0..CLIENTS).flat_map(|client| (0..TOPICS).map(move |topic| (client, topic)));
+    all.map(move |(client, topic)| (client, topic, format!("{round}-{client}-{topic}").into_bytes()))
+}
+
+/// Receives until all messages of these rounds have come. Those of other rounds may be among them.
+fn receive_rounds(client: &mut common::client::Client, rounds: &[usize]) {
+    let mut missing: BTreeSet<Vec<u8>> =
+        rounds.iter().flat_map(|round| payloads(*round)).map(|one| one.2).collect();
+    while !missing.is_empty() {
+        let message = client.expect_message();
+        client.send(&wire::ack(wire::PUBACK, message.id));
+        missing.remove(&message.payload);
+    }
+}
+
+/// Durable sessions publish at QoS 2, and others receive it all. Returns the number of subscribers whose session was present.
+fn exchange(node: &Node, round: usize) -> usize {
+    let divers = (0..CLIENTS).map(|number| {
+        let (mut diver, present) = node.durable(5, &format!("diver-{number}"));
+        if !present {
+            diver.subscribe("kelp/#", 1);
+        }
+        (diver, present)
+    });
+    let mut divers: Vec<_> = divers.collect();
+    let mut boats: Vec<_> = (0..CLIENTS).map(|number| node.durable(5, &format!("boat-{number}")).0).collect();
+    for (client, topic, payload) in payloads(round) {
+        boats[client].store_once(
+            &format!("kelp/{topic}"),
+            u16::try_from(round * 100 + topic).expect("small"),
+            &payload,
+        );
+    }
+    divers.iter_mut().for_each(|(diver, _)| receive_rounds(diver, &[round]));
+    let present = divers.iter().filter(|(_, present)| *present).count();
+    drop((divers, boats));
+    // The end of a connection commits its cursor.
+    eventually("all have left", || !get(node, "/api/v1/clients").contains("\"state\":\"connected\""));
+    present
+}
+
+/// Five nodes, of which the three with a replica of one group are returned. The last of them has missed the second round.
+/// All nodes are stopped.
+fn cluster_with_outdated_replica(of_partition: bool) -> (Cluster, Vec<usize>) {
+    let mut cluster = Cluster::start_new(5, |_| {});
+    cluster.wait_placed();
+    let placed = replicas(cluster.node(0));
+    let (session_groups, partitions) = placed.split_at(SESSION_GROUPS);
+    // A group of the other kind then has entries that this one has lost.
+    let group = if of_partition {
+        partitions.iter().find(|nodes| !session_groups.contains(nodes))
+    } else {
+        placed.first()
+    };
+    let holders: Vec<usize> =
+        group.expect("a partition on other nodes").iter().map(|node| *node as usize - 1).collect();
+    cluster.node(holders[2]).durable(5, "absent").0.subscribe("kelp/#", 1);
+    assert_eq!(exchange(cluster.node(holders[2]), 1), 0);
+    cluster.stop(holders[2]);
+    cluster.wait_well();
+    assert_eq!(exchange(cluster.node(holders[0]), 2), CLIENTS);
+    cluster.running().into_iter().for_each(|number| cluster.kill(number));
+    (cluster, holders)
+}
+
+/// The nodes that remain without some lost ones, and their lists.
+struct Remaining {
+    nodes: Vec<usize>,
+    lists: String,
+    lost: String,
+}
+
+impl Remaining {
+    fn list(cluster: &Cluster, lost: &[usize]) -> Self {
+        let nodes: Vec<usize> = (0..5).filter(|number| !lost.contains(number)).collect();
+        let lists = nodes.iter().map(|number| {
+            let dir = cluster.home(*number).data();
+            let file = dir.with_file_name("list.json").display().to_string();
+            let (code, text) = recover(&dir, &["--write-list", &file]);
+            assert_eq!(code, 0, "{text}");
+            file
+        });
+        let lists = lists.collect::<Vec<_>>().join(",");
+        Self {
+            nodes,
+            lists,
+            lost: lost.iter().map(|number| (number + 1).to_string()).collect::<Vec<_>>().join(","),
+        }
+    }
+
+    fn run(&self, cluster: &Cluster, number: usize, flags: &[&str]) -> (i32, String) {
+        recover(
+            &cluster.home(number).data(),
+            &[&["--lists", &self.lists, "--lost", &self.lost], flags].concat(),
+        )
+    }
+
+    /// Recovers all directories, each twice, and starts their nodes. Returns the output of the last command.
+    fn recover_and_start(&self, cluster: &mut Cluster) -> String {
+        let mut last = String::new();
+        for number in self.nodes.iter().chain(&self.nodes) {
+            let (code, text) = self.run(cluster, *number, &[ACCEPT]);
+            assert!(code == 0 && text.contains("is recovered, and belongs to cluster"), "{text}");
+            last = text;
+        }
+        self.start(cluster);
+        last
+    }
+
+    fn start(&self, cluster: &mut Cluster) {
+        self.nodes.iter().for_each(|number| _ = cluster.spawn(*number));
+        self.nodes.iter().for_each(|number| cluster.wait_ready(*number));
+        cluster.wait_well();
+    }
+}
+
+#[test]
+fn only_groups_without_a_majority_are_recovered_and_no_session_skips_new_messages() {
+    let (mut cluster, holders) = cluster_with_outdated_replica(true);
+    let remaining = Remaining::list(&cluster, &holders[..2]);
+    let (code, text) = remaining.run(&cluster, holders[2], &[]);
+    assert!(code == 0 && text.contains("Nothing was changed") && !text.contains("meta"), "{text}");
+    let recovered = remaining.recover_and_start(&mut cluster);
+    let node = cluster.node(remaining.nodes[0]);
+    assert_eq!(exchange(node, 3), CLIENTS);
+    assert!(metric(node, "holdfast_messages_dropped_total{reason=\"retention_gap\"}") > 1 << 31);
+    let (_, view) = request(node, "GET", "/api/v1/cluster", "");
+    let partitions = view["partitions"].as_array().expect("partitions").iter();
+    let has_gap: Vec<bool> = partitions.map(|one| one["next_offset"].as_u64() > Some(1 << 32)).collect();
+    let named: Vec<bool> = (0..4).map(|number| recovered.contains(&format!("partition {number}"))).collect();
+    assert!(has_gap == named && named.contains(&false), "{view}\n{recovered}");
+
+    // The lost nodes are a majority of what some groups were.
+    for number in &holders[..2] {
+        cluster.spawn(*number);
+        says(cluster.node(*number), "the nodes belong to different clusters");
+        cluster.kill(*number);
+    }
+    // The new replicas have the history on both sides of the gap.
+    cluster.wait_placed();
+    cluster.kill(holders[2]);
+    cluster.wait_well();
+    let other = cluster.running()[0];
+    receive_rounds(&mut cluster.node(other).durable(5, "absent").0, &[1, 3]);
+}
+
+#[test]
+fn qos_2_messages_of_a_recovered_session_group_are_not_taken_for_repeats() {
+    let (mut cluster, holders) = cluster_with_outdated_replica(false);
+    let remaining = Remaining::list(&cluster, &holders[..2]);
+    assert!(remaining.recover_and_start(&mut cluster).contains("session group 1"));
+    assert_eq!(exchange(cluster.node(remaining.nodes[0]), 3), CLIENTS);
+}
+
+#[test]
+fn two_nodes_of_five_recover_the_meta_group_and_groups_without_any_replica() {
+    for of_partition in [true, false] {
+        let (mut cluster, holders) = cluster_with_outdated_replica(of_partition);
+        let remaining = Remaining::list(&cluster, &holders);
+        let text = remaining.recover_and_start(&mut cluster);
+        assert!(text.contains("meta") && text.contains("ALL its data is lost"), "{text}");
+        assert_eq!(exchange(cluster.node(remaining.nodes[0]), 3) == CLIENTS, of_partition);
+        remaining.nodes.iter().for_each(|number| cluster.kill(*number));
+        remaining.start(&mut cluster);
+        let joined = cluster.join();
+        cluster.wait_placed();
+        eventually("all three vote in all groups", || {
+            common::cluster::nodes(cluster.node(joined))
+                .iter()
+                .filter(|(_, _, counts)| counts[1] == 7)
+                .count()
+                == 3
+        });
+        cluster.kill(remaining.nodes[0]);
+        cluster.wait_well();
+        assert_eq!(exchange(cluster.node(joined), 4), CLIENTS);
+    }
+}
+
+#[test]
+fn lists_that_do_not_fit_change_nothing() {
+    let mut cluster = Cluster::start_new(5, |_| {});
+    cluster.wait_placed();
+    (0..5).for_each(|number| cluster.kill(number));
+    let refused = |cluster: &Cluster, remaining: &Remaining, number: usize, words: &str| {
+        let (code, text) = remaining.run(cluster, number, &[ACCEPT]);
+        assert!(code == MISUSED && text.contains(words), "{text}");
+    };
+    let list = |lost: &[usize]| Remaining::list(&cluster, lost);
+    let (code, text) = list(&[4]).run(&cluster, 0, &[ACCEPT]);
+    assert!(code == 0 && text.contains("Every group has a majority"), "{text}");
+    refused(&cluster, &Remaining { lost: "5".into(), ..list(&[3, 4]) }, 0, "node 4 belongs to the cluster");
+    refused(&cluster, &Remaining { lost: "3,4,5".into(), ..list(&[3, 4]) }, 0, "node 3 has a list");
+    let identity = cluster.home(0).data().join("IDENTITY").display().to_string();
+    refused(&cluster, &Remaining { lists: identity, ..list(&[3, 4]) }, 0, "cannot use the list");
+    let remaining = list(&[2, 3, 4]);
+    refused(&cluster, &remaining, 4, "none of the lists belongs to");
+    cluster.start_all();
+    (0..5).for_each(|number| cluster.kill(number));
+    refused(&cluster, &remaining, 0, "has changed since its list was written");
+}
+
+#[test]
+fn drained_nodes_recover_after_an_outdated_list_and_no_node_is_open_or_half_recovered_meanwhile() {
+    let mut cluster = Cluster::start_new(5, |_| {});
+    cluster.wait_placed();
+    assert_eq!(exchange(cluster.node(0), 1), 0);
+    // The drained nodes keep their replicas.
+    assert!(request(cluster.node(0), "POST", "/api/v1/cluster/moves/pause", "").0 < 300);
+    for number in [3, 4] {
+        assert!(
+            request(cluster.node(0), "POST", &format!("/api/v1/cluster/nodes/{}/drain", number + 1), "").0
+                < 300
+        );
+    }
+    for number in [3, 4] {
+        eventually("it knows of both drains", || {
+            common::cluster::nodes(cluster.node(number))[3..].iter().all(|(_, state, _)| state == "draining")
+        });
+    }
+    (0..5).for_each(|number| cluster.kill(number));
+    let first = Remaining::list(&cluster, &[0, 1, 2]);
+    let (_, plan) = first.run(&cluster, 3, &[]);
+    let meta =
+        plan.lines().find(|line| line.trim_start().starts_with("meta")).expect("it has lost its majority");
+    let keeper =
+        meta.split_whitespace().nth(1).and_then(|node| node.parse::<usize>().ok()).expect("a node") - 1;
+    let other = 7 - keeper;
+
+    // The command ends after it has changed the groups, and before it says so.
+    assert_eq!(first.run(&cluster, other, &[ACCEPT]).0, 0);
+    std::fs::write(cluster.home(other).data().join("RECOVERING"), "").expect("written");
+    cluster.spawn(other);
+    assert!(cluster.ended(other).contains("is not complete; run `holdfast recover` again"));
+    assert_eq!(first.run(&cluster, other, &[ACCEPT]).0, 0);
+
+    // Without the meta group it cannot know whether there are administrators.
+    let http = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
+    let args = [cluster.args(other), vec!["--http".to_owned(), http.to_string()]].concat();
+    let mut node = cluster.home(other).spawn(&args.iter().map(String::as_str).collect::<Vec<_>>());
+    node.http = http;
+    eventually("its hub runs", || {
+        TcpStream::connect(http).is_ok() && ask(&node, "/readyz").contains("no_lease")
+    });
+    for path in ["/api/v1/messages?client_id=boat-0", "/api/v1/messages/0/0/payload"] {
+        assert!(ask(&node, path).starts_with("HTTP/1.1 503"), "{path}");
+    }
+    node.kill();
+
+    // The keeper has not followed the first plan.
+    Remaining::list(&cluster, &[0, 1, 2]).recover_and_start(&mut cluster);
+    exchange(cluster.node(other), 2);
 }

@@ -177,6 +177,7 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
             session_groups: 1,
             routing_rules: Vec::new(),
             former_cluster_ids: Vec::new(),
+            lost_nodes: Vec::new(),
         },
         store: store.clone(),
         log: Config { mark_bytes: 512, ..Config::default() },

@@ -81,6 +81,7 @@ impl NodeConfig {
             session_groups: 1 + seed.below(3) as u16,
             routing_rules: rules.iter().map(ToString::to_string).collect(),
             former_cluster_ids: Vec::new(),
+            lost_nodes: Vec::new(),
         };
         let log = holdfast_node::log::Config {
             tail_cache_bytes: [0, 4_096, 1 << 20][seed.below(3) as usize],

@@ -87,6 +87,9 @@ pub struct JoinGrant {
     /// Routing rules, sorted.
     #[prost(string, repeated, tag = "7")]
     pub routing_rules: Vec<String>,
+    /// UUIDs of the cluster before each recovery, oldest first.
+    #[prost(string, repeated, tag = "8")]
+    pub former_cluster_ids: Vec<String>,
 }
 
 /// Reasons why joining failed.
@@ -297,7 +300,8 @@ impl JoinClient {
             partitions: narrow(grant.partitions, "number of partitions")?,
             session_groups: narrow(grant.session_groups, "number of session groups")?,
             routing_rules: grant.routing_rules,
-            former_cluster_ids: Vec::new(),
+            former_cluster_ids: grant.former_cluster_ids,
+            lost_nodes: Vec::new(),
         };
         if !grant.members.iter().any(|member| member.node == grant.node) {
             return Err(invalid("member list"));

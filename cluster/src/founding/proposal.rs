@@ -76,6 +76,7 @@ impl Proposal {
             session_groups: narrow(self.session_groups),
             routing_rules: self.routing_rules.clone(),
             former_cluster_ids: Vec::new(),
+            lost_nodes: Vec::new(),
         };
         let (replicas, members) = (narrow(self.replicas), self.members.clone());
         Some(ClusterRecord { identity, replicas, members, joined: false })

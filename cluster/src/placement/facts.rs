@@ -82,6 +82,8 @@ impl GroupFacts {
     /// Corrects the ids of targets that cannot be reached: a leader that followed an earlier row has removed the
     /// replica, has added a later id first, or has added another replica on its node.
     pub(super) fn correct_ids(&mut self) {
+        // After a recovery the group may know ids that the row does not. Such a member could never be removed.
+        self.row.next_replica = self.row.next_replica.max(self.highest.get() + 1);
         for (at, (replica, node)) in self.row.replicas().enumerate().collect::<Vec<_>>() {
             if self.member(node).map_or(replica <= self.highest, |member| member.replica != replica) {
                 self.row.targets[at] = self.target_on(node);

@@ -76,7 +76,7 @@ impl HistoryCopy {
                 return None;
             }
             if let LogItem::Entry(entry) = &item {
-                if part.offset.is_some_and(|offset| offset != entry.base) {
+                if part.offset.is_some_and(|offset| !entry.header().follows(offset)) {
                     return None;
                 }
                 let last = marks.last().or(self.marks.last());

@@ -173,7 +173,8 @@ fn a_step_round_trips_and_all_damage_is_detected() {
         ChangeStep::LeaveJoint,
         ChangeStep::Simple(add(4)),
         ChangeStep::EnterJoint(vec![Change::Demote(id(2))]),
-        ChangeStep::Recover(id(3), NodeId::new(30)),
+        recover(3, &[], 3),
+        recover(3, &[1, 7], 9),
     ];
     for step in steps {
         let bytes = step.encode();
@@ -187,9 +188,27 @@ fn a_step_round_trips_and_all_damage_is_detected() {
     }
 }
 
+fn recover(voter: u64, learners: &[u64], highest: u64) -> ChangeStep {
+    let member = |number: &u64| (id(*number), NodeId::new(number * 10));
+    ChangeStep::Recover {
+        voter: member(&voter),
+        learners: learners.iter().map(member).collect(),
+        highest: id(highest),
+    }
+}
+
+#[test]
+fn recovery_may_keep_learners_and_ids_that_only_other_replicas_knew() {
+    let members = three().after(&recover(2, &[3, 5], 8)).unwrap();
+    assert_eq!(standings(&members), [(2, Standing::Voter), (3, Standing::Learner), (5, Standing::Learner)]);
+    assert_eq!((members.voter_sets(), members.highest()), (vec![vec![id(2)]], id(8)));
+    let joint = members.after(&ChangeStep::EnterJoint(vec![Change::Promote(id(5))])).unwrap();
+    assert_eq!(joint.voter_sets(), [vec![id(2), id(5)], vec![id(2)]]);
+}
+
 #[test]
 fn recovery_leaves_one_replica_and_the_highest_id() {
-    let members = three().after(&ChangeStep::Recover(id(2), NodeId::new(20))).unwrap();
+    let members = three().after(&recover(2, &[], 2)).unwrap();
     assert_eq!(standings(&members), [(2, Standing::Voter)]);
     assert!(members.is_only_member(id(2)) && members.is_only_voter(id(2)));
     assert_eq!(members.after(&ChangeStep::Simple(add(3))), None);

@@ -158,6 +158,7 @@ impl FormationContext<'_> {
                     session_groups: u16::try_from(config.session_groups).expect("checked by config"),
                     routing_rules: config.routing_rules.texts().to_vec(),
                     former_cluster_ids: Vec::new(),
+                    lost_nodes: Vec::new(),
                 };
                 identity.create(&config.data_dir)?;
                 identity

@@ -71,6 +71,8 @@ pub(super) fn answer(query: Query, hub: &mut Hub) {
     // The receiver of a reply may have given up, so errors are ignored.
     match query {
         Query::AccessRow { kind: AccessKind::Credential, name, reply } => get_credential(hub, name, reply),
+        // "No such row" would mean that the cluster has no administrator, and open the admin API.
+        Query::AccessRow { .. } if !groups.has_meta() => {}
         Query::AccessRow { kind, name, reply } => {
             let _ = reply.send(groups.meta().access().get(kind, &name).map(|row| document(&name, row)));
         }

@@ -49,6 +49,8 @@ impl ClusterView<'_> {
             Query::Ready { reply } => drop(reply.send(self.not_ready_reasons())),
             Query::Cluster { reply } => drop(reply.send(self.cluster())),
             Query::Policy { reply } => drop(reply.send(self.groups.leaders.shared().policy())),
+            // The hash needs the key of the cluster.
+            Query::PublisherHash { .. } if self.groups.meta().founding().is_none() => {}
             Query::PublisherHash { client_id, reply } => {
                 let _ = reply.send(self.groups.meta().publisher(&client_id));
             }

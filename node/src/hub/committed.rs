@@ -165,7 +165,7 @@ impl Hub {
         credentials::advance(self);
         self.access.send_credentials(now, &mut self.workers);
         let is_known = |group: GroupId, version: u64| match group {
-            META => self.groups.applied(META).get() >= version,
+            META => self.groups.meta().version_at(self.groups.applied(META)) >= version,
             _ => self.serving.as_ref().is_none_or(|serving| serving.credentials.knows(group, version)),
         };
         for Confirmed { node, request } in self.access.confirm(is_known) {
@@ -307,8 +307,8 @@ impl Hub {
                 tracing::warn!(node, boot, "the lease of a node has ended");
                 self.close_boots_in_led_groups();
             }
-            MetaOutcome::SingleNode => {
-                tracing::warn!("this node continues as a single node: all others are removed");
+            MetaOutcome::Recovered => {
+                tracing::warn!("the cluster continues after a recovery: the lost nodes are removed");
                 self.lease.request_again();
                 self.lease.cluster.load(self.groups.meta(), now);
                 self.update_peers();

@@ -46,7 +46,8 @@ pub(super) fn advance_lease(hub: &mut Hub) {
     hub.lease.count_renewals(|| hub.groups.applied(META));
     let view = LeaseView {
         may_request: hub.lease.is_requesting()
-            && hub.groups.meta().member_state(hub.node()) == MemberState::Full
+            && (hub.groups.meta().member_state(hub.node()) == MemberState::Full
+                || hub.nodes.is_recovering(hub.groups.meta()))
             && hub.nodes.watermarks.is_loaded()
             && hub.groups.has_meta(),
         earlier_closed: !hub.lease.serving()

@@ -26,7 +26,7 @@ use crate::metrics::forget_peer;
 use crate::routing::{META, Routing};
 use crate::state::meta::{
     Boot, ClusterKey, Drain, Founding, Join, Meta, MetaKind, NodeChange, PLACEMENT_LEVEL, PlacementOp,
-    RecoverAsSingle, Remove,
+    Recover, Remove,
 };
 
 /// Interval between two looks at the replicas of the groups that this node leads.
@@ -86,14 +86,21 @@ impl ClusterNodes {
     }
 
     /// The operation that leads to a boot epoch for this node: its boot, or before it the founding of the cluster or
-    /// its recovery as a single node.
+    /// its recovery.
     pub(super) fn boot_request(&self, meta: &Meta, nonce: String) -> MetaKind {
         let own = &self.local.identity;
         match meta.founding() {
             None => self.founding(),
-            Some(founding) if own.former_cluster_ids.contains(&founding.cluster_id) => {
+            Some(founding) if self.is_recovering(meta) => {
                 let (former, cluster_id) = (founding.cluster_id.clone(), own.cluster_id.clone());
-                MetaKind::RecoverAsSingle(RecoverAsSingle { node: own.node_id, former, cluster_id })
+                let others =
+                    self.initial_members.iter().map(|member| member.node).filter(|node| *node != own.node_id);
+                MetaKind::Recover(Recover {
+                    nodes: others.chain([own.node_id]).collect(),
+                    lost: own.lost_nodes.clone(),
+                    former,
+                    cluster_id,
+                })
             }
             Some(_) => MetaKind::Boot(Boot {
                 node: own.node_id,
@@ -104,6 +111,12 @@ impl ClusterNodes {
                 level: self.local.level.get(),
             }),
         }
+    }
+
+    /// Whether the meta group has not applied the recovery of this directory yet.
+    pub(super) fn is_recovering(&self, meta: &Meta) -> bool {
+        meta.founding()
+            .is_some_and(|founding| self.local.identity.former_cluster_ids.contains(&founding.cluster_id))
     }
 
     fn founding(&self) -> MetaKind {
@@ -228,6 +241,7 @@ impl ClusterNodes {
                 replicas: founding.replicas,
                 members: members(meta),
                 routing_rules: founding.routing_rules.clone(),
+                former_cluster_ids: self.local.identity.former_cluster_ids.clone(),
             });
         }
         // An earlier proposal may have been lost with its boot epoch.
@@ -274,7 +288,8 @@ impl ClusterNodes {
                 let voters = current.iter().filter(|(_, _, standing)| *standing == Standing::Voter).count();
                 // A cluster of one that grows: with two votes the loss of either node would stop both, so the second and the third
                 // node get their votes together.
-                let wanted = if voters == 1 && wanted == 2 && replicas > 2 { 1 } else { wanted };
+                let stays = groups.meta().member_state(groups.node.get()) == MemberState::Full;
+                let wanted = if voters == 1 && wanted == 2 && replicas > 2 && stays { 1 } else { wanted };
                 let mut plans = match groups.meta().placement().row(group) {
                     Some(row) => plan_moves(&current, row, &members.states, replicas, status.replica),
                     None => plan_changes(&current, &members, groups.route.ordinal(group), wanted),

@@ -262,7 +262,7 @@ impl StateMachines {
                 Ok(if settles { Applied::Settled(partition) } else { Applied::Nothing })
             }
             Kind::CloseBoot { node, boot } => Ok(Applied::BootClosed(node, boot)),
-            Kind::LogStart { .. } => Ok(Applied::Nothing),
+            Kind::LogStart { .. } | Kind::Recovered { .. } => Ok(Applied::Nothing),
         }
     }
 
@@ -272,6 +272,9 @@ impl StateMachines {
         changes: &mut Changes,
     ) -> Result<Applied, StateMachineError> {
         let entry = committed.entry();
+        if let Kind::Recovered { gap } = entry.kind {
+            self.meta.skip_lost_numbers(gap, changes);
+        }
         if entry.kind != Kind::Command {
             return Ok(Applied::Nothing);
         }
@@ -281,7 +284,7 @@ impl StateMachines {
         {
             return Ok(Applied::Nothing);
         }
-        let at = OperationTime { version: entry.index.get(), stamp: entry.stamp.get() };
+        let at = OperationTime { version: self.meta.version_at(entry.index), stamp: entry.stamp.get() };
         let outcome = self.meta.apply(at, &op.ok_or_else(|| unknown(entry.group))?, changes);
         Ok(Applied::Meta(outcome))
     }
@@ -320,6 +323,10 @@ impl StateMachines {
             Kind::CloseBoot { node, boot } => {
                 machine.close_boot(entry.stamp.get(), node.get(), boot.get(), changes);
                 Ok(Applied::BootClosed(node, boot))
+            }
+            Kind::Recovered { gap } => {
+                machine.skip_lost_numbers(gap, changes);
+                Ok(Applied::Nothing)
             }
             Kind::Records | Kind::LogStart { .. } => Err(unknown(entry.group)),
         }

@@ -34,6 +34,8 @@ pub(super) struct Index {
     reader: Reader,
     /// First segment of each partition that may not be indexed.
     open: Vec<u64>,
+    /// First segment of each partition after the last ones that a recovery has skipped. These have no index.
+    after_gap: Vec<u64>,
     /// First segment of each partition that may have rows.
     kept: Vec<u64>,
     /// Pauses between two scans; `None`: sessions wait for them.
@@ -45,6 +47,7 @@ impl Index {
         Self {
             reader,
             open: vec![0; usize::from(partitions)],
+            after_gap: vec![0; usize::from(partitions)],
             kept: vec![0; usize::from(partitions)],
             pauses: None,
         }
@@ -82,7 +85,7 @@ impl Index {
 
     /// Whether a segment has an index.
     pub(super) fn whole(&mut self, partition: Partition, segment: u64) -> Result<bool, ReadError> {
-        if segment < self.open[partition.index()] {
+        if (self.after_gap[partition.index()]..self.open[partition.index()]).contains(&segment) {
             return Ok(true);
         }
         Ok(self.reader.side_get(&marker(partition, segment))?.is_some())
@@ -148,6 +151,15 @@ impl Index {
             return Ok(());
         }
         if self.reader.side_get(&marker(partition, segment))?.is_none() {
+            // A recovery skips tens of thousands of segments.
+            if let Err(ReadError::Lost { next }) =
+                self.reader.read(partition.group(), Offset::new(first_of(segment)), 1)
+                && segment_of(next.get()) > segment
+            {
+                self.after_gap[partition.index()] = segment_of(next.get());
+                self.open[partition.index()] = segment_of(next.get());
+                return Ok(());
+            }
             self.build(partition, segment)?;
         }
         self.open[partition.index()] = segment + 1;
@@ -159,7 +171,8 @@ impl Index {
         if !self.reader.side_scan(&marker(partition, 0)[..4], &[], 1)?.is_empty() {
             self.forget(partition, u64::MAX)?;
         }
-        (self.open[partition.index()], self.kept[partition.index()]) = (0, 0);
+        let at = partition.index();
+        (self.open[at], self.after_gap[at], self.kept[at]) = (0, 0, 0);
         Ok(())
     }
 

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_log::{
-    Body, BootEpoch, Config, Effects, Engine, GroupSpec, MemoryStore, NodeId, Offset, Proposal, ReplicaId,
-    Sequence, Stamp, Startup,
+    Body, BootEpoch, Config, Continuation, Effects, Engine, GroupSpec, MemoryStore, NodeId, Offset, Proposal,
+    Recovery, ReplicaId, Sequence, Stamp, Startup,
 };
 
 use super::partition_reader::PartitionReader;
@@ -32,23 +32,30 @@ struct Fixture {
 
 impl Fixture {
     fn new(entries: usize, payload_bytes: usize) -> Self {
+        let mut fixture = Self::open(Arc::new(MemoryStore::new()));
+        fixture.append(entries, payload_bytes);
+        fixture
+    }
+
+    fn open(store: Arc<MemoryStore>) -> Self {
         let (id, replica) = (PARTITION.group(), ReplicaId::new(1));
         let spec = GroupSpec { id, history: true, replica, voters: vec![(replica, NodeId::new(1))] };
-        let mut startup =
-            Startup::new(Arc::new(MemoryStore::new()), Config::default(), 1, vec![spec]).unwrap();
+        let mut startup = Startup::new(store, Config::default(), 1, vec![spec]).unwrap();
         startup.state(id, &mut |_, _| {}).unwrap();
         while startup.replay(id, 1_000).unwrap().is_some() {}
         let engine = startup.start(std::time::Duration::ZERO).unwrap();
         let (replica, remote) = (RecordReader::new(engine.reader(), 3), RemoteReads::default());
         let mut fixture = Self { engine, proposed: 0, replica, remote, sent: Vec::new() };
         fixture.run_engine();
+        fixture
+    }
+
+    fn append(&mut self, entries: usize, payload_bytes: usize) {
         let mut bytes = vec![EntryFlags::default().get()];
         for topic in 0..TOPICS {
             Record::sample(&format!("t/{topic}"), &vec![0; payload_bytes]).encode(&mut bytes);
         }
-        (0..entries)
-            .for_each(|_| fixture.commit(Body::Records { count: TOPICS, bytes: bytes.clone().into() }));
-        fixture
+        (0..entries).for_each(|_| self.commit(Body::Records { count: TOPICS, bytes: bytes.clone().into() }));
     }
 
     fn run_engine(&mut self) {
@@ -172,4 +179,29 @@ fn a_replica_that_is_incomplete_or_missing_refuses_and_a_damaged_answer_is_fetch
     }
     let answers: Vec<_> = fixture.exchange().iter().map(|(_, found)| offsets(found)).collect();
     assert_eq!(answers, [[5], [5]]);
+}
+
+#[test]
+fn the_gap_of_a_recovery_is_reported_from_any_offset_in_it_and_is_not_indexed() {
+    const GAP: u64 = 1 << 32;
+    let store = Arc::new(MemoryStore::new());
+    Fixture::open(Arc::clone(&store)).append(3, 1);
+    let mut recovery = Recovery::plan(store.clone(), NodeId::new(1)).unwrap();
+    recovery.keep(PARTITION.group(), Continuation { gap: Some(GAP), ..Continuation::default() });
+    recovery.accept_data_loss().unwrap();
+    let mut fixture = Fixture { proposed: 3, ..Fixture::open(store) };
+    fixture.append(700, 1);
+    // The segment before the gap, the gap, and the segment after it.
+    (0..3).for_each(|_| fixture.replica.index_next(PARTITION).unwrap());
+    let mut index = super::index::Index::new(fixture.engine.reader(), 1);
+    assert_eq!(
+        [0, 1, GAP >> 16].map(|segment| index.whole(PARTITION, segment).unwrap()),
+        [true, false, true]
+    );
+    assert_eq!(fixture.read(by_filter("t/7", 0)).through, 300);
+    for from in [300, 65_536, GAP / 2, GAP + 299] {
+        assert_eq!(fixture.read(by_filter("t/7", from)).truncated, GAP + 300, "from {from}");
+    }
+    let found = fixture.read(by_filter("t/7", GAP + 300));
+    assert_eq!((found.truncated, found.entries[0].base.get()), (0, GAP + 307));
 }

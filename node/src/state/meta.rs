@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::placement::{MemberState, MemberView};
-use holdfast_log::NodeId;
+use holdfast_log::{Index, NodeId};
 use prost::Message as _;
 
 use crate::state::access::{self, AccessOutcome, AccessTable, OperationTime};
@@ -18,7 +18,7 @@ mod key;
 
 pub use key::ClusterKey;
 pub use op::{
-    Boot, Drain, ExpireBoot, FeatureLevel, Founding, Join, MetaKind, MetaOp, Node, RecoverAsSingle, Remove,
+    Boot, Drain, ExpireBoot, FeatureLevel, Founding, Join, MetaKind, MetaOp, Node, Recover, Remove,
 };
 pub use placement::{NodeChange, PlacementOp, PlacementTable};
 
@@ -30,7 +30,7 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 /// | 2 | rows of access control in the meta group and in session groups |
 /// | 3 | integrations, the extension block of records, lifecycle events, actions of operators on clients |
 /// | 4 | the placement table: a node has only its share of the groups |
-/// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last full member |
+/// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last full member; the entries of a recovery |
 pub const LEVEL: u32 = 5;
 
 /// Feature level from which idle groups hibernate.
@@ -50,6 +50,9 @@ pub const ACCESS_LEVEL: u32 = 2;
 
 /// Feature level from which operators change subscriptions, and their actions on clients have audit records.
 pub const CLIENT_ACTIONS_LEVEL: u32 = 3;
+
+/// Boots of one node that the lost entries of a recovered meta group are assumed to have granted, at most.
+const LOST_BOOTS_MAX: u64 = 1_000_000;
 
 /// Result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,8 +101,8 @@ pub enum MetaOutcome {
     },
     /// The feature level of the cluster was raised.
     LevelRaised(u32),
-    /// All nodes but one were removed at once, because a majority was lost.
-    SingleNode,
+    /// The lost nodes were removed at once, by a recovery.
+    Recovered,
     /// Rows of access control were changed, or not.
     Access(AccessOutcome),
     /// The placement table was changed, or not.
@@ -115,6 +118,8 @@ pub struct Meta {
     nodes: BTreeMap<u64, Node>,
     /// Feature level; 0: the first.
     level: u32,
+    /// Versions that recoveries have skipped.
+    skipped_versions: u64,
     access: AccessTable,
     placement: PlacementTable,
 }
@@ -145,7 +150,7 @@ impl Meta {
                 changes,
             ),
             MetaKind::Remove(Remove { node }) => self.set_member_state(*node, MemberState::Removed, changes),
-            MetaKind::RecoverAsSingle(op) => self.recover_as_single_node(op, changes),
+            MetaKind::Recover(op) => self.recover(op, changes),
             MetaKind::RaiseLevel(raise) => self.raise(raise, changes),
             MetaKind::Access(op) => MetaOutcome::Access(self.access.apply(at, op, changes)),
             MetaKind::Placement(op) => {
@@ -170,22 +175,50 @@ impl Meta {
         MetaOutcome::LevelRaised(raise.level)
     }
 
-    fn recover_as_single_node(&mut self, op: &RecoverAsSingle, changes: &mut Changes) -> MetaOutcome {
+    /// The version of a row that the entry at `index` changes.
+    pub fn version_at(&self, index: Index) -> u64 {
+        self.skipped_versions + index.get()
+    }
+
+    /// Advances versions by `gap` after a recovery, and closes all boots that lost entries may have granted. Other groups may
+    /// know both.
+    pub fn skip_lost_numbers(&mut self, gap: u64, changes: &mut Changes) {
+        self.skipped_versions += gap;
+        changes.put(b"v".to_vec(), &self.skipped_versions);
+        for (number, node) in &mut self.nodes {
+            node.boot += LOST_BOOTS_MAX;
+            node.closed = node.boot;
+            changes.put(key(*number), node);
+        }
+    }
+
+    fn recover(&mut self, op: &Recover, changes: &mut Changes) -> MetaOutcome {
         let Some(founding) = self.founding.as_mut().filter(|founding| founding.cluster_id == op.former)
         else {
             return MetaOutcome::Done;
         };
         founding.cluster_id.clone_from(&op.cluster_id);
         changes.put(b"f".to_vec(), founding);
-        let lost: Vec<u64> = self.nodes.keys().copied().filter(|number| *number != op.node).collect();
+        for number in &op.lost {
+            self.nodes.entry(*number).or_insert_with(|| Node { boot: LOST_BOOTS_MAX, ..Node::default() });
+        }
+        let lost: Vec<u64> = self.nodes.keys().copied().filter(|number| !op.nodes.contains(number)).collect();
         for number in lost {
             let _changed = self.set_member_state(number, MemberState::Removed, changes);
         }
-        if let Some(own) = self.nodes.get_mut(&op.node) {
-            own.set_member_state(MemberState::Full);
-            changes.put(key(op.node), own);
+        // The recovered groups need new replicas.
+        if !op.lost.is_empty() {
+            let resume = PlacementOp { paused: Some(false), ..PlacementOp::default() };
+            self.placement.apply(&resume, 0, self.highest(), changes);
         }
-        MetaOutcome::SingleNode
+        // Only a node that serves can undo a drain.
+        if self.nodes.values().all(|row| row.member_state() != MemberState::Full) {
+            for (number, row) in self.nodes.iter_mut().filter(|(number, _)| op.nodes.contains(number)) {
+                row.set_member_state(MemberState::Full);
+                changes.put(key(*number), row);
+            }
+        }
+        MetaOutcome::Recovered
     }
 
     /// Founds the cluster. Each founder proposes a founding with a key of its own, and the first one counts.
@@ -281,6 +314,7 @@ impl Meta {
                 self.level = row.level;
                 true
             }),
+            Some((b'v', [])) => u64::decode(value).map(|row| self.skipped_versions = row).is_ok(),
             Some((b'n', node)) => {
                 let (Ok(node), Ok(row)) = (node.try_into(), Node::decode(value)) else { return false };
                 self.nodes.insert(u64::from_be_bytes(node), row);

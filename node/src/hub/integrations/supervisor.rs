@@ -295,11 +295,14 @@ impl Supervisor {
     }
 }
 
-/// Whether the rows here are not behind a version, which is an index of the meta group. A single node is never behind:
-/// after a recovery its sessions may have versions that its meta group has lost.
+/// Whether the rows here are not behind a version of the meta group. A single node is never behind: after a recovery by an
+/// earlier build its sessions may have versions that its meta group has lost.
 pub(super) fn knows_version(groups: &Groups, version: u64) -> bool {
     groups.meta().count() == 1
-        || groups.engine.status(META).is_some_and(|status| status.applied.get() >= version)
+        || groups
+            .engine
+            .status(META)
+            .is_some_and(|status| groups.meta().version_at(status.applied) >= version)
 }
 
 impl Drop for Supervisor {

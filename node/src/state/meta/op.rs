@@ -37,9 +37,9 @@ pub enum MetaKind {
     /// Removes a node permanently.
     #[prost(message, tag = "7")]
     Remove(Remove),
-    /// Removes all nodes but one, because a majority was lost permanently.
+    /// Removes the nodes with which a majority was lost permanently.
     #[prost(message, tag = "8")]
-    RecoverAsSingle(RecoverAsSingle),
+    Recover(Recover),
     /// Raises the feature level of the cluster.
     #[prost(message, tag = "9")]
     RaiseLevel(FeatureLevel),
@@ -158,18 +158,21 @@ pub struct Remove {
     pub node: u64,
 }
 
-/// Recovery as a single node, which an operator has started in its data directory.
+/// A recovery, which an operator has started in the data directories of the remaining nodes.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct RecoverAsSingle {
-    /// The remaining node.
-    #[prost(uint64, tag = "1")]
-    pub node: u64,
+pub struct Recover {
+    /// The remaining nodes.
+    #[prost(uint64, repeated, tag = "1")]
+    pub nodes: Vec<u64>,
     /// Cluster id before the recovery.
     #[prost(string, tag = "2")]
     pub former: String,
     /// New cluster id, so that the removed nodes are not members when they come back.
     #[prost(string, tag = "3")]
     pub cluster_id: String,
+    /// Nodes that are lost. Their joins may be lost too, so that only other groups know them.
+    #[prost(uint64, repeated, tag = "4")]
+    pub lost: Vec<u64>,
 }
 
 /// Row of a node.

@@ -183,6 +183,37 @@ fn drains_that_were_proposed_at_the_same_time_leave_one_full_member() {
 }
 
 #[test]
+fn a_recovery_keeps_the_remaining_nodes_as_they_are_and_closes_boots_that_it_has_not_seen() {
+    let (mut meta, mut changes) = (Meta::default(), Changes::default());
+    let founding = Founding { cluster_id: "old".to_owned(), key: key(1), ..Founding::default() };
+    meta.apply(AT, &MetaKind::Found(founding), &mut changes);
+    for node in 1..=3 {
+        meta.apply(AT, &MetaKind::Boot(Boot { node, ..Boot::default() }), &mut changes);
+    }
+    meta.apply(AT, &MetaKind::Drain(Drain { node: 2, on: true }), &mut changes);
+    meta.skip_lost_numbers(1_000, &mut changes);
+    let recover = Recover {
+        nodes: vec![2, 3],
+        lost: vec![1, 4],
+        former: "old".to_owned(),
+        cluster_id: "new".to_owned(),
+    };
+    meta.apply(AT, &MetaKind::Recover(recover), &mut changes);
+    let states = [1, 2, 3].map(|node| meta.member_state(node));
+    assert_eq!(states, [MemberState::Removed, MemberState::Draining, MemberState::Full]);
+    assert!(meta.is_closed(1, 500) && meta.is_closed(3, 500));
+    // Node 4 had joined in an entry that is lost.
+    assert!(meta.member_state(4) == MemberState::Removed && meta.is_closed(4, 500));
+    let mut again = Meta::default();
+    assert!(
+        changes.rows.iter().all(|(key, value)| again.load(key, value.as_ref().expect("nothing was deleted")))
+    );
+    assert_eq!((again.version_at(Index::new(7)), again.nodes), (1_007, meta.nodes));
+    // Earlier versions wrote one node, as a number of its own.
+    assert_eq!(Recover::decode(&[0x08, 2][..]).map(|op| op.nodes), Ok(vec![2]));
+}
+
+#[test]
 fn single_node_recovery_removes_all_other_nodes_once() {
     let (mut meta, mut changes) = (Meta::default(), Changes::default());
     let founding = Founding { cluster_id: "old".to_owned(), key: key(1), ..Founding::default() };
@@ -193,8 +224,8 @@ fn single_node_recovery_removes_all_other_nodes_once() {
     }
     meta.apply(AT, &MetaKind::Drain(Drain { node: 2, on: true }), &mut changes);
     let (former, cluster_id) = ("old".to_owned(), "new".to_owned());
-    let go_on = MetaKind::RecoverAsSingle(RecoverAsSingle { node: 2, former, cluster_id });
-    assert_eq!(meta.apply(AT, &go_on, &mut changes), MetaOutcome::SingleNode);
+    let go_on = MetaKind::Recover(Recover { nodes: vec![2], lost: Vec::new(), former, cluster_id });
+    assert_eq!(meta.apply(AT, &go_on, &mut changes), MetaOutcome::Recovered);
     assert_eq!(meta.founding().map(|founding| founding.cluster_id.as_str()), Some("new"));
     let state = |node| meta.node(node).map(Node::member_state);
     assert_eq!(

@@ -143,6 +143,20 @@ impl Sessions {
         self.expire(stamp, changes);
     }
 
+    /// Advances the counter and the tokens of all sessions by `gap`, after a recovery. Partitions may know the tokens of lost
+    /// entries, and would take new QoS 2 messages and wills with the same tokens for repeats. So would they a new message that
+    /// equals one whose release is lost: intents are removed, at the price of a duplicate if one was still open.
+    pub fn skip_lost_numbers(&mut self, gap: u64, changes: &mut Changes) {
+        self.counter += gap;
+        changes.put_counter(self.counter);
+        for (id, record) in &mut self.sessions {
+            record.core.next_token += gap;
+            record.core.intents.clear();
+            record.core.refused.clear();
+            changes.put(key::core(id), &record.core);
+        }
+    }
+
     fn attach(&mut self, stamp: u64, op: &Attach, changes: &mut Changes) -> Outcome {
         // A will whose delay has passed is published: this connection is too late to cancel it.
         self.expire(stamp, changes);

@@ -673,3 +673,18 @@ fn a_session_belongs_to_its_user() {
     let replacing = Attach { replaced_user: "gone".into(), clean_start: true, ..connect("bob") };
     assert!(!world.attach(1, replacing).session_present);
 }
+
+#[test]
+fn a_recovery_skips_epochs_and_tokens_and_removes_intents() {
+    let mut world = World::new();
+    world.attach(1, attach(60));
+    let (client_id, epoch) = (world.record().core.client_id.clone(), world.epoch());
+    world.apply(2, Intents { client_id, epoch, intents: vec![intent(1, 7, 1)], ..Intents::default() });
+    assert_eq!(world.record().core.intents.len(), 1);
+    let mut changes = Changes::default();
+    world.machine.skip_lost_numbers(1_000, &mut changes);
+    world.keep(changes);
+    world.attach(3, attach(60));
+    assert!(world.epoch() > epoch + 1_000 && world.record().core.intents.is_empty());
+    assert_eq!(world.record().core.next_token, 1_002);
+}
