@@ -198,10 +198,15 @@ fn the_gap_of_a_recovery_is_reported_from_any_offset_in_it_and_is_not_indexed() 
         [0, 1, GAP >> 16].map(|segment| index.whole(PARTITION, segment).unwrap()),
         [true, false, true]
     );
-    assert_eq!(fixture.read(by_filter("t/7", 0)).through, 300);
+    // Each read has to reach the replica, and not the cache of an earlier answer.
+    let mut read = |from| {
+        fixture.remote = RemoteReads::default();
+        fixture.read(by_filter("t/7", from))
+    };
+    assert_eq!(read(0).through, 300);
     for from in [300, 65_536, GAP / 2, GAP + 299] {
-        assert_eq!(fixture.read(by_filter("t/7", from)).truncated, GAP + 300, "from {from}");
+        assert_eq!(read(from).truncated, GAP + 300, "from {from}");
     }
-    let found = fixture.read(by_filter("t/7", GAP + 300));
+    let found = read(GAP + 300);
     assert_eq!((found.truncated, found.entries[0].base.get()), (0, GAP + 307));
 }
