@@ -10,7 +10,8 @@ set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 export PATH="$root/.tools/bin:$PATH" RUSTC_BOOTSTRAP=1
 seconds=$1
-for file in "$root"/*/fuzz/fuzz_targets/"${2:-*}".rs; do
+# shellcheck disable=SC2231 # without a target the name is a pattern
+for file in "$root"/*/fuzz/fuzz_targets/${2:-*}.rs; do
     target=$(basename "$file" .rs)
     fuzz=$(dirname "$(dirname "$file")")
     cd "$(dirname "$fuzz")"
