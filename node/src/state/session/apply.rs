@@ -34,7 +34,8 @@ const PACKET_IDS_RESERVED: u64 = 4_096;
 pub struct Sessions {
     /// Number of the group, in the high bits of all its incarnations.
     pub(super) number: u64,
-    pub(super) sessions: BTreeMap<String, SessionRecord>,
+    /// The records are boxed, because the nodes of the map are often half empty.
+    pub(super) sessions: BTreeMap<String, Box<SessionRecord>>,
     /// Totals of `sessions`.
     pub(super) totals: Totals,
     pub(super) publishers: PublisherIndex,
@@ -144,8 +145,10 @@ impl Sessions {
     }
 
     /// Advances the counter and the tokens of all sessions by `gap`, after a recovery. Partitions may know the tokens of lost
-    /// entries, and would take new QoS 2 messages and wills with the same tokens for repeats. So would they a new message that
-    /// equals one whose release is lost: intents are removed, at the price of a duplicate if one was still open.
+    /// entries, and would drop new QoS 2 messages and wills with these tokens as repeats.
+    ///
+    /// Intents are removed too: their release may be lost, and an equal new message would get the old token. An intent that
+    /// was still open then causes a duplicate.
     pub fn skip_lost_numbers(&mut self, gap: u64, changes: &mut Changes) {
         self.counter += gap;
         changes.put_counter(self.counter);
@@ -183,9 +186,9 @@ impl Sessions {
         let session_present = self.sessions.contains_key(id);
         let incarnation = self.number | epoch;
         self.publishers.insert(id);
-        let record = self.sessions.entry(id.clone()).or_insert_with(|| SessionRecord {
-            core: Core { client_id: id.clone(), incarnation, next_token: 1, ..Core::default() },
-            ..SessionRecord::default()
+        let record = self.sessions.entry(id.clone()).or_insert_with(|| {
+            let core = Core { client_id: id.clone(), incarnation, next_token: 1, ..Core::default() };
+            Box::new(SessionRecord { core, ..SessionRecord::default() })
         });
         let core = &mut record.core;
         core.previous_epoch = std::mem::replace(&mut core.epoch, epoch);
@@ -280,7 +283,7 @@ impl Sessions {
     fn change_subscription(&mut self, op: &ChangeSubscription, changes: &mut Changes) -> Outcome {
         self.counter += 1;
         changes.put_counter(self.counter);
-        match client_ops(self.sessions.get(&op.change.client_id), op, self.counter) {
+        match client_ops(self.sessions.get(&op.change.client_id).map(Box::as_ref), op, self.counter) {
             Ok(ClientOps::Subscribe(op, join)) => {
                 self.subscribe(&op, changes);
                 Outcome::Subscription(SubscriptionOutcome::Done, join)

@@ -66,7 +66,10 @@ impl Sessions {
             ..Core::default()
         };
         self.publishers.insert(id);
-        let record = self.sessions.entry(id.clone()).or_insert(SessionRecord { core, ..Default::default() });
+        let record = self
+            .sessions
+            .entry(id.clone())
+            .or_insert_with(|| Box::new(SessionRecord { core, ..Default::default() }));
         self.totals.subscriptions -= record.subscriptions.len() as u64;
         record.subscriptions.iter().for_each(|old| changes.delete(key::subscription(id, &old.filter)));
         record.window.retained_replays.iter().for_each(|old| changes.delete(key::replay(id, old.number)));

@@ -120,7 +120,8 @@ impl Sessions {
     /// Computes the state that is not stored. Called after the last row.
     pub fn finish_loading(&mut self) {
         self.totals = Totals::default();
-        for (id, record) in &self.sessions {
+        for (id, record) in &mut self.sessions {
+            record.subscriptions.shrink_to_fit();
             self.totals.add(record);
             for at in [record.core.ends_at(), record.core.will_due_at()].into_iter().flatten() {
                 self.deadlines.insert((at, id.clone()));
@@ -149,7 +150,7 @@ impl Sessions {
 
     /// A session by client id.
     pub fn get(&self, client_id: &str) -> Option<&SessionRecord> {
-        self.sessions.get(client_id)
+        self.sessions.get(client_id).map(Box::as_ref)
     }
 
     /// Sessions with client ids after `after`, in order.
@@ -165,7 +166,7 @@ impl Sessions {
         &'a self,
         from: Bound<&str>,
     ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {
-        self.sessions.range::<str, _>((from, Bound::Unbounded)).map(|(_, record)| record)
+        self.sessions.range::<str, _>((from, Bound::Unbounded)).map(|(_, record)| &**record)
     }
 
     /// Number of sessions.

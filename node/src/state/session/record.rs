@@ -358,6 +358,10 @@ pub struct SessionRecord {
 impl SessionRecord {
     /// Inserts subscriptions in order. They are sorted, and their filters are new.
     pub fn add(&mut self, mut subscriptions: impl ExactSizeIterator<Item = Subscription>) {
+        if self.subscriptions.is_empty() {
+            // Most sessions have few subscriptions, and a vector would begin with room for four.
+            self.subscriptions.reserve_exact(subscriptions.len());
+        }
         if subscriptions.len() > 1 {
             self.subscriptions.extend(subscriptions);
             // The sort merges two sorted runs.
