@@ -110,6 +110,7 @@ impl Engine {
             }
         }
         let (batch, counters) = (Batch::default(), EngineCounters::default());
+        let cuts = maintenance::Cuts::load(&**journal.store())?;
         let (sync, in_turn, ticked_until) = (false, false, now);
         Ok(Self {
             config,
@@ -123,7 +124,7 @@ impl Engine {
             in_turn,
             ticked_until,
             counters,
-            cuts: maintenance::Cuts::default(),
+            cuts,
         })
     }
 

@@ -298,6 +298,21 @@ fn a_long_log_and_a_cut_each_make_a_flush_due_however_little_state_there_is() {
 }
 
 #[test]
+fn the_compaction_of_a_retired_group_is_requested_again_if_it_found_no_room() {
+    for is_full in [false, true] {
+        let store = Arc::new(MemoryStore::new());
+        let mut node = filled(&store, 300);
+        node.engine.retire(GROUP).unwrap();
+        if is_full {
+            store.fill_nearly();
+        }
+        node.engine.flush_state().unwrap();
+        node.engine.request_compaction();
+        assert_eq!(node.engine.wants_flush(), is_full);
+    }
+}
+
+#[test]
 fn a_compaction_that_found_no_room_is_requested_again() {
     for is_full in [false, true] {
         let store = Arc::new(MemoryStore::new());

@@ -3,7 +3,7 @@
 //! The log is cut only behind flushed state, and state is flushed only after the log that it was derived from
 //! has been synced, commit indices included.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Engine;
@@ -14,7 +14,7 @@ use crate::id::{GroupId, Index, Term};
 use crate::journal::{Journal, JournalError};
 use crate::key::{self, origin::Origin};
 use crate::progress::KeptRecords;
-use crate::store::{Batch, Range, Space, StoreError};
+use crate::store::{Batch, Range, Space, Store, StoreError};
 
 /// Bytes of log that make a flush due, as a multiple of `Config::state_flush_bytes`.
 const LOG_BYTES_FACTOR: u64 = 4;
@@ -28,13 +28,31 @@ pub(super) struct Cuts {
     compacted: BTreeMap<GroupId, Index>,
     /// The cuts that the next flush compacts.
     requested: BTreeMap<GroupId, Index>,
+    /// Retired groups whose compaction has found no room on the disk, or may have before the start. The next request includes them.
+    retired: BTreeSet<GroupId>,
 }
 
 impl Cuts {
+    /// The state after a start.
+    pub(super) fn load(store: &dyn Store) -> Result<Self, StoreError> {
+        let ([from, to], mut retired) = (key::tombstone::RANGE, BTreeSet::new());
+        store.scan(Range { space: Space::Meta, from: &from, to: &to }, &mut |key, _| {
+            retired.extend(key::group_of(key));
+            true
+        })?;
+        Ok(Self { retired, ..Self::default() })
+    }
+
     /// Lets the next flush free the disk space of a whole log. Its files also have entries of other groups.
     pub(super) fn group_retired(&mut self, group: GroupId) {
         self.compacted.remove(&group);
-        self.requested.insert(group, Index::new(u64::MAX).before());
+        self.retired.insert(group);
+        self.request_retired();
+    }
+
+    fn request_retired(&mut self) {
+        let whole_logs = std::mem::take(&mut self.retired).into_iter();
+        self.requested.extend(whole_logs.map(|group| (group, Index::new(u64::MAX).before())));
     }
 }
 
@@ -99,6 +117,7 @@ impl Engine {
     /// Last step of a flush, fast: a restart need not replay the flushed entries any more.
     pub fn flush_end(&mut self, flushed: FinishedFlush) {
         self.cuts.compacted.retain(|group, _| !flushed.skipped.contains(group));
+        self.cuts.retired.extend(flushed.skipped.iter().filter(|group| self.groups.spec(**group).is_none()));
         for (group, index) in flushed.kept {
             // A group that is installing a snapshot gets its flushed index from the snapshot.
             if let Some(replica) = self.groups.running_mut(group) {
@@ -163,6 +182,7 @@ impl Engine {
     /// Lets the next flush free the disk space of all cuts so far. Otherwise the store does that along with new entries, so the
     /// caller needs this while it refuses them.
     pub fn request_compaction(&mut self) {
+        self.cuts.request_retired();
         for (group, _) in self.groups.all_running() {
             let tail = self.journal.tail(group);
             let cut = tail.origin.0;

@@ -15,6 +15,9 @@ pub(crate) fn key(group: GroupId) -> [u8; 5] {
     group_key(TOMBSTONE, group)
 }
 
+/// The first key of all tombstones, and the key after them.
+pub(crate) const RANGE: [[u8; 1]; 2] = [[TOMBSTONE], [TOMBSTONE + 1]];
+
 pub(crate) fn encode(replica: ReplicaId) -> Vec<u8> {
     [&[VERSION][..], &replica.get().to_le_bytes()].concat()
 }

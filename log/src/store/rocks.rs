@@ -3,6 +3,7 @@
 //! `log/` has a write-ahead log, which is what a sync makes durable. `state/` has none: it becomes
 //! durable by flushes of all its spaces at one point.
 
+mod blob_files;
 mod options;
 mod unfinished_blobs;
 mod write_buffer;
@@ -22,6 +23,7 @@ use rocksdb::{
 };
 
 use super::{Batch, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
+use blob_files::BlobFiles;
 pub use options::RocksConfig;
 use write_buffer::WriteBuffer;
 
@@ -29,6 +31,8 @@ use write_buffer::WriteBuffer;
 const OPERATION_BYTES: usize = 16;
 /// Bytes that RocksDB allocates for a new write-ahead log with the default memtable, rounded up.
 const NEXT_WAL_BYTES: u64 = 80 << 20;
+/// Bytes of tables that an automatic compaction rewrites with the default memtable: 25 files, rounded up.
+const AUTOMATIC_TABLE_BYTES_MAX: u64 = 2 << 30;
 
 /// Two databases in one directory. Only one process at a time can open them.
 pub struct RocksStore {
@@ -39,8 +43,10 @@ pub struct RocksStore {
     buffer: Mutex<WriteBuffer>,
     sync: bool,
     stopped: AtomicBool,
-    /// Whether compactions collect the garbage of blob files.
-    blob_gc: AtomicBool,
+    /// Part of the blob files, from the oldest on, whose garbage compactions collect.
+    blob_gc_cutoff: Mutex<f64>,
+    /// Size at which a blob file ends.
+    blob_file_bytes: u64,
 }
 
 impl RocksStore {
@@ -80,7 +86,8 @@ impl RocksStore {
             buffer: Mutex::default(),
             sync: config.sync,
             stopped: AtomicBool::new(false),
-            blob_gc: AtomicBool::new(false),
+            blob_gc_cutoff: Mutex::new(0.0),
+            blob_file_bytes: config.log_memtable_bytes as u64,
         })
     }
 
@@ -162,46 +169,79 @@ impl RocksStore {
     }
 
     /// Turns the garbage collection of blob files on while more than a third of their bytes is deleted. With it, each compaction
-    /// rewrites the older half of the files, also those without garbage.
+    /// rewrites the older half of the files, or as many as the disk has room for, also those without garbage.
     fn adjust_blob_gc(&self) -> Result<(), StoreError> {
-        let bytes = |name| sum(self, [Space::Entry, Space::Meta], name);
-        let wanted =
-            bytes(c"rocksdb.live-blob-file-garbage-size")? > bytes(c"rocksdb.live-blob-file-size")? / 3;
-        let (db, cf) = self.db(Space::Entry);
-        let option = [("enable_blob_garbage_collection", if wanted { "true" } else { "false" })];
-        // A change writes a file, which fails on a full disk. The next truncation tries again.
-        if wanted != self.blob_gc.load(Ordering::Relaxed) && db.set_options_cf(cf, &option).is_ok() {
-            self.blob_gc.store(wanted, Ordering::Relaxed);
-        }
+        // A collection on another thread adjusts it when it ends.
+        let Ok(mut cutoff) = self.blob_gc_cutoff.try_lock() else { return Ok(()) };
+        let blobs = self.blob_files()?;
+        let room =
+            if blobs.has_much_garbage() { self.compaction_room(AUTOMATIC_TABLE_BYTES_MAX)? } else { None };
+        self.set_blob_gc_cutoff(&mut cutoff, room.map_or(0.0, |room| blobs.automatic_cutoff(room)));
         Ok(())
     }
 
-    /// Rewrites all blob files without their garbage. Returns `false` if the disk may have no room for that.
-    fn collect_blob_garbage(&self) -> Result<bool, StoreError> {
+    /// Sets the part of the blob files that compactions rewrite. Returns `false` if that fails: a change writes a file.
+    fn set_blob_gc_cutoff(&self, cutoff: &mut f64, wanted: f64) -> bool {
         let (db, cf) = self.db(Space::Entry);
-        let set_cutoff = |part: f64| {
-            db.set_options_cf(cf, &[("blob_garbage_collection_age_cutoff", &part.to_string())]).is_ok()
-        };
-        if self.usage()?.free_bytes < self.compaction_bytes()? || !set_cutoff(1.0) {
-            return Ok(false);
+        let (is_on, part) = ((wanted > 0.0).to_string(), wanted.to_string());
+        let options =
+            [("enable_blob_garbage_collection", &*is_on), ("blob_garbage_collection_age_cutoff", &*part)];
+        let is_set = cutoff.total_cmp(&wanted).is_eq() || db.set_options_cf(cf, &options).is_ok();
+        if is_set {
+            *cutoff = wanted;
         }
-        let mut all_levels = CompactOptions::default();
-        all_levels.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        db.compact_range_cf_opt(cf, None::<&[u8]>, None::<&[u8]>, &all_levels);
-        self.adjust_blob_gc()?;
-        Ok(set_cutoff(options::BLOB_GC_AGE_CUTOFF))
+        is_set
     }
 
-    /// Bytes that a flush and a compaction of the log may write before they delete anything. A write that fails ends the process.
-    fn compaction_bytes(&self) -> Result<u64, StoreError> {
+    /// Rewrites all blob files without their garbage, as many at a time as the disk has room for. Returns `false` if it has
+    /// none for the next one.
+    fn collect_blob_garbage(&self) -> Result<bool, StoreError> {
+        let mut cutoff = self.blob_gc_cutoff.lock().expect("no holder of this lock panics");
+        let (db, cf) = self.db(Space::Entry);
+        let mut all_levels = CompactOptions::default();
+        all_levels.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        // A compaction takes the oldest files, and writes new ones.
+        let mut remaining = self.blob_files()?.count;
+        while remaining > 0 {
+            let blobs = self.blob_files()?;
+            let files = blobs.rewritable(self.compaction_room(u64::MAX)?.unwrap_or(0)).min(remaining);
+            if files == 0 || !self.set_blob_gc_cutoff(&mut cutoff, blobs.cutoff(files)) {
+                return Ok(false);
+            }
+            db.compact_range_cf_opt(cf, None::<&[u8]>, None::<&[u8]>, &all_levels);
+            remaining -= files;
+        }
+        Ok(true)
+    }
+
+    fn blob_files(&self) -> Result<BlobFiles, StoreError> {
+        let figure = |name| sum(self, [Space::Entry, Space::Meta], name);
+        Ok(BlobFiles {
+            count: figure(c"rocksdb.num-blob-files")?,
+            bytes: figure(c"rocksdb.live-blob-file-size")?,
+            garbage_bytes: figure(c"rocksdb.live-blob-file-garbage-size")?,
+            file_bytes: self.blob_file_bytes,
+        })
+    }
+
+    /// Free bytes for blob files, beside a flush and a compaction that rewrites at most `table_bytes_max` of tables. `None`: the
+    /// disk may have no room even without blob files. A write that fails ends the process.
+    fn compaction_room(&self, table_bytes_max: u64) -> Result<Option<u64>, StoreError> {
         let bytes = |name| sum(self, [Space::Entry, Space::Meta], name);
-        let blobs = bytes(c"rocksdb.live-blob-file-size")?
-            .saturating_sub(bytes(c"rocksdb.live-blob-file-garbage-size")?);
-        let blobs = if self.blob_gc.load(Ordering::Relaxed) { blobs } else { 0 };
-        Ok(NEXT_WAL_BYTES
-            + bytes(c"rocksdb.cur-size-all-mem-tables")?
-            + bytes(c"rocksdb.live-sst-files-size")?
-            + blobs)
+        let rewritten = bytes(c"rocksdb.live-sst-files-size")?.min(table_bytes_max);
+        let tables = bytes(c"rocksdb.cur-size-all-mem-tables")? + rewritten;
+        Ok(self.file_system()?.free_bytes.checked_sub(NEXT_WAL_BYTES + tables))
+    }
+
+    /// The figures of the file system, without those of the store.
+    fn file_system(&self) -> Result<Usage, StoreError> {
+        let disk = nix::sys::statvfs::statvfs(&self.path)
+            .map_err(|error| io_error(&self.path, &std::io::Error::from(error)))?;
+        Ok(Usage {
+            free_bytes: disk.blocks_available() * disk.fragment_size(),
+            total_bytes: disk.blocks() * disk.fragment_size(),
+            ..Usage::default()
+        })
     }
 
     fn read_error(&self, error: &rocksdb::Error) -> StoreError {
@@ -334,27 +374,26 @@ impl Store for RocksStore {
 
     fn compact(&self, range: Range<'_>) -> Result<bool, StoreError> {
         self.check()?;
-        if self.usage()?.free_bytes < self.compaction_bytes()? {
+        if self.compaction_room(u64::MAX)?.is_none() {
             return Ok(false);
         }
+        self.adjust_blob_gc()?;
         // The write-ahead log is deleted when both of its spaces are flushed.
         let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
         self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))?;
         let (db, cf) = self.db(range.space);
         db.compact_range_cf(cf, Some(range.from), Some(range.to));
         // Only a compaction finds the garbage, and only a later one collects it.
+        let is_done = !self.blob_files()?.has_much_garbage() || self.collect_blob_garbage()?;
         self.adjust_blob_gc()?;
-        if self.blob_gc.load(Ordering::Relaxed) { self.collect_blob_garbage() } else { Ok(true) }
+        Ok(is_done)
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {
-        let disk = nix::sys::statvfs::statvfs(&self.path)
-            .map_err(|error| io_error(&self.path, &std::io::Error::from(error)))?;
         Ok(Usage {
             log_bytes: folder_bytes(&self.path.join("log"))?,
             state_bytes: folder_bytes(&self.path.join("state"))?,
-            free_bytes: disk.blocks_available() * disk.fragment_size(),
-            total_bytes: disk.blocks() * disk.fragment_size(),
+            ..self.file_system()?
         })
     }
 

@@ -7,9 +7,6 @@ use rocksdb::{
 
 use super::super::Space;
 
-/// Part of the blob files, from the oldest on, whose garbage an automatic compaction collects.
-pub(super) const BLOB_GC_AGE_CUTOFF: f64 = 0.5;
-
 /// Settings of the two databases. Unit: bytes, unless stated otherwise.
 #[derive(Clone, Debug)]
 pub struct RocksConfig {
@@ -103,7 +100,6 @@ pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamil
     entry.set_blob_file_size(config.log_memtable_bytes as u64);
     // A blob file has entries of all groups. If one group keeps its log for an absent client, its entries are moved out of files
     // of which half is deleted. The store turns this garbage collection on when it is needed.
-    entry.set_blob_gc_age_cutoff(BLOB_GC_AGE_CUTOFF);
     entry.set_blob_gc_force_threshold(0.5);
     // Appends must not wait for a compaction: keys rise within a group, so level 0 reads stay cheap.
     entry.set_level_zero_slowdown_writes_trigger(48);

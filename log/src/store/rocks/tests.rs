@@ -49,7 +49,7 @@ fn blob_files_are_rewritten_only_while_much_of_them_is_deleted() {
     };
     assert_eq!([1, 1, 3].map(garbage_after_deleting), [4, 4, 12]);
     assert_eq!([3; 6].map(garbage_after_deleting)[5], 0);
-    assert!(!store.blob_gc.load(Ordering::Relaxed));
+    assert!(*store.blob_gc_cutoff.lock().unwrap() <= 0.0);
 }
 
 #[test]
