@@ -28,6 +28,7 @@ mod proposal;
 mod group;
 mod effects;
 mod bulk;
+mod commit_notices;
 mod heartbeat;
 mod message;
 mod committed_entry;
@@ -40,6 +41,7 @@ mod config;
 mod id;
 
 pub use bulk::{Bulk, BulkError};
+pub use commit_notices::CommitNotices;
 pub use committed_entry::CommittedEntry;
 pub use config::{Config, Sabotage};
 pub use copy::{CopyError, GroupWriter, VisitRecord, read_groups};

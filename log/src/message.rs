@@ -134,6 +134,11 @@ impl Message {
         offers.then(|| (Index::new(self.raft.index), Term::new(self.raft.log_term)))
     }
 
+    /// Raft's message.
+    pub(crate) fn raft(&self) -> &eraftpb::Message {
+        &self.raft
+    }
+
     /// Returns Raft's message.
     pub(crate) fn into_raft(self) -> eraftpb::Message {
         self.raft

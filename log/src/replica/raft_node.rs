@@ -142,11 +142,14 @@ impl RaftNode {
     }
 
     /// Removes the response to a heartbeat of `leader` if Raft has no other output. Returns whether it did.
+    ///
+    /// If the heartbeat has committed entries, the response is dropped: the leader has just got their acknowledgement.
     pub(super) fn take_only_heartbeat_response(&mut self, leader: ReplicaId) -> bool {
         let is_response = |last: &mut _| is_plain(last, MessageType::MsgHeartbeatResponse, leader);
         let Some(response) = self.node.raft.msgs.pop_if(is_response) else { return false };
         let is_only = !self.node.has_ready();
-        if !is_only {
+        let log = &self.node.raft.raft_log;
+        if !is_only && log.committed <= log.applied {
             self.node.raft.msgs.push(response);
         }
         is_only

@@ -120,7 +120,7 @@ pub struct ShareMember {
     /// Epoch of the session's owner.
     #[prost(uint64, tag = "10")]
     pub epoch: u64,
-    /// Whether its node lacks a partition of the filter, so that assignments contain their records.
+    /// Whether its node lacks any partition, so that assignments contain their records.
     #[prost(bool, tag = "11")]
     pub needs_records: bool,
 }

@@ -10,6 +10,7 @@
 mod open;
 mod requests;
 mod query_kinds;
+mod commit_waiters;
 mod results;
 mod publishes;
 mod lease_renewal;
@@ -298,7 +299,7 @@ impl Hub {
         let mut effects = std::mem::take(&mut self.groups.effects);
         let start = self.clock.monotonic();
         self.groups.engine.collect(&mut effects)?;
-        self.peers.send_messages(&mut effects.send_now);
+        commit_waiters::send_raft_messages(self, &mut effects.send_now);
         self.peers.send_heartbeats(&mut effects.heartbeats);
         self.peers.send_bulk(&mut effects.bulk);
         let collected = self.clock.monotonic();
@@ -311,7 +312,7 @@ impl Hub {
             fsync.record(synced - collected);
             self.maintenance.syncs.record(synced - collected);
         }
-        self.peers.send_messages(&mut effects.send_after);
+        commit_waiters::send_raft_messages(self, &mut effects.send_after);
         if let Some((group, fault)) = effects.stopped.first() {
             return Err(HubError::Stopped { group: *group, fault: fault.to_string() });
         }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError};
-use holdfast_log::{BootEpoch, Bulk, GroupId, Message, NodeHeartbeat, NodeId, Proposal, Refusal};
+use holdfast_log::{
+    BootEpoch, Bulk, CommitNotices, GroupId, Message, NodeHeartbeat, NodeId, Proposal, Refusal,
+};
 use prost::Message as _;
 
 use super::groups::Groups;
@@ -30,6 +32,7 @@ pub(super) struct Peers {
     pub(super) traffic: Traffic,
     pub(super) queries: LeaderQueries,
     pub(super) results: ResultQueue,
+    pub(super) commit_notices: CommitNotices,
     /// This node.
     node: NodeId,
     /// Frames that this node has sent to itself.
@@ -60,6 +63,7 @@ impl Peers {
             traffic: Traffic::new(),
             queries: LeaderQueries::new(seed),
             results: ResultQueue::default(),
+            commit_notices: CommitNotices::default(),
             node,
             loopback: Vec::new(),
             single_node,

@@ -408,6 +408,7 @@ impl Worker {
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.
         self.catch_up.entries_arrived(&mut self.conns);
+        self.delivery.members.check_local_partitions(&mut self.conns);
         self.cursors.commit_due(&mut self.conns, &self.delivery);
         self.delivery.remove_watchers(&self.conns.env, false);
         let env = &mut self.conns.env;

@@ -32,6 +32,7 @@ use super::qos0::Qos0Exchange;
 use super::worker_queues::WorkerQueues;
 use crate::channel::{FilterChange, Qos0Batch};
 use crate::config::Fault;
+use crate::message::records;
 use crate::metrics::Direction;
 use crate::routing::{Cover, Partition, Routing};
 use crate::shared_state::{SharedState, Unwanted};
@@ -125,6 +126,13 @@ impl PartitionFeeds {
             self.qos0.release(partition, |after| sink.expects_records_below(after), workers);
         }
         self.sources.entry_applied(partition, entry, &mut self.remote);
+    }
+
+    /// Whether a filter of a node matches a record of an entry, or its filters are not known in the term of the entry.
+    pub(super) fn may_want(&mut self, node: NodeId, partition: Partition, entry: &Entry) -> bool {
+        !self.remote.is_complete(node, partition, entry.term.get())
+            || records(&entry.payload)
+                .any(|record| self.remote.interested_nodes(record.topic).contains(&node))
     }
 
     /// Lets the feed to a node report its offset in this turn: a subscription waits for it.
@@ -305,6 +313,10 @@ pub(super) fn before_sync(hub: &mut Hub) {
 pub(super) fn send_batches(hub: &mut Hub) {
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let (now, mut own) = (clock.monotonic(), Vec::new());
+    if Fault::AcceptFormerFeed.is_in(groups.fault) {
+        // The fault shows when a report of a former leader overtakes the records of the present one.
+        feeds.sources.report_advanced(0, &*groups);
+    }
     let has_more = feeds.sources.catch_up(now, &mut feeds.remote, &*groups);
     let got_room = feeds.sources.send(now, |node, batches| {
         if node == groups.node {

@@ -27,6 +27,10 @@ const READ_BYTES_MAX: u64 = 2 << 20;
 pub(super) const BEHIND_MAX: Duration = Duration::from_secs(2);
 /// Interval at which feeds without matching records report their offsets.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+/// Bytes of the log that a feed has to pass to report at that interval.
+pub(super) const PROGRESS_BYTES_MIN: u64 = 16 * 1024;
+/// Interval for feeds that have passed fewer bytes. The frames of reports grow with the square of the number of nodes.
+pub(super) const SMALL_PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which a full lane is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -46,6 +50,7 @@ pub(super) struct FeedSources {
     /// Feeds that have to reach the end of their partition and report it.
     due: BTreeSet<(Partition, NodeId)>,
     progress_at: Duration,
+    small_progress_at: Duration,
 }
 
 #[derive(Debug)]
@@ -53,6 +58,8 @@ struct OutgoingFeed {
     partition: Partition,
     /// End of the last batch.
     reported: u64,
+    /// Bytes of the entries between `reported` and `next`.
+    unreported_bytes: u64,
     /// Next offset to match.
     next: u64,
     /// Offset from which records are matched with the newest filter.
@@ -149,6 +156,24 @@ impl FeedSources {
         }
     }
 
+    /// Begins an interval of reports.
+    fn report_progress(&mut self, now: Duration, logs: &impl PartitionLogs) {
+        self.progress_at = now + PROGRESS_INTERVAL;
+        let mut bytes_min = PROGRESS_BYTES_MIN;
+        if now >= self.small_progress_at {
+            (bytes_min, self.small_progress_at) = (0, now + SMALL_PROGRESS_INTERVAL);
+        }
+        self.report_advanced(bytes_min, logs);
+    }
+
+    /// Lets the feeds report that have unreported offsets, and have passed at least these bytes.
+    pub(super) fn report_advanced(&mut self, bytes_min: u64, logs: &impl PartitionLogs) {
+        let feeds = self.feeds.values().flatten();
+        let advanced = feeds.filter(|(_, feed)| feed.reported < logs.end(feed.partition));
+        let due = advanced.filter(|(_, feed)| feed.unreported_bytes >= bytes_min);
+        self.due.extend(due.map(|(node, feed)| (feed.partition, *node)));
+    }
+
     /// Reads the log for feeds that are behind, and reports offsets. Returns whether more can be read at once.
     pub(super) fn catch_up(
         &mut self,
@@ -157,10 +182,7 @@ impl FeedSources {
         logs: &impl PartitionLogs,
     ) -> bool {
         if now >= self.progress_at {
-            self.progress_at = now + PROGRESS_INTERVAL;
-            let advanced =
-                self.feeds.values().flatten().filter(|(_, feed)| feed.reported < logs.end(feed.partition));
-            self.due.extend(advanced.map(|(node, feed)| (feed.partition, *node)));
+            self.report_progress(now, logs);
         }
         let mut read = 0;
         self.due.retain(|&(partition, node)| {
@@ -227,7 +249,15 @@ impl FeedSources {
 
 impl OutgoingFeed {
     fn at(partition: Partition, next: u64) -> Self {
-        Self { partition, reported: next, next, complete_from: next, matches_below: next, behind_since: None }
+        Self {
+            partition,
+            reported: next,
+            unreported_bytes: 0,
+            next,
+            complete_from: next,
+            matches_below: next,
+            behind_since: None,
+        }
     }
 
     /// Moves past an entry, and queues the records that were selected from it.
@@ -239,6 +269,7 @@ impl OutgoingFeed {
         queue: &mut BatchQueue,
     ) {
         self.next = entry.end().get();
+        self.unreported_bytes += entry.bytes();
         if let Some(excerpts) = selected {
             self.matches_below = self.next;
             queue.push(self.take_batch(excerpts, version));
@@ -247,6 +278,7 @@ impl OutgoingFeed {
 
     /// The batch for all offsets that were matched since the last one.
     fn take_batch(&mut self, excerpts: Vec<Excerpt>, version: u64) -> FeedBatch {
+        self.unreported_bytes = 0;
         let (partition, from) =
             (self.partition.get().into(), std::mem::replace(&mut self.reported, self.next));
         FeedBatch {

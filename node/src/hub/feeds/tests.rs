@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use super::source::{BEHIND_MAX, PROGRESS_INTERVAL, QUEUE_BYTES_MAX};
+use super::source::{
+    BEHIND_MAX, PROGRESS_BYTES_MIN, PROGRESS_INTERVAL, QUEUE_BYTES_MAX, SMALL_PROGRESS_INTERVAL,
+};
 use super::*;
 use crate::channel::SelectedRecords;
 use crate::hub::feed_message::ChangeKind;
@@ -203,19 +205,31 @@ fn no_subscription_starts_in_a_gap_before_the_first_batch() {
 }
 
 #[test]
+fn a_feed_that_has_passed_many_bytes_reports_at_the_shorter_interval() {
+    let mut scenario = Scenario::new();
+    scenario.publish(&["b"], PROGRESS_BYTES_MIN as usize);
+    assert_eq!(scenario.batches(0), []);
+    scenario.now += PROGRESS_INTERVAL;
+    scenario.feed(0);
+    assert_eq!(scenario.next, 2);
+}
+
+#[test]
 fn a_feed_without_matches_reports_its_offset_at_intervals_and_ends_with_its_last_filter() {
     let mut scenario = Scenario::new();
     scenario.publish(&["b"], 1);
     assert_eq!(scenario.batches(0), []);
     scenario.now += PROGRESS_INTERVAL;
+    assert_eq!(scenario.batches(0), [], "a small entry waits for the longer interval");
+    scenario.now += SMALL_PROGRESS_INTERVAL;
     scenario.feed(0);
     assert_eq!(scenario.next, 2);
-    scenario.now += PROGRESS_INTERVAL;
+    scenario.now += SMALL_PROGRESS_INTERVAL;
     assert_eq!(scenario.batches(0), []);
     scenario.change("a", false);
     scenario.feed(0);
     scenario.publish(&["a"], 1);
-    scenario.now += PROGRESS_INTERVAL;
+    scenario.now += SMALL_PROGRESS_INTERVAL;
     assert_eq!(scenario.batches(0), []);
     scenario.change("a", true);
     scenario.feed(0);

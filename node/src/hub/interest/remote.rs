@@ -155,6 +155,11 @@ impl RemoteInterest {
         }
     }
 
+    /// Whether a node has reported all its filters of a partition for this term.
+    pub(in crate::hub) fn is_complete(&self, node: NodeId, partition: Partition, term: u64) -> bool {
+        self.nodes.get(&node).and_then(|interest| interest.complete.get(&partition)) == Some(&term)
+    }
+
     /// Whether another node is connected.
     pub(in crate::hub) fn has_peers(&self) -> bool {
         !self.connected.is_empty()
@@ -192,7 +197,7 @@ impl RemoteInterest {
             count += 1;
         }
         let selected = selections.into_iter().map(|(node, selection)| {
-            if self.nodes.get(&node).and_then(|interest| interest.complete.get(&partition)) == Some(&term) {
+            if self.is_complete(node, partition, term) {
                 NodeRecords { node, count: selection.count, records: selection.into_bytes(batch) }
             } else {
                 NodeRecords { node, count, records: batch.slice(..end) }

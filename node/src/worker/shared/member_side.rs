@@ -27,6 +27,8 @@ pub(in crate::worker) struct MemberSide {
     dispatchers: Vec<Option<KnownDispatcher>>,
     /// Members that were reported to their dispatcher, which has not answered.
     registering: BTreeSet<(ConnectionKey, Arc<str>)>,
+    /// Whether a partition was not local at the last check.
+    lacked_partition: bool,
 }
 
 /// The node that dispatches the shared subscriptions of a session group.
@@ -49,7 +51,11 @@ pub(in crate::worker) struct Finished {
 
 impl MemberSide {
     pub(in crate::worker) fn new(session_groups: u16) -> Self {
-        Self { dispatchers: vec![None; usize::from(session_groups)], registering: BTreeSet::new() }
+        Self {
+            dispatchers: vec![None; usize::from(session_groups)],
+            registering: BTreeSet::new(),
+            lacked_partition: false,
+        }
     }
 
     fn dispatcher_of(&self, env: &Environment, share: &str) -> Option<KnownDispatcher> {
@@ -71,7 +77,7 @@ impl MemberSide {
     ) {
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
         let (owner, share_window) = (conns.env.owner(key), conns.env.settings.share_window);
-        let needs_records = lacks_partition(&conns.env, share);
+        let needs_records = lacks_partition(&conns.env);
         let Some(session) = conns.session(key) else { return };
         // A client that may not read all messages is no member: the others would miss those that are assigned to it.
         let readable = session.subscription(share).filter(|one| session.client.may_subscribe(one));
@@ -91,6 +97,22 @@ impl MemberSide {
         };
         self.registering.insert((key, Arc::clone(share)));
         send(&mut conns.env, node, ShareMessageKind::Member(member));
+    }
+
+    /// Reports all members again when this node begins to lack a partition: they need their records from then on.
+    pub(in crate::worker) fn check_local_partitions(&mut self, conns: &mut Connections) {
+        let lacks = lacks_partition(&conns.env);
+        if std::mem::replace(&mut self.lacked_partition, lacks) || !lacks {
+            return;
+        }
+        let mut members: Vec<(ConnectionKey, Arc<str>)> = Vec::new();
+        for (key, conn) in conns.iter() {
+            let Phase::Open(session) = &conn.phase else { continue };
+            members.extend(shares_of(session).map(|share| (key, Arc::clone(share))));
+        }
+        for (key, share) in members {
+            self.register(conns, key, &share);
+        }
     }
 
     /// The dispatcher knows a member.
@@ -121,8 +143,7 @@ impl MemberSide {
         let mut recording: Vec<(ConnectionKey, Finished)> = Vec::new();
         for (key, conn) in conns.iter() {
             let Phase::Open(session) = &conn.phase else { continue };
-            let shared = session.subscriptions.iter().flatten().filter(|one| one.is_shared());
-            let shares = shared.map(|subscription| &subscription.filter).filter(|share| is_of_group(share));
+            let shares = shares_of(session).filter(|share| is_of_group(share));
             members.extend(shares.map(|share| (key, Arc::clone(share))));
             let left = recording_after_unsubscribe(session).filter(|finished| is_of_group(&finished.share));
             recording.extend(left.map(|finished| (key, finished)));
@@ -179,11 +200,14 @@ impl MemberSide {
     }
 }
 
-/// Whether a partition that `$share/name/filter` reads is not local.
-fn lacks_partition(env: &Environment, share: &str) -> bool {
-    let covers = env.context.route.covers(share.splitn(3, '/').last().unwrap_or(share));
-    let mut covered = env.context.route.all_partitions().filter(|partition| covers.contains(*partition));
-    covered.any(|partition| !env.context.shared.is_local(partition.group()))
+/// The shared subscriptions of a session.
+fn shares_of(session: &Session) -> impl Iterator<Item = &Arc<str>> {
+    session.subscriptions.iter().flatten().filter(|one| one.is_shared()).map(|one| &one.filter)
+}
+
+/// Whether any partition is not local. The replicas of such a node learn late of commits that match none of its filters.
+fn lacks_partition(env: &Environment) -> bool {
+    env.context.route.all_partitions().any(|partition| !env.context.shared.is_local(partition.group()))
 }
 
 fn send(env: &mut Environment, node: u64, kind: ShareMessageKind) {
