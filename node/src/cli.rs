@@ -132,7 +132,7 @@ pub enum Command {
         /// Number of the node
         #[arg(value_name = "NODE")]
         node: u64,
-        /// Remove it even if it is alive or still has votes
+        /// Remove it even if it is alive, still has votes, or is needed for a majority
         #[arg(long)]
         force: bool,
         /// Longest time to wait until it is complete, in seconds

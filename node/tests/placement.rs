@@ -168,6 +168,23 @@ fn nothing_is_replaced_while_many_nodes_are_down_until_an_operator_says_so() {
 }
 
 #[test]
+fn a_node_that_a_group_needs_for_its_majority_is_not_removed() {
+    let mut cluster = placed(5, |_| String::new());
+    let group = Vec::from_iter(replicas(cluster.node(0)).remove(0));
+    let [first, second, other] = [0, 1, 2].map(|at| group[at] as usize - 1);
+    cluster.kill(first);
+    cluster.kill(second);
+    let remove = ["remove", &group[0].to_string()];
+    eventually("the removal is refused", || {
+        let (code, text) = run(cluster.node(other), &remove);
+        assert_ne!(code, 0, "{text}");
+        text.contains(&format!("has no majority without node {}", group[0]))
+    });
+    cluster.start(second);
+    eventually("it is removed", || run(cluster.node(other), &remove).0 == 0);
+}
+
+#[test]
 fn a_full_node_gives_its_replicas_away_and_still_serves() {
     let mut cluster = placed(4, |_| String::new());
     cluster.stop(0);

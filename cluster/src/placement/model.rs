@@ -70,6 +70,12 @@ impl Model {
 
     fn change_members(&mut self, at: usize) -> bool {
         let group = &mut self.groups[at];
+        let voting = || group.members.iter().filter(|member| member.votes);
+        let runs =
+            |member: &&GroupMember| self.nodes.get(&member.node).is_some_and(|facts| facts.is_available);
+        if 2 * voting().filter(runs).count() <= voting().count() {
+            return false;
+        }
         let state =
             |node| if self.nodes.contains_key(&node) { MemberState::Full } else { MemberState::Removed };
         let states = group.members.iter().map(|member| (member.node, state(member.node))).collect();
@@ -181,6 +187,34 @@ fn a_dead_node_keeps_its_replicas_until_it_is_replaced_and_then_only_they_move()
     let copies = model.settle();
     assert!(model.held(5) == 0 && copies <= held + held / 4, "{copies} copies for {held} replicas");
     model.assert_balanced();
+}
+
+#[test]
+fn a_group_without_a_majority_does_not_hold_up_the_repair_of_others() {
+    let mut model = Model::new(96, |_| GIB);
+    model.join(2..=9, |_| None);
+    model.settle();
+    let dead: Vec<NodeId> = model.groups[0].row.nodes().take(2).collect();
+    for node in &dead {
+        let facts = model.facts(node.get());
+        (facts.is_available, facts.is_leaving) = (false, true);
+    }
+    model.settle();
+    let on_dead = |group: &GroupFacts| dead.iter().filter(|node| group.votes(**node)).count();
+    assert_eq!(on_dead(&model.groups[0]), 2);
+    assert!(model.groups.iter().all(|group| on_dead(group) != 1));
+}
+
+#[test]
+fn replicas_that_no_node_can_take_are_counted() {
+    let mut model = Model::new(24, |_| GIB);
+    model.join(2..=4, |_| None);
+    model.settle();
+    let unplaceable = |model: &Model| remaining_moves(&model.nodes, &model.groups, REPLICAS).unplaceable;
+    model.facts(4).is_leaving = true;
+    assert_eq!(unplaceable(&model), 0);
+    (1..=3).for_each(|number| model.facts(number).low_bytes = 0);
+    assert_eq!((model.settle(), unplaceable(&model)), (0, model.held(4)));
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub struct MoveTotals {
     pub running: usize,
     /// Groups whose move has not begun.
     pub waiting: usize,
+    /// Groups that lack a replica, or have one on a node that leaves, while none of the other nodes can take it.
+    pub unplaceable: usize,
     /// Bytes of the replicas that are to be copied.
     pub bytes: u64,
 }
@@ -70,7 +72,11 @@ pub fn remaining_moves(
 ) -> MoveTotals {
     let planned = Planner::new(nodes, groups, replicas, MoveLimits::Unlimited).run();
     let mut totals = MoveTotals::default();
+    let stays = |node: &NodeId| nodes.get(node).is_some_and(|facts| !facts.is_leaving);
+    let wanted = replicas.min(nodes.values().filter(|facts| facts.is_available && !facts.is_leaving).count());
     for (new, old) in planned.iter().zip(groups).filter(|(_, old)| !old.members.is_empty()) {
+        let is_short = new.has_leader && !new.is_moving() && new.row.nodes().filter(stays).count() < wanted;
+        totals.unplaceable += usize::from(is_short);
         // The learner of a cluster of two has its copy, and waits for a third node.
         let waits_for_third = nodes.len() == 2 && replicas > 2 && old.members.len() == 2;
         if new.is_moving() && !waits_for_third {
@@ -156,7 +162,7 @@ impl<'a> Planner<'a> {
     /// Adds a group to the loads of its nodes, or takes it away.
     fn count(&mut self, at: usize, add: bool) {
         let group = &self.groups[at];
-        let (weight, bytes) = (weight(group), group.bytes);
+        let (weight, bytes) = (self.weight(at), group.bytes);
         let step = |value: &mut usize, by: usize| *value = if add { *value + by } else { *value - by };
         let step_bytes = |value: &mut u64| *value = if add { *value + bytes } else { *value - bytes };
         for node in group.row.nodes().chain(group.outgoing()) {
@@ -230,14 +236,23 @@ impl<'a> Planner<'a> {
         candidates.min_by_key(score).map(|(node, _)| *node)
     }
 
+    /// Weight of the move of a group. It is 0 if the group has to wait for a voter that is down: other moves must not wait too.
+    fn weight(&self, at: usize) -> usize {
+        let group = &self.groups[at];
+        let voters = || group.members.iter().filter(|member| member.votes).map(|member| member.node);
+        let with_room = voters().filter(|node| self.is_available(*node) && !self.nodes[node].is_full).count();
+        if 2 * with_room <= voters().count() && voters().any(|node| !self.is_available(node)) {
+            return 0;
+        }
+        if group.bytes < SMALL_BYTES { 1 } else { WEIGHT_MAX }
+    }
+
     fn may_send(&self, at: usize, node: NodeId) -> bool {
-        self.limits == MoveLimits::Unlimited
-            || self.loads[&node].outgoing + weight(&self.groups[at]) <= WEIGHT_MAX
+        self.limits == MoveLimits::Unlimited || self.loads[&node].outgoing + self.weight(at) <= WEIGHT_MAX
     }
 
     fn may_receive(&self, at: usize, node: NodeId) -> bool {
-        self.limits == MoveLimits::Unlimited
-            || self.loads[&node].incoming + weight(&self.groups[at]) <= WEIGHT_MAX
+        self.limits == MoveLimits::Unlimited || self.loads[&node].incoming + self.weight(at) <= WEIGHT_MAX
     }
 
     /// Gives up the targets that cannot be reached: those of removed nodes, and new ones on a node that has gone. The
@@ -395,10 +410,6 @@ impl<'a> Planner<'a> {
         }
         false
     }
-}
-
-fn weight(group: &GroupFacts) -> usize {
-    if group.bytes < SMALL_BYTES { 1 } else { WEIGHT_MAX }
 }
 
 /// The lowest number of replicas per zone with which the nodes that stay can hold `wanted` replicas.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use axum::Json;
 use axum::extract::State;
 
-use super::answer::{Cluster, Node, NodeState, Partition, Reason, ReplicaState, Time};
+use super::answer::{Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, Time};
 use super::attention::needs_attention;
 use super::broker::{Query, Setup};
 use super::findings::{Finding, Health, Level};
@@ -114,7 +114,7 @@ fn full_disk(cluster: &Cluster, node: u64) -> (Level, String) {
 fn advice(code: &str) -> &'static str {
     match code {
         "not_serving" => "Clients can connect to another node.",
-        "no_leader" => "A majority of the nodes must run and reach each other.",
+        "no_leader" => "A majority of the nodes with a replica must run and reach each other.",
         "disk_full" => "Free space on its disk, or remove absent sessions that hold messages back.",
         "node_down" => "Start it again, or replace it.",
         "unsafe_fsync" => "A loss of power may lose acknowledged messages.",
@@ -131,15 +131,18 @@ fn reserve(cluster: &Cluster) -> String {
     if cluster.nodes.len() == 1 {
         return "This is a single node: its disk has the only copy of the data.".to_owned();
     }
-    let serving: BTreeSet<u64> = alive(cluster).map(|node| node.id).collect();
-    let spare = |partition: &Partition| {
-        let replicas = partition.replicas.iter();
+    // A full node may lack so many messages that it cannot take the place of another.
+    let serving: BTreeSet<u64> = alive(cluster).filter(|node| !node.disk_full).map(|node| node.id).collect();
+    let spare = |replicas: &Vec<Replica>| {
+        let replicas = replicas.iter();
         let voters: Vec<u64> =
             replicas.filter(|one| one.state != ReplicaState::Learner).map(|one| one.node).collect();
         let well = voters.iter().filter(|node| serving.contains(node)).count();
         well.saturating_sub(voters.len() / 2 + 1)
     };
-    match cluster.partitions.iter().map(spare).min().unwrap_or(0) {
+    let partitions = cluster.partitions.iter().map(|partition| &partition.replicas);
+    let session_groups = cluster.session_groups.iter().map(|group| &group.replicas);
+    match partitions.chain(session_groups).map(spare).min().unwrap_or(0) {
         0 => "No other node may fail now.".to_owned(),
         1 => "Any one node may fail.".to_owned(),
         count => format!("Any {count} nodes may fail."),
@@ -150,7 +153,7 @@ fn reserve(cluster: &Cluster) -> String {
 mod tests {
     use super::*;
     use crate::admin::monitor::MonitorState;
-    use crate::admin::{NodeLoad, NodeSample, Replica};
+    use crate::admin::{NodeLoad, NodeSample};
 
     fn node(id: u64, state: NodeState) -> Node {
         Node {

@@ -15,6 +15,12 @@ pub(super) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
         let advice = "Start them again, or run `holdfast replace` for each node that is lost.";
         findings.push(finding("replacement_blocked", Level::Warn, detail, advice));
     }
+    if cluster.moves.unplaceable > 0 {
+        let groups = counted(cluster.moves.unplaceable as u64, "group");
+        let detail = format!("No node can take a new replica of {groups}.");
+        let advice = "Add a node, or free disk space (storage.low).";
+        findings.push(finding("no_node_for_replica", Level::Warn, detail, advice));
+    }
     if has_spare && partitions < 2 * nodes {
         let detail =
             format!("The cluster has {} for {nodes} nodes.", counted(partitions as u64, "partition"));

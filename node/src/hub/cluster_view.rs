@@ -95,10 +95,27 @@ impl ClusterView<'_> {
     /// State of a node that an operator wants to drain or remove.
     pub(super) fn usage(&self, number: u64) -> NodeUsage {
         let node = NodeId::new(number);
+        // A connection outlasts a killed node by more than a lease, so only a recent status counts.
+        let runs = |other: NodeId| other == self.groups.node || self.peers.node_figures(other).is_some();
+        let needs_vote = |group: GroupId| {
+            let voters = self.voters(group);
+            let others = voters.iter().filter(|voter| **voter != node && runs(**voter)).count();
+            voters.contains(&node) && 2 * others <= voters.len()
+        };
         NodeUsage {
+            is_needed: self.groups.route.all_groups().any(needs_vote),
             alive: self.lease.cluster.is_alive(number),
             up: self.peers.is_up(node),
             votes: self.groups.replica_counts().get(&node).map_or(0, |counts| counts.votes),
+        }
+    }
+
+    /// The nodes that vote in a group. Its target replicas stand for them if no leader has reported its members.
+    fn voters(&self, group: GroupId) -> Vec<NodeId> {
+        let members = self.groups.members(group);
+        match self.groups.meta().placement().row(group) {
+            Some(row) if members.is_empty() => row.nodes().collect(),
+            _ => members.iter().filter(|member| member.votes).map(|member| member.node).collect(),
         }
     }
 
@@ -220,6 +237,7 @@ impl ClusterView<'_> {
         Moves {
             running: totals.running,
             waiting: totals.waiting,
+            unplaceable: totals.unplaceable,
             bytes: totals.bytes,
             seconds: totals.bytes / planner.settings.bytes_per_second
                 + (totals.running + totals.waiting).div_ceil(MOVES_PER_SECOND) as u64,

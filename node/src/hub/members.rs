@@ -319,6 +319,8 @@ pub(super) struct NodeUsage {
     pub(super) up: bool,
     /// Number of groups in which it votes.
     pub(super) votes: usize,
+    /// It votes in a group whose other running voters are no majority.
+    pub(super) is_needed: bool,
 }
 
 /// The operation that carries out an action on a node; `None` if the node is already in that state.
@@ -357,6 +359,12 @@ pub(super) fn node_operation(
                 return refuse(format!(
                     "node {number} still votes in {votes} groups: wait for it to be drained, let another node join \
                      that can take its votes, or force it"
+                ));
+            }
+            if usage.is_needed && !force {
+                return refuse(format!(
+                    "a group has no majority without node {number}, and a removed node cannot return: start it or \
+                     another node that is down, or force it and run `holdfast recover`"
                 ));
             }
             Ok(Some(MetaKind::Remove(Remove { node: number })))
@@ -416,7 +424,7 @@ mod tests {
     #[test]
     fn a_node_is_removed_only_if_it_is_dead_or_drained_or_by_force() {
         let meta = cluster_of_two();
-        let alive = NodeUsage { alive: true, up: true, votes: 3 };
+        let alive = NodeUsage { alive: true, up: true, votes: 3, is_needed: false };
         let remove = |force, usage| node_operation(2, NodeAction::Remove { force }, usage, &meta);
         assert!(matches!(remove(false, alive), Err(NodeRefusal::Refused(_))));
         assert!(matches!(remove(true, alive), Ok(Some(MetaKind::Remove(Remove { node: 2 })))));
@@ -426,7 +434,7 @@ mod tests {
     #[test]
     fn the_last_full_node_is_neither_drained_nor_removed() {
         let mut meta = cluster_of_two();
-        let usage = NodeUsage { alive: false, up: false, votes: 0 };
+        let usage = NodeUsage { alive: false, up: false, votes: 0, is_needed: false };
         let drain = node_operation(2, NodeAction::Drain { on: true }, usage, &meta);
         let Ok(Some(drain)) = drain else { panic!("{drain:?}") };
         let _changed = meta.apply(AT, &drain, &mut Changes::default());

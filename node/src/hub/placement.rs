@@ -52,7 +52,7 @@ pub(super) struct PlacementView<'a> {
 #[derive(Debug)]
 pub(super) struct PlacementPlanner {
     pub(super) settings: PlacementSettings,
-    /// Time since which this process knows that the lease of a node has ended.
+    /// Time since which this process knows that the lease of a node has ended, and that its replacement is not blocked.
     dead_since: BTreeMap<u64, Duration>,
     /// Whether too many nodes are missing for an automatic replacement.
     is_blocked: bool,
@@ -91,6 +91,10 @@ impl PlacementPlanner {
             is_missing: self.dead_since.contains_key(node),
         };
         self.is_blocked = is_replacement_blocked(&counted.iter().map(missing).collect::<Vec<_>>());
+        if self.is_blocked {
+            // When the first of many nodes returns, the others get the whole time to follow.
+            self.dead_since.values_mut().for_each(|since| *since = now);
+        }
         if now >= self.count_at {
             self.count_at = now + COUNT_INTERVAL;
             self.moves = remaining_moves(&view.nodes(), &view.placed_groups(), view.replicas);

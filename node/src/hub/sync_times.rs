@@ -65,6 +65,7 @@ impl SyncTimes {
 
     /// Compares the syncs since the last check with those of the others. Only one node counts as slow at a time.
     pub(super) fn check(&mut self, now: Duration, mut others: OtherDisks) {
+        let is_measured = !self.samples.is_empty();
         self.median = median(&mut self.samples).or(self.median);
         self.samples.clear();
         let limit = median(&mut others.medians).map(|usual| SLOW_MIN.max(usual * SLOW_FACTOR));
@@ -72,7 +73,7 @@ impl SyncTimes {
         if is_slow == self.is_slow {
             self.differs_since = None;
         } else if now >= *self.differs_since.get_or_insert(now) + if is_slow { SLOW_FOR } else { GOOD_FOR }
-            && (!is_slow || others.first_slow == FirstSlow::None)
+            && (!is_slow || is_measured && others.first_slow == FirstSlow::None)
         {
             (self.is_slow, self.differs_since) = (is_slow, None);
             if is_slow {
@@ -122,6 +123,17 @@ mod tests {
             run(&mut times, 231..831, (2, 2), FirstSlow::None)
                 && !run(&mut times, 831..832, (2, 2), FirstSlow::None)
         );
+    }
+
+    #[test]
+    fn one_slow_sync_of_an_idle_node_does_not_count() {
+        let mut times = SyncTimes::default();
+        run(&mut times, 0..1, (500, 2), FirstSlow::None);
+        for second in 1..100 {
+            let others = OtherDisks { medians: vec![Duration::from_millis(2)], first_slow: FirstSlow::None };
+            times.check(Duration::from_secs(second), others);
+        }
+        assert!(!times.is_slow() && !run(&mut times, 100..101, (2, 2), FirstSlow::None));
     }
 
     #[test]

@@ -11,6 +11,9 @@ pub struct Moves {
     pub running: usize,
     /// Groups whose move has not begun.
     pub waiting: usize,
+    /// Groups that need another replica, which no node can take.
+    #[serde(default)]
+    pub unplaceable: usize,
     /// Bytes of the replicas that these moves copy.
     pub bytes: u64,
     /// Time that they take at `cluster.move_rate`, about.
