@@ -411,6 +411,7 @@ fn drained_nodes_recover_after_an_outdated_list_and_no_node_is_open_or_half_reco
     std::fs::write(cluster.home(other).data().join("RECOVERING"), "").expect("written");
     cluster.spawn(other);
     assert!(cluster.ended(other).contains("is not complete; run `holdfast recover` again"));
+    assert!(first.run(&cluster, other, &[]).1.contains(ACCEPT), "the report says what is left to do");
     assert_eq!(first.run(&cluster, other, &[ACCEPT]).0, 0);
 
     // Without the meta group it cannot know whether there are administrators.

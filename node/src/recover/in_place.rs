@@ -51,8 +51,9 @@ pub fn write_list(dir: &Path, file: &Path) -> Result<RecoveryReport, RecoverErro
 /// # Errors
 /// [`RecoverError`] if the directory cannot be read, or the lists fit neither each other nor it. The command prints it.
 pub fn report_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<RecoveryReport, RecoverError> {
-    let (plan, _, is_recovered) = prepare(dir, lists, lost)?;
-    Ok(report(&plan, &if is_recovered { recovered_text(&plan, dir) } else { ADVICE.to_owned() }))
+    let (plan, directory, is_recovered) = prepare(dir, lists, lost)?;
+    let may_start = directory.record.identity.check_node(dir, None).is_ok();
+    Ok(report(&plan, &if is_recovered && may_start { recovered_text(&plan, dir) } else { ADVICE.to_owned() }))
 }
 
 /// Carries out the part of the plan that concerns `dir`. The parameters are those of [`report_in_place`]. After a crash it

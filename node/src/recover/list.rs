@@ -39,7 +39,7 @@ pub enum ListError {
     NoMember(u64),
     /// An earlier recovery has given up a node with a list. Its logs may contradict the recovered ones.
     #[error(
-        "an earlier recovery has given up node {0}: name it in --lost, or begin again with the copies of the directories"
+        "an earlier recovery has given up node {0}: leave out its list and name it in --lost, or begin again with the copies of the directories"
     )]
     GivenUp(u64),
     /// No list has the meta group.

@@ -56,7 +56,7 @@ impl Plan {
         let former_cluster_ids = cluster_ids(&lists)?;
         check_nodes(&lists, lost)?;
         // Only some nodes have followed an earlier plan. The others may have a log of the meta group that it has replaced.
-        let is_repeated = lists.iter().any(|list| list.cluster_id != lists[0].cluster_id);
+        let follows_earlier_plan = lists.iter().any(|list| list.cluster_id != lists[0].cluster_id);
         let empty_gap = former_cluster_ids.len() as u64 * EMPTY_GAP;
         // Such a plan may have given another replica of the group a gap.
         let missed_recoveries = |node: u64| {
@@ -66,18 +66,18 @@ impl Plan {
                 .map_or(0, |list| list.former_cluster_ids.len());
             former_cluster_ids.len().saturating_sub(known + 1) as u64
         };
-        let (mut groups, mut turn) = (Vec::new(), 0);
+        let (mut groups, mut empty_groups) = (Vec::new(), 0);
         for (at, listed) in lists[0].groups.iter().enumerate() {
             let replicas = replicas_at(&lists, at);
-            if has_majority(&replicas) && !(is_repeated && GroupId::new(listed.group) == META) {
+            if has_majority(&replicas) && !(follows_earlier_plan && GroupId::new(listed.group) == META) {
                 continue;
             }
             let highest = lists.iter().filter_map(|list| list.groups[at].highest_replica).max();
             let (node, replica, gap) = match best(&replicas) {
                 Some((node, replica)) => (node, Some(replica.clone()), GAP * (1 + missed_recoveries(node))),
                 None => {
-                    turn += 1;
-                    (lists[turn % lists.len()].member.node, None, empty_gap)
+                    empty_groups += 1;
+                    (lists[empty_groups % lists.len()].member.node, None, empty_gap)
                 }
             };
             let (group, highest) = (GroupId::new(listed.group), ReplicaId::new(highest.unwrap_or(0)));
