@@ -290,6 +290,22 @@ fn an_answer_from_an_isolated_node_is_detected() {
 }
 
 #[test]
+fn three_isolated_nodes_of_seven_may_answer_only_if_the_others_do_not() {
+    let violations = |isolated: u64, answering: &[u16]| {
+        let mut history = valid_history();
+        (history.nodes, history.clients) = (7, vec!["plain".into()]);
+        let began = Duration::from_secs(20);
+        let answer = |node: &u16| EventKind::Served { client: 0, connection: 1, node: *node, began };
+        push(&mut history.events, EventKind::Isolated(isolated));
+        answering.iter().for_each(|node| push(&mut history.events, answer(node)));
+        super::nothing_from_the_minority::check(&history).len()
+    };
+    let cases: [&[u16]; 4] = [&[0, 1], &[3, 4], &[0, 3], &[3, 0]];
+    assert_eq!(cases.map(|answering| violations(0b111, answering)), [0, 0, 1, 1]);
+    assert_eq!(violations(0b11, &[0]), 1);
+}
+
+#[test]
 fn qos_0_out_of_order_is_a_violation_only_within_a_connection() {
     let check = |kinds: Vec<EventKind>| {
         let mut history = valid_history();
