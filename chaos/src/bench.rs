@@ -22,13 +22,14 @@ use table::{Better, Setup, TABLE, Workload};
 
 mod moves;
 mod scale;
+mod message_costs;
 mod table;
 mod machine;
 mod disk;
 mod access;
 mod integrations;
 mod http_sink;
-mod syncs;
+mod metrics;
 mod cluster;
 
 /// Time that a broker has to accept clients after its start, and to stop.
@@ -208,7 +209,7 @@ impl BenchArgs {
             _ => error,
         })?;
         if let broker::Launcher::Holdfast(_) = launcher
-            && let Some(messages) = syncs::messages_per_sync(&instance.api())?
+            && let Some(messages) = metrics::messages_per_sync(&instance.api())?
         {
             figures.set_round("messages_per_sync", messages);
         }
@@ -256,7 +257,10 @@ fn rows(report: &mut String, workload: &Workload, results: &[Rounds]) {
 }
 
 fn median(rounds: &Rounds, key: &str) -> Option<f64> {
-    let mut values: Vec<f64> = rounds.iter().flatten().filter_map(|figures| figures.get(key)).collect();
+    median_of(rounds.iter().flatten().filter_map(|figures| figures.get(key)).collect())
+}
+
+fn median_of(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
     match values.len() {

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 pub use hook::Hooks;
 pub use node::Node;
 pub use shim::NodeFaults;
-pub use view::{Member, Partition, Replica, View};
+pub use view::{Member, Moves, Partition, Replica, View};
 
 use self::hook::HookedNode;
 use self::node::REQUEST_TIMEOUT;

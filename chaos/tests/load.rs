@@ -123,14 +123,17 @@ fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
     let args = ScaleArgs {
         holdfast: Some(binary::holdfast()),
         nodes: vec![3],
-        duration: 1,
+        duration: 2,
+        rounds: 1,
         sessions: 10_000,
         messages: 100_000,
         quick: true,
         dir: None,
     };
     let table = args.run().expect("all loads complete");
-    for row in ["bytes on the links", "bytes on disk", "all are back", "entries in partitions"] {
+    for row in
+        ["bytes on the links", "bytes on disk", "after a restart", "all are back", "entries in partitions"]
+    {
         assert!(
             table.lines().any(|line| line.contains(row) && line.ends_with("| 1.00 |")),
             "{row}:\n{table}"
@@ -145,6 +148,7 @@ fn no_client_is_disconnected_and_no_message_is_lost_while_a_node_joins_is_draine
         duration: 1,
         messages: 10_000,
         rate: Some(200),
+        slow_disk: false,
         dir: None,
     };
     let table = args.run().expect("all loads complete");

@@ -8,7 +8,7 @@ use std::{fs, io, thread};
 use holdfast_node::admin::{self, ApiArgs, ApiClient};
 use holdfast_node::passwd::{self, Change};
 
-use super::syncs;
+use super::metrics;
 use crate::load::{Figures, LoadArgs};
 use crate::process;
 use crate::workload::drain::wait_until;
@@ -44,7 +44,7 @@ pub(super) fn import(api: &ApiArgs, pid: u32, count: usize) -> io::Result<Figure
 /// Resident memory of a node without the write buffer of its store, which any writes fill up to `storage.memtable_bytes`. Unit:
 /// bytes.
 pub fn memory(api: &ApiArgs, pid: u32) -> io::Result<f64> {
-    let buffer = syncs::metric(api, "holdfast_rocksdb_bytes{part=\"memtable\"}")?;
+    let buffer = metrics::metric(api, "holdfast_rocksdb_bytes{part=\"memtable\"}")?;
     Ok(process::usage(&[pid])?.rss_bytes as f64 - buffer)
 }
 
@@ -78,11 +78,11 @@ pub(super) fn change_roles(api: &ApiArgs, load: &LoadArgs) -> io::Result<Figures
     let clients = load.subscribers.unwrap_or_default() as f64;
     thread::scope(|scope| {
         let idle = scope.spawn(|| load.measure());
-        let connected = || syncs::metric(api, "holdfast_connections").is_ok_and(|count| count >= clients);
+        let connected = || metrics::metric(api, "holdfast_connections").is_ok_and(|count| count >= clients);
         if !wait_until(CONNECT_TIMEOUT, || idle.is_finished() || connected()) {
             return Err(io::Error::other("not all clients could connect"));
         }
-        let syncs = || syncs::metric(api, "holdfast_fsync_seconds_count");
+        let syncs = || metrics::metric(api, "holdfast_fsync_seconds_count");
         let (before, start) = (syncs()?, Instant::now());
         (0..CHANGES).try_for_each(|number| set(number).map(drop))?;
         let (time, after) = (start.elapsed(), syncs()?);

@@ -1,5 +1,6 @@
-//! One workload on a cluster of holdfast nodes.
+//! Workloads on a cluster of holdfast nodes.
 
+use std::cell::{Cell, OnceCell};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -7,8 +8,11 @@ use std::time::{Duration, Instant};
 use super::table::Workload;
 use super::{BenchArgs, TIMEOUT};
 use crate::cluster::{Cluster, ClusterConfig, Node};
-use crate::load::{Figures, LoadArgs};
+use crate::load::{self, Figures, LoadArgs};
 use crate::seed::Seed;
+
+/// Time for which a load runs before it is measured.
+pub(super) const WARMUP: Duration = Duration::from_secs(1);
 
 /// Starts the nodes with default settings, waits until leaders are balanced, and runs the load.
 pub(super) fn measure(
@@ -33,9 +37,34 @@ pub(super) fn start_balanced(binary: &Path, nodes: u16, directory: Option<PathBu
 }
 
 /// Lets a load for the first of `nodes` use and measure all of them.
-pub(super) fn spread_load(load: LoadArgs, nodes: &[Node]) -> LoadArgs {
+fn spread_load(load: LoadArgs, nodes: &[Node]) -> LoadArgs {
     let also = nodes.iter().skip(1).map(|node| node.mqtt().address).collect();
     LoadArgs { also, pid: nodes.iter().filter_map(Node::pid).collect(), ..load }
+}
+
+/// Pairs at QoS 1 on these nodes, measured for `duration`.
+pub(super) fn pairs_load(nodes: &[Node], duration: Duration) -> LoadArgs {
+    let load = LoadArgs::new(load::Workload::P2p, nodes[0].mqtt().address, 0);
+    let (duration, warmup) = (duration.as_secs_f64(), WARMUP.as_secs_f64());
+    spread_load(LoadArgs { qos: 1, duration, warmup, window: Some(5_000), ..load }, nodes)
+}
+
+/// Runs a load for its duration, and then for as long as `work` takes on another thread. Fails if a message is lost.
+pub(super) fn during_load<T: Send>(
+    load: &LoadArgs,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<(Figures, T)> {
+    let (figures, result) = std::thread::scope(|scope| {
+        let (work, thread) = (Cell::new(Some(work)), OnceCell::new());
+        let spawn = || scope.spawn(work.take().expect("it is started once"));
+        let figures = load.measure_until(&|| thread.get_or_init(spawn).is_finished());
+        (figures, thread.into_inner().map(|thread| thread.join().expect("the thread does not panic")))
+    });
+    let figures = figures?;
+    match figures.get("lost_deliveries") {
+        Some(lost) if lost > 0.0 => Err(io::Error::other(format!("{lost} messages did not arrive"))),
+        _ => Ok((figures, result.expect("a load that ends well has started the work")?)),
+    }
 }
 
 /// Waits until each node has and leads its share of the partitions, as in a cluster that has run for a while.

@@ -1,4 +1,5 @@
 //! Latency of acknowledgements while replicas move: a fifth node joins, the fourth is drained, and the fifth dies.
+//! On request a second cluster follows, in which one of five disks becomes slow.
 //!
 //! The clients are on the first three nodes. The measurement fails if one is disconnected, or misses a message.
 
@@ -7,14 +8,13 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::Value;
 
-use super::cluster::{spread_load, wait_for_balanced_leaders};
-use super::scale::metric;
+use super::cluster::{during_load, pairs_load, start_balanced, wait_for_balanced_leaders};
+use super::metrics::updated_total;
 use super::{TIMEOUT, number};
 use crate::broker::find_holdfast;
-use crate::cluster::{Cluster, ClusterConfig, Node};
-use crate::load::{LoadArgs, Workload, store_backlog};
+use crate::cluster::{Cluster, ClusterConfig, Member, Moves, Node};
+use crate::load::{Figures, LoadArgs, store_backlog};
 use crate::process;
 use crate::seed::Seed;
 
@@ -22,8 +22,14 @@ use crate::seed::Seed;
 const MOVES_TIMEOUT: Duration = Duration::from_secs(900);
 /// Pause between two requests for the state of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time for which the load runs before it is measured, and before a change begins.
-const WARMUP: Duration = Duration::from_secs(1);
+/// Nodes with clients. They come first.
+const CLIENT_NODES: usize = 3;
+/// Index of the node that is drained.
+const FOURTH: usize = 3;
+/// Index of the node that joins and dies, or whose disk is slow.
+const FIFTH: usize = 4;
+/// Additional time of each sync of a slow disk, in microseconds.
+const SLOW_SYNC_MICROS: u32 = 500_000;
 
 /// Arguments of `holdfast-chaos moves`.
 #[derive(Clone, Debug, Args)]
@@ -40,6 +46,9 @@ pub struct MovesArgs {
     /// Messages per second of the load [default: half of what the cluster can carry]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub rate: Option<u64>,
+    /// Also measure five nodes of which one needs half a second for each sync
+    #[arg(long)]
+    pub slow_disk: bool,
     /// Parent of the data directories, which are removed at the end
     #[arg(long)]
     pub dir: Option<PathBuf>,
@@ -48,7 +57,6 @@ pub struct MovesArgs {
 /// What happens to the cluster during one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
-    None,
     Join,
     Drain,
     Kill,
@@ -68,10 +76,7 @@ impl MovesArgs {
         cluster.start_all(TIMEOUT)?;
         wait_for_balanced_leaders(&cluster)?;
         let nodes = cluster.nodes();
-        let load = LoadArgs::new(Workload::P2p, nodes[0].mqtt().address, 0);
-        let (duration, warmup) = (self.duration as f64, WARMUP.as_secs_f64());
-        let load =
-            spread_load(LoadArgs { qos: 1, duration, warmup, window: Some(5_000), ..load }, &nodes[..3]);
+        let load = self.load(nodes);
         store_backlog(&load, self.messages.into())?;
         let rate = match self.rate {
             Some(rate) => rate,
@@ -85,77 +90,104 @@ impl MovesArgs {
         );
         let load = LoadArgs { rate, ..load };
         for change in [Change::Join, Change::Drain, Change::Kill] {
-            table += &row(nodes, &load, Change::None)?;
-            table += &row(nodes, &LoadArgs { duration: 0.0, ..load.clone() }, change)?;
+            table += &steady_row("(no moves)", &load)?;
+            table += &change_row(nodes, &load, change)?;
         }
-        table += &row(nodes, &load, Change::None)?;
+        table += &steady_row("(no moves)", &load)?;
+        drop(cluster);
+        if self.slow_disk {
+            table += &self.slow_disk_rows(rate)?;
+        }
         Ok(table)
+    }
+
+    fn load(&self, nodes: &[Node]) -> LoadArgs {
+        pairs_load(&nodes[..CLIENT_NODES], Duration::from_secs(self.duration))
+    }
+
+    /// Measures a new cluster before one disk is slow, until its node leads nothing, and afterwards.
+    fn slow_disk_rows(&self, rate: u64) -> io::Result<String> {
+        let cluster = start_balanced(&find_holdfast(self.holdfast.as_deref())?, 5, self.dir.clone())?;
+        let nodes = cluster.nodes();
+        let no_faults = || io::Error::other(cluster.why_no_injection().unwrap_or("no faults").to_owned());
+        let faults = nodes[FIFTH].faults().ok_or_else(no_faults)?;
+        let load = LoadArgs { rate, ..self.load(nodes) };
+        let before = steady_row("(five good disks)", &load)?;
+        let (figures, seconds) = timed(&load, || {
+            faults.set_sync_micros(SLOW_SYNC_MICROS)?;
+            wait_until(|| Ok(nodes[0].view()?.nodes.iter().any(|node| node.disk_slow && node.leads == 0)))
+        })?;
+        let during =
+            format!("| has a slow disk, and leads | {seconds:.0} | {} | | |\n", client_cells(&figures));
+        Ok(before + &during + &steady_row("has a slow disk, and leads nothing", &load)?)
     }
 }
 
+/// Runs the load for its duration.
+fn steady_row(label: &str, load: &LoadArgs) -> io::Result<String> {
+    let (figures, ()) = during_load(load, || Ok(()))?;
+    Ok(format!("| {label} | {} | {} | | |\n", load.duration, client_cells(&figures)))
+}
+
 /// Runs the load until the moves of a change are complete.
-fn row(nodes: &[Node], load: &LoadArgs, change: Change) -> io::Result<String> {
-    let stored = |index: usize| metric(&nodes[index..=index], |series| series == "holdfast_storage_bytes");
-    let before = match change {
-        Change::Drain => Some(stored(3)?),
-        Change::Kill => Some(stored(4)?),
-        Change::None | Change::Join => None,
+fn change_row(nodes: &[Node], load: &LoadArgs, change: Change) -> io::Result<String> {
+    let stored =
+        |index: usize| updated_total(&nodes[index..=index], |series| series == "holdfast_storage_bytes");
+    let (label, before) = match change {
+        Change::Join => ("joins", None),
+        Change::Drain => ("is drained", Some(stored(FOURTH)?)),
+        Change::Kill => ("dies, and is replaced", Some(stored(FIFTH)?)),
     };
-    let (figures, time) = std::thread::scope(|scope| {
-        let moves = scope.spawn(|| {
-            std::thread::sleep(WARMUP);
-            let began = Instant::now();
-            carry_out(nodes, change).map(|()| began.elapsed())
-        });
-        let figures = load.measure_until(&|| moves.is_finished());
-        (figures, moves.join().expect("the thread does not panic"))
-    });
-    let (figures, time) = (figures?, time?.as_secs_f64());
+    let (figures, seconds) = timed(load, || carry_out(nodes, change))?;
+    let (clients, gigabytes) = (client_cells(&figures), before.map_or_else(|| stored(FIFTH), Ok)? / 1e9);
+    Ok(format!("| {label} | {seconds:.0} | {clients} | {gigabytes:.2} | {:.0} |\n", seconds / gigabytes))
+}
+
+/// Runs the load for as long as `work` takes. Returns its figures and the seconds.
+fn timed(load: &LoadArgs, work: impl FnOnce() -> io::Result<()> + Send) -> io::Result<(Figures, f64)> {
+    during_load(&LoadArgs { duration: 0.0, ..load.clone() }, || {
+        let began = Instant::now();
+        work().map(|()| began.elapsed().as_secs_f64())
+    })
+}
+
+/// Rate and latencies, as cells of a row.
+fn client_cells(figures: &Figures) -> String {
     let figure = |name: &str| figures.get(name).unwrap_or_default();
-    if figure("lost_deliveries") > 0.0 {
-        return Err(io::Error::other(format!("{} messages did not arrive", figure("lost_deliveries"))));
-    }
-    let latencies =
-        ["p50", "p99", "max"].map(|name| number(figure(&format!("ack_latency_{name}_us")) / 1e3)).join(" | ");
-    let clients = format!("{} | {latencies}", number(figure("published_per_second")));
-    let label = match change {
-        Change::None => return Ok(format!("| (no moves) | {} | {clients} | | |\n", load.duration)),
-        Change::Join => "joins",
-        Change::Drain => "is drained",
-        Change::Kill => "dies, and is replaced",
-    };
-    let gigabytes = before.map_or_else(|| stored(4), Ok)? / 1e9;
-    Ok(format!("| {label} | {time:.0} | {clients} | {gigabytes:.2} | {:.0} |\n", time / gigabytes))
+    let latencies = ["p50", "p99", "max"].map(|name| number(figure(&format!("ack_latency_{name}_us")) / 1e3));
+    format!("{} | {}", number(figure("published_per_second")), latencies.join(" | "))
 }
 
 /// Changes the cluster, and waits until no replica has to move.
 fn carry_out(nodes: &[Node], change: Change) -> io::Result<()> {
-    let post =
-        |path: &str| Ok(nodes[0].request(&format!("POST /api/v1/cluster/nodes/{path}"), TIMEOUT)?.0 < 300);
-    let (id, stays) = match change {
-        Change::None => return Ok(()),
-        Change::Join => {
-            nodes[4].prepare_join()?;
-            nodes[4].start()?;
-            (5, true)
-        }
-        Change::Drain => {
-            wait_until(|| post("4/drain"))?;
-            (4, false)
-        }
-        Change::Kill => {
-            nodes[4].kill()?;
-            // The request is refused until the lease has ended.
-            wait_until(|| post("5/replace"))?;
-            (5, false)
-        }
+    let id = if change == Change::Drain { FOURTH } else { FIFTH } as u64 + 1;
+    let post = |action: &str| {
+        Ok(nodes[0].request(&format!("POST /api/v1/cluster/nodes/{id}/{action}"), TIMEOUT)?.0 < 300)
     };
+    match change {
+        Change::Join => {
+            nodes[FIFTH].prepare_join()?;
+            nodes[FIFTH].start()?;
+        }
+        Change::Drain => wait_until(|| post("drain"))?,
+        Change::Kill => {
+            nodes[FIFTH].kill()?;
+            // The request is refused until the lease has ended.
+            wait_until(|| post("replace"))?;
+        }
+    }
     wait_until(|| {
-        let view: Value = serde_json::from_str(&nodes[0].request("GET /api/v1/cluster", TIMEOUT)?.1)?;
-        let node = view["nodes"].as_array().into_iter().flatten().find(|node| node["id"] == id);
-        // Every node has the meta group.
-        let has_share = node.is_some_and(|node| node["replicas"].as_u64() > Some(1));
-        Ok(has_share == stays && view["moves"]["running"] == 0 && view["moves"]["waiting"] == 0)
+        let view = nodes[0].view()?;
+        let replicas = |node: &Member| node.replicas;
+        let own = view.nodes.iter().find(|node| node.id == id).map_or(0, replicas);
+        // The count of moves may be a second old, so the replicas are checked too.
+        let is_placed = match change {
+            // Shares differ by one partition and one session group at most.
+            Change::Join => view.nodes.iter().map(replicas).all(|other| other <= own + 2),
+            // Every node has the meta group.
+            Change::Drain | Change::Kill => own <= 1,
+        };
+        Ok(is_placed && view.moves == Moves::default())
     })
 }
 

@@ -8,18 +8,19 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use super::cluster::{spread_load, start_balanced};
-use super::syncs::sum;
+use super::cluster::{pairs_load, start_balanced, wait_for_balanced_leaders};
+use super::message_costs::{self, RATE};
+use super::metrics::updated_total;
 use super::{TIMEOUT, number};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, Node};
-use crate::load::{DurableClients, LoadArgs, Workload, store_backlog};
-use crate::{http, process};
+use crate::load::{DurableClients, LoadArgs, store_backlog};
+use crate::process;
 
-/// Messages per second of the slow load. The machine is never its limit.
-const RATE: u64 = 200;
-/// Time after which the gauges of a node show what has happened before.
-const GAUGE_DELAY: Duration = Duration::from_millis(1_500);
+/// Replicas of each group with default settings.
+const REPLICAS: f64 = 3.0;
+/// Clients that are connected at a time while sessions are created. They are few, so that their memory hardly counts.
+const SESSIONS_AT_A_TIME: usize = 250;
 
 /// Arguments of `holdfast-chaos scale`.
 #[derive(Clone, Debug, Args)]
@@ -28,11 +29,14 @@ pub struct ScaleArgs {
     #[arg(long)]
     pub holdfast: Option<PathBuf>,
     /// Sizes of the clusters
-    #[arg(long, value_delimiter = ',', default_value = "3,6,9", value_parser = clap::value_parser!(u16).range(3..=15))]
+    #[arg(long, value_delimiter = ',', default_value = "3,9", value_parser = clap::value_parser!(u16).range(3..=15))]
     pub nodes: Vec<u16>,
     /// Measured seconds of a steady load
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub duration: u64,
+    /// Measurements of the slow load on each cluster; its figures are their medians
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    pub rounds: u16,
     /// Durable sessions whose clients are absent
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1_000..))]
     pub sessions: u32,
@@ -57,8 +61,10 @@ impl ScaleArgs {
     /// [`io::Error`] if a cluster does not start, a load fails, or a session is lost. The caller prints it and exits with 1.
     pub fn run(&self) -> io::Result<String> {
         process::raise_open_files();
-        let columns: Vec<Rows> =
-            self.nodes.iter().map(|nodes| self.measure(*nodes)).collect::<Result<_, _>>()?;
+        let mut columns = self.message_costs()?;
+        for (nodes, rows) in self.nodes.iter().zip(&mut columns) {
+            rows.extend(self.measure_alone(*nodes)?);
+        }
         let sizes: String = self.nodes.iter().map(|nodes| format!(" {nodes} nodes |")).collect();
         let mut table = format!("| figure |{sizes} ratio |\n|---|{}\n", "---:|".repeat(columns.len() + 1));
         for (row, (label, first)) in columns.first().into_iter().flatten().enumerate() {
@@ -69,10 +75,32 @@ impl ScaleArgs {
         Ok(table)
     }
 
-    fn measure(&self, nodes: u16) -> io::Result<Rows> {
-        let cluster = start_balanced(&find_holdfast(self.holdfast.as_deref())?, nodes, self.dir.clone())?;
-        let mut rows = self.steady_costs(&cluster)?;
-        rows.extend(self.stored_costs(&cluster)?);
+    fn start(&self, nodes: u16) -> io::Result<Cluster> {
+        start_balanced(&find_holdfast(self.holdfast.as_deref())?, nodes, self.dir.clone())
+    }
+
+    /// Costs without clients, and what a slow load adds to them, for each size.
+    fn message_costs(&self) -> io::Result<Vec<Rows>> {
+        eprintln!("measuring {RATE} messages a second, {} rounds", self.rounds);
+        let clusters: Vec<Cluster> =
+            self.nodes.iter().map(|nodes| self.start(*nodes)).collect::<Result<_, _>>()?;
+        let all = message_costs::measure(&clusters, Duration::from_secs(self.duration), self.rounds)?;
+        let rows = all.into_iter().map(|costs| {
+            vec![
+                ("idle: CPU, % of a core".into(), costs.idle_cores * 100.0),
+                (format!("qos1 p2p at {RATE}/s: CPU per message, us"), costs.cpu_seconds * 1e6),
+                ("the same: bytes to disk per message".into(), costs.disk_bytes),
+                ("the same: bytes on the links per message".into(), costs.link_bytes),
+            ]
+        });
+        Ok(rows.collect())
+    }
+
+    /// The figures for which a cluster needs the whole machine.
+    fn measure_alone(&self, nodes: u16) -> io::Result<Rows> {
+        let cluster = self.start(nodes)?;
+        let mut rows = self.stored_costs(&cluster)?;
+        eprintln!("{nodes} nodes: measuring the full load, and a killed node");
         let full = self.load(cluster.nodes()).measure()?.get("messages_per_broker_cpu_second");
         rows.push(("qos1 p2p 50: messages per CPU second".into(), full.unwrap_or_default()));
         rows.extend(self.takeover(&cluster)?);
@@ -80,76 +108,58 @@ impl ScaleArgs {
         Ok(rows)
     }
 
-    /// Pairs at QoS 1 on these nodes.
     fn load(&self, nodes: &[Node]) -> LoadArgs {
-        let load = LoadArgs::new(Workload::P2p, nodes[0].mqtt().address, 0);
-        spread_load(
-            LoadArgs { qos: 1, duration: self.duration as f64, warmup: 0.0, window: Some(5_000), ..load },
-            nodes,
-        )
+        pairs_load(nodes, Duration::from_secs(self.duration))
     }
 
     fn count(&self, full: usize) -> usize {
         if self.quick { full / 10 } else { full }
     }
 
-    /// Costs without clients, and what a slow load adds to them.
-    fn steady_costs(&self, cluster: &Cluster) -> io::Result<Rows> {
-        let load = LoadArgs { rate: RATE, ..self.load(cluster.nodes()) };
-        let totals = || -> io::Result<(Instant, [f64; 3])> {
-            let link = metric(cluster.nodes(), |series| {
-                series.starts_with("holdfast_peer_bytes_total") && series.contains("\"out\"")
-            })?;
-            let usage = process::usage(&load.pid)?;
-            Ok((Instant::now(), [usage.cpu_seconds, usage.written_bytes as f64, link]))
-        };
-        let (started_at, start) = totals()?;
-        std::thread::sleep(Duration::from_secs(self.duration));
-        let (loaded_at, before) = totals()?;
-        let messages = load.measure()?.get("published").unwrap_or_default();
-        let (ended_at, after) = totals()?;
-        let idle = |at: usize| (before[at] - start[at]) / (loaded_at - started_at).as_secs_f64();
-        let added =
-            |at: usize| (after[at] - before[at] - idle(at) * (ended_at - loaded_at).as_secs_f64()) / messages;
-        Ok(vec![
-            ("idle: CPU, % of a core".into(), idle(0) * 100.0),
-            (format!("qos1 p2p at {RATE}/s: CPU per message, us"), added(0) * 1e6),
-            ("the same: bytes to disk per payload byte".into(), added(1) / f64::from(load.payload)),
-            ("the same: bytes on the links per message".into(), added(2)),
-        ])
-    }
-
     /// Memory of absent sessions, and disk space of a backlog.
     fn stored_costs(&self, cluster: &Cluster) -> io::Result<Rows> {
-        let (load, sessions, messages) = (
-            self.load(cluster.nodes()),
-            self.count(self.sessions as usize),
-            self.count(self.messages as usize),
-        );
-        let stored = || metric(cluster.nodes(), |series| series == "holdfast_storage_bytes");
-        let memory = || io::Result::Ok(process::usage(&load.pid)?.rss_bytes as f64);
-        let (empty_disk, empty_memory) = (stored()?, memory()?);
-        // Few connections exist at a time, so that their memory hardly counts.
-        (0..sessions / 100).try_for_each(|_| DurableClients::connect(&load, 100).map(drop))?;
-        let before = stored()?;
-        let resident = memory()? - empty_memory;
+        let (nodes, load) = (cluster.nodes(), self.load(cluster.nodes()));
+        let (sessions, messages) = (self.count(self.sessions as usize), self.count(self.messages as usize));
+        let empty = Footprint::of(nodes)?;
+        eprintln!("{} nodes: creating {sessions} sessions", nodes.len());
+        for created in (0..sessions).step_by(SESSIONS_AT_A_TIME) {
+            DurableClients::connect(&load, SESSIONS_AT_A_TIME.min(sessions - created))?.close();
+        }
+        let with_sessions = Footprint::of(nodes)?;
+        eprintln!("{} nodes: storing {messages} messages", nodes.len());
         store_backlog(&load, messages as u64)?;
-        let (after, nodes) = (stored()?, cluster.nodes().len() as f64);
+        let with_both = Footprint::of(nodes)?;
+        restart(cluster, sessions)?;
+        let restarted = Footprint::of(nodes)?;
+        let per_replica = |bytes: f64| bytes / sessions as f64 / REPLICAS;
+        let per_node = |bytes: f64| bytes / nodes.len() as f64;
+        let (resident, caches) =
+            (with_sessions.resident - empty.resident, with_sessions.caches - empty.caches);
         Ok(vec![
             (
-                format!("{} absent sessions: resident bytes per session", number(sessions as f64)),
-                resident / sessions as f64,
+                format!("{} absent sessions: resident bytes per replica", number(sessions as f64)),
+                per_replica(resident),
             ),
-            (format!("backlog {}: bytes on disk", number(messages as f64)), after - before),
-            ("both: bytes that a node adds to its disk".into(), (after - empty_disk) / nodes),
-            ("both: bytes that a node adds to its memory".into(), (memory()? - empty_memory) / nodes),
+            ("the same without the caches of the store".into(), per_replica(resident - caches)),
+            (
+                format!("backlog {}: bytes on disk", number(messages as f64)),
+                with_both.disk - with_sessions.disk,
+            ),
+            ("both: bytes that a node adds to its disk".into(), per_node(with_both.disk - empty.disk)),
+            (
+                "both: bytes that a node adds to its memory".into(),
+                per_node(with_both.resident - empty.resident),
+            ),
+            ("of these, caches of the store".into(), per_node(with_both.caches - empty.caches)),
+            ("the added memory after a restart".into(), per_node(restarted.resident - empty.resident)),
         ])
     }
 
     /// Kills the first node, whose clients then connect to the others.
     fn takeover(&self, cluster: &Cluster) -> io::Result<Rows> {
         let ((killed, others), count) = (cluster.nodes().split_at(1), self.count(3_000));
-        let entries = || metric(others, |series| series.starts_with("holdfast_partition_committed_index"));
+        let entries =
+            || updated_total(others, |series| series.starts_with("holdfast_partition_committed_index"));
         let mut clients = DurableClients::connect(&self.load(killed), count)?;
         let (before, killed_at) = (entries()?, Instant::now());
         killed[0].kill()?;
@@ -165,12 +175,35 @@ impl ScaleArgs {
     }
 }
 
-/// Sum of some series over these nodes, after their next update.
-pub(super) fn metric(nodes: &[Node], wanted: fn(&str) -> bool) -> io::Result<f64> {
-    std::thread::sleep(GAUGE_DELAY);
-    nodes
-        .iter()
-        .filter_map(Node::api)
-        .map(|api| Ok(sum(&http::get(api, "/metrics", TIMEOUT)?.1, wanted)))
-        .sum()
+/// Bytes that all nodes of a cluster use together.
+struct Footprint {
+    disk: f64,
+    resident: f64,
+    /// The part of `resident` that `storage.memory` bounds.
+    caches: f64,
+}
+
+impl Footprint {
+    fn of(nodes: &[Node]) -> io::Result<Self> {
+        let disk = updated_total(nodes, |series| series == "holdfast_storage_bytes")?;
+        let caches = updated_total(nodes, |series| series.starts_with("holdfast_memory_bytes"))?;
+        let pids: Vec<u32> = nodes.iter().filter_map(Node::pid).collect();
+        Ok(Self { disk, resident: process::usage(&pids)?.rss_bytes as f64, caches })
+    }
+}
+
+/// Restarts all nodes, which empties their caches. Fails unless they then have at least this many sessions.
+fn restart(cluster: &Cluster, sessions: usize) -> io::Result<()> {
+    cluster.nodes().iter().try_for_each(|node| node.stop(TIMEOUT))?;
+    cluster.start_all(TIMEOUT)?;
+    wait_for_balanced_leaders(cluster)?;
+    // Only leaders count sessions, so the sum is too low during an election.
+    let deadline = Instant::now() + TIMEOUT;
+    while updated_total(cluster.nodes(), |series| series.starts_with("holdfast_sessions{"))? < sessions as f64
+    {
+        if Instant::now() > deadline {
+            return Err(io::Error::other(format!("fewer than {sessions} sessions exist after a restart")));
+        }
+    }
+    Ok(())
 }

@@ -21,6 +21,18 @@ pub struct View {
     pub nodes: Vec<Member>,
     /// All partitions.
     pub partitions: Vec<Partition>,
+    /// Moves of replicas. A version without moves reports none.
+    #[serde(default)]
+    pub moves: Moves,
+}
+
+/// Numbers of groups whose replicas move.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+pub struct Moves {
+    /// Groups whose move has begun.
+    pub running: u64,
+    /// Groups whose move has not begun.
+    pub waiting: u64,
 }
 
 /// A node of the cluster.
@@ -36,6 +48,9 @@ pub struct Member {
     /// Number of groups in which the node votes.
     #[serde(default)]
     pub votes: u64,
+    /// Number of groups of which the node has a replica, with the meta group.
+    #[serde(default)]
+    pub replicas: u64,
     /// Whether the node leads nothing because its disk is slow.
     #[serde(default)]
     pub disk_slow: bool,

@@ -26,6 +26,11 @@ impl DurableClients {
         Ok(Self { clients, connections })
     }
 
+    /// Closes all connections. Their ports are free at once, which keeps many further connections fast.
+    pub(crate) fn close(mut self) {
+        (0..self.connections.len()).for_each(|connection| self.connections.close(connection));
+    }
+
     /// Connects all clients to the nodes of `args`. Fails if a session is missing.
     pub(crate) fn resume(&mut self, args: &LoadArgs) -> io::Result<()> {
         self.clients.iter_mut().for_each(|client| client.filter = None);

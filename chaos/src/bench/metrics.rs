@@ -1,11 +1,16 @@
-//! Messages per disk sync, computed from the metrics of the broker.
+//! Figures from the metrics of the broker: messages per disk sync, and sums over nodes.
 
 use std::io;
 use std::time::Duration;
 
 use holdfast_node::admin::ApiArgs;
 
+use super::TIMEOUT;
+use crate::cluster::Node;
 use crate::http;
+
+/// Time after which the gauges of a node show what has happened before.
+const GAUGE_DELAY: Duration = Duration::from_millis(1_500);
 
 /// Published messages of QoS 1 and 2 for each synced write since the broker started. `None` if it has no such counters,
 /// or nothing was published that needs a sync.
@@ -23,6 +28,18 @@ pub(super) fn metric(api: &ApiArgs, name: &str) -> io::Result<f64> {
     Ok(sum(&text, |series| series == name))
 }
 
+/// Sum of the wanted series over these nodes, as of their last update. Errors as for [`metric`].
+pub(super) fn total(nodes: &[Node], wanted: fn(&str) -> bool) -> io::Result<f64> {
+    let apis = nodes.iter().filter_map(Node::api);
+    apis.map(|api| Ok(sum(&http::get(api, "/metrics", TIMEOUT)?.1, wanted))).sum()
+}
+
+/// As [`total`], after the next update of the gauges.
+pub(super) fn updated_total(nodes: &[Node], wanted: fn(&str) -> bool) -> io::Result<f64> {
+    std::thread::sleep(GAUGE_DELAY);
+    total(nodes, wanted)
+}
+
 fn ratio(metrics: &str) -> Option<f64> {
     let syncs = sum(metrics, |name| name == "holdfast_fsync_seconds_count");
     let published = |name: &str| {
@@ -35,7 +52,7 @@ fn ratio(metrics: &str) -> Option<f64> {
 }
 
 /// Sum of the wanted series in the text of `/metrics`.
-pub(super) fn sum(metrics: &str, wanted: impl Fn(&str) -> bool) -> f64 {
+fn sum(metrics: &str, wanted: impl Fn(&str) -> bool) -> f64 {
     let rows = metrics.lines().filter_map(|line| line.trim().rsplit_once(' '));
     rows.filter(|(name, _)| wanted(name))
         .filter_map(|(_, value)| value.parse::<f64>().ok())

@@ -1,0 +1,97 @@
+//! Costs of one message at a low rate, less the costs of the same nodes without traffic.
+//!
+//! All clusters run at the same time and take turns, because the speed of a shared machine changes within a minute.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use super::cluster::{WARMUP, during_load, pairs_load};
+use super::median_of;
+use super::metrics::total;
+use crate::cluster::{Cluster, Node};
+use crate::load::LoadArgs;
+use crate::process;
+
+/// Messages per second of the load. The machine is never its limit.
+pub(super) const RATE: u64 = 200;
+
+/// Costs of one cluster, as sums over its nodes.
+pub(super) struct MessageCosts {
+    /// Processor time without clients, in cores.
+    pub(super) idle_cores: f64,
+    /// Processor time that a message adds.
+    pub(super) cpu_seconds: f64,
+    /// Bytes that a message adds to the writes.
+    pub(super) disk_bytes: f64,
+    /// Bytes that a message adds to the frames between nodes.
+    pub(super) link_bytes: f64,
+}
+
+/// Usage of all nodes in one second.
+struct UsageRates {
+    cpu_seconds: f64,
+    disk_bytes: f64,
+    link_bytes: f64,
+}
+
+/// Returns the costs of each cluster. Each figure is the median of `rounds` measurements of this duration.
+///
+/// # Errors
+/// [`io::Error`] if a load fails or a node does not answer. The caller reports it.
+pub(super) fn measure(
+    clusters: &[Cluster],
+    duration: Duration,
+    rounds: u16,
+) -> io::Result<Vec<MessageCosts>> {
+    let mut measured: Vec<Vec<MessageCosts>> = clusters.iter().map(|_| Vec::new()).collect();
+    for _ in 0..rounds {
+        for (cluster, costs) in clusters.iter().zip(&mut measured) {
+            costs.push(measure_once(cluster.nodes(), duration)?);
+        }
+    }
+    Ok(measured.iter().map(|rounds| medians(rounds)).collect())
+}
+
+fn medians(rounds: &[MessageCosts]) -> MessageCosts {
+    let median = |figure: fn(&MessageCosts) -> f64| {
+        median_of(rounds.iter().map(figure).collect()).expect("there is at least one round")
+    };
+    MessageCosts {
+        idle_cores: median(|costs| costs.idle_cores),
+        cpu_seconds: median(|costs| costs.cpu_seconds),
+        disk_bytes: median(|costs| costs.disk_bytes),
+        link_bytes: median(|costs| costs.link_bytes),
+    }
+}
+
+fn measure_once(nodes: &[Node], duration: Duration) -> io::Result<MessageCosts> {
+    // The counters of the links follow a second later, and must not include the end of an earlier load.
+    std::thread::sleep(WARMUP);
+    let idle = usage_rates(nodes, duration)?;
+    let load = LoadArgs { rate: RATE, ..pairs_load(nodes, Duration::ZERO) };
+    let (figures, loaded) = during_load(&load, || usage_rates(nodes, duration))?;
+    let messages = figures.get("published_per_second").unwrap_or_default();
+    Ok(MessageCosts {
+        idle_cores: idle.cpu_seconds,
+        cpu_seconds: (loaded.cpu_seconds - idle.cpu_seconds) / messages,
+        disk_bytes: (loaded.disk_bytes - idle.disk_bytes) / messages,
+        link_bytes: (loaded.link_bytes - idle.link_bytes) / messages,
+    })
+}
+
+/// Measures the usage. `duration` is whole seconds, because nodes update the counters of their links once a second.
+fn usage_rates(nodes: &[Node], duration: Duration) -> io::Result<UsageRates> {
+    let pids: Vec<u32> = nodes.iter().filter_map(Node::pid).collect();
+    let link_bytes = || {
+        total(nodes, |series| series.starts_with("holdfast_peer_bytes_total") && series.contains("\"out\""))
+    };
+    let link_before = link_bytes()?;
+    let (before, began) = (process::usage(&pids)?, Instant::now());
+    std::thread::sleep(duration);
+    let (after, seconds) = (process::usage(&pids)?, began.elapsed().as_secs_f64());
+    Ok(UsageRates {
+        cpu_seconds: (after.cpu_seconds - before.cpu_seconds) / seconds,
+        disk_bytes: (after.written_bytes - before.written_bytes) as f64 / seconds,
+        link_bytes: (link_bytes()? - link_before) / seconds,
+    })
+}
