@@ -63,7 +63,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left"
-          description: "Below storage.reserve_bytes no node takes new messages."
+          description: "Below storage.reserve_bytes this node stores no new messages."
       - alert: HoldfastSyncSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(holdfast_fsync_seconds_bucket[5m]))) > 0.1
         for: 2m
