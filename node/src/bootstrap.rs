@@ -308,9 +308,12 @@ impl Node {
         self.hub.send_one(Request::Stop);
         self.stop.store(true, Ordering::Release);
         self.access.finish();
-        self.threads.hub.join().map_err(|_| NodeError::Panicked("hub"))??;
-        self.threads.catchup.join().map_err(|_| NodeError::Panicked("catchup"))??;
-        self.threads.history.join().map_err(|_| NodeError::Panicked("history"))?;
+        // All three use the store, so all end before an error is returned: see `Node::close_store`.
+        let (hub, catchup, history) =
+            (self.threads.hub.join(), self.threads.catchup.join(), self.threads.history.join());
+        hub.map_err(|_| NodeError::Panicked("hub"))??;
+        catchup.map_err(|_| NodeError::Panicked("catchup"))??;
+        history.map_err(|_| NodeError::Panicked("history"))?;
         self.http_server.close().map_err(NodeError::Thread)
     }
 

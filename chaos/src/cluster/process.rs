@@ -144,12 +144,13 @@ impl Process {
         send_signal(&mut child, Signal::SIGTERM)?;
         // A frozen process does not handle SIGTERM.
         send_signal(&mut child, Signal::SIGCONT)?;
-        let deadline = Instant::now() + timeout;
+        let (deadline, mut may_fail) = (Instant::now() + timeout, false);
         while Instant::now() < deadline {
+            // A node whose write has failed may end only after that fault is over.
+            may_fail |= self.state().exit_expected;
             if let Some(status) = child.try_wait()? {
-                let state = self.state();
-                let is_expected = state.exit_expected
-                    || state.left_cluster
+                let is_expected = may_fail
+                    || self.state().left_cluster
                     || (is_starting && status.signal() == Some(Signal::SIGTERM as i32));
                 return if is_expected { Ok(()) } else { check_status(status) };
             }
