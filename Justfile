@@ -126,7 +126,7 @@ sim seed=`date +%s` *args="--seeds 200": rocksdb
     {{env}} cargo build --profile test -p holdfast-chaos --bin holdfast-chaos
     {{env}} sh -c '"$CARGO_TARGET_DIR/debug/holdfast-chaos" sim --seed "$@"' sim {{trim_start_match(seed, "seed=")}} {{args}}
 
-# A night of it: 2,000 simulated seeds, then storms over 1, 3 and 5 nodes, then 200 kills (about two hours)
+# A night of it: 14,000 simulations of 3 to 7 nodes, then eight storms of 20 minutes over 1 to 7 nodes, then 200 kills
 chaos-long seed=`date +%s`: build
     {{env}} scripts/chaos-long.sh {{trim_start_match(seed, "seed=")}}
 
