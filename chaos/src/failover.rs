@@ -18,7 +18,7 @@ use self::traffic::{TOPIC, Traffic};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::seed::Seed;
-use crate::workload::drain::wait_until;
+use crate::wait::wait_until;
 
 /// Messages that are published to find the partition of the topic.
 const PROBES: u64 = 200;

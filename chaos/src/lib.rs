@@ -25,3 +25,4 @@ pub mod transport;
 pub mod process;
 pub mod seed;
 pub mod wire;
+mod wait;

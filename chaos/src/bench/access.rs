@@ -11,7 +11,7 @@ use holdfast_node::passwd::{self, Change};
 use super::metrics;
 use crate::load::{Figures, LoadArgs};
 use crate::process;
-use crate::workload::drain::wait_until;
+use crate::wait::wait_until;
 
 /// Changes of the role.
 const CHANGES: usize = 20;

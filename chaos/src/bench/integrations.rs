@@ -14,7 +14,7 @@ use super::{BenchArgs, TIMEOUT};
 use crate::broker::{Broker, Instance, Launcher};
 use crate::http;
 use crate::load::{self, Figures, LoadArgs};
-use crate::workload::drain::wait_until;
+use crate::wait::wait_until;
 
 /// Name of the measured integration, and of its Kafka topic.
 const NAME: &str = "bench";

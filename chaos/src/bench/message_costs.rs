@@ -1,6 +1,6 @@
 //! Costs of one message at a low rate, less the costs of the same nodes without traffic.
 //!
-//! All clusters run at the same time and take turns, because the speed of a shared machine changes within a minute.
+//! A set of clusters shares the load. All sets run at the same time and take turns, because the speed of a shared machine changes within a minute.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -14,8 +14,10 @@ use crate::process;
 
 /// Messages per second of the load. The machine is never its limit.
 pub(super) const RATE: u64 = 200;
+/// Pairs of publisher and subscriber that share them.
+const PAIRS: usize = 50;
 
-/// Costs of one cluster, as sums over its nodes.
+/// Costs of one set of clusters, as sums over its nodes.
 pub(super) struct MessageCosts {
     /// Processor time without clients, in cores.
     pub(super) idle_cores: f64,
@@ -34,19 +36,19 @@ struct UsageRates {
     link_bytes: f64,
 }
 
-/// Returns the costs of each cluster. Each figure is the median of `rounds` measurements of this duration.
+/// Returns the costs of each set. Each figure is the median of `rounds` measurements of this duration.
 ///
 /// # Errors
 /// [`io::Error`] if a load fails or a node does not answer. The caller reports it.
 pub(super) fn measure(
-    clusters: &[Cluster],
+    sets: &[Vec<Cluster>],
     duration: Duration,
     rounds: u16,
 ) -> io::Result<Vec<MessageCosts>> {
-    let mut measured: Vec<Vec<MessageCosts>> = clusters.iter().map(|_| Vec::new()).collect();
+    let mut measured: Vec<Vec<MessageCosts>> = sets.iter().map(|_| Vec::new()).collect();
     for _ in 0..rounds {
-        for (cluster, costs) in clusters.iter().zip(&mut measured) {
-            costs.push(measure_once(cluster.nodes(), duration)?);
+        for (clusters, costs) in sets.iter().zip(&mut measured) {
+            costs.push(measure_once(clusters, duration)?);
         }
     }
     Ok(measured.iter().map(|rounds| medians(rounds)).collect())
@@ -64,13 +66,11 @@ fn medians(rounds: &[MessageCosts]) -> MessageCosts {
     }
 }
 
-fn measure_once(nodes: &[Node], duration: Duration) -> io::Result<MessageCosts> {
+fn measure_once(clusters: &[Cluster], duration: Duration) -> io::Result<MessageCosts> {
     // The counters of the links follow a second later, and must not include the end of an earlier load.
     std::thread::sleep(WARMUP);
-    let idle = usage_rates(nodes, duration)?;
-    let load = LoadArgs { rate: RATE, ..pairs_load(nodes, Duration::ZERO) };
-    let (figures, loaded) = during_load(&load, || usage_rates(nodes, duration))?;
-    let messages = figures.get("published_per_second").unwrap_or_default();
+    let idle = usage_rates(clusters, duration)?;
+    let (messages, loaded) = during_loads(clusters, clusters.len(), &|| usage_rates(clusters, duration))?;
     Ok(MessageCosts {
         idle_cores: idle.cpu_seconds,
         cpu_seconds: (loaded.cpu_seconds - idle.cpu_seconds) / messages,
@@ -79,12 +79,26 @@ fn measure_once(nodes: &[Node], duration: Duration) -> io::Result<MessageCosts> 
     })
 }
 
+/// Measures while each cluster gets one of `shares` parts of the clients and messages. Also returns the sum of the rates that the loads have reached.
+fn during_loads(
+    clusters: &[Cluster],
+    shares: usize,
+    measure: &(dyn Fn() -> io::Result<UsageRates> + Sync),
+) -> io::Result<(f64, UsageRates)> {
+    let Some((first, others)) = clusters.split_first() else { return Ok((0.0, measure()?)) };
+    let (rate, publishers) = (RATE.div_ceil(shares as u64), Some(PAIRS.div_ceil(shares)));
+    let load = LoadArgs { rate, publishers, ..pairs_load(first.nodes(), Duration::ZERO) };
+    let (figures, (messages, usage)) = during_load(&load, || during_loads(others, shares, measure))?;
+    Ok((messages + figures.get("published_per_second").unwrap_or_default(), usage))
+}
+
 /// Measures the usage. `duration` is whole seconds, because nodes update the counters of their links once a second.
-fn usage_rates(nodes: &[Node], duration: Duration) -> io::Result<UsageRates> {
-    let pids: Vec<u32> = nodes.iter().filter_map(Node::pid).collect();
-    let link_bytes = || {
-        total(nodes, |series| series.starts_with("holdfast_peer_bytes_total") && series.contains("\"out\""))
-    };
+fn usage_rates(clusters: &[Cluster], duration: Duration) -> io::Result<UsageRates> {
+    let pids: Vec<u32> = clusters.iter().flat_map(Cluster::nodes).filter_map(Node::pid).collect();
+    let is_sent =
+        |series: &str| series.starts_with("holdfast_peer_bytes_total") && series.contains("\"out\"");
+    let link_bytes =
+        || clusters.iter().map(|cluster| total(cluster.nodes(), is_sent)).sum::<io::Result<f64>>();
     let link_before = link_bytes()?;
     let (before, began) = (process::usage(&pids)?, Instant::now());
     std::thread::sleep(duration);

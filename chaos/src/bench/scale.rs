@@ -16,11 +16,15 @@ use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, Node};
 use crate::load::{DurableClients, LoadArgs, store_backlog};
 use crate::process;
+use crate::wait::try_wait_until;
 
 /// Replicas of each group with default settings.
 const REPLICAS: f64 = 3.0;
 /// Clients that are connected at a time while sessions are created. They are few, so that their memory hardly counts.
 const SESSIONS_AT_A_TIME: usize = 250;
+
+/// Time after which idle nodes with default settings have freed their caches: `storage.tail_cache_age`, and a flush.
+const CACHE_EXPIRY: Duration = Duration::from_secs(70);
 
 /// Arguments of `holdfast-chaos scale`.
 #[derive(Clone, Debug, Args)]
@@ -43,7 +47,7 @@ pub struct ScaleArgs {
     /// Messages of the backlog; each takes about 150 bytes in the log
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..))]
     pub messages: u32,
-    /// A tenth of the sessions and messages
+    /// A tenth of the sessions and messages, and no wait for caches to expire
     #[arg(long)]
     pub quick: bool,
     /// Parent of the data directories, which are removed after each run
@@ -61,7 +65,7 @@ impl ScaleArgs {
     /// [`io::Error`] if a cluster does not start, a load fails, or a session is lost. The caller prints it and exits with 1.
     pub fn run(&self) -> io::Result<String> {
         process::raise_open_files();
-        let mut columns = self.message_costs()?;
+        let (mut columns, comparison) = self.message_costs()?;
         for (nodes, rows) in self.nodes.iter().zip(&mut columns) {
             rows.extend(self.measure_alone(*nodes)?);
         }
@@ -72,19 +76,31 @@ impl ScaleArgs {
                 columns.iter().map(|column| format!(" {} |", number(column[row].1))).collect();
             table += &format!("| {label} |{cells} {:.2} |\n", columns[columns.len() - 1][row].1 / first);
         }
-        Ok(table)
+        Ok(table + &comparison)
     }
 
     fn start(&self, nodes: u16) -> io::Result<Cluster> {
         start_balanced(&find_holdfast(self.holdfast.as_deref())?, nodes, self.dir.clone())
     }
 
-    /// Costs without clients, and what a slow load adds to them, for each size.
-    fn message_costs(&self) -> io::Result<Vec<Rows>> {
+    /// Costs without clients, and what a slow load adds to them, for each size. The text compares the last size with several
+    /// clusters of the first one, if these can have as many nodes: more processes cost more on one machine, whatever they do.
+    fn message_costs(&self) -> io::Result<(Vec<Rows>, String)> {
         eprintln!("measuring {RATE} messages a second, {} rounds", self.rounds);
-        let clusters: Vec<Cluster> =
-            self.nodes.iter().map(|nodes| self.start(*nodes)).collect::<Result<_, _>>()?;
-        let all = message_costs::measure(&clusters, Duration::from_secs(self.duration), self.rounds)?;
+        let (first, last) = (self.nodes[0], self.nodes[self.nodes.len() - 1]);
+        let copies = (last > first && last.is_multiple_of(first)).then_some(last / first);
+        let sizes = self.nodes.iter().map(|nodes| (1, *nodes)).chain(copies.map(|copies| (copies, first)));
+        let sets = sizes.map(|(count, nodes)| (0..count).map(|_| self.start(nodes)).collect());
+        let sets: Vec<Vec<Cluster>> = sets.collect::<io::Result<_>>()?;
+        let mut all = message_costs::measure(&sets, Duration::from_secs(self.duration), self.rounds)?;
+        let comparison = copies.zip(all.split_off(self.nodes.len()).pop()).map(|(copies, separate)| {
+            format!(
+                "\n{copies} clusters of {first} nodes that share these {RATE} messages a second: {} us of CPU per message. \
+                 One cluster of {last} needs {:.2} times that.\n",
+                number(separate.cpu_seconds * 1e6),
+                all[all.len() - 1].cpu_seconds / separate.cpu_seconds
+            )
+        });
         let rows = all.into_iter().map(|costs| {
             vec![
                 ("idle: CPU, % of a core".into(), costs.idle_cores * 100.0),
@@ -93,7 +109,7 @@ impl ScaleArgs {
                 ("the same: bytes on the links per message".into(), costs.link_bytes),
             ]
         });
-        Ok(rows.collect())
+        Ok((rows.collect(), comparison.unwrap_or_default()))
     }
 
     /// The figures for which a cluster needs the whole machine.
@@ -125,34 +141,38 @@ impl ScaleArgs {
         for created in (0..sessions).step_by(SESSIONS_AT_A_TIME) {
             DurableClients::connect(&load, SESSIONS_AT_A_TIME.min(sessions - created))?.close();
         }
-        let with_sessions = Footprint::of(nodes)?;
+        let (new_sessions, with_sessions) = (Footprint::of(nodes)?, self.idle_footprint(nodes)?);
         eprintln!("{} nodes: storing {messages} messages", nodes.len());
         store_backlog(&load, messages as u64)?;
-        let with_both = Footprint::of(nodes)?;
+        let (new_both, with_both) = (Footprint::of(nodes)?, self.idle_footprint(nodes)?);
         restart(cluster, sessions)?;
         let restarted = Footprint::of(nodes)?;
-        let per_replica = |bytes: f64| bytes / sessions as f64 / REPLICAS;
+        let per_replica = |with: &Footprint| (with.resident - empty.resident) / sessions as f64 / REPLICAS;
         let per_node = |bytes: f64| bytes / nodes.len() as f64;
-        let (resident, caches) =
-            (with_sessions.resident - empty.resident, with_sessions.caches - empty.caches);
+        let added_memory = |with: &Footprint| per_node(with.resident - empty.resident);
         Ok(vec![
             (
                 format!("{} absent sessions: resident bytes per replica", number(sessions as f64)),
-                per_replica(resident),
+                per_replica(&with_sessions),
             ),
-            ("the same without the caches of the store".into(), per_replica(resident - caches)),
+            ("the same before the caches have expired".into(), per_replica(&new_sessions)),
             (
                 format!("backlog {}: bytes on disk", number(messages as f64)),
                 with_both.disk - with_sessions.disk,
             ),
             ("both: bytes that a node adds to its disk".into(), per_node(with_both.disk - empty.disk)),
-            (
-                "both: bytes that a node adds to its memory".into(),
-                per_node(with_both.resident - empty.resident),
-            ),
-            ("of these, caches of the store".into(), per_node(with_both.caches - empty.caches)),
-            ("the added memory after a restart".into(), per_node(restarted.resident - empty.resident)),
+            ("both: bytes that a node adds to its memory".into(), added_memory(&with_both)),
+            ("the same before the caches have expired".into(), added_memory(&new_both)),
+            ("the same after a restart".into(), added_memory(&restarted)),
         ])
+    }
+
+    /// The footprint after the caches have expired.
+    fn idle_footprint(&self, nodes: &[Node]) -> io::Result<Footprint> {
+        if !self.quick {
+            std::thread::sleep(CACHE_EXPIRY);
+        }
+        Footprint::of(nodes)
     }
 
     /// Kills the first node, whose clients then connect to the others.
@@ -179,16 +199,13 @@ impl ScaleArgs {
 struct Footprint {
     disk: f64,
     resident: f64,
-    /// The part of `resident` that `storage.memory` bounds.
-    caches: f64,
 }
 
 impl Footprint {
     fn of(nodes: &[Node]) -> io::Result<Self> {
         let disk = updated_total(nodes, |series| series == "holdfast_storage_bytes")?;
-        let caches = updated_total(nodes, |series| series.starts_with("holdfast_memory_bytes"))?;
         let pids: Vec<u32> = nodes.iter().filter_map(Node::pid).collect();
-        Ok(Self { disk, resident: process::usage(&pids)?.rss_bytes as f64, caches })
+        Ok(Self { disk, resident: process::usage(&pids)?.rss_bytes as f64 })
     }
 }
 
@@ -198,12 +215,10 @@ fn restart(cluster: &Cluster, sessions: usize) -> io::Result<()> {
     cluster.start_all(TIMEOUT)?;
     wait_for_balanced_leaders(cluster)?;
     // Only leaders count sessions, so the sum is too low during an election.
-    let deadline = Instant::now() + TIMEOUT;
-    while updated_total(cluster.nodes(), |series| series.starts_with("holdfast_sessions{"))? < sessions as f64
-    {
-        if Instant::now() > deadline {
-            return Err(io::Error::other(format!("fewer than {sessions} sessions exist after a restart")));
-        }
-    }
-    Ok(())
+    let counted = || updated_total(cluster.nodes(), |series| series.starts_with("holdfast_sessions{"));
+    let has_all =
+        try_wait_until(TIMEOUT, Duration::ZERO, || counted().map(|count| count >= sessions as f64))?;
+    has_all
+        .then_some(())
+        .ok_or_else(|| io::Error::other(format!("fewer than {sessions} sessions exist after a restart")))
 }

@@ -10,7 +10,8 @@ use super::KillTest;
 use crate::broker::{Broker, Instance};
 use crate::history::{Event, EventKind, History};
 use crate::seed::Seed;
-use crate::workload::drain::{drain, read_retained, wait_until};
+use crate::wait::wait_until;
+use crate::workload::drain::{drain, read_retained};
 use crate::workload::recorder::{Recorder, Signals};
 use crate::workload::{NodeAddresses, clients};
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::cluster::{Cluster, Node};
+use crate::cluster::{Cluster, Node, View};
 use crate::history::{Event, EventKind};
 use crate::proxy::Proxy;
 use crate::seed::Seed;
@@ -153,6 +153,11 @@ impl<'a> StormContext<'a> {
     pub(super) fn other_members(&self, nodes: &[usize]) -> Vec<usize> {
         let members = self.cluster.members().into_iter();
         members.filter(|node| !nodes.contains(node)).collect()
+    }
+
+    /// The cluster as the first member sees it that answers, other than `node`.
+    pub(super) fn view_of_other(&self, node: usize) -> Option<View> {
+        self.other_members(&[node]).into_iter().find_map(|other| self.node(other).view().ok())
     }
 
     /// All nodes except these, including those that may join meanwhile.

@@ -14,7 +14,8 @@ use crate::cluster::Cluster;
 use crate::history::{Event, History};
 use crate::report::{Report, RoundResult, StormRecord};
 use crate::seed::Seed;
-use crate::workload::drain::{drain, read_retained, wait_until};
+use crate::wait::wait_until;
+use crate::workload::drain::{drain, read_retained};
 use crate::workload::recorder::{LastProgress, Recorder, Signals};
 use crate::workload::{ClientThread, clients};
 

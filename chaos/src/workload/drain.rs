@@ -1,7 +1,6 @@
 //! End of a test: wait for acknowledgements and deliveries, then read the retained messages.
 
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use super::payload;
@@ -10,6 +9,7 @@ use super::recorder::{Recorder, Signals};
 use crate::client;
 use crate::endpoint::Endpoint;
 use crate::history::EventKind;
+use crate::wait::wait_until;
 
 /// Time that publishers have to finish the messages in flight.
 const FINISH_WAIT: Duration = Duration::from_secs(30);
@@ -55,16 +55,4 @@ pub(crate) fn read_retained(endpoint: &Endpoint, recorder: &mut Recorder) -> Res
         recorder.record(EventKind::RetainedRead(message));
     }
     Ok(())
-}
-
-/// Polls `done` until it holds. Returns false after `timeout`.
-pub(crate) fn wait_until(timeout: Duration, mut done: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + timeout;
-    while !done() {
-        if Instant::now() > deadline {
-            return false;
-        }
-        thread::sleep(Duration::from_millis(10));
-    }
-    true
 }

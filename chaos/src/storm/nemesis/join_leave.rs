@@ -67,13 +67,13 @@ fn leave(context: &StormContext<'_>, index: usize, duration: Duration) -> io::Re
     let left = wait(context, duration, || node.id().is_some()).and_then(|()| {
         let id = node.id().ok_or(io::ErrorKind::NotFound)?;
         request(context, (index, duration), &format!("POST /api/v1/cluster/nodes/{id}/drain"))?;
-        wait(context, duration, || view(context, index).is_some_and(|view| is_drained(&view, id)))
+        wait(context, duration, || context.view_of_other(index).is_some_and(|view| is_drained(&view, id)))
             .map_err(|error| io::Error::other(format!("drain: {error}")))?;
         context.addresses.remove(index as u16);
         // From now on the node may end by itself, and is not started again.
         node.begin_leave();
         request(context, (index, duration), &format!("DELETE /api/v1/cluster/nodes/{id}"))?;
-        wait(context, duration, || view(context, index).is_some_and(|view| !is_listed(&view, id)))
+        wait(context, duration, || context.view_of_other(index).is_some_and(|view| !is_listed(&view, id)))
             .map_err(|error| io::Error::other(format!("remove: {error}")))?;
         node.stop(STOP_TIMEOUT)
     });
@@ -96,10 +96,6 @@ fn request(context: &StormContext<'_>, (index, duration): (usize, Duration), wha
         false
     });
     granted.map_err(|error| io::Error::other(format!("{what}: {error}; {last}")))
-}
-
-fn view(context: &StormContext<'_>, but: usize) -> Option<View> {
-    context.other_members(&[but]).into_iter().find_map(|other| context.node(other).view().ok())
 }
 
 /// Whether the node has neither votes nor leaders. The remaining nodes are always enough to take its votes.

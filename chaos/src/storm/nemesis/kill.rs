@@ -38,8 +38,7 @@ pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Dura
 fn wait_for_replacement(context: &StormContext<'_>, target: usize) {
     let (node, until) = (context.node(target), Instant::now() + REPLACEMENT_WAIT);
     while Instant::now() < until && !context.is_aborted() && !node.is_up() {
-        let view =
-            context.other_members(&[target]).into_iter().find_map(|other| context.node(other).view().ok());
+        let view = context.view_of_other(target);
         if view.is_some_and(|view| view.nodes.iter().any(|one| Some(one.id) == node.id() && one.votes <= 1)) {
             let text = format!("node {} is replaced", target + 1);
             return context.end_fault(context.begin_fault("kill", (&[target], &[]), text));
