@@ -304,10 +304,10 @@ impl Dispatcher {
         }
     }
 
-    /// Schedules those with free messages: the entries may not have been here when they were looked for.
+    /// Schedules those with free messages that a member can take: the entries may not have been here when they were looked for.
     fn schedule_free(&mut self) {
         for at in 0..self.shares.len() {
-            if self.shares[at].as_ref().is_some_and(|share| !share.free.is_empty()) {
+            if self.shares[at].as_ref().is_some_and(SharedSubscription::can_assign_free) {
                 self.schedule_read(at);
             }
         }

@@ -75,6 +75,11 @@ impl SharedSubscription {
         }
     }
 
+    /// Whether a member can take one of the free messages.
+    pub(super) fn can_assign_free(&self) -> bool {
+        self.free.values().any(|to| self.members.can_take(to.as_ref()))
+    }
+
     /// Assigns a QoS 0 message to the next member. `routed_term` is the term of the dispatcher that its router knows,
     /// if any.
     pub(super) fn dispatch_qos0(

@@ -1,14 +1,16 @@
 //! The dispatcher of a worker as the hub and the members see it.
 
 use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_log::{Entry, Offset, Stamp};
 
 use super::*;
-use crate::channel::{Qos0Batch, ShareFlush, ShareMember};
-use crate::message::Record;
+use crate::channel::{Qos0Batch, ReadAnswer, ShareFlush, ShareMember};
+use crate::message::{EntryFlags, Record};
 use crate::metrics::Counters;
 use crate::routing::Partition;
 use crate::shared_state::{LeaderView, SharedState};
 use crate::state::session::op::{Assignment, ShareWindow};
+use crate::state::session::record::Position;
 use crate::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
 
 const SHARE: &str = "$share/crew/a";
@@ -159,4 +161,31 @@ fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it
     assert!(assigns(start, &[TERM]));
     assert!(!assigns(start, &[TERM + 1]), "this node was stalled, and another one dispatches now");
     assert!(!assigns(start, &[TERM - 1]), "the router knows the previous dispatcher, which assigns it");
+}
+
+#[test]
+fn a_shared_subscription_without_members_does_not_read_its_backlog_again_and_again() {
+    let mut node = Node::new();
+    let free = Assignment { partition: 0, offset: 3, ..Assignment::default() };
+    let next = (0..4).map(|partition| Position { partition, next: 4 }).collect();
+    let window = ShareWindow { share: SHARE.into(), next, assignments: vec![free], ..ShareWindow::default() };
+    node.worker.event(Event::ShareStarted(Box::new(window)));
+    node.worker.event(Event::ShareFed(1));
+    let [read] = &node.end_turn().reads[..] else { panic!("the filter covers one partition") };
+    let mut payload = vec![EntryFlags::default().get()];
+    Record::sample("a", b"x").encode(&mut payload);
+    let entry = Entry::excerpt(read.partition.group(), Offset::new(4), 1, Stamp::new(50_000), payload.into());
+    node.worker.event(Event::Read(Box::new(ReadAnswer {
+        connection: None,
+        tag: read.tag,
+        partition: read.partition,
+        entries: vec![Arc::new(entry)],
+        through: 9,
+        truncated: 0,
+        missing: Vec::new(),
+    })));
+    node.worker.now.monotonic += 10_000;
+    assert!(node.end_turn().reads.is_empty());
+    node.worker.event(Event::ShareMember(Box::new(member())));
+    assert!(node.end_turn().reads.iter().any(|read| read.from == 4));
 }
