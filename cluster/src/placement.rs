@@ -22,6 +22,11 @@ pub use row::{GroupMember, PlacementRow, TargetReplica};
 /// leases, so it must survive more failures than `--replicas` may ask for.
 const META_VOTERS: (usize, usize) = (3, 5);
 
+/// Whether `count` of `voters` are a majority.
+pub const fn is_majority(count: usize, voters: usize) -> bool {
+    2 * count > voters
+}
+
 /// The founders of the cluster, from the view of one node.
 #[derive(Clone, Debug)]
 pub struct Placement {

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use holdfast_log::NodeId;
 
 use super::facts::{GroupFacts, NodeFacts};
-use super::leaders;
 use super::row::PlacementRow;
+use super::{is_majority, leaders};
 
 /// Weight of the move of a large group. A node takes part in moves of this weight at a time.
 const WEIGHT_MAX: usize = 8;
@@ -241,7 +241,7 @@ impl<'a> Planner<'a> {
         let group = &self.groups[at];
         let voters = || group.members.iter().filter(|member| member.votes).map(|member| member.node);
         let with_room = voters().filter(|node| self.is_available(*node) && !self.nodes[node].is_full).count();
-        if 2 * with_room <= voters().count() && voters().any(|node| !self.is_available(node)) {
+        if !is_majority(with_room, voters().count()) && voters().any(|node| !self.is_available(node)) {
             return 0;
         }
         if group.bytes < SMALL_BYTES { 1 } else { WEIGHT_MAX }

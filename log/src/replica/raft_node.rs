@@ -143,7 +143,7 @@ impl RaftNode {
 
     /// Removes the response to a heartbeat of `leader` if Raft has no other output. Returns whether it did.
     ///
-    /// If the heartbeat has committed entries, the response is dropped: the leader has just got their acknowledgement.
+    /// If the heartbeat has advanced the commit index, the response is dropped: the leader has just heard from this replica.
     pub(super) fn take_only_heartbeat_response(&mut self, leader: ReplicaId) -> bool {
         let is_response = |last: &mut _| is_plain(last, MessageType::MsgHeartbeatResponse, leader);
         let Some(response) = self.node.raft.msgs.pop_if(is_response) else { return false };

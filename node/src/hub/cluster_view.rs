@@ -20,7 +20,7 @@ use crate::admin::{
 use crate::routing::{META, Partition};
 use crate::state::meta::Node as Row;
 use crate::state::session::SLOW_BEHIND;
-use holdfast_cluster::placement::{MemberState, MemberView};
+use holdfast_cluster::placement::{MemberState, MemberView, is_majority};
 
 /// Age in ms up to which a sample has the changes of leaders.
 const CHANGE_AGE_MAX: u64 = 60_000;
@@ -100,7 +100,7 @@ impl ClusterView<'_> {
         let needs_vote = |group: GroupId| {
             let voters = self.voters(group);
             let others = voters.iter().filter(|voter| **voter != node && runs(**voter)).count();
-            voters.contains(&node) && 2 * others <= voters.len()
+            voters.contains(&node) && !is_majority(others, voters.len())
         };
         NodeUsage {
             is_needed: self.groups.route.all_groups().any(needs_vote),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_cluster::placement::GroupMember;
+use holdfast_cluster::placement::{GroupMember, is_majority};
 use holdfast_log::{GroupId, NodeId};
 
 /// Interval between two looks at the disk.
@@ -182,7 +182,7 @@ pub(super) fn lacks_room(members: &[GroupMember], is_full: impl Fn(NodeId) -> Op
     let voters: Vec<_> =
         members.iter().filter(|member| member.votes).map(|member| is_full(member.node)).collect();
     voters.contains(&Some(true))
-        && 2 * voters.iter().filter(|full| **full == Some(false)).count() <= voters.len()
+        && !is_majority(voters.iter().filter(|full| **full == Some(false)).count(), voters.len())
 }
 
 #[cfg(test)]

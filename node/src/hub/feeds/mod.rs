@@ -315,7 +315,7 @@ pub(super) fn send_batches(hub: &mut Hub) {
     let (now, mut own) = (clock.monotonic(), Vec::new());
     if Fault::AcceptFormerFeed.is_in(groups.fault) {
         // The fault shows when a report of a former leader overtakes the records of the present one.
-        feeds.sources.report_advanced(0, &*groups);
+        feeds.sources.schedule_reports(0, &*groups);
     }
     let has_more = feeds.sources.catch_up(now, &mut feeds.remote, &*groups);
     let got_room = feeds.sources.send(now, |node, batches| {

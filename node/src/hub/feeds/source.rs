@@ -30,7 +30,7 @@ pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Bytes of the log that a feed has to pass to report at that interval.
 pub(super) const PROGRESS_BYTES_MIN: u64 = 16 * 1024;
 /// Interval for feeds that have passed fewer bytes. The frames of reports grow with the square of the number of nodes.
-pub(super) const SMALL_PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// Time after which a full lane is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -50,7 +50,7 @@ pub(super) struct FeedSources {
     /// Feeds that have to reach the end of their partition and report it.
     due: BTreeSet<(Partition, NodeId)>,
     progress_at: Duration,
-    small_progress_at: Duration,
+    small_reports_at: Duration,
 }
 
 #[derive(Debug)]
@@ -156,18 +156,18 @@ impl FeedSources {
         }
     }
 
-    /// Begins an interval of reports.
-    fn report_progress(&mut self, now: Duration, logs: &impl PartitionLogs) {
+    /// Schedules the reports that are due in this interval.
+    fn begin_report_interval(&mut self, now: Duration, logs: &impl PartitionLogs) {
         self.progress_at = now + PROGRESS_INTERVAL;
         let mut bytes_min = PROGRESS_BYTES_MIN;
-        if now >= self.small_progress_at {
-            (bytes_min, self.small_progress_at) = (0, now + SMALL_PROGRESS_INTERVAL);
+        if now >= self.small_reports_at {
+            (bytes_min, self.small_reports_at) = (0, now + PROGRESS_INTERVAL_MAX);
         }
-        self.report_advanced(bytes_min, logs);
+        self.schedule_reports(bytes_min, logs);
     }
 
     /// Lets the feeds report that have unreported offsets, and have passed at least these bytes.
-    pub(super) fn report_advanced(&mut self, bytes_min: u64, logs: &impl PartitionLogs) {
+    pub(super) fn schedule_reports(&mut self, bytes_min: u64, logs: &impl PartitionLogs) {
         let feeds = self.feeds.values().flatten();
         let advanced = feeds.filter(|(_, feed)| feed.reported < logs.end(feed.partition));
         let due = advanced.filter(|(_, feed)| feed.unreported_bytes >= bytes_min);
@@ -182,7 +182,7 @@ impl FeedSources {
         logs: &impl PartitionLogs,
     ) -> bool {
         if now >= self.progress_at {
-            self.report_progress(now, logs);
+            self.begin_report_interval(now, logs);
         }
         let mut read = 0;
         self.due.retain(|&(partition, node)| {

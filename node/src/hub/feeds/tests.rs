@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::source::{
-    BEHIND_MAX, PROGRESS_BYTES_MIN, PROGRESS_INTERVAL, QUEUE_BYTES_MAX, SMALL_PROGRESS_INTERVAL,
+    BEHIND_MAX, PROGRESS_BYTES_MIN, PROGRESS_INTERVAL, PROGRESS_INTERVAL_MAX, QUEUE_BYTES_MAX,
 };
 use super::*;
 use crate::channel::SelectedRecords;
@@ -221,15 +221,15 @@ fn a_feed_without_matches_reports_its_offset_at_intervals_and_ends_with_its_last
     assert_eq!(scenario.batches(0), []);
     scenario.now += PROGRESS_INTERVAL;
     assert_eq!(scenario.batches(0), [], "a small entry waits for the longer interval");
-    scenario.now += SMALL_PROGRESS_INTERVAL;
+    scenario.now += PROGRESS_INTERVAL_MAX;
     scenario.feed(0);
     assert_eq!(scenario.next, 2);
-    scenario.now += SMALL_PROGRESS_INTERVAL;
+    scenario.now += PROGRESS_INTERVAL_MAX;
     assert_eq!(scenario.batches(0), []);
     scenario.change("a", false);
     scenario.feed(0);
     scenario.publish(&["a"], 1);
-    scenario.now += SMALL_PROGRESS_INTERVAL;
+    scenario.now += PROGRESS_INTERVAL_MAX;
     assert_eq!(scenario.batches(0), []);
     scenario.change("a", true);
     scenario.feed(0);
