@@ -29,6 +29,9 @@ pub struct Config {
     /// Bytes of recent entries kept in memory for all groups together. Default 64 MiB. Readers of
     /// the tail pay no disk read; each group keeps at least its last entry.
     pub tail_cache_bytes: u64,
+    /// Time for which an applied entry stays in memory. Default 60 s. A node that writes less than a 512th of
+    /// `state_flush_bytes` in this time is idle; see `Engine::wants_idle_flush`.
+    pub tail_cache_age: Duration,
     /// Bytes of a group's log between two marks. Default 256 KiB. Retention cuts at marks, and a
     /// cold read searches between two of them; a mark costs 40 bytes of memory.
     pub mark_bytes: u64,
@@ -47,7 +50,8 @@ pub struct Config {
     pub chunk_bytes: u64,
     /// Bytes of snapshots and histories that this node sends per tick, and bytes that it reads or installs
     /// per tick. Default 4 MiB, which is 80 MiB a second; 1 or more. With less, replicas take longer to catch
-    /// up, and disturb the others less. One chunk may exceed the limit; the next ticks make up for it.
+    /// up, and disturb the others less. One chunk may exceed the limit; the next ticks make up for it. A node
+    /// that writes new entries sends less, down to a half.
     pub bulk_bytes_per_tick: u64,
     /// Bytes of old entries that a busy node reads from disk per tick for followers that catch up, or 1.5
     /// times the bytes that it wrote in the last tick, if that is more. Default 512 KiB, which is 10 MiB a
@@ -80,6 +84,7 @@ impl Default for Config {
             uncommitted_bytes_max: 32 * MIB,
             committed_bytes_max: 4 * MIB,
             tail_cache_bytes: 64 * MIB,
+            tail_cache_age: Duration::from_secs(60),
             mark_bytes: 256 * 1024,
             state_flush_bytes: 64 * MIB,
             keep_entries: 1024,

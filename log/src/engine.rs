@@ -15,6 +15,7 @@ mod entry_repair;
 mod transfer_queue;
 mod peer_rotation;
 mod counters;
+mod cache_expiry;
 
 pub use counters::EngineFigures;
 pub(crate) use maintenance::state_batch;
@@ -73,6 +74,7 @@ pub struct Engine {
     ticked_until: Duration,
     counters: EngineCounters,
     cuts: maintenance::Cuts,
+    expiry: cache_expiry::CacheExpiry,
 }
 
 /// Data with which an engine starts, besides its groups.
@@ -125,6 +127,7 @@ impl Engine {
             ticked_until,
             counters,
             cuts,
+            expiry: cache_expiry::CacheExpiry::default(),
         })
     }
 
@@ -338,15 +341,16 @@ impl Engine {
         let stalled = late > self.config.tick * (self.config.heartbeat_ticks + 1);
         self.ticked_until = if stalled { now } else { self.ticked_until + self.config.tick };
         self.heartbeats.tick(&mut self.groups, self.config.heartbeat_ticks);
-        self.transfers.tick(&mut self.groups);
-        self.tick_read_throttle();
+        let written = self.counters.take_log_bytes();
+        self.transfers.tick(&mut self.groups, written);
+        self.tick_read_throttle(written);
+        self.expiry.tick(&self.config, &self.groups, &self.journal, self.counters.figures());
         if !stalled {
             self.tick(now);
         }
     }
 
-    fn tick_read_throttle(&mut self) {
-        let written = self.counters.take_log_bytes();
+    fn tick_read_throttle(&mut self, written: u64) {
         for (group, context) in self.journal.read_throttle.tick(&self.config, written) {
             if let Some(replica) = self.running_replica(group) {
                 replica.resume_read(context);
@@ -422,7 +426,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Deletes the log, the hard state and the state of a group, and frees their files with the next flush. Call this only if
+    /// Deletes the log, the hard state and the state of a group; [`Engine::request_retired_compaction`] frees their files. Call this only if
     /// this replica is no longer a member, as `Effects::members` reports here or on another node, and never
     /// because a removal is planned. Does nothing for an unknown group.
     ///

@@ -288,6 +288,12 @@ impl Journal {
         }
     }
 
+    /// Evicts the entries of a group up to and including `last`. The last applied entry stays.
+    pub(crate) fn evict_through(&self, group: GroupId, last: Index) {
+        let freed = self.tail_mut(group).evict_through(last);
+        self.cached_bytes.fetch_sub(freed, Ordering::Relaxed);
+    }
+
     /// Deletes the entries and marks of a group's log up to and including `origin`, in memory and in the
     /// batch.
     pub(crate) fn cut(&self, group: GroupId, origin: (Index, Term), batch: &mut Batch) {

@@ -31,6 +31,12 @@ pub trait Store: Send + Sync {
     /// Makes all changes of the state half durable, at one point.
     fn flush_state(&self) -> Result<(), StoreError>;
 
+    /// Frees the memory that holds the newest writes to the log half. It writes files, so it is slow. If the disk may have no
+    /// room for them, it does nothing.
+    fn flush_log(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// The value of a key.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 

@@ -141,8 +141,16 @@ impl Tail {
         while self.marks.front().is_some_and(|mark| mark.index <= origin.0) {
             self.marks.pop_front();
         }
+        self.evict_through(origin.0)
+    }
+
+    /// Evicts the items up to and including `last`, as far as [`Tail::evict`] does. Returns their bytes.
+    pub(crate) fn evict_through(&mut self, last: Index) -> u64 {
         let cached_before = self.cached_bytes;
-        while self.first_cached() <= origin.0 && self.evict().is_some() {}
+        while self.first_cached() <= last && self.evict().is_some() {}
+        if self.items.capacity() / 4 > self.items.len() {
+            self.items.shrink_to(self.items.len() * 2);
+        }
         cached_before - self.cached_bytes
     }
 

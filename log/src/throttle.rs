@@ -39,6 +39,12 @@ impl Budget {
     }
 }
 
+/// Bytes that transfers may send in a tick, after this node wrote `written` bytes to its log in the last one. Each of these
+/// counts twice, because it is also received or sent. Half of `bytes_max` always remains.
+pub(crate) fn transfer_bytes(bytes_max: u64, written: u64) -> u64 {
+    bytes_max - written.saturating_mul(2).min(bytes_max / 2)
+}
+
 /// Budget for reads of old entries, and the reads that were deferred. The mutex is there because Raft reads
 /// through a shared reference, always on the thread of the engine.
 #[derive(Default)]
@@ -82,5 +88,16 @@ impl ReadThrottle {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("no panic inside")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transfers_leave_up_to_half_of_their_rate_to_new_entries() {
+        let bytes = [0, 100, 250, u64::MAX].map(|written| transfer_bytes(1_000, written));
+        assert_eq!((bytes, transfer_bytes(1, 9)), ([1_000, 800, 500, 500], 1));
     }
 }

@@ -4,6 +4,7 @@
 mod common;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::{GROUP, Node, read_all, records, spec};
 use holdfast_log::store::Space;
@@ -277,6 +278,43 @@ fn memory_stays_within_its_limit_and_every_group_keeps_its_last_entry() {
 }
 
 #[test]
+fn entries_leave_memory_at_their_age_and_are_read_from_the_disk() {
+    let config = Config { tail_cache_age: Duration::from_secs(6), ..Config::default() };
+    let mut node = Node::open_with(Arc::new(MemoryStore::new()), &[spec(GROUP, true)], 1, config).unwrap();
+    let reader = node.engine.reader();
+    let entries_in_memory = || reader.cached_bytes() / 10_000;
+    (0..5).for_each(|_| node.append(GROUP, 1, 10_000));
+    node.ticks(60);
+    (0..3).for_each(|_| node.append(GROUP, 1, 10_000));
+    // A tick is 50 ms. An entry stays for 120 ticks, and at most one step of two ticks longer.
+    for (ticks, expected) in [(60, 8), (2, 3), (58, 3), (2, 1), (500, 1)] {
+        node.ticks(ticks);
+        assert_eq!(entries_in_memory(), expected);
+    }
+    assert_eq!(read_all(&reader, GROUP).len(), 8);
+}
+
+#[test]
+fn a_node_that_has_become_idle_flushes_once_and_a_busy_one_does_not() {
+    let config =
+        Config { tail_cache_age: Duration::from_secs(1), state_flush_bytes: 1 << 20, ..common::config() };
+    let mut node = Node::open_with(Arc::new(MemoryStore::new()), &[spec(GROUP, true)], 1, config).unwrap();
+    node.ticks(50);
+    assert!(!node.engine.wants_idle_flush(), "nothing was written");
+    for _ in 0..50 {
+        node.append(GROUP, 1, 40_000);
+        node.ticks(1);
+        assert!(!node.engine.wants_idle_flush());
+    }
+    node.ticks(21);
+    assert!(node.engine.wants_idle_flush());
+    node.engine.flush_state().unwrap();
+    node.append(GROUP, 1, 10_000);
+    node.ticks(100);
+    assert!(!node.engine.wants_idle_flush(), "so little is not worth a file");
+}
+
+#[test]
 fn a_long_log_and_a_cut_each_make_a_flush_due_however_little_state_there_is() {
     let config = Config { state_flush_bytes: 100_000, ..common::config() };
     let mut node = Node::open_with(Arc::new(MemoryStore::new()), &[spec(GROUP, true)], 1, config).unwrap();
@@ -303,10 +341,15 @@ fn the_compaction_of_a_retired_group_is_requested_again_if_it_found_no_room() {
         let store = Arc::new(MemoryStore::new());
         let mut node = filled(&store, 300);
         node.engine.retire(GROUP).unwrap();
+        assert!(!node.engine.wants_flush());
+        node.engine.request_retired_compaction();
+        assert!(node.engine.wants_flush());
         if is_full {
             store.fill_nearly();
         }
         node.engine.flush_state().unwrap();
+        node.engine.request_retired_compaction();
+        assert!(!node.engine.wants_flush(), "no further group was retired");
         node.engine.request_compaction();
         assert_eq!(node.engine.wants_flush(), is_full);
     }

@@ -383,6 +383,8 @@ pub struct Storage {
     pub low_percent: u64,
     /// Memory of the store and its caches.
     pub memory: StorageMemory,
+    /// Time for which a message stays in the tail cache.
+    pub tail_cache_age: Duration,
     /// Whether writes are synced before they are acknowledged.
     pub fsync: Fsync,
 }

@@ -168,3 +168,34 @@ fn answers_that_nobody_reads_do_not_pile_up() {
     }
     assert!(answers > 1_000, "{answers}");
 }
+
+#[test]
+fn an_idle_node_frees_its_caches_and_late_readers_get_everything_from_the_disk() {
+    const COUNT: usize = 4_096;
+    let home = Home::new();
+    // The messages have 4 MiB. They fit into the tail cache and the memtable, and not into the 2 MiB of a worker's tail.
+    home.configure("partitions = 1\nworkers = 4\n[storage]\nmemory = \"128MiB\"\ntail_cache_age = \"1s\"\n");
+    let node = home.start();
+    node.durable(5, "absent").0.subscribe("t", 1);
+    let (mut slow, mut member) = (node.clean(5, "slow"), node.clean(5, "member"));
+    slow.subscribe("t", 1);
+    member.subscribe("$share/workers/t", 1);
+    let payload = |number: usize| format!("{number:01024}").into_bytes();
+    node.clean(5, "publisher").store_all((0..COUNT).map(|number| Message::new("t", 1, &payload(number))), 50);
+
+    let cached = |part: &str| common::metric(&node, &format!("holdfast_memory_bytes{{part=\"{part}\"}}"));
+    common::eventually("the gauges include the messages", || {
+        common::metric(&node, "holdfast_storage_bytes") > 4 * MIB
+    });
+    common::eventually("the caches are freed", || cached("tail_cache") + cached("memtables") < MIB);
+
+    let (absent, is_present) = node.durable(5, "absent");
+    assert!(is_present);
+    for mut reader in [absent, slow, member] {
+        for number in 0..COUNT {
+            let message = reader.expect_message();
+            assert_eq!(message.payload, payload(number));
+            reader.send(&wire::ack(wire::PUBACK, message.id));
+        }
+    }
+}

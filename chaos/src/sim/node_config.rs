@@ -12,6 +12,9 @@ use holdfast_node::worker::Settings;
 
 use crate::seed::Seed;
 
+/// Time for which entries stay in memory. It is short, so that they expire within a run.
+const TAIL_CACHE_AGE: Duration = Duration::from_secs(5);
+
 /// Sets of routing rules. With some of them, filters of the scenario that have wildcards cover one partition.
 const ROUTING_RULES: [&[&str]; 6] =
     [&[], &[], &[], &["+"], &["kept", "plain/+", "will"], &["kept/+", "plain"]];
@@ -85,6 +88,7 @@ impl NodeConfig {
         };
         let log = holdfast_node::log::Config {
             tail_cache_bytes: [0, 4_096, 1 << 20][seed.below(3) as usize],
+            tail_cache_age: TAIL_CACHE_AGE,
             mark_bytes: [512, 4_096][seed.below(2) as usize],
             state_flush_bytes: [2_048, 16_384, 1 << 20][seed.below(3) as usize],
             keep_entries: [0, 16, 1_024][seed.below(3) as usize],

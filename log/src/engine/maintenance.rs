@@ -28,8 +28,11 @@ pub(super) struct Cuts {
     compacted: BTreeMap<GroupId, Index>,
     /// The cuts that the next flush compacts.
     requested: BTreeMap<GroupId, Index>,
-    /// Retired groups whose compaction has found no room on the disk, or may have before the start. The next request includes them.
+    /// Retired groups whose compaction was not requested, has found no room on the disk, or may have before the start. The next
+    /// request includes them.
     retired: BTreeSet<GroupId>,
+    /// Whether a group was retired since the last request.
+    has_new_retired: bool,
 }
 
 impl Cuts {
@@ -43,14 +46,15 @@ impl Cuts {
         Ok(Self { retired, ..Self::default() })
     }
 
-    /// Lets the next flush free the disk space of a whole log. Its files also have entries of other groups.
+    /// Notes that a whole log is deleted. Its files also have entries of other groups.
     pub(super) fn group_retired(&mut self, group: GroupId) {
         self.compacted.remove(&group);
         self.retired.insert(group);
-        self.request_retired();
+        self.has_new_retired = true;
     }
 
-    fn request_retired(&mut self) {
+    fn add_whole_logs(&mut self) {
+        self.has_new_retired = false;
         let whole_logs = std::mem::take(&mut self.retired).into_iter();
         self.requested.extend(whole_logs.map(|group| (group, Index::new(u64::MAX).before())));
     }
@@ -88,6 +92,11 @@ impl Engine {
             || self.transfers.wants_flush(&self.groups)
     }
 
+    /// Whether the node has become idle, and a flush would free memory. On a full disk the caller begins no flush for this.
+    pub fn wants_idle_flush(&self) -> bool {
+        self.expiry.is_flush_due()
+    }
+
     /// First step of a flush, fast: syncs the log, so that no flushed state is ahead of it. [`Flush::run`] is
     /// next.
     ///
@@ -111,7 +120,8 @@ impl Engine {
         let installed = installed.map(|(group, _)| group).collect();
         self.cuts.wants_flush = false;
         let cuts = std::mem::take(&mut self.cuts.requested);
-        Ok(Flush { journal: Arc::clone(&self.journal), kept, installed, cuts })
+        let includes_log = self.expiry.take_due_flush();
+        Ok(Flush { journal: Arc::clone(&self.journal), kept, installed, cuts, includes_log })
     }
 
     /// Last step of a flush, fast: a restart need not replay the flushed entries any more.
@@ -179,10 +189,18 @@ impl Engine {
         Ok(())
     }
 
+    /// Lets the next flush free the disk space of all retired groups, if one was retired since the last request. That may rewrite
+    /// the logs of the other groups.
+    pub fn request_retired_compaction(&mut self) {
+        if self.cuts.has_new_retired {
+            self.cuts.add_whole_logs();
+        }
+    }
+
     /// Lets the next flush free the disk space of all cuts so far. Otherwise the store does that along with new entries, so the
     /// caller needs this while it refuses them.
     pub fn request_compaction(&mut self) {
-        self.cuts.request_retired();
+        self.cuts.add_whole_logs();
         for (group, _) in self.groups.all_running() {
             let tail = self.journal.tail(group);
             let cut = tail.origin.0;
@@ -233,16 +251,21 @@ pub struct Flush {
     installed: Vec<GroupId>,
     /// The last entry that was cut from each group that is to be compacted.
     cuts: BTreeMap<GroupId, Index>,
+    /// Whether the memtables of the log are flushed too.
+    includes_log: bool,
 }
 
 impl Flush {
-    /// Flushes the state, and compacts the logs if that was requested.
+    /// Flushes the state, and flushes or compacts the logs if that was requested.
     ///
     /// # Errors
     ///
     /// [`StoreError`] if the store fails. The caller ends the process.
     pub fn run(self) -> Result<FinishedFlush, StoreError> {
         self.journal.store().flush_state()?;
+        if self.includes_log {
+            self.journal.store().flush_log()?;
+        }
         let mut skipped = Vec::new();
         for (group, cut) in self.cuts {
             let (from, to) = (key::entry::key(group, Index::new(0)), key::entry::key(group, cut.next()));

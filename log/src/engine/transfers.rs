@@ -17,7 +17,7 @@ use crate::id::{GroupId, Index, ReplicaId};
 use crate::journal::Journal;
 use crate::log_item::LogItem;
 use crate::store::StoreError;
-use crate::throttle::Budget;
+use crate::throttle::{Budget, transfer_bytes};
 
 /// All transfers of a node.
 pub(super) struct Transfers {
@@ -198,9 +198,9 @@ impl Transfers {
         Ok(requested)
     }
 
-    /// Advances all transfers by one tick.
-    pub(super) fn tick(&mut self, groups: &mut Groups) {
-        self.queue.tick(self.bytes_per_tick);
+    /// Advances all transfers by one tick. `written` are the bytes that this node wrote to its log in the last one.
+    pub(super) fn tick(&mut self, groups: &mut Groups, written: u64) {
+        self.queue.tick(transfer_bytes(self.bytes_per_tick, written));
         self.work_budget.tick(self.bytes_per_tick);
         self.silent_nodes.tick();
         self.sender.tick();

@@ -4,6 +4,7 @@
 //! durable by flushes of all its spaces at one point.
 
 mod blob_files;
+mod errors;
 mod options;
 mod unfinished_blobs;
 mod write_buffer;
@@ -18,12 +19,13 @@ use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, DBRawIterator, ErrorKind, FlushOptions,
-    ReadOptions, Snapshot, WriteBatch, WriteOptions,
+    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, DBRawIterator, FlushOptions, ReadOptions,
+    Snapshot, WriteBatch, WriteOptions,
 };
 
 use super::{Batch, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
 use blob_files::BlobFiles;
+use errors::{io_error, store_error};
 pub use options::RocksConfig;
 use write_buffer::WriteBuffer;
 
@@ -333,6 +335,16 @@ impl Store for RocksStore {
         self.state.flush_cfs_opt(&spaces, &options).map_err(|error| self.fatal(&error))
     }
 
+    fn flush_log(&self) -> Result<(), StoreError> {
+        self.check()?;
+        if self.compaction_room(AUTOMATIC_TABLE_BYTES_MAX)?.is_none() {
+            return Ok(());
+        }
+        // The write-ahead log is deleted when both of its spaces are flushed.
+        let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
+        self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))
+    }
+
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let (db, cf) = self.current(space)?;
         let found = db.get_pinned_cf(cf, key).map_err(|error| self.read_error(&error))?;
@@ -378,9 +390,7 @@ impl Store for RocksStore {
             return Ok(false);
         }
         self.adjust_blob_gc()?;
-        // The write-ahead log is deleted when both of its spaces are flushed.
-        let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
-        self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))?;
+        self.flush_log()?;
         let (db, cf) = self.db(range.space);
         db.compact_range_cf(cf, Some(range.from), Some(range.to));
         // Only a compaction finds the garbage, and only a later one collects it.
@@ -448,44 +458,4 @@ fn folder_bytes(path: &Path) -> Result<u64, StoreError> {
     let files = std::fs::read_dir(path).map_err(|error| io_error(path, &error))?;
     // A file that vanishes while we look was deleted by a compaction and takes no space.
     Ok(files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum())
-}
-
-/// Converts an error of RocksDB. Some causes can only be found in its text.
-fn store_error(path: &Path, error: &rocksdb::Error) -> StoreError {
-    let (path, detail) = (path.to_owned(), error.as_ref().to_owned());
-    let holds = |words: &str| detail.contains(words);
-    if error.kind() == ErrorKind::Corruption {
-        let detail = match damaged_place(&path) {
-            Some(place) => format!("{detail} ({place})"),
-            None => detail,
-        };
-        StoreError::Damaged { path, detail }
-    } else if holds("No space left") || holds("Space limit") {
-        StoreError::Full { path, detail }
-    } else if holds("/LOCK") && (holds("lock hold") || holds("lock file")) {
-        StoreError::InUse { path }
-    } else {
-        StoreError::Io { path, detail }
-    }
-}
-
-/// File and position of the damage that an opening has met. RocksDB writes them only to its own log, as
-/// "FILE: dropping N bytes; REASON", where N counts from the damage to the end of the data that it had read.
-fn damaged_place(path: &Path) -> Option<String> {
-    let text = std::fs::read(path.join("LOG")).ok()?;
-    let text = String::from_utf8_lossy(&text);
-    let line = text.lines().rev().find(|line| line.contains(": dropping "))?;
-    let (file, rest) = line.split_once(": dropping ")?;
-    let file = file.rsplit(' ').next()?;
-    let dropped: u64 = rest.split(' ').next()?.parse().ok()?;
-    let size = std::fs::metadata(file).ok()?.len();
-    Some(format!("{file} from about byte {} of {size} on", size.saturating_sub(dropped)))
-}
-
-fn io_error(path: &Path, error: &std::io::Error) -> StoreError {
-    let (path, detail) = (path.to_owned(), error.to_string());
-    if error.kind() == std::io::ErrorKind::StorageFull {
-        return StoreError::Full { path, detail };
-    }
-    StoreError::Io { path, detail }
 }

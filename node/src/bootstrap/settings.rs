@@ -6,6 +6,8 @@ use crate::config::{Config, Fsync, HTTP_LISTENER};
 use crate::hub::{PlacementSettings, StorageLimits};
 use crate::worker::Settings;
 
+/// Chunks that `cluster.move_rate` allows in a second, at least. With larger chunks a receiver would give up waiting for them.
+const CHUNKS_PER_SECOND_MIN: u64 = 16;
 /// Bytes of unsettled publishes at which a worker stops reading from its connections.
 const OUTSTANDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of unfinished messages of a shared subscription at one member.
@@ -80,16 +82,19 @@ pub(super) fn placement(config: &Config) -> PlacementSettings {
 
 pub(super) fn log_config(config: &Config) -> holdfast_log::Config {
     let (heartbeat_ticks, election_ticks) = config.cluster.ticks();
+    let defaults = holdfast_log::Config::default();
     holdfast_log::Config {
         tick: config.cluster.tick,
         heartbeat_ticks,
         election_ticks,
         tail_cache_bytes: config.storage.memory.tail_cache as u64,
+        tail_cache_age: config.storage.tail_cache_age,
         state_flush_bytes: config.storage.memory.state_flush as u64,
         bulk_bytes_per_tick: config.cluster.move_rate
             * u64::try_from(config.cluster.tick.as_millis()).expect("KEYS keeps it small")
             / 1_000,
-        ..Default::default()
+        chunk_bytes: defaults.chunk_bytes.min(config.cluster.move_rate / CHUNKS_PER_SECOND_MIN),
+        ..defaults
     }
 }
 

@@ -151,6 +151,7 @@ fn storage(layers: &Layers, workers: usize) -> Option<Storage> {
         reserve_bytes: layers.number("storage.reserve_bytes")?,
         low_percent: layers.number("storage.low")?,
         memory,
+        tail_cache_age: layers.time("storage.tail_cache_age")?,
         fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },
     })
 }

@@ -206,7 +206,8 @@ impl Maintenance {
         groups: &mut Groups,
         workers: &WorkerQueues,
     ) -> Result<(), HubError> {
-        if self.flushing || !groups.engine.wants_flush() {
+        let frees_memory = groups.engine.wants_idle_flush() && !self.space.is_full();
+        if self.flushing || !(groups.engine.wants_flush() || frees_memory) {
             return Ok(());
         }
         if !self.flush_on_thread {

@@ -9,6 +9,7 @@
 //! Invariant: a replica is deleted only when a leader has reported its removal as committed. The placement table only
 //! says what is planned.
 
+use holdfast_cluster::placement::{MemberState, is_majority};
 use holdfast_log::{
     BootEpoch, GroupId, GroupSpec, GroupStatus, Index, LogError, Offset, ReplicaId, ReplicaStatus, Role,
     Standing,
@@ -41,6 +42,9 @@ pub(super) fn advance(hub: &mut Hub) -> Result<(), HubError> {
         update_local(hub, group);
         follow_report(hub, group)?;
         pause_full_followers(hub, group);
+    }
+    if !postpones_compaction(hub) {
+        hub.groups.engine.request_retired_compaction();
     }
     hub.nodes.adjust_replicas(now, &mut hub.groups);
     plan(hub);
@@ -121,6 +125,14 @@ fn retire(hub: &mut Hub, group: GroupId) -> Result<(), HubError> {
     Ok(())
 }
 
+/// Whether this node is draining, has room, and still has a partition. A compaction would then rewrite logs that are deleted soon.
+fn postpones_compaction(hub: &Hub) -> bool {
+    let (groups, space) = (&hub.groups, &hub.maintenance.space);
+    groups.meta().member_state(groups.node.get()) == MemberState::Draining
+        && space.low_bytes().is_some_and(|low| space.usage().used <= low)
+        && groups.route.all_partitions().any(|partition| groups.engine.replica(partition.group()).is_some())
+}
+
 /// Sends no entries of a partition to a full node, as long as the other voters are a majority or the entries that it
 /// lacks would not fit its reserve. Nodes of earlier versions always serve from their replicas, so they get everything.
 fn pause_full_followers(hub: &mut Hub, group: GroupId) {
@@ -133,7 +145,7 @@ fn pause_full_followers(hub: &mut Hub, group: GroupId) {
     };
     let voters = || status.replicas.iter().filter(|one| one.standing == Standing::Voter);
     let with_room = voters().filter(|one| one.active && !peers.is_full(one.node)).count();
-    let is_needed = status.joint || 2 * with_room <= voters().count();
+    let is_needed = status.joint || !is_majority(with_room, voters().count());
     let fits = |one: &ReplicaStatus| {
         let reported = groups.reports.get(group).and_then(|report| report.matched(one.node.get()));
         let matched = one.matched.map(Index::get).max(reported).unwrap_or(0);

@@ -70,3 +70,15 @@ fn a_view_and_a_new_opening_have_the_newest_write_of_the_state() {
     drop(store);
     assert_eq!(open().get(Space::State, b"k").unwrap().unwrap(), "second");
 }
+
+#[test]
+fn a_flush_of_the_log_frees_its_memtables_and_keeps_the_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = RocksStore::open(dir.path(), &RocksConfig::default()).unwrap();
+    let (db, cf) = store.db(Space::Entry);
+    (0..200).for_each(|index| db.put_cf(cf, [index], [7; 10_000]).unwrap());
+    let megabytes = || store.figures().unwrap()[0].memtable_bytes >> 20;
+    assert!(megabytes() > 0);
+    store.flush_log().unwrap();
+    assert_eq!((megabytes(), store.get(Space::Entry, &[199]).unwrap().unwrap().len()), (0, 10_000));
+}
