@@ -35,8 +35,8 @@ pub struct ScaleArgs {
     /// Sizes of the clusters
     #[arg(long, value_delimiter = ',', default_value = "3,9", value_parser = clap::value_parser!(u16).range(3..=15))]
     pub nodes: Vec<u16>,
-    /// Measured seconds of a steady load
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    /// Measured seconds of a steady load; a multiple of 10 suits, because nodes exchange their rates at that interval
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub duration: u64,
     /// Measurements of the slow load on each cluster; its figures are their medians
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]

@@ -24,6 +24,9 @@ pub(super) use rates::{ClusterRates, ClusterStep, NodeStep, STEP};
 
 /// Time in ms by which an exchange reaches back behind the last one, because news may come late.
 const OVERLAP: u64 = 60_000;
+/// Age in ms of a node's last report from which on the others pass its steps on. If they always did, the bytes of an exchange
+/// would grow with the cube of the number of nodes.
+const REPORT_AGE_MAX: u64 = 2 * STEP;
 
 /// The state, and the settings that answers about it name.
 #[derive(Debug, Default)]
@@ -118,9 +121,13 @@ impl MonitorState {
     pub(super) fn report(&self, reported: &BTreeMap<u64, u64>) -> MonitorReport {
         let own = self.sample.cluster.node_id;
         let since = reported.get(&own).map_or(0, |time| time.saturating_sub(OVERLAP));
+        let reports_itself = |node| {
+            reported.get(&node).is_some_and(|time| time.saturating_add(REPORT_AGE_MAX) > self.sample.time)
+        };
+        let is_wanted = |node| node == own || !reported.contains_key(&own) || !reports_itself(node);
         MonitorReport {
             time: self.sample.time,
-            steps: self.rates.of_nodes(since).cloned().collect(),
+            steps: self.rates.of_nodes(since).filter(|step| is_wanted(step.node)).cloned().collect(),
             events: self.events.since(since).cloned().collect(),
             slow: self.slow.get(&own).cloned().unwrap_or_default(),
             certificate: self.certificates.get(&own).cloned().flatten(),
@@ -141,5 +148,29 @@ impl MonitorState {
         self.certificates.insert(node, report.certificate);
         self.integrations.insert(node, report.integrations);
         self.last_finding = self.last_finding.max(report.last_finding);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_has_the_steps_of_another_node_only_if_the_asking_node_may_lack_them() {
+        let mut state = MonitorState::default();
+        let sample = Arc::make_mut(&mut state.sample);
+        (sample.time, sample.cluster.node_id) = (100_000, 1);
+        for node in 1..=3 {
+            let step = serde_json::json!({ "time": 100_000, "node": node });
+            state.rates.add(serde_json::from_value(step).unwrap());
+        }
+        let nodes = |reported: &[(u64, u64)]| {
+            let report = state.report(&reported.iter().copied().collect());
+            report.steps.iter().map(|step| step.node).collect::<Vec<_>>()
+        };
+        assert_eq!(nodes(&[(1, 90_000), (2, 90_000), (3, 90_000)]), [1]);
+        assert_eq!(nodes(&[(1, 90_000), (2, 90_000), (3, 80_000)]), [1, 3], "node 3 is silent");
+        assert_eq!(nodes(&[(1, 90_000), (2, 90_000)]), [1, 3], "node 3 has never answered");
+        assert_eq!(nodes(&[(2, 90_000), (3, 90_000)]), [1, 2, 3], "the first exchange brings everything");
     }
 }

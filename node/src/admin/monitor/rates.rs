@@ -19,7 +19,7 @@ pub(super) const KEPT: u64 = 3_600_000;
 pub(crate) struct NodeStep {
     /// End of the step, ms since 1970.
     time: u64,
-    node: u64,
+    pub(super) node: u64,
     activity: Activity,
     /// Clients of the node at the end of the step.
     clients: u64,
