@@ -15,7 +15,8 @@ use crate::journal::Journal;
 const SAMPLES: u64 = 60;
 /// A node is idle if it writes less than this part of `Config::state_flush_bytes` in `Config::tail_cache_age`.
 const IDLE_BYTES_DIVISOR: u64 = 512;
-/// An idle node flushes after this part of `Config::state_flush_bytes`. It is much larger, so a slow load makes few files.
+/// An idle node flushes after this part of `Config::state_flush_bytes`. These are far more bytes than the limit
+/// for being idle, so a slow load makes few files.
 const FLUSH_BYTES_DIVISOR: u64 = 32;
 
 /// Progress of the engine at one tick.

@@ -53,7 +53,8 @@ impl Cuts {
         self.has_new_retired = true;
     }
 
-    fn add_whole_logs(&mut self) {
+    /// Adds the whole logs of all retired groups to the request.
+    fn request_retired(&mut self) {
         self.has_new_retired = false;
         let whole_logs = std::mem::take(&mut self.retired).into_iter();
         self.requested.extend(whole_logs.map(|group| (group, Index::new(u64::MAX).before())));
@@ -193,14 +194,14 @@ impl Engine {
     /// the logs of the other groups.
     pub fn request_retired_compaction(&mut self) {
         if self.cuts.has_new_retired {
-            self.cuts.add_whole_logs();
+            self.cuts.request_retired();
         }
     }
 
     /// Lets the next flush free the disk space of all cuts so far. Otherwise the store does that along with new entries, so the
     /// caller needs this while it refuses them.
     pub fn request_compaction(&mut self) {
-        self.cuts.add_whole_logs();
+        self.cuts.request_retired();
         for (group, _) in self.groups.all_running() {
             let tail = self.journal.tail(group);
             let cut = tail.origin.0;

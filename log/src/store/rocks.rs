@@ -235,6 +235,12 @@ impl RocksStore {
         Ok(self.file_system()?.free_bytes.checked_sub(NEXT_WAL_BYTES + tables))
     }
 
+    /// Flushes both spaces of the log half, so that its write-ahead log is deleted. The caller has checked for room.
+    fn flush_log_spaces(&self) -> Result<(), StoreError> {
+        let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
+        self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))
+    }
+
     /// The figures of the file system, without those of the store.
     fn file_system(&self) -> Result<Usage, StoreError> {
         let disk = nix::sys::statvfs::statvfs(&self.path)
@@ -340,9 +346,7 @@ impl Store for RocksStore {
         if self.compaction_room(AUTOMATIC_TABLE_BYTES_MAX)?.is_none() {
             return Ok(());
         }
-        // The write-ahead log is deleted when both of its spaces are flushed.
-        let spaces = [self.db(Space::Entry).1, self.db(Space::Meta).1];
-        self.log.flush_cfs_opt(&spaces, &FlushOptions::default()).map_err(|error| self.fatal(&error))
+        self.flush_log_spaces()
     }
 
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
@@ -390,7 +394,7 @@ impl Store for RocksStore {
             return Ok(false);
         }
         self.adjust_blob_gc()?;
-        self.flush_log()?;
+        self.flush_log_spaces()?;
         let (db, cf) = self.db(range.space);
         db.compact_range_cf(cf, Some(range.from), Some(range.to));
         // Only a compaction finds the garbage, and only a later one collects it.

@@ -50,7 +50,8 @@ pub(super) struct FeedSources {
     /// Feeds that have to reach the end of their partition and report it.
     due: BTreeSet<(Partition, NodeId)>,
     progress_at: Duration,
-    small_reports_at: Duration,
+    /// Time at which feeds report however few bytes they have passed.
+    all_reports_at: Duration,
 }
 
 #[derive(Debug)]
@@ -160,8 +161,8 @@ impl FeedSources {
     fn begin_report_interval(&mut self, now: Duration, logs: &impl PartitionLogs) {
         self.progress_at = now + PROGRESS_INTERVAL;
         let mut bytes_min = PROGRESS_BYTES_MIN;
-        if now >= self.small_reports_at {
-            (bytes_min, self.small_reports_at) = (0, now + PROGRESS_INTERVAL_MAX);
+        if now >= self.all_reports_at {
+            (bytes_min, self.all_reports_at) = (0, now + PROGRESS_INTERVAL_MAX);
         }
         self.schedule_reports(bytes_min, logs);
     }
