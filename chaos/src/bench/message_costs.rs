@@ -1,6 +1,6 @@
 //! Costs of one message at a low rate, less the costs of the same nodes without traffic.
 //!
-//! A set of clusters shares the load. All sets run at the same time and take turns, because the speed of a shared machine changes within a minute.
+//! The clusters of all trials run at the same time and get their loads in turns, because the speed of a shared machine changes within a minute.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -17,7 +17,15 @@ pub(super) const RATE: u64 = 200;
 /// Pairs of publisher and subscriber that share them.
 const PAIRS: usize = 50;
 
-/// Costs of one set of clusters, as sums over its nodes.
+/// Clusters and the load that they share.
+pub(super) struct Trial<'a> {
+    /// Each gets an equal part of the clients and messages.
+    pub(super) clusters: &'a [Cluster],
+    /// Multiple of [`RATE`] and of its clients that all clusters get together.
+    pub(super) load_factor: u16,
+}
+
+/// Costs of one trial, as sums over its nodes.
 pub(super) struct MessageCosts {
     /// Processor time without clients, in cores.
     pub(super) idle_cores: f64,
@@ -36,19 +44,19 @@ struct UsageRates {
     link_bytes: f64,
 }
 
-/// Returns the costs of each set. Each figure is the median of `rounds` measurements of this duration.
+/// Returns the costs of each trial. Each figure is the median of `rounds` measurements of this duration.
 ///
 /// # Errors
 /// [`io::Error`] if a load fails or a node does not answer. The caller reports it.
 pub(super) fn measure(
-    sets: &[Vec<Cluster>],
+    trials: &[Trial<'_>],
     duration: Duration,
     rounds: u16,
 ) -> io::Result<Vec<MessageCosts>> {
-    let mut measured: Vec<Vec<MessageCosts>> = sets.iter().map(|_| Vec::new()).collect();
+    let mut measured: Vec<Vec<MessageCosts>> = trials.iter().map(|_| Vec::new()).collect();
     for _ in 0..rounds {
-        for (clusters, costs) in sets.iter().zip(&mut measured) {
-            costs.push(measure_once(clusters, duration)?);
+        for (trial, costs) in trials.iter().zip(&mut measured) {
+            costs.push(measure_once(trial, duration)?);
         }
     }
     Ok(measured.iter().map(|rounds| medians(rounds)).collect())
@@ -66,11 +74,17 @@ fn medians(rounds: &[MessageCosts]) -> MessageCosts {
     }
 }
 
-fn measure_once(clusters: &[Cluster], duration: Duration) -> io::Result<MessageCosts> {
+fn measure_once(trial: &Trial<'_>, duration: Duration) -> io::Result<MessageCosts> {
+    let (clusters, factor) = (trial.clusters, trial.load_factor);
+    let rate = (RATE * u64::from(factor)).div_ceil(clusters.len() as u64);
+    let publishers = Some((PAIRS * usize::from(factor)).div_ceil(clusters.len()));
+    let load =
+        |cluster: &Cluster| LoadArgs { rate, publishers, ..pairs_load(cluster.nodes(), Duration::ZERO) };
+    let loads: Vec<LoadArgs> = clusters.iter().map(load).collect();
     // The counters of the links follow a second later, and must not include the end of an earlier load.
     std::thread::sleep(WARMUP);
     let idle = usage_rates(clusters, duration)?;
-    let (messages, loaded) = during_loads(clusters, clusters.len(), &|| usage_rates(clusters, duration))?;
+    let (messages, loaded) = during_loads(&loads, &|| usage_rates(clusters, duration))?;
     Ok(MessageCosts {
         idle_cores: idle.cpu_seconds,
         cpu_seconds: (loaded.cpu_seconds - idle.cpu_seconds) / messages,
@@ -79,16 +93,13 @@ fn measure_once(clusters: &[Cluster], duration: Duration) -> io::Result<MessageC
     })
 }
 
-/// Measures while each cluster gets one of `shares` parts of the clients and messages. Also returns the sum of the rates that the loads have reached.
+/// Measures while all loads run. Also returns the sum of the rates that they have reached.
 fn during_loads(
-    clusters: &[Cluster],
-    shares: usize,
+    loads: &[LoadArgs],
     measure: &(dyn Fn() -> io::Result<UsageRates> + Sync),
 ) -> io::Result<(f64, UsageRates)> {
-    let Some((first, others)) = clusters.split_first() else { return Ok((0.0, measure()?)) };
-    let (rate, publishers) = (RATE.div_ceil(shares as u64), Some(PAIRS.div_ceil(shares)));
-    let load = LoadArgs { rate, publishers, ..pairs_load(first.nodes(), Duration::ZERO) };
-    let (figures, (messages, usage)) = during_load(&load, || during_loads(others, shares, measure))?;
+    let Some((first, others)) = loads.split_first() else { return Ok((0.0, measure()?)) };
+    let (figures, (messages, usage)) = during_load(first, || during_loads(others, measure))?;
     Ok((messages + figures.get("published_per_second").unwrap_or_default(), usage))
 }
 

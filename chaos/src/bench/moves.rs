@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, ClusterConfig, Member, Moves, Node};
 use crate::load::{Figures, LoadArgs, store_backlog};
 use crate::process;
 use crate::seed::Seed;
-use crate::wait::try_wait_until;
+use crate::wait::wait_for;
 
 /// Longest time for the moves of one change.
 const MOVES_TIMEOUT: Duration = Duration::from_secs(900);
@@ -28,7 +28,7 @@ const CLIENT_NODES: usize = 3;
 /// Index of the node that is drained.
 const DRAINED_NODE: usize = 3;
 /// Index of the node that joins and dies, or whose disk is slow.
-const FAILING_NODE: usize = 4;
+const FIFTH_NODE: usize = 4;
 /// Additional time of each sync of a slow disk, in microseconds.
 const SLOW_SYNC_MICROS: u32 = 500_000;
 
@@ -111,12 +111,14 @@ impl MovesArgs {
         let cluster = start_balanced(&find_holdfast(self.holdfast.as_deref())?, 5, self.dir.clone())?;
         let nodes = cluster.nodes();
         let no_faults = || io::Error::other(cluster.why_no_injection().unwrap_or("no faults").to_owned());
-        let faults = nodes[FAILING_NODE].faults().ok_or_else(no_faults)?;
+        let faults = nodes[FIFTH_NODE].faults().ok_or_else(no_faults)?;
         let load = LoadArgs { rate, ..self.load(nodes) };
         let before = steady_row("(five good disks)", &load)?;
         let (figures, seconds) = timed(&load, || {
             faults.set_sync_micros(SLOW_SYNC_MICROS)?;
-            wait_for_moves(|| Ok(nodes[0].view()?.nodes.iter().any(|node| node.disk_slow && node.leads == 0)))
+            wait_for("the slow node to lead nothing", (MOVES_TIMEOUT, POLL_INTERVAL), || {
+                Ok(nodes[0].view()?.nodes.iter().any(|node| node.disk_slow && node.leads == 0))
+            })
         })?;
         let during =
             format!("| has a slow disk, and leads | {seconds:.0} | {} | | |\n", client_cells(&figures));
@@ -137,11 +139,10 @@ fn change_row(nodes: &[Node], load: &LoadArgs, change: Change) -> io::Result<Str
     let (label, before) = match change {
         Change::Join => ("joins", None),
         Change::Drain => ("is drained", Some(stored(DRAINED_NODE)?)),
-        Change::Kill => ("dies, and is replaced", Some(stored(FAILING_NODE)?)),
+        Change::Kill => ("dies, and is replaced", Some(stored(FIFTH_NODE)?)),
     };
     let (figures, seconds) = timed(load, || carry_out(nodes, change))?;
-    let (clients, gigabytes) =
-        (client_cells(&figures), before.map_or_else(|| stored(FAILING_NODE), Ok)? / 1e9);
+    let (clients, gigabytes) = (client_cells(&figures), before.map_or_else(|| stored(FIFTH_NODE), Ok)? / 1e9);
     Ok(format!("| {label} | {seconds:.0} | {clients} | {gigabytes:.2} | {:.0} |\n", seconds / gigabytes))
 }
 
@@ -162,23 +163,26 @@ fn client_cells(figures: &Figures) -> String {
 
 /// Changes the cluster, and waits until no replica has to move.
 fn carry_out(nodes: &[Node], change: Change) -> io::Result<()> {
-    let id = if change == Change::Drain { DRAINED_NODE } else { FAILING_NODE } as u64 + 1;
+    let id = if change == Change::Drain { DRAINED_NODE } else { FIFTH_NODE } as u64 + 1;
     let post = |action: &str| {
-        Ok(nodes[0].request(&format!("POST /api/v1/cluster/nodes/{id}/{action}"), TIMEOUT)?.0 < 300)
+        let request = format!("POST /api/v1/cluster/nodes/{id}/{action}");
+        wait_for(&format!("{request} to succeed"), (MOVES_TIMEOUT, POLL_INTERVAL), || {
+            Ok(nodes[0].request(&request, TIMEOUT)?.0 < 300)
+        })
     };
     match change {
         Change::Join => {
-            nodes[FAILING_NODE].prepare_join()?;
-            nodes[FAILING_NODE].start()?;
+            nodes[FIFTH_NODE].prepare_join()?;
+            nodes[FIFTH_NODE].start()?;
         }
-        Change::Drain => wait_for_moves(|| post("drain"))?,
+        Change::Drain => post("drain")?,
         Change::Kill => {
-            nodes[FAILING_NODE].kill()?;
+            nodes[FIFTH_NODE].kill()?;
             // The request is refused until the lease has ended.
-            wait_for_moves(|| post("replace"))?;
+            post("replace")?;
         }
     }
-    wait_for_moves(|| {
+    wait_for("the end of the moves", (MOVES_TIMEOUT, POLL_INTERVAL), || {
         let view = nodes[0].view()?;
         let replicas = |node: &Member| node.replicas;
         let own = view.nodes.iter().find(|node| node.id == id).map_or(0, replicas);
@@ -191,11 +195,4 @@ fn carry_out(nodes: &[Node], change: Change) -> io::Result<()> {
         };
         Ok(is_placed && view.moves == Moves::default())
     })
-}
-
-fn wait_for_moves(is_done: impl Fn() -> io::Result<bool>) -> io::Result<()> {
-    let is_in_time = try_wait_until(MOVES_TIMEOUT, POLL_INTERVAL, is_done)?;
-    is_in_time
-        .then_some(())
-        .ok_or_else(|| io::Error::other(format!("the moves did not end within {MOVES_TIMEOUT:?}")))
 }

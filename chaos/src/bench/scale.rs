@@ -3,20 +3,21 @@
 //! If capacity grows with the nodes, the sums stay the same. If every node keeps everything, they grow with the nodes.
 
 use std::io;
+use std::iter;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
 use super::cluster::{pairs_load, start_balanced, wait_for_balanced_leaders};
-use super::message_costs::{self, RATE};
+use super::message_costs::{self, MessageCosts, RATE, Trial};
 use super::metrics::updated_total;
 use super::{TIMEOUT, number};
 use crate::broker::find_holdfast;
 use crate::cluster::{Cluster, Node};
 use crate::load::{DurableClients, LoadArgs, store_backlog};
 use crate::process;
-use crate::wait::try_wait_until;
+use crate::wait::wait_for;
 
 /// Replicas of each group with default settings.
 const REPLICAS: f64 = 3.0;
@@ -83,33 +84,22 @@ impl ScaleArgs {
         start_balanced(&find_holdfast(self.holdfast.as_deref())?, nodes, self.dir.clone())
     }
 
-    /// Costs without clients, and what a slow load adds to them, for each size. The text compares the last size with several
-    /// clusters of the first one, if these can have as many nodes: more processes cost more on one machine, whatever they do.
+    /// Costs of a slow load on each size. If the last size is a multiple of the first, the text has two more comparisons.
     fn message_costs(&self) -> io::Result<(Vec<Rows>, String)> {
         eprintln!("measuring {RATE} messages a second, {} rounds", self.rounds);
         let (first, last) = (self.nodes[0], self.nodes[self.nodes.len() - 1]);
-        let copies = (last > first && last.is_multiple_of(first)).then_some(last / first);
-        let sizes = self.nodes.iter().map(|nodes| (1, *nodes)).chain(copies.map(|copies| (copies, first)));
-        let sets = sizes.map(|(count, nodes)| (0..count).map(|_| self.start(nodes)).collect());
-        let sets: Vec<Vec<Cluster>> = sets.collect::<io::Result<_>>()?;
-        let mut all = message_costs::measure(&sets, Duration::from_secs(self.duration), self.rounds)?;
-        let comparison = copies.zip(all.split_off(self.nodes.len()).pop()).map(|(copies, separate)| {
-            format!(
-                "\n{copies} clusters of {first} nodes that share these {RATE} messages a second: {} us of CPU per message. \
-                 One cluster of {last} needs {:.2} times that.\n",
-                number(separate.cpu_seconds * 1e6),
-                all[all.len() - 1].cpu_seconds / separate.cpu_seconds
-            )
-        });
-        let rows = all.into_iter().map(|costs| {
-            vec![
-                ("idle: CPU, % of a core".into(), costs.idle_cores * 100.0),
-                (format!("qos1 p2p at {RATE}/s: CPU per message, us"), costs.cpu_seconds * 1e6),
-                ("the same: bytes to disk per message".into(), costs.disk_bytes),
-                ("the same: bytes on the links per message".into(), costs.link_bytes),
-            ]
-        });
-        Ok((rows.collect(), comparison.unwrap_or_default()))
+        let factor = (last > first && last.is_multiple_of(first)).then_some(last / first);
+        let sizes = self.nodes.iter().copied().chain(iter::repeat_n(first, factor.map_or(0, usize::from)));
+        let clusters: Vec<Cluster> = sizes.map(|nodes| self.start(nodes)).collect::<io::Result<_>>()?;
+        let (sized, separate) = clusters.split_at(self.nodes.len());
+        let mut trials: Vec<_> = sized.chunks(1).map(|clusters| Trial { clusters, load_factor: 1 }).collect();
+        if let Some(load_factor) = factor {
+            trials.push(Trial { clusters: separate, load_factor: 1 });
+            trials.push(Trial { clusters: &sized[sized.len() - 1..], load_factor });
+        }
+        let costs = message_costs::measure(&trials, Duration::from_secs(self.duration), self.rounds)?;
+        let text = factor.map(|factor| comparisons(first, factor, &costs));
+        Ok((costs[..sized.len()].iter().map(cost_rows).collect(), text.unwrap_or_default()))
     }
 
     /// The figures for which a cluster needs the whole machine.
@@ -195,6 +185,36 @@ impl ScaleArgs {
     }
 }
 
+fn cost_rows(costs: &MessageCosts) -> Rows {
+    vec![
+        ("idle: CPU, % of a core".into(), costs.idle_cores * 100.0),
+        (format!("qos1 p2p at {RATE}/s: CPU per message, us"), costs.cpu_seconds * 1e6),
+        ("the same: bytes to disk per message".into(), costs.disk_bytes),
+        ("the same: bytes on the links per message".into(), costs.link_bytes),
+    ]
+}
+
+/// Shows how much of the ratio is due to the machine: a message costs more in a process that runs less often.
+///
+/// `costs` begins with `nodes` nodes. It ends with `factor` times as many: as one cluster, as separate clusters, and as one
+/// cluster with `factor` times the load.
+fn comparisons(nodes: u16, factor: u16, costs: &[MessageCosts]) -> String {
+    let [small, .., large, separate, loaded] = costs else { unreachable!("there are at least four trials") };
+    let (all_nodes, rate) = (nodes * factor, RATE * u64::from(factor));
+    let cost = |costs: &MessageCosts| {
+        let (micros, ratio) = (number(costs.cpu_seconds * 1e6), costs.cpu_seconds / small.cpu_seconds);
+        format!("{micros} us of CPU per message, {ratio:.2} times that of {nodes} nodes")
+    };
+    format!(
+        "\n{factor} clusters of {nodes} nodes that share these {RATE} messages a second: {}. \
+         One cluster of {all_nodes} needs {:.2} times as much as they.\n\
+         {all_nodes} nodes with the same load per node, {rate} messages a second: {}.\n",
+        cost(separate),
+        large.cpu_seconds / separate.cpu_seconds,
+        cost(loaded),
+    )
+}
+
 /// Bytes that all nodes of a cluster use together.
 struct Footprint {
     disk: f64,
@@ -216,9 +236,28 @@ fn restart(cluster: &Cluster, sessions: usize) -> io::Result<()> {
     wait_for_balanced_leaders(cluster)?;
     // Only leaders count sessions, so the sum is too low during an election.
     let counted = || updated_total(cluster.nodes(), |series| series.starts_with("holdfast_sessions{"));
-    let has_all =
-        try_wait_until(TIMEOUT, Duration::ZERO, || counted().map(|count| count >= sessions as f64))?;
-    has_all
-        .then_some(())
-        .ok_or_else(|| io::Error::other(format!("fewer than {sessions} sessions exist after a restart")))
+    let what = format!("{sessions} sessions after a restart");
+    wait_for(&what, (TIMEOUT, Duration::ZERO), || Ok(counted()? >= sessions as f64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comparisons_use_the_first_size_the_last_size_and_both_further_trials() {
+        let costs = [100.0, 999.0, 150.0, 125.0, 110.0].map(|micros| MessageCosts {
+            idle_cores: 0.0,
+            cpu_seconds: micros / 1e6,
+            disk_bytes: 0.0,
+            link_bytes: 0.0,
+        });
+        let text = comparisons(3, 3, &costs);
+        let [_, separate, loaded] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text}") };
+        assert!(separate.contains("1.25 times that of 3 nodes. One cluster of 9 needs 1.20 times"), "{text}");
+        assert!(
+            loaded.contains("600 messages a second") && loaded.contains("1.10 times that of 3"),
+            "{text}"
+        );
+    }
 }
