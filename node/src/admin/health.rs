@@ -11,6 +11,7 @@ use super::broker::{Query, Setup};
 use super::findings::{Finding, Health, Level};
 use super::input::Shared;
 use super::problem::Problem;
+use super::words::listed;
 
 pub(super) async fn health(State(setup): Shared) -> Result<Json<Health>, Problem> {
     Ok(Json(setup.health().await?))
@@ -49,25 +50,15 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
         let detail = format!("Node {own} does not serve clients: {}.", reason.detail);
         add("not_serving", Level::Bad, own.to_string(), detail);
     }
-    let leaderless: Vec<&Partition> = cluster.partitions.iter().filter(|one| one.leader.is_none()).collect();
-    if let Some(first) = leaderless.first() {
-        let detail = match leaderless.len() {
-            1 => format!("Partition {} has no leader: its messages wait.", first.id),
-            count => format!("{count} partitions have no leader: their messages wait."),
-        };
-        add("no_leader", Level::Bad, first.id.to_string(), detail);
-    }
-    if let Some(group) =
-        cluster.session_groups.iter().find(|group| group.leader.is_none() && leaderless.is_empty())
-    {
-        let detail = format!("Session group {} has no leader: its clients cannot connect.", group.id);
-        add("no_leader", Level::Bad, String::new(), detail);
+    let leaderless = leaderless_groups(cluster);
+    let others = if leaderless.is_empty() { " The others serve everything." } else { "" };
+    for (subject, detail) in leaderless {
+        add("no_leader", Level::Bad, subject, detail);
     }
     for node in cluster.nodes.iter().filter(|node| node.disk_full) {
         let (level, detail) = full_disk(cluster, node.id);
         add("disk_full", level, node.id.to_string(), detail);
     }
-    let others = if leaderless.is_empty() { " The others serve everything." } else { "" };
     for node in &cluster.nodes {
         let (code, level, detail) = match node.state {
             NodeState::Dead => ("node_down", Level::Warn, format!("Node {} is down.{others}", node.id)),
@@ -97,6 +88,22 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
     findings.extend(attention);
     findings.sort_by_key(|finding| finding.level);
     Health { level, sentence, detail: reserve(cluster), findings, last_finding: None }
+}
+
+/// Subject and sentence for the partitions without a leader, and for the session groups without one.
+fn leaderless_groups(cluster: &Cluster) -> Vec<(String, String)> {
+    let partitions = cluster.partitions.iter().filter(|one| one.leader.is_none());
+    let session_groups = cluster.session_groups.iter().filter(|one| one.leader.is_none());
+    let partitions: Vec<String> = partitions.map(|one| one.id.to_string()).collect();
+    let session_groups: Vec<String> = session_groups.map(|one| one.id.to_string()).collect();
+    let sentence = |noun: &str, ids: &[String], effect: &str| match ids {
+        [] => None,
+        [id] => Some(format!("{noun} {id} has no leader: its {effect}.")),
+        _ => Some(format!("{noun}s {} have no leader: their {effect}.", listed(ids))),
+    };
+    let of_partitions = partitions.first().cloned().zip(sentence("Partition", &partitions, "messages wait"));
+    let of_sessions = sentence("Session group", &session_groups, "clients cannot connect");
+    of_partitions.into_iter().chain(of_sessions.map(|detail| (String::new(), detail))).collect()
 }
 
 /// The effect of a full disk.
@@ -152,6 +159,7 @@ fn reserve(cluster: &Cluster) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::answer::Group;
     use crate::admin::monitor::MonitorState;
     use crate::admin::{NodeLoad, NodeSample};
 
@@ -223,6 +231,23 @@ mod tests {
         down.nodes[0].disk_full = true;
         let codes: Vec<String> = health(&down).findings.into_iter().map(|finding| finding.code).collect();
         assert_eq!(codes, ["no_leader", "disk_full", "node_down", "node_draining"]);
+    }
+
+    #[test]
+    fn groups_without_a_leader_are_named_whatever_their_kind() {
+        let details = |cluster: &Cluster| -> Vec<String> {
+            assess(cluster, &[], Vec::new()).findings.into_iter().map(|finding| finding.detail).collect()
+        };
+        let mut down = cluster(&[(2, NodeState::Dead)]);
+        let group = |id| Group { id, leader: None, preferred_leader: None, term: 1, replicas: Vec::new() };
+        down.session_groups = vec![group(1), group(4)];
+        let sessions = "Session groups 1 and 4 have no leader: their clients cannot connect.";
+        assert_eq!(details(&down), [sessions, "Node 2 is down."]);
+        down.partitions[0].leader = None;
+        assert_eq!(
+            details(&down),
+            ["Partition 0 has no leader: its messages wait.", sessions, "Node 2 is down."]
+        );
     }
 
     #[test]

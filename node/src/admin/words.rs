@@ -10,6 +10,14 @@ pub(super) fn counted(count: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })
 }
 
+/// Several items: `1, 4 and 7`. Of more than nine it names eight: `0, 1, 2, 3, 4, 5, 6, 7 and 8 more`.
+pub(super) fn listed(items: &[String]) -> String {
+    const NAMED_MAX: usize = 8;
+    let (first, rest) = items.split_at(items.len().saturating_sub(1).min(NAMED_MAX));
+    let last = if rest.len() > 1 { format!("{} more", rest.len()) } else { rest.concat() };
+    if first.is_empty() { last } else { format!("{} and {last}", first.join(", ")) }
+}
+
 /// A rate with one decimal below 10: `0.5/s`, `47/s`.
 pub(super) fn rate(per_second: f64) -> String {
     format!("{per_second:.*}/s", usize::from(per_second < 10.0))
@@ -22,5 +30,17 @@ pub(super) fn duration(seconds: u64) -> String {
         120..7_200 => format!("{} min", seconds / 60),
         7_200..172_800 => format!("{} h", seconds / 3_600),
         _ => counted(seconds / 86_400, "day"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_names_its_first_items_and_counts_the_rest() {
+        let of = |count| listed(&(0..count).map(|id: u32| id.to_string()).collect::<Vec<_>>());
+        assert_eq!([of(1), of(3)], ["0", "0, 1 and 2"]);
+        assert_eq!([of(9), of(16)], ["0, 1, 2, 3, 4, 5, 6, 7 and 8", "0, 1, 2, 3, 4, 5, 6, 7 and 8 more"]);
     }
 }
