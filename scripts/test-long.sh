@@ -21,4 +21,5 @@ cargo build --release --workspace --bins
 HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 \
     scripts/clients.sh history_at_size.py -s -n0
 scripts/integration-cost.sh "$CARGO_TARGET_DIR/release"
+scripts/upgrade-test.sh
 scripts/fuzz.sh 300
