@@ -81,7 +81,9 @@ fn a_node_with_a_slow_disk_gives_its_leaders_away() {
             publisher.read(note).expect("the connection is open");
         }
         let view = good.view().expect("it answers");
-        if view.nodes.iter().any(|node| node.id == id && node.disk_slow && node.leads == 0) {
+        let metrics = || slow.request("GET /metrics", TIMEOUT).expect("it answers").1;
+        let leads_nothing = view.nodes.iter().any(|node| node.id == id && node.disk_slow && node.leads == 0);
+        if leads_nothing && metrics().contains("\nholdfast_disk_slow 1\n") {
             break;
         }
         std::thread::sleep(Duration::from_millis(50));

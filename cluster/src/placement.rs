@@ -15,7 +15,7 @@ use holdfast_log::{Change, GroupId, GroupSpec, NodeId, ReplicaId, Standing};
 
 pub use facts::{GroupFacts, NodeFacts};
 pub use planner::{MoveLimits, MoveTotals, plan, remaining_moves};
-pub use replacement::{NodeLiveness, is_replacement_blocked};
+pub use replacement::{MissingNodes, NodeLiveness};
 pub use row::{GroupMember, PlacementRow, TargetReplica};
 
 /// Minimum number of voters in the meta group: 3, or 5 if the cluster has 5 full members. The group grants the

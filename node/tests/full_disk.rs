@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use common::client::{Client, Received};
 use common::cluster::{Cluster, leaders};
-use common::{Home, Node, PATIENCE, eventually, get, request, wire};
+use common::{Home, Node, PATIENCE, eventually, get, metric, request, wire};
 use wire::Message;
 
 const QUOTA_EXCEEDED: u8 = 0x97;
@@ -267,6 +267,7 @@ fn one_full_disk_of_three_stops_nothing_and_two_refuse_messages() {
     restart(&mut cluster, 1, true);
     let mut publisher = cluster.node(2).clean(5, "other");
     eventually("messages are refused", || publisher.try_store("a", b"x") == QUOTA_EXCEEDED);
+    eventually("the metrics show it", || metric(cluster.node(2), "holdfast_groups_without_room") > 0);
     // Leaders are looked at each second.
     let mut seen = (leaders(cluster.node(2)), Instant::now());
     eventually("nobody moves a leader", || {

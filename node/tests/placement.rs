@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use common::cluster::{Cluster, nodes, replicas};
 use common::wire::{self, Message};
-use common::{Home, Node, eventually, holdfast, metric};
+use common::{Home, Node, eventually, holdfast, metric, request};
 
 const MESSAGES: usize = 90;
 const SETTINGS: &str = "session_groups = 2\nworkers = 1\n";
@@ -101,6 +101,10 @@ fn a_new_node_takes_its_share_when_moves_are_resumed_and_no_client_is_disconnect
     let joined = cluster.join();
     wait_for_status(cluster.node(1), "Moves are paused, with 4 groups to move.");
     assert_eq!(groups_on(cluster.node(0), 4), 0);
+    let waiting = |node: &Node| metric(node, "holdfast_moves{state=\"waiting\"}");
+    eventually("the metrics show the moves", || {
+        waiting(cluster.node(1)) == 4 && metric(cluster.node(1), "holdfast_moves_bytes") > 0
+    });
     let mut pairs: Vec<_> = (0..4)
         .map(|number| {
             let mut subscriber = cluster.node(number).durable(5, &format!("in-{number}")).0;
@@ -119,6 +123,7 @@ fn a_new_node_takes_its_share_when_moves_are_resumed_and_no_client_is_disconnect
         let open: Vec<usize> = (0..4).map(|number| open_replicas(cluster.node(number))).collect();
         open[3] == 5 && open.iter().sum::<usize>() == 4 + 18
     });
+    eventually("no move waits", || waiting(cluster.node(1)) == 0);
     cluster.kill(0);
     cluster.wait_well();
     assert_filled(cluster.node(joined));
@@ -130,13 +135,20 @@ fn a_dead_node_is_replaced_after_its_maintenance_and_gets_new_replicas_when_it_r
     fill(cluster.node(0));
     let (code, text) = run(cluster.node(0), &["replace", "2"]);
     assert!(code == 1 && text.contains("node 2 is not dead"), "{text}");
+    let maintenance = "Node 2 is under maintenance until";
     succeeds(cluster.node(0), &["maintenance", "2", "--for", "2h"]);
-    let held = groups_on(cluster.node(0), 2);
-    cluster.kill(1);
-    wait_for_status(cluster.node(0), "Node 2 is down.");
-    wait_for_status(cluster.node(0), "Node 2 is under maintenance until");
-    assert_eq!(groups_on(cluster.node(0), 2), held);
+    wait_for_status(cluster.node(0), maintenance);
     succeeds(cluster.node(0), &["maintenance", "2", "--end"]);
+    eventually("the maintenance ends", || !run(cluster.node(0), &["status"]).1.contains(maintenance));
+    // This is longer than the lease and `replace_after` together.
+    succeeds(cluster.node(0), &["maintenance", "2", "--for", "10s"]);
+    cluster.kill(1);
+    eventually("it is replaced", || {
+        let text = run(cluster.node(0), &["status"]).1;
+        let is_replaced = text.contains("Other nodes take the replicas of node 2.");
+        assert!(!(is_replaced && text.contains(maintenance)), "{text}");
+        is_replaced
+    });
     eventually("it neither votes nor has a share", || nodes(cluster.node(0))[1].2 == [0, 0, 1]);
     // So another node may fail.
     cluster.kill(2);
@@ -194,6 +206,28 @@ fn a_full_node_gives_its_replicas_away_and_still_serves() {
     fill(cluster.node(0));
     wait_for_status(cluster.node(1), "The disk of node 1 is full: only other nodes store new messages.");
     eventually("it has only the meta group", || open_replicas(cluster.node(0)) == 1);
+    assert_filled(cluster.node(0));
+}
+
+#[test]
+fn a_node_above_its_limit_gives_its_replicas_away_and_takes_none_from_a_drained_one() {
+    let mut cluster = placed(4, |_| String::new());
+    fill(cluster.node(0));
+    cluster.stop(0);
+    // The files of an empty store are larger than this limit.
+    cluster.home(0).configure(&format!("{SETTINGS}[storage]\nbytes_max = \"8MiB\"\nlow = 1\n"));
+    cluster.start(0);
+    wait_for_status(cluster.node(1), "Node 1 is running out of disk space (storage.low).");
+    eventually("it has only the meta group", || open_replicas(cluster.node(0)) == 1);
+    eventually("node 4 is draining", || {
+        request(cluster.node(1), "POST", "/api/v1/cluster/nodes/4/drain", "").0 < 300
+    });
+    wait_for_status(cluster.node(1), "No node can take a new replica of 6 groups.");
+    assert_eq!(groups_on(cluster.node(1), 1), 0);
+    cluster.stop(0);
+    cluster.home(0).configure(SETTINGS);
+    cluster.start(0);
+    eventually("it has every group", || open_replicas(cluster.node(0)) == 7);
     assert_filled(cluster.node(0));
 }
 

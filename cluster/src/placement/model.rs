@@ -265,6 +265,77 @@ fn new_nodes_take_the_partitions_of_a_cluster_whose_disks_are_all_full() {
 }
 
 #[test]
+fn a_replica_that_its_zone_holds_on_a_full_node_does_not_hold_up_another() {
+    for (full, zone) in [([1, 2], 1), ([1, 2], 2), ([2, 3], 3)] {
+        let mut model = Model::new(24, |_| GIB);
+        model.facts(1).zone = Some("1".into());
+        model.join(2..=3, |number| Some(number.to_string()));
+        model.settle();
+        full.into_iter().for_each(|number| model.facts(number).is_full = true);
+        model.join([4], |_| Some(zone.to_string()));
+        model.settle();
+        let mut partitions = model.groups.iter().filter(|group| group.is_partition);
+        assert!(partitions.all(|group| group.votes(node(4)) && !group.votes(node(zone))), "zone {zone}");
+    }
+}
+
+#[test]
+fn the_removal_of_a_node_takes_no_other_above_its_limit() {
+    let mut model = Model::new(24, |_| GIB);
+    model.join(2..=4, |_| None);
+    model.settle();
+    (1..=3).for_each(|number| model.facts(number).low_bytes = 20 * GIB);
+    model.nodes.remove(&node(4));
+    model.settle();
+    assert_eq!([1, 2, 3].map(|number| model.held(number)), [20; 3]);
+    assert_eq!(remaining_moves(&model.nodes, &model.groups, REPLICAS).unplaceable, 12);
+}
+
+#[test]
+fn a_new_third_node_gets_about_as_full_as_the_fullest_and_takes_all_small_groups() {
+    // Node 1 stores 16 GiB, which is 1.6 times its limit. Eight groups are small.
+    for (low_bytes, held) in [(10 * GIB - GIB / 2, 24), (5 * GIB, 8 + 8)] {
+        let mut model = Model::new(24, |number| if number.is_multiple_of(3) { 1 << 20 } else { GIB });
+        model.join(2..=3, |_| None);
+        model.settle();
+        model.nodes.remove(&node(3));
+        model.join([4], |_| None);
+        (model.facts(1).low_bytes, model.facts(4).low_bytes) = (10 * GIB, low_bytes);
+        model.settle();
+        assert_eq!(model.held(4), held);
+    }
+}
+
+#[test]
+fn groups_that_wait_for_a_third_node_with_room_are_counted_and_do_not_move() {
+    let mut model = Model::new(24, |_| GIB);
+    model.join(2..=3, |_| None);
+    model.facts(3).low_bytes = 10 * GIB;
+    model.settle();
+    let expected = MoveTotals { unplaceable: 14, ..MoveTotals::default() };
+    assert_eq!(remaining_moves(&model.nodes, &model.groups, REPLICAS), expected);
+    model.facts(3).low_bytes = 100 * GIB;
+    model.settle();
+    model.assert_balanced();
+}
+
+#[test]
+fn a_copy_under_way_is_kept_while_no_other_can_begin() {
+    for (limits, low_bytes) in [(MoveLimits::Usual, 0), (MoveLimits::Paused, 100 * GIB)] {
+        let mut model = Model::new(1, |_| GIB);
+        model.join(2..=3, |_| None);
+        model.settle();
+        model.nodes.remove(&node(3));
+        model.join(4..=5, |_| None);
+        model.step();
+        assert!(model.groups[0].member(node(4)).is_some_and(|member| !member.votes));
+        (model.facts(4).is_available, model.facts(5).low_bytes, model.limits) = (false, low_bytes, limits);
+        model.settle();
+        assert_eq!(model.held(4), 1, "{limits:?}");
+    }
+}
+
+#[test]
 fn large_partitions_are_spread_by_exchanges() {
     let mut model = Model::new(24, |_| 0);
     model.join(2..=6, |_| None);

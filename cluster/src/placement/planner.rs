@@ -18,6 +18,8 @@ use super::{is_majority, leaders};
 const WEIGHT_MAX: usize = 8;
 /// Bytes below which the move of a group has the weight 1.
 const SMALL_BYTES: u64 = 16 << 20;
+/// A node above its limit may get fuller than a voter by this part. Equal replicas differ a little on disk.
+const EXCESS_DIVISOR: u64 = 10;
 /// Bytes by which an exchange of two replicas has to relieve a node, at least.
 const EXCHANGE_GAIN_MIN: u64 = 256 << 20;
 
@@ -75,11 +77,13 @@ pub fn remaining_moves(
     let stays = |node: &NodeId| nodes.get(node).is_some_and(|facts| !facts.is_leaving);
     let wanted = replicas.min(nodes.values().filter(|facts| facts.is_available && !facts.is_leaving).count());
     for (new, old) in planned.iter().zip(groups).filter(|(_, old)| !old.members.is_empty()) {
-        let is_short = new.has_leader && !new.is_moving() && new.row.nodes().filter(stays).count() < wanted;
+        // The learner of a group with two copies has its data, and waits for a third node.
+        let has_both = nodes.len() == 2 || new.row.targets.len() == 2 && new.outgoing().next().is_none();
+        let waits_for_third = replicas > 2 && old.members.len() == 2 && has_both;
+        let is_moving = new.is_moving() && !waits_for_third;
+        let is_short = new.has_leader && !is_moving && new.row.nodes().filter(stays).count() < wanted;
         totals.unplaceable += usize::from(is_short);
-        // The learner of a cluster of two has its copy, and waits for a third node.
-        let waits_for_third = nodes.len() == 2 && replicas > 2 && old.members.len() == 2;
-        if new.is_moving() && !waits_for_third {
+        if is_moving {
             *(if old.is_moving() { &mut totals.running } else { &mut totals.waiting }) += 1;
             totals.bytes += new.bytes * new.incoming().count() as u64;
         }
@@ -264,23 +268,44 @@ impl<'a> Planner<'a> {
                 continue;
             }
             let stays = group.outgoing().find(|other| group.votes(*other) && self.nodes.contains_key(other));
-            // A copy that is under way is kept if no other node could take its place.
+            // A copy that is under way is kept if no other node could take its place now.
+            let may_begin =
+                |other| self.limits != MoveLimits::Paused && self.has_room(other, group.bytes, 10);
             let has_alternative =
-                !self.nodes.contains_key(&node) || self.choose(at, Some(node), |_| true).is_some();
+                !self.nodes.contains_key(&node) || self.choose(at, Some(node), may_begin).is_some();
             if stays.is_some() || has_alternative && group.row.targets.len() > 1 {
                 self.retarget(at, Some(node), stays);
             }
         }
     }
 
-    /// Adds targets to a group that has too few. That is worth more than disk space and limits.
+    /// Adds targets to a group that has too few. The limits of moves do not apply.
     fn add_missing(&mut self, at: usize) {
         while self.groups[at].row.targets.len() < self.wanted {
             let with_room = self.choose(at, None, |node| self.has_room(node, self.groups[at].bytes, 10));
-            let needs_all = self.nodes.len() == self.wanted;
-            let Some(to) = with_room.or_else(|| self.choose(at, None, |_| needs_all)) else { return };
+            let above_limit = || self.choose(at, None, |node| self.may_exceed_limit(at, node));
+            let Some(to) = with_room.or_else(above_limit) else { return };
             self.retarget(at, None, Some(to));
         }
+    }
+
+    /// Whether a node may take a missing replica above its limit. That needs a cluster in which every node has to keep every
+    /// group. A large replica also needs that only this node lacks replicas, and that it gets hardly fuller than a voter is.
+    /// So an empty node can replace one of three that are above their limits, and a removal does not fill a majority of disks.
+    fn may_exceed_limit(&self, at: usize, node: NodeId) -> bool {
+        let (group, facts) = (&self.groups[at], &self.nodes[&node]);
+        let stored = facts.stored_bytes + self.loads[&node].incoming_bytes + group.bytes;
+        let is_about_as_full = |voter: &NodeFacts| {
+            let voter_bytes = voter.stored_bytes + voter.stored_bytes / EXCESS_DIVISOR;
+            u128::from(voter_bytes) * u128::from(facts.low_bytes)
+                > u128::from(stored) * u128::from(voter.low_bytes)
+        };
+        let has_all = |other: &NodeId| self.groups.iter().all(|group| group.is_target(*other));
+        let mut voters = self.nodes.iter().filter(|(other, _)| group.votes(**other));
+        self.nodes.len() == self.wanted
+            && (group.bytes < SMALL_BYTES
+                || self.nodes.keys().filter(|other| **other != node).all(has_all)
+                    && voters.any(|(_, voter)| is_about_as_full(voter)))
     }
 
     fn is_on_full(&self, at: usize, node: NodeId) -> bool {
@@ -311,15 +336,14 @@ impl<'a> Planner<'a> {
         }
         let sources =
             group.row.nodes().filter(|node| self.nodes.contains_key(node) && must_move(self, at, *node));
+        // Zones may leave a target for one source and none for another.
+        let target = |from| self.choose(at, Some(from), |node| self.has_room(node, group.bytes, 10));
         // A replica that is down goes before one that works.
-        let Some(from) =
-            sources.min_by_key(|node| (self.is_available(*node), Reverse(self.loads[node].replicas)))
-        else {
-            return;
-        };
+        let best = sources
+            .filter_map(|from| Some((from, target(from)?)))
+            .min_by_key(|(from, _)| (self.is_available(*from), Reverse(self.loads[from].replicas)));
         // If the best node is busy, the move waits for it: otherwise the replica would move again for balance.
-        let to = self.choose(at, Some(from), |node| self.has_room(node, group.bytes, 10));
-        if let Some(to) = to.filter(|to| self.may_receive(at, *to)) {
+        if let Some((from, to)) = best.filter(|(_, to)| self.may_receive(at, *to)) {
             self.retarget(at, Some(from), Some(to));
         }
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::placement::{
-    GroupFacts, MemberState, MoveLimits, MoveTotals, NodeFacts, NodeLiveness, PlacementRow,
-    is_replacement_blocked, plan, remaining_moves,
+    GroupFacts, MemberState, MissingNodes, MoveLimits, MoveTotals, NodeFacts, NodeLiveness, PlacementRow,
+    plan, remaining_moves,
 };
 use holdfast_log::{GroupId, NodeId, ReplicaId};
 
@@ -52,18 +52,15 @@ pub(super) struct PlacementView<'a> {
 #[derive(Debug)]
 pub(super) struct PlacementPlanner {
     pub(super) settings: PlacementSettings,
-    /// Time since which this process knows that the lease of a node has ended, and that its replacement is not blocked.
-    dead_since: BTreeMap<u64, Duration>,
-    /// Whether too many nodes are missing for an automatic replacement.
-    is_blocked: bool,
+    missing: MissingNodes,
     moves: MoveTotals,
     count_at: Duration,
 }
 
 impl PlacementPlanner {
     pub(super) fn new(settings: PlacementSettings) -> Self {
-        let (dead_since, moves) = Default::default();
-        Self { settings, dead_since, is_blocked: false, moves, count_at: Duration::ZERO }
+        let (missing, moves) = Default::default();
+        Self { settings, missing, moves, count_at: Duration::ZERO }
     }
 
     /// The moves that remain, as of the last count.
@@ -73,7 +70,7 @@ impl PlacementPlanner {
 
     /// Whether too many nodes are missing for an automatic replacement.
     pub(super) fn is_replacement_blocked(&self) -> bool {
-        self.is_blocked
+        self.missing.is_replacement_blocked()
     }
 
     /// Notes which nodes are dead, and counts the moves if that is due.
@@ -82,19 +79,12 @@ impl PlacementPlanner {
         let full = meta
             .nodes()
             .filter(|(node, row)| row.member_state() == MemberState::Full && !meta.is_replaced(*node));
-        let counted: Vec<u64> = full.map(|(node, _)| node).collect();
-        let dead = counted.iter().filter(|node| !view.leases.is_alive(**node));
-        self.dead_since =
-            dead.map(|node| (*node, self.dead_since.get(node).copied().unwrap_or(now))).collect();
-        let missing = |node: &u64| NodeLiveness {
-            zone: meta.placement().zone(*node),
-            is_missing: self.dead_since.contains_key(node),
+        let liveness = |(node, _)| NodeLiveness {
+            node: NodeId::new(node),
+            zone: meta.placement().zone(node),
+            is_missing: !view.leases.is_alive(node),
         };
-        self.is_blocked = is_replacement_blocked(&counted.iter().map(missing).collect::<Vec<_>>());
-        if self.is_blocked {
-            // When the first of many nodes returns, the others get the whole time to follow.
-            self.dead_since.values_mut().for_each(|since| *since = now);
-        }
+        self.missing.observe(&full.map(liveness).collect::<Vec<_>>(), now);
         if now >= self.count_at {
             self.count_at = now + COUNT_INTERVAL;
             self.moves = remaining_moves(&view.nodes(), &view.placed_groups(), view.replicas);
@@ -132,12 +122,9 @@ impl PlacementPlanner {
                 .figures(node)
                 .map(|figures| figures.zone.as_deref())
                 .filter(|zone| *zone != table.zone(node));
-            let is_due = self
-                .dead_since
-                .get(&node)
-                .is_some_and(|since| view.now.monotonic >= *since + self.settings.replace_after)
-                && !self.is_blocked
-                && table.maintenance_until(node, view.now.group).is_none();
+            let is_due =
+                self.missing.is_due(NodeId::new(node), view.now.monotonic, self.settings.replace_after)
+                    && table.maintenance_until(node, view.now.group).is_none();
             (zone.is_some() || is_due).then(|| NodeChange {
                 node,
                 zone: zone.map(|zone| zone.unwrap_or_default().to_owned()),
