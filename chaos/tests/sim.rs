@@ -42,6 +42,8 @@ const REGRESSION_OF_FOUR: u64 = 126_000_250;
 /// checker took two of three voters for a minority; it compared what a crash had left of a deleted replica; messages of
 /// QoS 2 passed earlier ones whose refusal came in the same turn of the worker.
 const REGRESSIONS_OF_FIVE: [u64; 4] = [70_147, 122_800_443, 126_050_954, 127_100_058];
+/// Seed that once failed over seven nodes: a new replica kept its first term after a snapshot of a later one.
+const REGRESSION_OF_SEVEN: u64 = 132_000_951;
 /// Seeds until a fault of one node must be found.
 const FAULT_SEEDS_MAX: u64 = 60;
 /// Seeds until a fault of several nodes must be found.
@@ -86,6 +88,7 @@ fn several_simulated_nodes_keep_every_promise() {
     (1..=5).for_each(|seed| keeps_promises_of(5, seed, 5_000));
     keeps_promises_of(4, REGRESSION_OF_FOUR, steps(4));
     REGRESSIONS_OF_FIVE.into_iter().for_each(|seed| keeps_promises_of(5, seed, steps(5)));
+    keeps_promises_of(7, REGRESSION_OF_SEVEN, steps(7));
 }
 
 #[test]

@@ -421,6 +421,10 @@ fn restart_log(
     batch.delete_range(Space::Entry, &key::entry::key(id, low), &key::entry::key(id, high));
     batch.delete_range(Space::Meta, &key::mark::key(id, low), &key::mark::key(id, high));
     (records.origin.index, records.origin.term, records.origin.joining) = (end.0, end.1, false);
+    // A snapshot may come before any message of its term. No entry has a later term than its replica (Raft, figure 2).
+    if records.hard_state.term < end.1 {
+        (records.hard_state.term, records.hard_state.vote) = (end.1, None);
+    }
     records.hard_state.commit = if fits { records.hard_state.commit.max(end.0) } else { end.0 };
     records.history =
         spec.history.then_some(HistoryRecord { end, from: records.flushed.ledger.next, copied: None });
@@ -469,3 +473,43 @@ fn space_name(space: Space) -> &'static str {
 /// founding replica differs from a blank one.
 pub(crate) const FIRST_ORIGIN: Index = Index::new(5);
 pub(crate) const FIRST_TERM: Term = Term::new(1);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::store::MemoryStore;
+
+    #[test]
+    fn a_snapshot_raises_the_term_of_its_replica_and_keeps_a_vote_of_its_own_term() {
+        let (id, replica, index, term) = (GroupId::new(1), ReplicaId::new(4), Index::new(88), Term::new(8));
+        let spec =
+            GroupSpec { id, history: false, replica, voters: vec![(ReplicaId::new(1), NodeId::new(1))] };
+        let vote = Some(ReplicaId::new(1));
+        for (before, after) in [(7, (8, None)), (8, (8, vote)), (9, (9, vote))] {
+            let store: Arc<dyn Store> = Arc::new(MemoryStore::new());
+            let (mut log, mut state) = (Batch::default(), Batch::default());
+            put_joining(&spec, &mut log);
+            let hard_state = HardState { term: Term::new(before), vote, commit: Index::default() };
+            log.put(Space::Meta, &key::hard_state::key(id), hard_state.encode());
+            let marker = InstallMarker { complete: true, replaces_log: false, index, term, replica };
+            state.put(Space::State, &key::install::key(id), marker.encode());
+            state.put(
+                Space::State,
+                &key::applied::key(id),
+                key::applied::encode(index, term, &Ledger::default()),
+            );
+            store
+                .write_log(&log, true)
+                .and_then(|()| store.write_state(&state))
+                .expect("the memory does not fail");
+            let journal = Journal::new(store, u64::MAX, u64::MAX);
+            // The second reading shows what is on the disk.
+            for _ in 0..2 {
+                let loaded = read_records(&journal, &spec).expect("the records fit").hard_state;
+                assert_eq!((loaded.term.get(), loaded.vote), after);
+            }
+        }
+    }
+}
