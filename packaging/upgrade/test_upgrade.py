@@ -46,6 +46,9 @@ class Load(threading.Thread):
         if client.reason.value or client.closed.is_set():
             return False
         sent = client.paho.publish(f"kelp/{self.stored % 7}", str(self.stored), 1)
+        # The node may have closed the connection since the check. `is_published` would then raise.
+        if sent.rc:
+            return False
         while not sent.is_published():
             if client.closed.wait(0.001):
                 return False
