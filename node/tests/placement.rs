@@ -135,20 +135,19 @@ fn a_dead_node_is_replaced_after_its_maintenance_and_gets_new_replicas_when_it_r
     fill(cluster.node(0));
     let (code, text) = run(cluster.node(0), &["replace", "2"]);
     assert!(code == 1 && text.contains("node 2 is not dead"), "{text}");
-    let maintenance = "Node 2 is under maintenance until";
     succeeds(cluster.node(0), &["maintenance", "2", "--for", "2h"]);
-    wait_for_status(cluster.node(0), maintenance);
-    succeeds(cluster.node(0), &["maintenance", "2", "--end"]);
-    eventually("the maintenance ends", || !run(cluster.node(0), &["status"]).1.contains(maintenance));
-    // This is longer than the lease and `replace_after` together.
-    succeeds(cluster.node(0), &["maintenance", "2", "--for", "10s"]);
+    let held = groups_on(cluster.node(0), 2);
     cluster.kill(1);
-    eventually("it is replaced", || {
-        let text = run(cluster.node(0), &["status"]).1;
-        let is_replaced = text.contains("Other nodes take the replicas of node 2.");
-        assert!(!(is_replaced && text.contains(maintenance)), "{text}");
-        is_replaced
-    });
+    wait_for_status(cluster.node(0), "Node 2 is down.");
+    wait_for_status(cluster.node(0), "Node 2 is under maintenance until");
+    // The end of this maintenance shows that `replace_after` has passed for node 2.
+    succeeds(cluster.node(0), &["maintenance", "3", "--for", "4s"]);
+    let mut status = || run(cluster.node(0), &["status"]).1;
+    eventually("the maintenance of node 3 ends", || !status().contains("Node 3 is under maintenance"));
+    assert!(!status().contains("Other nodes take the replicas of node 2."));
+    assert_eq!(groups_on(cluster.node(0), 2), held);
+    succeeds(cluster.node(0), &["maintenance", "2", "--end"]);
+    wait_for_status(cluster.node(0), "Other nodes take the replicas of node 2.");
     eventually("it neither votes nor has a share", || nodes(cluster.node(0))[1].2 == [0, 0, 1]);
     // So another node may fail.
     cluster.kill(2);
