@@ -142,7 +142,7 @@ impl Operator {
 
     /// Asks a node that serves for an action on another one. The request may be lost or refused.
     fn request(&mut self, world: &World, host: usize, action: NodeAction) {
-        // The last nodes that are not drained could be lost or not joined yet, and nobody could undo the drains.
+        // The last node that is not drained could be lost afterwards, and nobody could undo the drains.
         let serving = world.hosts.iter().filter(|host| host.is_serving()).count();
         if action == (NodeAction::Drain { on: true }) && serving <= REPLICAS {
             return;

@@ -10,7 +10,7 @@ use super::confirmations::{ChangeAnswer, Confirmed};
 use super::credentials;
 use super::error::HubError;
 use super::groups::group_kind;
-use super::members::last_full_member_refusal;
+use super::members::last_serving_member_refusal;
 use super::on_commit::{OnApplied, OnCommit};
 use super::peer_message::{ChangeConfirmed, ConfirmChange, PeerMessageKind};
 use super::serving::Serving;
@@ -268,7 +268,7 @@ impl Hub {
             // The caller handles it.
             MetaOutcome::Access(_) | MetaOutcome::Placement => {}
             MetaOutcome::MemberChanged(node) => self.member_changed(node),
-            MetaOutcome::LastFullMember(node) => answer = Err(last_full_member_refusal(node)),
+            MetaOutcome::LastServingMember(node) => answer = Err(last_serving_member_refusal(node)),
             MetaOutcome::NoBoot { node, nonce, state } => {
                 if node == own && self.lease.is_last_request(&nonce) {
                     tracing::info!(?state, "the cluster grants this node no boot epoch");

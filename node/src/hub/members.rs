@@ -346,8 +346,8 @@ pub(super) fn node_operation(
         }
         NodeAction::Replace => place(NodeChange { replaced_boot: row.map(|row| row.boot), ..change }),
         NodeAction::Drain { on } if on == (state == MemberState::Draining) => Ok(None),
-        NodeAction::Drain { on: true } | NodeAction::Remove { .. } if meta.is_last_full_member(number) => {
-            Err(last_full_member_refusal(number))
+        NodeAction::Drain { on: true } | NodeAction::Remove { .. } if meta.is_last_serving_member(number) => {
+            Err(last_serving_member_refusal(number))
         }
         NodeAction::Drain { on } => Ok(Some(MetaKind::Drain(Drain { node: number, on }))),
         NodeAction::Remove { force } => {
@@ -372,8 +372,8 @@ pub(super) fn node_operation(
     }
 }
 
-/// The answer to a drain or removal of the last full member.
-pub(super) fn last_full_member_refusal(number: u64) -> NodeRefusal {
+/// The answer to a drain or removal of the last member that serves.
+pub(super) fn last_serving_member_refusal(number: u64) -> NodeRefusal {
     NodeRefusal::Refused(format!("no node would be left to do the work of node {number}"))
 }
 
@@ -418,6 +418,10 @@ mod tests {
             ..Founding::default()
         };
         let _founded = meta.apply(AT, &MetaKind::Found(founding), &mut Changes::default());
+        for node in [1, 2] {
+            let boot = Boot { node, uuid: format!("uuid-{node}"), ..Boot::default() };
+            let _granted = meta.apply(AT, &MetaKind::Boot(boot), &mut Changes::default());
+        }
         meta
     }
 
@@ -432,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_full_node_is_neither_drained_nor_removed() {
+    fn the_last_serving_node_is_neither_drained_nor_removed() {
         let mut meta = cluster_of_two();
         let usage = NodeUsage { alive: false, up: false, votes: 0, is_needed: false };
         let drain = node_operation(2, NodeAction::Drain { on: true }, usage, &meta);

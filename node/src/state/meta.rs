@@ -30,14 +30,14 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 /// | 2 | rows of access control in the meta group and in session groups |
 /// | 3 | integrations, the extension block of records, lifecycle events, actions of operators on clients |
 /// | 4 | the placement table: a node has only its share of the groups |
-/// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last full member; the entries of a recovery |
+/// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last serving member; the entries of a recovery |
 pub const LEVEL: u32 = 5;
 
 /// Feature level from which idle groups hibernate.
 pub const HIBERNATION_LEVEL: u32 = 5;
 
-/// Feature level from which the meta group refuses to drain or remove its last full member.
-const LAST_FULL_MEMBER_LEVEL: u32 = 5;
+/// Feature level from which the meta group refuses to drain or remove the last member that serves.
+const LAST_SERVING_MEMBER_LEVEL: u32 = 5;
 
 /// Feature level from which the placement table exists.
 pub const PLACEMENT_LEVEL: u32 = 4;
@@ -81,8 +81,8 @@ pub enum MetaOutcome {
     BootClosed(ExpireBoot),
     /// A node has joined or changed its state. Its boots may be closed.
     MemberChanged(u64),
-    /// This node was not drained or removed: the others were since the operation was proposed.
-    LastFullMember(u64),
+    /// This node was not drained or removed: the others have stopped serving since the operation was proposed.
+    LastServingMember(u64),
     /// No boot epoch was granted: the node is drained or removed.
     NoBoot {
         /// The node.
@@ -140,9 +140,9 @@ impl Meta {
             },
             MetaKind::Join(join) => self.join(join, changes),
             MetaKind::Drain(Drain { node, on: true }) | MetaKind::Remove(Remove { node })
-                if self.level() >= LAST_FULL_MEMBER_LEVEL && self.is_last_full_member(*node) =>
+                if self.level() >= LAST_SERVING_MEMBER_LEVEL && self.is_last_serving_member(*node) =>
             {
-                MetaOutcome::LastFullMember(*node)
+                MetaOutcome::LastServingMember(*node)
             }
             MetaKind::Drain(Drain { node, on }) => self.set_member_state(
                 *node,
@@ -160,9 +160,10 @@ impl Meta {
         }
     }
 
-    /// Whether all other nodes are drained or removed. Only a node that serves can undo a drain.
-    pub fn is_last_full_member(&self, number: u64) -> bool {
-        self.nodes.iter().all(|(other, row)| *other == number || row.member_state() != MemberState::Full)
+    /// Whether no other node has an open boot: each is drained or removed, has lost its lease, or has not served yet.
+    /// Only a node that serves can undo a drain, or complete the join of another.
+    pub fn is_last_serving_member(&self, number: u64) -> bool {
+        self.nodes.iter().all(|(other, row)| *other == number || row.closed >= row.boot)
     }
 
     /// Raises the feature level, unless a node does not know it: that node would stop at the first entry of the level.

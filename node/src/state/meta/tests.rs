@@ -100,6 +100,16 @@ fn founded(numbers: &[u64]) -> Meta {
     meta
 }
 
+/// A cluster whose founders have their first boot.
+fn serving(numbers: &[u64]) -> Meta {
+    let mut meta = founded(numbers);
+    for number in numbers {
+        let boot = Boot { node: *number, uuid: format!("u{number}"), ..Boot::default() };
+        granted(&meta.apply(AT, &MetaKind::Boot(boot), &mut Changes::default()));
+    }
+    meta
+}
+
 fn join(uuid: &str, node: u64) -> MetaKind {
     MetaKind::Join(Join { uuid: uuid.to_owned(), node, address: "a:9".to_owned() })
 }
@@ -167,13 +177,26 @@ fn a_drained_node_gets_no_boot_until_it_is_a_full_member_again() {
 }
 
 #[test]
-fn drains_that_were_proposed_at_the_same_time_leave_one_full_member() {
-    let (mut meta, mut changes) = (founded(&[1, 2]), Changes::default());
-    meta.level = LAST_FULL_MEMBER_LEVEL;
+fn a_node_that_has_lost_its_lease_or_has_not_served_yet_does_not_allow_the_last_drain() {
+    let (mut meta, mut changes) = (serving(&[1, 2]), Changes::default());
+    meta.level = LAST_SERVING_MEMBER_LEVEL;
+    assert_eq!(meta.apply(AT, &join("u3", 3), &mut changes), MetaOutcome::MemberChanged(3));
+    meta.apply(AT, &MetaKind::ExpireBoot(ExpireBoot { node: 2, boot: 1, term: None }), &mut changes);
+    let drain = MetaKind::Drain(Drain { node: 1, on: true });
+    assert_eq!(meta.apply(AT, &drain, &mut changes), MetaOutcome::LastServingMember(1));
+    let boot = Boot { node: 3, uuid: "u3".to_owned(), level: LEVEL, ..Boot::default() };
+    granted(&meta.apply(AT, &MetaKind::Boot(boot), &mut changes));
+    assert_eq!(meta.apply(AT, &drain, &mut changes), MetaOutcome::MemberChanged(1));
+}
+
+#[test]
+fn drains_that_were_proposed_at_the_same_time_leave_one_serving_member() {
+    let (mut meta, mut changes) = (serving(&[1, 2]), Changes::default());
+    meta.level = LAST_SERVING_MEMBER_LEVEL;
     let drain = |node| MetaKind::Drain(Drain { node, on: true });
     assert_eq!(meta.apply(AT, &drain(1), &mut changes), MetaOutcome::MemberChanged(1));
     for op in [drain(2), MetaKind::Remove(Remove { node: 2 })] {
-        assert_eq!(meta.apply(AT, &op, &mut changes), MetaOutcome::LastFullMember(2));
+        assert_eq!(meta.apply(AT, &op, &mut changes), MetaOutcome::LastServingMember(2));
     }
     assert_eq!(meta.node(2).map(Node::member_state), Some(MemberState::Full));
     assert_eq!(
