@@ -42,6 +42,9 @@ const REGRESSION_OF_FOUR: u64 = 126_000_250;
 /// checker took two of three voters for a minority; it compared what a crash had left of a deleted replica; messages of
 /// QoS 2 passed earlier ones whose refusal came in the same turn of the worker.
 const REGRESSIONS_OF_FIVE: [u64; 4] = [70_147, 122_800_443, 126_050_954, 127_100_058];
+/// Seeds that once failed over six nodes: a subscription got QoS 0 of a former leader before its barrier; all nodes were
+/// drained but one whose join was not complete.
+const REGRESSIONS_OF_SIX: [u64; 2] = [132_100_427, 132_101_907];
 /// Seed that once failed over seven nodes: a new replica kept its first term after a snapshot of a later one.
 const REGRESSION_OF_SEVEN: u64 = 132_000_951;
 /// Seeds until a fault of one node must be found.
@@ -88,6 +91,7 @@ fn several_simulated_nodes_keep_every_promise() {
     (1..=5).for_each(|seed| keeps_promises_of(5, seed, 5_000));
     keeps_promises_of(4, REGRESSION_OF_FOUR, steps(4));
     REGRESSIONS_OF_FIVE.into_iter().for_each(|seed| keeps_promises_of(5, seed, steps(5)));
+    REGRESSIONS_OF_SIX.into_iter().for_each(|seed| keeps_promises_of(6, seed, steps(6)));
     keeps_promises_of(7, REGRESSION_OF_SEVEN, steps(7));
 }
 

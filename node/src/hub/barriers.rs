@@ -164,7 +164,10 @@ impl BarrierRound {
             let (group, sink) = (partition.group(), &feeds.sinks[partition.index()]);
             match open.end {
                 End::ReadIndex if repeat => groups.engine.read_index(group, self.token),
-                End::Index(index) if groups.applied(group) >= index => {
+                // A row without a leader may still have the term of a former one.
+                End::Index(index)
+                    if groups.applied(group) >= index && groups.leaders.leader(group).is_some() =>
+                {
                     match groups.reader.next_at(group, index) {
                         Ok(next) => open.end = End::Offset(next.get()),
                         // A subscription cannot start at an unknown offset: the round fails at its timeout.

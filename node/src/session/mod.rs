@@ -172,6 +172,12 @@ impl Session {
         self.requests.unstarted > 0 && self.plain_subscriptions().any(matches)
     }
 
+    /// Whether no subscription with a known start matches this topic, while a SUBSCRIBE waits for its start.
+    pub fn matches_only_unstarted(&self, topic: &str) -> bool {
+        let matches = |old: &Subscription| old.starts.is_some() && matches_filter(old.plain(), topic);
+        self.requests.unstarted > 0 && !self.plain_subscriptions().any(matches)
+    }
+
     /// The names of the client, for the records of its messages.
     pub fn names(&self) -> ExtensionFields<'_> {
         let (user, common_name) = (self.client.user(), self.client.common_name());
@@ -199,9 +205,10 @@ impl Session {
         self.subscriptions.iter().flatten().filter(|subscription| !subscription.is_shared())
     }
 
-    /// Whether messages to the client depend neither on topic aliases nor on a rate limit.
+    /// Whether messages to the client depend on no topic alias, no rate limit and no SUBSCRIBE that waits for its start.
     pub fn is_direct(&self) -> bool {
-        self.client.limiter.is_none()
+        self.requests.unstarted == 0
+            && self.client.limiter.is_none()
             && self.client.integration.is_none()
             && (self.version != Version::V5 || self.aliases.outgoing.is_none())
     }

@@ -239,6 +239,13 @@ impl Connections {
         }
     }
 
+    /// As [`Conn::find_direct`].
+    pub(super) fn find_direct(&mut self, key: ConnectionKey) {
+        if let Some(conn) = self.get(key) {
+            conn.find_direct();
+        }
+    }
+
     /// Gives a session the rate limits that are in force now.
     pub(super) fn follow_limits(&mut self, key: ConnectionKey) {
         let limits = self.env.context.shared.limits().get();

@@ -7,8 +7,8 @@
 //!
 //! Invariant: a session gets the messages of one publisher and topic in the order in which they were published, also
 //! while leaders change. A term has one leader, there is one path to and from it, and a worker that has seen records of
-//! a higher term drops those of a lower one. A subscription starts after a barrier, and from then on the worker drops
-//! the terms that had ended before: on another node the client may have got messages of a later one.
+//! a higher term drops those of a lower one. In a cluster a subscription gets nothing before its barrier. From then on
+//! the worker drops the terms that had ended before: on another node the client may have got messages of a later one.
 //!
 //! Invariant: of the dispatchers of a shared subscription only that one assigns a record whose term the router names.
 //!

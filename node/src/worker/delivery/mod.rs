@@ -161,10 +161,16 @@ impl Delivery {
                     continue;
                 }
             }
+            let is_cluster = !conns.env.context.shared.is_single_node();
             let Some(session) = conns.session_at(receiver.slot) else { continue };
             let Origin::Log(LogRecord { position: LogPosition { partition, offset }, .. }) = message.origin
             else {
-                self.offer(conns, receiver, message);
+                // Until the barrier of a subscription has passed, the router may be a former leader.
+                if is_cluster && session.matches_only_unstarted(topic) {
+                    conns.env.counters.dropped(Dropped::Disconnected);
+                } else {
+                    self.offer(conns, receiver, message);
+                }
                 continue;
             };
             if session.outbound.is_lagging(partition)

@@ -92,6 +92,7 @@ impl Requests {
             filters.iter().map(|one| conns.env.context.route.covers(one.subscription.plain())).collect();
         let request = RequestKey { connection: key, number: conns.env.next_request() };
         conns.open_session(key).requests.add_subscribe();
+        conns.find_direct(key);
         let stage = Stage::Starts { filters };
         let named = named_filters(&conns.env, packet.filters.iter().map(|(filter, _)| filter.ok()));
         self.open.insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named });
@@ -125,6 +126,7 @@ impl Requests {
         }
         while let Some(started) = self.next_started(key.connection) {
             conns.open_session(key.connection).requests.subscribe_started();
+            conns.find_direct(key.connection);
             let Started { key, filters, starts } = started;
             match starts {
                 Some(starts) => {

@@ -1,11 +1,15 @@
 //! Stages of SUBSCRIBEs and UNSUBSCRIBEs.
 
-use holdfast_codec::{Limits, Subscribe, SubscribeOptions, TopicFilter, Unsubscribe};
+use holdfast_codec::{Limits, Qos, Subscribe, SubscribeOptions, TopicFilter, Unsubscribe};
 
 use super::*;
 use crate::channel;
+use crate::message::Record;
+use crate::shared_state::SharedState;
 use crate::state::session::op::Kind;
 use crate::worker::Settings;
+use crate::worker::origin::{Message, Origin};
+use crate::worker::shared::Dispatcher;
 
 /// A client, and the parts that handle its requests.
 struct Client {
@@ -71,6 +75,15 @@ impl Client {
         answers
     }
 
+    /// Routes a QoS 0 message to the client. Returns whether the client gets it.
+    fn gets_qos0(&mut self, topic: &str) -> bool {
+        let record = Record { qos: Qos::AtMostOnce, ..Record::sample(topic, b"x") };
+        let message = Message { record: &record, expiry: None, origin: Origin::Qos0 { stamp: 50_000 } };
+        self.answers();
+        self.delivery.deliver(&mut self.conns, &mut Dispatcher::new(1), message);
+        !self.answers().is_empty()
+    }
+
     fn has(&mut self, filter: &str) -> bool {
         self.conns.open_session(self.key).subscription(filter).is_some()
     }
@@ -84,6 +97,26 @@ fn subscribes_take_effect_in_the_order_of_their_arrival() {
     assert_eq!(client.answers(), []);
     client.starts_known(first);
     assert_eq!(client.answers(), [(1, 0), (2, 0)]);
+}
+
+#[test]
+fn in_a_cluster_a_subscription_gets_no_qos_0_before_its_start_is_known() {
+    for is_single_node in [true, false] {
+        let mut client = Client::new(0);
+        let context = &mut client.conns.env.context;
+        context.shared = Arc::new(SharedState::new(context.route, 1, is_single_node));
+        client.conns.find_direct(client.key);
+        let first = client.subscribe(1, &["a"]);
+        assert_eq!(client.gets_qos0("a"), is_single_node);
+        client.starts_known(first);
+        assert!(client.gets_qos0("a"));
+        let second = client.subscribe(2, &["a", "#"]);
+        assert!(client.gets_qos0("a"), "a later SUBSCRIBE does not interrupt the flow [MQTT-3.8.4-3]");
+        assert_eq!(client.gets_qos0("b"), is_single_node);
+        client.starts_known(second);
+        assert!(client.gets_qos0("b"));
+        assert!(client.conns.direct_receiver(client.key.slot).is_some());
+    }
 }
 
 #[test]
