@@ -117,6 +117,8 @@ def test_pages_are_fast_and_readers_do_not_delay_live_messages(own):
         items = [item for page in found for item in page]
         assert len(items) == len({item["position"] for item in items}) == hits, query
         assert items == sorted(items, key=lambda item: item["time"])
+    # The searches can take longer than the node keeps an idle connection. The next request opens a new one.
+    connection.close()
     # The name of a publisher is found among all sessions.
     for client_id in ["a", "m", "z"]:
         publisher = connected(own, client_id).publish("named")
