@@ -28,7 +28,7 @@ const CLIENT_NODES: usize = 3;
 /// Index of the node that is drained.
 const DRAINED_NODE: usize = 3;
 /// Index of the node that joins and dies, or whose disk is slow.
-const FIFTH_NODE: usize = 4;
+const SPARE_NODE: usize = 4;
 /// Additional time of each sync of a slow disk, in microseconds.
 const SLOW_SYNC_MICROS: u32 = 500_000;
 
@@ -111,7 +111,7 @@ impl MovesArgs {
         let cluster = start_balanced(&find_holdfast(self.holdfast.as_deref())?, 5, self.dir.clone())?;
         let nodes = cluster.nodes();
         let no_faults = || io::Error::other(cluster.why_no_injection().unwrap_or("no faults").to_owned());
-        let faults = nodes[FIFTH_NODE].faults().ok_or_else(no_faults)?;
+        let faults = nodes[SPARE_NODE].faults().ok_or_else(no_faults)?;
         let load = LoadArgs { rate, ..self.load(nodes) };
         let before = steady_row("(five good disks)", &load)?;
         let (figures, seconds) = timed(&load, || {
@@ -139,10 +139,10 @@ fn change_row(nodes: &[Node], load: &LoadArgs, change: Change) -> io::Result<Str
     let (label, before) = match change {
         Change::Join => ("joins", None),
         Change::Drain => ("is drained", Some(stored(DRAINED_NODE)?)),
-        Change::Kill => ("dies, and is replaced", Some(stored(FIFTH_NODE)?)),
+        Change::Kill => ("dies, and is replaced", Some(stored(SPARE_NODE)?)),
     };
     let (figures, seconds) = timed(load, || carry_out(nodes, change))?;
-    let (clients, gigabytes) = (client_cells(&figures), before.map_or_else(|| stored(FIFTH_NODE), Ok)? / 1e9);
+    let (clients, gigabytes) = (client_cells(&figures), before.map_or_else(|| stored(SPARE_NODE), Ok)? / 1e9);
     Ok(format!("| {label} | {seconds:.0} | {clients} | {gigabytes:.2} | {:.0} |\n", seconds / gigabytes))
 }
 
@@ -163,7 +163,7 @@ fn client_cells(figures: &Figures) -> String {
 
 /// Changes the cluster, and waits until no replica has to move.
 fn carry_out(nodes: &[Node], change: Change) -> io::Result<()> {
-    let id = if change == Change::Drain { DRAINED_NODE } else { FIFTH_NODE } as u64 + 1;
+    let id = if change == Change::Drain { DRAINED_NODE } else { SPARE_NODE } as u64 + 1;
     let post = |action: &str| {
         let request = format!("POST /api/v1/cluster/nodes/{id}/{action}");
         wait_for(&format!("{request} to succeed"), (MOVES_TIMEOUT, POLL_INTERVAL), || {
@@ -172,12 +172,12 @@ fn carry_out(nodes: &[Node], change: Change) -> io::Result<()> {
     };
     match change {
         Change::Join => {
-            nodes[FIFTH_NODE].prepare_join()?;
-            nodes[FIFTH_NODE].start()?;
+            nodes[SPARE_NODE].prepare_join()?;
+            nodes[SPARE_NODE].start()?;
         }
         Change::Drain => post("drain")?,
         Change::Kill => {
-            nodes[FIFTH_NODE].kill()?;
+            nodes[SPARE_NODE].kill()?;
             // The request is refused until the lease has ended.
             post("replace")?;
         }

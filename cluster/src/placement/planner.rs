@@ -16,7 +16,7 @@ use super::{is_majority, leaders};
 
 /// Weight of the move of a large group. A node takes part in moves of this weight at a time.
 const WEIGHT_MAX: usize = 8;
-/// Bytes below which the move of a group has the weight 1.
+/// Bytes below which a group is small: its move has the weight 1, and a missing replica may exceed `storage.low`.
 const SMALL_BYTES: u64 = 16 << 20;
 /// A node above its limit may get fuller than a voter by this part. Equal replicas differ a little on disk.
 const EXCESS_DIVISOR: u64 = 10;
@@ -78,8 +78,9 @@ pub fn remaining_moves(
     let wanted = replicas.min(nodes.values().filter(|facts| facts.is_available && !facts.is_leaving).count());
     for (new, old) in planned.iter().zip(groups).filter(|(_, old)| !old.members.is_empty()) {
         // The learner of a group with two copies has its data, and waits for a third node.
-        let has_both = nodes.len() == 2 || new.row.targets.len() == 2 && new.outgoing().next().is_none();
-        let waits_for_third = replicas > 2 && old.members.len() == 2 && has_both;
+        let has_no_other_target =
+            nodes.len() == 2 || new.row.targets.len() == 2 && new.outgoing().next().is_none();
+        let waits_for_third = replicas > 2 && old.members.len() == 2 && has_no_other_target;
         let is_moving = new.is_moving() && !waits_for_third;
         let is_short = new.has_leader && !is_moving && new.row.nodes().filter(stays).count() < wanted;
         totals.unplaceable += usize::from(is_short);

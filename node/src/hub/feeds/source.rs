@@ -50,7 +50,7 @@ pub(super) struct FeedSources {
     /// Feeds that have to reach the end of their partition and report it.
     due: BTreeSet<(Partition, NodeId)>,
     progress_at: Duration,
-    /// Time at which feeds report however few bytes they have passed.
+    /// Time of the next progress report of all feeds. Until then only feeds that have skipped many bytes report.
     all_reports_at: Duration,
 }
 
