@@ -323,6 +323,19 @@ fn a_client_that_waits_continues_when_its_limit_is_lifted() {
 }
 
 #[test]
+fn a_packet_that_has_arrived_in_part_is_handled_after_a_change_of_the_limits() {
+    let (_home, node) = node("limits = { action = \"refuse\", client.messages_in = [\"1/s\"] }\n");
+    let mut client = node.clean(5, "client");
+    let both: Vec<u8> = messages(2, 1).flat_map(|message| message.bytes(5)).collect();
+    let (most, rest) = both.split_at(both.len() - 1);
+    client.send(most);
+    client.expect(PUBACK);
+    assert_eq!(send(&node, "PATCH", "", r#"{"action": "wait"}"#).status, 200);
+    client.send(rest);
+    assert_eq!(client.expect(PUBACK).reason(), 0);
+}
+
+#[test]
 fn a_full_cluster_refuses_new_clients_and_lets_known_ones_return() {
     let mut cluster = Cluster::three_with(|cluster| {
         (0..3).for_each(|number| {

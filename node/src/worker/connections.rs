@@ -230,9 +230,9 @@ impl Connections {
         });
     }
 
-    /// Wakes the reader of a connection whose packets wait, because they may continue.
+    /// Wakes the reader of a connection, because its pause may have ended. A reader can pause while no packet waits.
     pub(super) fn resume_reading(&mut self, key: ConnectionKey) {
-        if let Some(conn) = self.get(key).filter(|conn| conn.input_waits)
+        if let Some(conn) = self.get(key)
             && let Some(waker) = &conn.waker
         {
             waker.wake_by_ref();
@@ -256,6 +256,10 @@ impl Connections {
         let has_changed = session.client.follow_limits(&limits, listener, now);
         conn.find_direct();
         if has_changed {
+            if conn.reads_paused() {
+                // The new limits may defer a packet that has arrived in part.
+                self.wait_for_limit(key.slot);
+            }
             self.resume_reading(key);
             self.schedule_catch_up(key.slot);
         }

@@ -81,6 +81,18 @@ def test_a_subscription_that_is_replaced_misses_nothing(speak, name, version):
 
 
 @EVERY
+def test_a_connection_is_read_again_after_any_number_of_subscribes_at_once(speak, name, version):
+    """Reading pauses at a limit of unanswered SUBSCRIBEs. Some of these bursts end exactly there."""
+    client = speak(version)
+    for count in range(1, 71):
+        numbers = range(1, count + 1)
+        client.send(b"".join(mqtt.subscribe(f"{name}/a", 1, number, version) for number in numbers))
+        for number in numbers:
+            client.expect(mqtt.SUBACK, number)
+        client.nothing()
+
+
+@EVERY
 def test_a_subscription_that_is_replaced_brings_the_retained_messages_again(speak, name, version):
     speak(version).publish(f"{name}/a", b"kept", retain=True)
     client = speak(version)
