@@ -336,6 +336,21 @@ fn a_copy_under_way_is_kept_while_no_other_can_begin() {
 }
 
 #[test]
+fn only_as_many_copies_are_given_up_as_another_node_has_room_for() {
+    let mut model = Model::new(6, |_| GIB);
+    model.join(2..=3, |_| None);
+    model.settle();
+    model.nodes.remove(&node(3));
+    model.join([4], |_| None);
+    model.step();
+    model.join([5], |_| None);
+    (model.facts(4).is_available, model.facts(5).low_bytes) = (false, GIB + GIB / 2);
+    model.step();
+    let targets = |number| model.groups.iter().filter(|group| group.is_target(node(number))).count();
+    assert_eq!([4, 5].map(targets), [5, 1]);
+}
+
+#[test]
 fn large_partitions_are_spread_by_exchanges() {
     let mut model = Model::new(24, |_| 0);
     model.join(2..=6, |_| None);

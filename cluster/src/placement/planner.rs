@@ -148,11 +148,14 @@ impl<'a> Planner<'a> {
         order.sort_by_key(|at| (available(&self.groups[*at]), Reverse(self.groups[*at].bytes)));
         for at in order.iter().copied() {
             self.give_up_blocked(at);
+            // The new target takes its space now, so that the next group gives up no copy for the same space.
+            if self.limits != MoveLimits::Paused {
+                self.add_missing(at);
+            }
         }
         if self.limits == MoveLimits::Paused {
             return self.groups;
         }
-        order.iter().for_each(|at| self.add_missing(*at));
         let reasons: [fn(&Self, usize, NodeId) -> bool; 4] =
             [Self::is_on_full, Self::is_on_leaving, Self::is_on_low, Self::shares_zone];
         for must_move in reasons {
