@@ -13,7 +13,6 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Waker;
 use std::time::Duration;
 
 use holdfast_codec::ReasonCode;
@@ -87,7 +86,8 @@ pub(crate) struct Driver {
     socket_of_slot: RefCell<Vec<Option<usize>>>,
     end_turn: Notify,
     turn_ending: Cell<bool>,
-    paused: RefCell<Vec<Waker>>,
+    /// Connections that are not read until publishers may continue.
+    paused: RefCell<Vec<ConnectionKey>>,
     channels: Channels,
     deliver: metrics::Histogram,
     /// Open connections of each listener, by its number.
@@ -244,11 +244,6 @@ impl Driver {
         }
     }
 
-    /// Registers the `waker` of a paused connection. It is woken when publishers may continue.
-    pub(crate) fn pause(&self, waker: Waker) {
-        self.paused.borrow_mut().push(waker);
-    }
-
     /// Asks for a page of the log that is replayed to a session.
     fn read_history(&self, ReplayRequest { from, query }: ReplayRequest) {
         let inbox = Arc::clone(&self.channels.inbox);
@@ -263,9 +258,15 @@ impl Driver {
     }
 
     fn resume_paused(&self) {
-        if !self.worker.borrow().must_pause_publishers() {
-            for waker in self.paused.borrow_mut().drain(..) {
-                waker.wake();
+        let mut worker = self.worker.borrow_mut();
+        if worker.must_pause_publishers() {
+            return;
+        }
+        for key in self.paused.borrow_mut().drain(..) {
+            let Some(conn) = worker.conn(key) else { continue };
+            conn.listed.leave(List::Paused);
+            if let Some(waker) = &conn.waker {
+                waker.wake_by_ref();
             }
         }
     }

@@ -15,7 +15,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use crate::channel::ConnectionKey;
 use crate::sockets::Permit;
 use crate::task::{self, Name};
-use crate::worker::Close;
+use crate::worker::{Close, List};
 
 use super::layered::{Layered, Shared};
 use super::transport::TransportError;
@@ -94,7 +94,9 @@ impl ConnectionReader {
             return Poll::Pending;
         }
         if saturated {
-            driver.pause(context.waker().clone());
+            if conn.listed.enter(List::Paused) {
+                driver.paused.borrow_mut().push(self.key);
+            }
             return Poll::Pending;
         }
         if let Some(layers) = self.read.as_ref().and_then(|read| read.layers.as_ref())

@@ -214,6 +214,8 @@ pub enum List {
     Output = 2,
     /// Sessions that catch up.
     CatchingUp = 4,
+    /// Connections that are not read until publishers may continue.
+    Paused = 8,
 }
 
 /// The lists that a connection is in.
