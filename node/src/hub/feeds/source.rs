@@ -29,8 +29,11 @@ pub(super) const BEHIND_MAX: Duration = Duration::from_secs(2);
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Bytes of the log that a feed has to pass to report at that interval.
 pub(super) const PROGRESS_BYTES_MIN: u64 = 16 * 1024;
-/// Interval for feeds that have passed fewer bytes. The frames of reports grow with the square of the number of nodes.
-pub(super) const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// Interval for feeds that have passed fewer bytes, for each node that is fed. With a fixed interval, the frames of reports
+/// would grow with the square of the number of nodes.
+const PROGRESS_INTERVAL_PER_NODE: Duration = Duration::from_secs(1);
+/// Upper limit of that interval.
+pub(super) const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Time after which a full lane is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -162,7 +165,9 @@ impl FeedSources {
         self.progress_at = now + PROGRESS_INTERVAL;
         let mut bytes_min = PROGRESS_BYTES_MIN;
         if now >= self.all_reports_at {
-            (bytes_min, self.all_reports_at) = (0, now + PROGRESS_INTERVAL_MAX);
+            let nodes = u32::try_from(self.queues.len()).expect("few nodes");
+            let interval = (PROGRESS_INTERVAL_PER_NODE * nodes.max(1)).min(PROGRESS_INTERVAL_MAX);
+            (bytes_min, self.all_reports_at) = (0, now + interval);
         }
         self.schedule_reports(bytes_min, logs);
     }

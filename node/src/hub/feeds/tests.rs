@@ -215,6 +215,24 @@ fn a_feed_that_has_passed_many_bytes_reports_at_the_shorter_interval() {
 }
 
 #[test]
+fn feeds_without_matches_report_less_often_the_more_nodes_there_are() {
+    for (nodes, reports_in_a_minute) in [(2, 30), (6, 10), (30, 6)] {
+        let mut scenario = Scenario::new();
+        for other in (1..nodes).map(|number| NodeId::new(HERE.get() + number)) {
+            scenario.replicas[0].1.apply(other, Some(PARTITION), &ChangeKind::OpenFeed(()), &scenario.log);
+        }
+        assert_eq!(scenario.batches(0), []);
+        let mut reports = 0;
+        for _ in 0..60 {
+            scenario.publish(&["b"], 1);
+            scenario.now += Duration::from_secs(1);
+            reports += scenario.batches(0).len();
+        }
+        assert_eq!(reports, reports_in_a_minute, "{nodes} nodes");
+    }
+}
+
+#[test]
 fn a_feed_without_matches_reports_its_offset_at_intervals_and_ends_with_its_last_filter() {
     let mut scenario = Scenario::new();
     scenario.publish(&["b"], 1);
