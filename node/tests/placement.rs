@@ -56,6 +56,12 @@ fn wait_for_status(node: &Node, words: &str) {
     eventually(words, || run(node, &["status"]).1.contains(words));
 }
 
+/// Waits until a maintenance of node 3 of this length has ended. That shows that a shorter `replace_after` has passed.
+fn wait_by_cluster_clock(node: &Node, time: &str) {
+    succeeds(node, &["maintenance", "3", "--for", time]);
+    eventually("the maintenance ends", || !run(node, &["status"]).1.contains("Node 3 is under maintenance"));
+}
+
 /// Number of the replicas that a node has open, the meta group included.
 fn open_replicas(node: &Node) -> usize {
     metric(node, "holdfast_replicas") as usize
@@ -103,7 +109,9 @@ fn a_new_node_takes_its_share_when_moves_are_resumed_and_no_client_is_disconnect
     assert_eq!(groups_on(cluster.node(0), 4), 0);
     let waiting = |node: &Node| metric(node, "holdfast_moves{state=\"waiting\"}");
     eventually("the metrics show the moves", || {
-        waiting(cluster.node(1)) == 4 && metric(cluster.node(1), "holdfast_moves_bytes") > 0
+        waiting(cluster.node(1)) == 4
+            && metric(cluster.node(1), "holdfast_moves_bytes") > 0
+            && metric(cluster.node(1), "holdfast_moves_paused") == 1
     });
     let mut pairs: Vec<_> = (0..4)
         .map(|number| {
@@ -124,9 +132,24 @@ fn a_new_node_takes_its_share_when_moves_are_resumed_and_no_client_is_disconnect
         open[3] == 5 && open.iter().sum::<usize>() == 4 + 18
     });
     eventually("no move waits", || waiting(cluster.node(1)) == 0);
+    assert_eq!(metric(cluster.node(1), "holdfast_moves_paused"), 0);
     cluster.kill(0);
     cluster.wait_well();
     assert_filled(cluster.node(joined));
+}
+
+#[test]
+fn status_and_metrics_estimate_the_time_of_moves_at_the_move_rate() {
+    let mut cluster = placed(4, |_| "[cluster]\nmove_rate = \"64KiB\"\n".to_owned());
+    let mut publisher = cluster.node(0).clean(5, "publisher");
+    // About 8 MiB in each partition, so a copy takes two minutes.
+    (0..256).for_each(|number| publisher.store(&format!("kelp/{number}"), &vec![7; 128 << 10]));
+    cluster.join();
+    eventually("the status names minutes", || {
+        let status = run(cluster.node(0), &["status"]).1;
+        status.lines().any(|line| line.contains("The cluster moves") && line.contains(" min."))
+    });
+    eventually("the metrics show them", || metric(cluster.node(0), "holdfast_moves_left_seconds") > 60);
 }
 
 #[test]
@@ -140,11 +163,8 @@ fn a_dead_node_is_replaced_after_its_maintenance_and_gets_new_replicas_when_it_r
     cluster.kill(1);
     wait_for_status(cluster.node(0), "Node 2 is down.");
     wait_for_status(cluster.node(0), "Node 2 is under maintenance until");
-    // The end of this maintenance shows that `replace_after` has passed for node 2.
-    succeeds(cluster.node(0), &["maintenance", "3", "--for", "4s"]);
-    let mut status = || run(cluster.node(0), &["status"]).1;
-    eventually("the maintenance of node 3 ends", || !status().contains("Node 3 is under maintenance"));
-    assert!(!status().contains("Other nodes take the replicas of node 2."));
+    wait_by_cluster_clock(cluster.node(0), "4s");
+    assert!(!run(cluster.node(0), &["status"]).1.contains("Other nodes take the replicas of node 2."));
     assert_eq!(groups_on(cluster.node(0), 2), held);
     succeeds(cluster.node(0), &["maintenance", "2", "--end"]);
     wait_for_status(cluster.node(0), "Other nodes take the replicas of node 2.");
@@ -169,6 +189,8 @@ fn nothing_is_replaced_while_many_nodes_are_down_until_an_operator_says_so() {
     cluster.kill(4);
     cluster.kill(5);
     wait_for_status(cluster.node(0), "Too many nodes are down: none is replaced automatically.");
+    eventually("the metrics show it", || metric(cluster.node(0), "holdfast_replacement_blocked") == 1);
+    wait_by_cluster_clock(cluster.node(0), "8s");
     assert_eq!([5, 6].map(|node| groups_on(cluster.node(0), node)), [3, 3]);
     succeeds(cluster.node(0), &["replace", "5"]);
     succeeds(cluster.node(0), &["replace", "6"]);
@@ -222,6 +244,9 @@ fn a_node_above_its_limit_gives_its_replicas_away_and_takes_none_from_a_drained_
         request(cluster.node(1), "POST", "/api/v1/cluster/nodes/4/drain", "").0 < 300
     });
     wait_for_status(cluster.node(1), "No node can take a new replica of 6 groups.");
+    eventually("the metrics show it", || {
+        metric(cluster.node(1), "holdfast_moves{state=\"unplaceable\"}") == 6
+    });
     assert_eq!(groups_on(cluster.node(1), 1), 0);
     cluster.stop(0);
     cluster.home(0).configure(SETTINGS);

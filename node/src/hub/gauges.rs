@@ -50,12 +50,16 @@ pub(super) fn update_gauges(view: &ClusterView<'_>, maintenance: &Maintenance) -
 
 /// This node, compared with the others.
 fn gauges(view: &ClusterView<'_>) -> ClusterGauges {
+    let moves = view.moves();
     let mut gauges = ClusterGauges {
         serving: view.lease.serving(),
         lease_seconds: view.lease.remaining(view.now.monotonic).map(|left| left.as_secs_f64()),
         proposals: view.serving.map_or(0, |serving| serving.proposals.pending_total()) as u64,
         replicas: view.groups.engine.groups().len() as u64,
         moves: view.nodes.planner.moves(),
+        moves_seconds: moves.seconds,
+        moves_paused: moves.paused,
+        replacement_blocked: moves.replacement_blocked,
         groups_without_room: view.maintenance.space.refusing().len() as u64,
         disk_slow: view.maintenance.syncs.is_slow(),
         ..ClusterGauges::default()

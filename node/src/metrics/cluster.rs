@@ -128,6 +128,12 @@ pub struct ClusterGauges {
     pub replicas: u64,
     /// The moves of replicas that remain in the cluster.
     pub moves: MoveTotals,
+    /// Estimated time of these moves in seconds.
+    pub moves_seconds: u64,
+    /// An operator has paused the moves.
+    pub moves_paused: bool,
+    /// So many nodes are down that none is replaced automatically.
+    pub replacement_blocked: bool,
     /// Number of groups without a majority that has room.
     pub groups_without_room: u64,
     /// This node leads nothing because its disk is slow.
@@ -155,7 +161,11 @@ pub fn set_cluster_gauges(gauges: &ClusterGauges) {
     gauge!("holdfast_replicas").set(gauges.replicas as f64);
     gauge!("holdfast_moves", "state" => "running").set(gauges.moves.running as f64);
     gauge!("holdfast_moves", "state" => "waiting").set(gauges.moves.waiting as f64);
+    gauge!("holdfast_moves", "state" => "unplaceable").set(gauges.moves.unplaceable as f64);
     gauge!("holdfast_moves_bytes").set(gauges.moves.bytes as f64);
+    gauge!("holdfast_moves_left_seconds").set(gauges.moves_seconds as f64);
+    gauge!("holdfast_moves_paused").set(f64::from(u8::from(gauges.moves_paused)));
+    gauge!("holdfast_replacement_blocked").set(f64::from(u8::from(gauges.replacement_blocked)));
     gauge!("holdfast_groups_without_room").set(gauges.groups_without_room as f64);
     gauge!("holdfast_disk_slow").set(f64::from(u8::from(gauges.disk_slow)));
     for (at, group) in GroupKind::LABELS.into_iter().enumerate() {

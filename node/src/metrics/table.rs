@@ -144,8 +144,17 @@ pub const METRICS: &[Metric] = &[
         "Groups that refuse new data because too many of their disks are full.",
     ),
     level("holdfast_replicas", "Groups of which this node has a replica."),
-    level("holdfast_moves", "Groups of the cluster that have to move, by state (running, waiting)."),
+    level(
+        "holdfast_moves",
+        "Groups of the cluster that have to move, by state (running, waiting, unplaceable).",
+    ),
     level("holdfast_moves_bytes", "Bytes of the replicas that these moves copy."),
+    level("holdfast_moves_left_seconds", "Estimated time that the moves take at cluster.move_rate."),
+    level("holdfast_moves_paused", "1 while an operator has paused the moves."),
+    level(
+        "holdfast_replacement_blocked",
+        "1 while so many nodes are down that none is replaced automatically.",
+    ),
     level(
         "holdfast_disk_slow",
         "1 while this node leads nothing because its disk is much slower than the others.",
