@@ -92,7 +92,7 @@ release-test *args:
     @scripts/tools.sh containers
     {{env}} scripts/release-test.sh {{args}}
 
-# Upgrade three nodes of an earlier commit or tag to this one under load, one after the other
+# Upgrade three and five nodes of an earlier commit or tag to this one under load, one after the other
 upgrade-test *commit: rocksdb
     @scripts/tools.sh test
     {{env}} scripts/upgrade-test.sh {{commit}}

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Tries a rolling upgrade under load: three nodes of an earlier commit become nodes of this one, and one goes back in
+# Tries a rolling upgrade under load: three and five nodes of an earlier commit become nodes of this one, and one goes back in
 # between. Run it through scripts/env.sh.
 #
 #   scripts/upgrade-test.sh [COMMIT]    a commit or tag (default: the last tag; without one, the one that announced the link's version)
