@@ -148,8 +148,13 @@ pub const METRICS: &[Metric] = &[
         "holdfast_moves",
         "Groups of the cluster that have to move, by state (running, waiting, unplaceable).",
     ),
-    level("holdfast_moves_bytes", "Bytes of the replicas that these moves copy."),
-    level("holdfast_moves_left_seconds", "Estimated time that the moves take at cluster.move_rate."),
+    bytes("holdfast_moves_bytes", Sort::Gauge, "Bytes of the replicas that these moves copy."),
+    metric(
+        "holdfast_moves_left_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Estimated time that the moves take at cluster.move_rate.",
+    ),
     level("holdfast_moves_paused", "1 while an operator has paused the moves."),
     level(
         "holdfast_replacement_blocked",
