@@ -52,6 +52,7 @@ def main():
             ca = open_listeners(cluster.nodes, folder)
             cluster.start()
             try:
+                cluster.wait_for_preferred_leaders()
                 rows += [[*key, str(count), *results] for key, results in run(cluster.nodes, ca, clients).items()]
             finally:
                 cluster.stop()

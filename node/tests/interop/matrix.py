@@ -190,7 +190,7 @@ def shared(tried):
     for number in range(20):
         publisher.do("publish", topic=f"{tried.name}/a", payload=str(number), qos=1)
     got = [found.get(timeout=WAIT_SECONDS)["payload"] for _ in range(20)]
-    assert sorted(got, key=int) == [str(number) for number in range(20)]
+    assert sorted(got, key=int) == [str(number) for number in range(20)], got
 
 
 def large(tried):
