@@ -5,8 +5,8 @@ set -eu
 tools=$CARGO_TARGET_DIR/tools
 export PATH="$PATH:$tools/bin"
 if ! command -v cargo-deny >/dev/null 2>&1; then
-    echo "set-up: compiling cargo-deny (once, about 5 minutes)" >&2
-    CARGO_TARGET_DIR=$tools/build cargo install --quiet --locked --no-default-features --root "$tools" cargo-deny
+    echo "set-up: compiling cargo-deny (once, a few minutes)" >&2
+    CARGO_TARGET_DIR=$tools/build cargo install --quiet --debug --locked --no-default-features --root "$tools" cargo-deny
     rm -rf "$tools/build"
 fi
 exec cargo-deny "$@"
