@@ -36,8 +36,9 @@ const REGRESSIONS_OF_SEVERAL: [u64; 17] = [
     430_713,
     12_250_573,
 ];
-/// Seed that once broke a promise over four nodes: drains at the same time left no node that could undo them.
-const REGRESSION_OF_FOUR: u64 = 126_000_250;
+/// Seeds that once failed over four nodes: drains at the same time left no node that could undo them; the last node that
+/// was not drained died.
+const REGRESSIONS_OF_FOUR: [u64; 2] = [126_000_250, 133_007_607];
 /// Seeds that once failed over five nodes: a late handover of an earlier owner was taken for that of the last one; the
 /// checker took two of three voters for a minority; it compared what a crash had left of a deleted replica; messages of
 /// QoS 2 passed earlier ones whose refusal came in the same turn of the worker.
@@ -89,7 +90,7 @@ fn one_simulated_node_keeps_every_promise() {
 fn several_simulated_nodes_keep_every_promise() {
     (1..=30).chain(REGRESSIONS_OF_SEVERAL).for_each(|seed| keeps_promises_of(3, seed, steps(3)));
     (1..=5).for_each(|seed| keeps_promises_of(5, seed, 5_000));
-    keeps_promises_of(4, REGRESSION_OF_FOUR, steps(4));
+    REGRESSIONS_OF_FOUR.into_iter().for_each(|seed| keeps_promises_of(4, seed, steps(4)));
     REGRESSIONS_OF_FIVE.into_iter().for_each(|seed| keeps_promises_of(5, seed, steps(5)));
     REGRESSIONS_OF_SIX.into_iter().for_each(|seed| keeps_promises_of(6, seed, steps(6)));
     keeps_promises_of(7, REGRESSION_OF_SEVEN, steps(7));

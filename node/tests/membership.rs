@@ -220,6 +220,21 @@ fn a_drained_node_of_three_keeps_its_votes_and_takes_its_part_again() {
     eventually("it serves again", || store(cluster.node(1).mqtt, "kelp/0", "3"));
 }
 
+#[test]
+fn a_drained_node_undoes_its_own_drain_after_the_last_serving_node_has_died() {
+    let mut cluster = Cluster::three();
+    for node in [2, 3] {
+        let (code, text) = run_command(cluster.node(0), "drain", node, &[]);
+        assert_eq!(code, 0, "{text}");
+    }
+    cluster.kill(0);
+    eventually("the drain is undone", || {
+        run_command(cluster.node(1), "drain", 2, &["--undo"]).1.contains("is a full member again")
+    });
+    eventually("it serves again", || store(cluster.node(1).mqtt, "kelp/0", "1"));
+    assert!(!store(cluster.node(2).mqtt, "kelp/0", "2"), "the other node stays drained");
+}
+
 /// At the end no founding node is left, and the seeds are addresses of nodes that joined later.
 #[test]
 fn founders_are_replaced_one_by_one_until_none_is_left() {

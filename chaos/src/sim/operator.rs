@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast_node::admin::{NodeAction, Query};
+use holdfast_node::admin::{NodeAction, NodeRefusal, Query};
 use holdfast_node::cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_node::cluster::link::{Frame, Reply};
 use holdfast_node::routing::{META, Routing};
@@ -38,6 +38,8 @@ pub(super) struct Operator {
     /// Whether the storm is over.
     is_calm: bool,
     repeat_at: u64,
+    /// Open requests to drained nodes. A node gives up a request that nobody waits for.
+    undrains: Vec<oneshot::Receiver<Result<(), NodeRefusal>>>,
 }
 
 impl Operator {
@@ -54,6 +56,7 @@ impl Operator {
             is_granted: Arc::default(),
             is_calm: false,
             repeat_at: 0,
+            undrains: Vec::new(),
         }
     }
 
@@ -105,6 +108,7 @@ impl Operator {
         for host in 0..world.hosts.len() {
             match world.hosts[host].presence {
                 Presence::Lost => self.request(world, host, NodeAction::Remove { force: false }),
+                Presence::Member if !world.hosts.iter().any(Host::is_serving) => self.undrain_at(world, host),
                 Presence::Member if !world.hosts[host].is_serving() => {
                     self.request(world, host, NodeAction::Drain { on: false });
                 }
@@ -142,7 +146,7 @@ impl Operator {
 
     /// Asks a node that serves for an action on another one. The request may be lost or refused.
     fn request(&mut self, world: &World, host: usize, action: NodeAction) {
-        // The last node that is not drained could be lost afterwards, and nobody could undo the drains.
+        // Enough nodes have to serve, or the clients would check little.
         let serving = world.hosts.iter().filter(|host| host.is_serving()).count();
         if action == (NodeAction::Drain { on: true }) && serving <= REPLICAS {
             return;
@@ -150,6 +154,14 @@ impl Operator {
         if let Some(node) = self.serving_host(world).and_then(|asked| world.hosts[asked].node.as_ref()) {
             node.ask(Query::Node { node: host as u64 + 1, action, reply: oneshot::channel().0 });
         }
+    }
+
+    /// Asks a node to undo its own drain.
+    fn undrain_at(&mut self, world: &World, host: usize) {
+        let Some(node) = &world.hosts[host].node else { return };
+        let (reply, answer) = oneshot::channel();
+        node.ask(Query::Node { node: host as u64 + 1, action: NodeAction::Drain { on: false }, reply });
+        self.undrains.push(answer);
     }
 
     fn serving_host(&mut self, world: &World) -> Option<usize> {

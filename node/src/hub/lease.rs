@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use holdfast_cluster::placement::MemberState;
 use holdfast_log::{BootEpoch, Index, Proposal, Refusal, Sequence, Stamp};
 
 use super::cluster_leases::ClusterLeases;
@@ -23,6 +24,7 @@ use super::groups::Groups;
 use super::members::ClusterNodes;
 use super::peers::Peers;
 use super::proposals::meta_command;
+use crate::admin::{NodeRefusal, NodeReply};
 use crate::routing::META;
 use crate::state::meta::ExpireBoot;
 
@@ -46,6 +48,8 @@ pub(super) struct BootLease {
     /// There are no other nodes, so the lease does not end.
     single_node: bool,
     request: BootRequest,
+    /// Operators who wait until this node has undone its own drain.
+    undrain_replies: Vec<NodeReply>,
     /// End of the lease by the monotonic clock.
     ends_at: Duration,
     /// Answered renewals that do not count yet: when each was sent, and the index of the meta group that it needs.
@@ -65,7 +69,7 @@ enum BootState {
 /// Inputs for the state of the lease.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LeaseView {
-    /// This node is a full member and has the meta group.
+    /// This node has the meta group, and is a full member or has to undo its drain.
     pub(super) may_request: bool,
     /// The earlier boots of this node are closed in all groups.
     pub(super) earlier_closed: bool,
@@ -97,6 +101,7 @@ impl BootLease {
             length,
             single_node,
             request: BootRequest::new(seed),
+            undrain_replies: Vec::new(),
             ends_at: Duration::ZERO,
             answered: Vec::new(),
             renew_at: Duration::ZERO,
@@ -201,6 +206,33 @@ impl BootLease {
                     }
                 }
             }
+        }
+    }
+
+    /// Lets this drained node undo its drain. That needs no boot epoch, so it works when no node serves.
+    pub(super) fn begin_undrain(&mut self, reply: NodeReply) {
+        if !self.is_undraining() {
+            self.request.retry_after = Duration::ZERO;
+        }
+        self.undrain_replies.push(reply);
+    }
+
+    /// Whether an operator waits until this node has undone its drain.
+    pub(super) fn is_undraining(&self) -> bool {
+        !self.undrain_replies.is_empty()
+    }
+
+    /// Answers the operators when this node is no longer drained, and forgets those who have given up.
+    pub(super) fn answer_undrain(&mut self, state: MemberState) {
+        if state == MemberState::Draining {
+            return self.undrain_replies.retain(|reply| !reply.is_closed());
+        }
+        // The request for a boot epoch follows at once.
+        self.request.retry_after = Duration::ZERO;
+        for reply in self.undrain_replies.drain(..) {
+            // The receiver may have given up.
+            let _ =
+                reply.send(if state == MemberState::Full { Ok(()) } else { Err(NodeRefusal::NotServing) });
         }
     }
 

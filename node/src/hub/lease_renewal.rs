@@ -44,9 +44,13 @@ impl LeaderQuery for RenewLease {
 /// Requests, renews and checks leases.
 pub(super) fn advance_lease(hub: &mut Hub) {
     hub.lease.count_renewals(|| hub.groups.applied(META));
+    if hub.lease.is_undraining() {
+        hub.lease.answer_undrain(hub.groups.meta().member_state(hub.node()));
+    }
     let view = LeaseView {
         may_request: hub.lease.is_requesting()
             && (hub.groups.meta().member_state(hub.node()) == MemberState::Full
+                || hub.lease.is_undraining()
                 || hub.nodes.is_recovering(hub.groups.meta()))
             && hub.nodes.watermarks.is_loaded()
             && hub.groups.has_meta(),

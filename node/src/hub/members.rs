@@ -85,8 +85,8 @@ impl ClusterNodes {
         }
     }
 
-    /// The operation that leads to a boot epoch for this node: its boot, or before it the founding of the cluster or
-    /// its recovery.
+    /// The operation that leads to a boot epoch for this node: its boot, or before it the founding of the cluster,
+    /// its recovery, or the end of this node's drain.
     pub(super) fn boot_request(&self, meta: &Meta, nonce: String) -> MetaKind {
         let own = &self.local.identity;
         match meta.founding() {
@@ -101,6 +101,10 @@ impl ClusterNodes {
                     former,
                     cluster_id,
                 })
+            }
+            // A drained node sends a request only for an operator.
+            Some(_) if meta.member_state(own.node_id) == MemberState::Draining => {
+                MetaKind::Drain(Drain { node: own.node_id, on: false })
             }
             Some(_) => MetaKind::Boot(Boot {
                 node: own.node_id,

@@ -161,7 +161,7 @@ impl Meta {
     }
 
     /// Whether no other node has an open boot: each is drained or removed, has lost its lease, or has not served yet.
-    /// Only a node that serves can undo a drain, or complete the join of another.
+    /// A drain or removal of this node would then leave none for the clients.
     pub fn is_last_serving_member(&self, number: u64) -> bool {
         self.nodes.iter().all(|(other, row)| *other == number || row.closed >= row.boot)
     }
@@ -212,7 +212,7 @@ impl Meta {
             let resume = PlacementOp { paused: Some(false), ..PlacementOp::default() };
             self.placement.apply(&resume, 0, self.highest(), changes);
         }
-        // Only a node that serves can undo a drain.
+        // A recovered cluster has to serve, also if all surviving nodes were drained.
         if self.nodes.values().all(|row| row.member_state() != MemberState::Full) {
             for (number, row) in self.nodes.iter_mut().filter(|(number, _)| op.nodes.contains(number)) {
                 row.set_member_state(MemberState::Full);
