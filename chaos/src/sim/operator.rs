@@ -38,7 +38,7 @@ pub(super) struct Operator {
     /// Whether the storm is over.
     is_calm: bool,
     repeat_at: u64,
-    /// Open requests to drained nodes. A node gives up a request that nobody waits for.
+    /// Receivers of all requests to drained nodes. A node gives up a request that nobody waits for.
     undrains: Vec<oneshot::Receiver<Result<(), NodeRefusal>>>,
 }
 

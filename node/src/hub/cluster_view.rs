@@ -144,7 +144,7 @@ impl ClusterView<'_> {
         let Some(requested_ago) = self.lease.requested_ago(self.now.monotonic) else {
             return Some("earlier boots of this node are being closed".to_owned());
         };
-        Some(if self.groups.meta().member_state(self.groups.node.get()) == MemberState::Draining {
+        Some(if self.groups.meta().is_draining(self.groups.node.get()) {
             "this node is drained".to_owned()
         } else if !self.groups.has_meta() {
             "this node still copies data from the others".to_owned()

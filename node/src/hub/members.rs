@@ -102,8 +102,8 @@ impl ClusterNodes {
                     cluster_id,
                 })
             }
-            // A drained node sends a request only for an operator.
-            Some(_) if meta.member_state(own.node_id) == MemberState::Draining => {
+            // A drained node sends a request only after `BootLease::begin_undrain`.
+            Some(_) if meta.is_draining(own.node_id) => {
                 MetaKind::Drain(Drain { node: own.node_id, on: false })
             }
             Some(_) => MetaKind::Boot(Boot {

@@ -9,7 +9,7 @@
 //! Invariant: a replica is deleted only when a leader has reported its removal as committed. The placement table only
 //! says what is planned.
 
-use holdfast_cluster::placement::{MemberState, is_majority};
+use holdfast_cluster::placement::is_majority;
 use holdfast_log::{
     BootEpoch, GroupId, GroupSpec, GroupStatus, Index, LogError, Offset, ReplicaId, ReplicaStatus, Role,
     Standing,
@@ -128,7 +128,7 @@ fn retire(hub: &mut Hub, group: GroupId) -> Result<(), HubError> {
 /// Whether this node is draining, has room, and still has a partition. A compaction would then rewrite logs that are deleted soon.
 fn postpones_compaction(hub: &Hub) -> bool {
     let (groups, space) = (&hub.groups, &hub.maintenance.space);
-    groups.meta().member_state(groups.node.get()) == MemberState::Draining
+    groups.meta().is_draining(groups.node.get())
         && space.low_bytes().is_some_and(|low| space.usage().used <= low)
         && groups.route.all_partitions().any(|partition| groups.engine.replica(partition.group()).is_some())
 }

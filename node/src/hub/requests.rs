@@ -2,7 +2,6 @@
 
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
-use holdfast_cluster::placement::MemberState;
 use holdfast_log::{GroupId, Message, NodeId};
 
 use super::Hub;
@@ -152,8 +151,8 @@ impl Hub {
 
     /// Proposes an operator's action on a node. The reply follows when it is committed.
     fn run_node_action(&mut self, number: u64, action: NodeAction, reply: NodeReply) {
-        let is_drained = self.groups.meta().member_state(self.node()) == MemberState::Draining;
-        if is_drained && number == self.node() && action == (NodeAction::Drain { on: false }) {
+        let is_own_undrain = number == self.node() && action == (NodeAction::Drain { on: false });
+        if is_own_undrain && self.groups.meta().is_draining(number) {
             return self.lease.begin_undrain(reply);
         }
         let usage = self.view().usage(number);

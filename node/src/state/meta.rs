@@ -387,6 +387,11 @@ impl Meta {
         self.nodes.get(&number).map_or(MemberState::Full, Node::member_state)
     }
 
+    /// Whether an operator has drained a node. It may still have replicas.
+    pub fn is_draining(&self, number: u64) -> bool {
+        self.member_state(number) == MemberState::Draining
+    }
+
     /// States of all nodes.
     pub fn member_states(&self) -> BTreeMap<NodeId, MemberState> {
         self.nodes().map(|(number, row)| (NodeId::new(number), row.member_state())).collect()
