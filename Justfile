@@ -16,9 +16,9 @@ run *args: rocksdb
 test: rocksdb
     @scripts/tools.sh test
     {{env}} cargo build --profile test --workspace --bins --tests
-    {{env}} cargo test --workspace
-    {{env}} scripts/clients.sh
-    {{env}} scripts/without-replicas.sh
+    @# Simulations have virtual time, so they run while the other tests wait for nodes. Their names contain "simulat".
+    {{env}} scripts/with-background.sh 'cargo test --workspace -- simulat' \
+        'cargo test --workspace -- --skip simulat && scripts/clients.sh && scripts/without-replicas.sh'
 
 # Run the essential tests in less than a minute: the crates' own, without nodes, and the rules for the source
 quick: rocksdb

@@ -45,7 +45,7 @@ const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
 const SEEDS_MAX: u64 = 200;
 
 #[test]
-fn each_fault_is_found_by_the_checker_of_the_promise_that_it_breaks() {
+fn simulations_find_each_fault_by_the_checker_of_the_promise_that_it_breaks() {
     let mut missed = Vec::new();
     for &(fault, promise, nodes) in FAULTS {
         let found = |seed: &u64| {
