@@ -16,7 +16,7 @@ run *args: rocksdb
 test: rocksdb
     @scripts/tools.sh test
     {{env}} cargo build --profile test --workspace --bins --tests
-    @# Simulations have virtual time, so they run while the other tests wait for nodes. Their names contain "simulat".
+    @# Simulations have virtual time, so they run while the other tests wait for nodes. The long ones have "simulat" in their names.
     {{env}} scripts/with-background.sh 'cargo test --workspace -- simulat' \
         'cargo test --workspace -- --skip simulat && scripts/clients.sh && scripts/without-replicas.sh'
 

@@ -7,7 +7,7 @@
 set -eu
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
-trap 'exit 130' INT
+trap 'cat "$log"; exit 130' INT
 # A shell makes its background commands ignore Ctrl-C.
 nice -n 19 env --default-signal=INT sh -c "$1" >"$log" 2>&1 &
 background=$!
