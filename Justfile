@@ -23,7 +23,7 @@ test: rocksdb
 # Run the essential tests in less than a minute: the crates' own, without nodes, and the rules for the source
 quick: rocksdb
     {{env}} cargo test --workspace --lib
-    {{env}} cargo test -p holdfast-chaos --test tidy
+    {{env}} cargo test -p holdfast-tidy
 
 # Run all tests with new seeds, more cases and fuzzing, before a release: `./just test-long seed=17` tries seed 17 again
 test-long seed=`date +%s`: build

@@ -2,8 +2,6 @@
 //!
 //! This module does not use the crates under test, so that it cannot repeat their errors.
 
-#![allow(dead_code, reason = "each test file uses its own part")]
-
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod sequence;

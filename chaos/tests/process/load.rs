@@ -1,0 +1,158 @@
+//! Every workload of the load driver completes against holdfast, and no acknowledged message is lost.
+
+use std::time::Duration;
+
+use holdfast_chaos::bench::{BenchArgs, MovesArgs, ScaleArgs};
+use holdfast_chaos::broker::{Broker, Instance, Launcher};
+use holdfast_chaos::endpoint::ClientArgs;
+use holdfast_chaos::load::{Figures, LoadArgs, Workload};
+use holdfast_chaos::transport::Transport;
+
+use crate::binary;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+fn start(instance: &Instance) -> Broker {
+    let mut broker = Launcher::Holdfast(binary::holdfast()).start(instance).expect("holdfast can be started");
+    broker.wait_until_ready(instance, TIMEOUT).expect("holdfast serves");
+    broker
+}
+
+fn run(workload: Workload, adjust: fn(&mut LoadArgs)) -> Figures {
+    run_over(Transport::Tcp, workload, adjust)
+}
+
+fn run_over(transport: Transport, workload: Workload, adjust: fn(&mut LoadArgs)) -> Figures {
+    let mut instance = Instance::new(None).expect("there is room for a directory");
+    let address = instance.add_listener(transport).expect("there is a port");
+    let broker = start(&instance);
+    let mut load = LoadArgs::new(workload, address, broker.pid());
+    load.clients = ClientArgs { transport, ca: Some(instance.authority()), ..ClientArgs::default() };
+    (load.duration, load.warmup) = (1.0, 0.2);
+    adjust(&mut load);
+    let figures = load.measure().unwrap_or_else(|error| panic!("{error}\n{}", instance.log_tail()));
+    let status = broker.stop(TIMEOUT).expect("a signal can be sent");
+    assert!(status.success(), "holdfast ended with {status}:\n{}", instance.log_tail());
+    figures
+}
+
+#[track_caller]
+fn nothing_lost(figures: &Figures) {
+    assert!(figures.get("delivered") > Some(0.0), "{}", figures.json());
+    assert_eq!(figures.get("lost_deliveries"), Some(0.0), "{}", figures.json());
+}
+
+#[test]
+fn qos_0_in_a_bounded_window_loses_nothing() {
+    nothing_lost(&run(Workload::FanIn, |_| {}));
+    nothing_lost(&run(Workload::FanOut, |load| load.subscribers = Some(50)));
+    nothing_lost(&run(Workload::P2p, |load| load.mqtt = 5));
+}
+
+#[test]
+fn qos_1_and_2_lose_nothing() {
+    nothing_lost(&run(Workload::FanIn, |load| load.qos = 1));
+    nothing_lost(&run(Workload::FanOut, |load| (load.qos, load.subscribers) = (1, Some(50))));
+    nothing_lost(&run(Workload::P2p, |load| (load.qos, load.mqtt, load.durable) = (2, 5, true)));
+}
+
+#[test]
+fn connects_and_idle_connections_are_measured() {
+    assert!(run(Workload::Connect, |_| {}).get("connects") > Some(0.0));
+    assert_eq!(run(Workload::Idle, |load| load.subscribers = Some(200)).get("connections"), Some(200.0));
+}
+
+#[test]
+fn stored_and_retained_messages_are_delivered_to_returning_clients() {
+    let backlog = run(Workload::Backlog, |load| load.messages = Some(2000));
+    assert_eq!(backlog.get("messages"), Some(2000.0));
+    let resume = run(Workload::Resume, |load| {
+        (load.messages, load.compare, load.matching) = (Some(5000), 1000, 100);
+    });
+    assert_eq!(resume.get("matching"), Some(100.0));
+    let retained = run(Workload::Retained, |load| load.messages = Some(500));
+    assert_eq!(retained.get("messages"), Some(500.0));
+}
+
+#[test]
+fn tls_and_websocket_lose_nothing() {
+    for transport in [Transport::Tls, Transport::WebSocket] {
+        nothing_lost(&run_over(transport, Workload::FanIn, |_| {}));
+        nothing_lost(&run_over(transport, Workload::P2p, |load| {
+            (load.qos, load.mqtt, load.durable) = (2, 5, true)
+        }));
+        assert!(run_over(transport, Workload::Connect, |_| {}).get("connects") > Some(0.0));
+    }
+}
+
+/// Only completion is checked here. scripts/integration-cost.sh checks the figures of an optimised build.
+#[test]
+fn the_benchmarks_of_integrations_complete() {
+    let bench = BenchArgs {
+        baseline: None,
+        holdfast: Some(binary::holdfast()),
+        mosquitto: None,
+        tansu: None,
+        nodes: None,
+        rounds: 1,
+        duration: 0.05,
+        quick: true,
+        only: Some("integration:".to_owned()),
+        dir: None,
+        json: None,
+    };
+    let report = bench.run().expect("the machine can be described");
+    assert!(report.contains("none matches") && !report.contains("failed)"), "{report}");
+}
+
+/// `IDLE_CLIENTS` connect; `just test-long` sets it to 10,000.
+#[test]
+fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
+    for (transport, kib) in [(Transport::Tls, 10.0), (Transport::WebSocket, 5.0)] {
+        let figures = run_over(transport, Workload::Idle, |load| {
+            let count = std::env::var("IDLE_CLIENTS").map_or(1_000, |text| text.parse().expect("a number"));
+            load.subscribers = Some(count);
+        });
+        let bytes = figures.get("rss_growth_bytes_per_connection").expect("it is measured");
+        assert!(bytes < kib * 1024.0, "{transport:?}: {}", figures.json());
+    }
+}
+
+#[test]
+fn costs_of_a_cluster_are_measured_and_the_sessions_of_a_killed_node_return() {
+    let args = ScaleArgs {
+        holdfast: Some(binary::holdfast()),
+        nodes: vec![3],
+        duration: 2,
+        rounds: 1,
+        sessions: 10_000,
+        messages: 100_000,
+        quick: true,
+        dir: None,
+    };
+    let table = args.run().expect("all loads complete");
+    for row in
+        ["bytes on the links", "bytes on disk", "after a restart", "all are back", "entries in partitions"]
+    {
+        assert!(
+            table.lines().any(|line| line.contains(row) && line.ends_with("| 1.00 |")),
+            "{row}:\n{table}"
+        );
+    }
+}
+
+#[test]
+fn no_client_is_disconnected_and_no_message_is_lost_while_a_node_joins_is_drained_and_dies() {
+    let args = MovesArgs {
+        holdfast: Some(binary::holdfast()),
+        duration: 1,
+        messages: 10_000,
+        rate: Some(200),
+        slow_disk: false,
+        dir: None,
+    };
+    let table = args.run().expect("all loads complete");
+    for row in ["joins", "is drained", "dies"] {
+        assert!(table.contains(row), "{row}:\n{table}");
+    }
+}

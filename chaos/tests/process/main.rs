@@ -1,0 +1,13 @@
+//! Real nodes under load and faults.
+
+mod authentication;
+mod cut;
+mod failover;
+mod kill;
+mod load;
+mod set_up;
+mod slow_disk;
+mod storm;
+mod storm_of_three;
+
+mod binary;

@@ -1,0 +1,91 @@
+//! Slow disks: the node closes no client whose packets it has not read meanwhile, and in a cluster it leads nothing.
+
+use std::time::{Duration, Instant};
+
+use holdfast_chaos::client::{Client, clean_connect};
+use holdfast_chaos::cluster::{Cluster, ClusterConfig};
+use holdfast_chaos::seed::Seed;
+use holdfast_chaos::wire::{self, Connect, Level, Packet, Publish};
+
+use crate::binary;
+
+/// Longer than any step takes, also on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Additional time of each sync. The node reads nothing meanwhile, for longer than Keep Alive permits silence.
+const SYNC_MICROS: u32 = 6_000_000;
+const PINGREQ: [u8; 2] = [0xc0, 0];
+
+#[test]
+fn keep_alive_does_not_expire_while_the_node_does_not_read() {
+    let environment = vec![("HOLDFAST_WORKERS".to_owned(), "1".to_owned())];
+    let config = ClusterConfig { environment, ..ClusterConfig::new(binary::holdfast(), 1) };
+    let cluster = Cluster::local(&config, &mut Seed::new(1)).expect("a node can be prepared");
+    cluster.start_all(TIMEOUT).expect("the node serves");
+    let node = &cluster.nodes()[0];
+    let open = |connect| Client::open(node.mqtt(), &connect, TIMEOUT).expect("the node accepts clients").0;
+    let mut pinging = open(Connect { keep_alive: 1, ..clean_connect("pinging") });
+    let mut publisher = open(clean_connect("publisher"));
+    node.faults()
+        .expect("faults can be injected into a local process")
+        .set_sync_micros(SYNC_MICROS)
+        .expect("the file of the faults can be written");
+    // More than a worker reads before a part of it is on disk.
+    let payload = vec![7; 1_000_000];
+    let messages = 18;
+    for packet_id in 1..=messages {
+        let mut packet = Vec::new();
+        let message = Publish { topic: "a", payload: &payload, qos: 1, dup: false, retain: false, packet_id };
+        wire::publish(&mut packet, Level::V4, &message);
+        publisher.send(&packet).expect("the node reads on after a sync");
+    }
+    let (mut left, began) = (messages, Instant::now());
+    while left > 0 {
+        assert!(began.elapsed() < TIMEOUT, "{left} messages are not acknowledged");
+        pinging.send(&PINGREQ).expect("the connection is open");
+        pinging.read(|_| true).expect("Keep Alive has not expired");
+        let count = |packet: Packet<'_>| {
+            left -= u16::from(matches!(packet, Packet::Ack { .. }));
+            true
+        };
+        publisher.read(count).expect("the connection is open");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert!(began.elapsed() > Duration::from_secs(4), "the disk was not slow");
+}
+
+#[test]
+fn a_node_with_a_slow_disk_gives_its_leaders_away() {
+    let environment = vec![("HOLDFAST_WORKERS".to_owned(), "1".to_owned())];
+    let config = ClusterConfig { environment, ..ClusterConfig::new(binary::holdfast(), 5) };
+    let cluster = Cluster::local(&config, &mut Seed::new(2)).expect("the nodes can be prepared");
+    cluster.start_all(TIMEOUT).expect("the nodes serve");
+    let [good, .., slow] = cluster.nodes() else { unreachable!("there are five") };
+    let id = slow.id().expect("it serves");
+    slow.faults().expect("it is a local process").set_sync_micros(500_000).expect("the file can be written");
+    let mut publisher = Client::open(good.mqtt(), &clean_connect("publisher"), TIMEOUT).expect("it serves").0;
+    let began = Instant::now();
+    for number in 0.. {
+        assert!(began.elapsed() < 3 * TIMEOUT, "node {id} still leads");
+        let (topic, mut packet) = (format!("kelp/{number}"), Vec::new());
+        let message =
+            Publish { topic: &topic, payload: b"", qos: 1, dup: false, retain: false, packet_id: 1 };
+        wire::publish(&mut packet, Level::V4, &message);
+        publisher.send(&packet).expect("the connection is open");
+        let mut is_acknowledged = false;
+        while !is_acknowledged {
+            assert!(began.elapsed() < 3 * TIMEOUT, "no PUBACK");
+            let note = |packet: Packet<'_>| {
+                is_acknowledged |= matches!(packet, Packet::Ack { .. });
+                true
+            };
+            publisher.read(note).expect("the connection is open");
+        }
+        let view = good.view().expect("it answers");
+        let metrics = || slow.request("GET /metrics", TIMEOUT).expect("it answers").1;
+        let leads_nothing = view.nodes.iter().any(|node| node.id == id && node.disk_slow && node.leads == 0);
+        if leads_nothing && metrics().contains("\nholdfast_disk_slow 1\n") {
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}

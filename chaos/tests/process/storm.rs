@@ -1,0 +1,99 @@
+//! Storms over a real node with all faults, and with a fault in the node's code.
+
+use std::time::Duration;
+
+use holdfast_chaos::cluster::{Cluster, ClusterConfig, Hooks};
+use holdfast_chaos::seed::Seed;
+use holdfast_chaos::storm::{Outcome, Storm};
+
+use crate::binary;
+
+fn config(nodes: usize) -> ClusterConfig {
+    let environment = Vec::new();
+    ClusterConfig {
+        binary: binary::holdfast(),
+        nodes,
+        spares: 0,
+        directory: None,
+        environment,
+        proxied: true,
+        secured: false,
+    }
+}
+
+fn run_storm(cluster: Cluster, seed: u64, names: &[&str], seconds: u64) -> Outcome {
+    let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+    let mut storm = Storm::new(cluster, seed, &names).expect("the faults are known");
+    storm.duration = Duration::from_secs(seconds);
+    // Generous, for busy machines.
+    storm.recovery_timeout = Duration::from_secs(60);
+    storm.run(&mut std::io::stderr()).expect("this machine can run a storm")
+}
+
+#[track_caller]
+fn assert_passed(outcome: &Outcome) {
+    assert!(outcome.passed(), "{}", outcome.summary());
+}
+
+#[test]
+fn one_node_in_a_storm_keeps_every_promise() {
+    let cluster = Cluster::local(&config(1), &mut Seed::new(1)).expect("there is room for a node");
+    let outcome = run_storm(cluster, number("STORM_SEED", 1), &[], number("STORM_SECONDS", 20));
+    assert_passed(&outcome);
+    let page = outcome.page().expect("a report");
+    assert!(page.contains("disk-full") && outcome.json().expect("a report").contains("\"passed\": true"));
+}
+
+/// Links need several nodes. A fault that was requested by name and cannot be injected must not pass silently.
+#[test]
+fn a_requested_fault_that_cannot_be_injected_is_a_failure() {
+    let cluster = Cluster::local(&config(1), &mut Seed::new(2)).expect("there is room for a node");
+    let outcome = run_storm(cluster, 2, &["stampede", "partition"], 1);
+    assert!(
+        !outcome.passed() && outcome.summary().contains("a single node has no links"),
+        "{}",
+        outcome.summary()
+    );
+    remove(outcome);
+}
+
+/// Shows that a storm can fail. The fault exists in debug builds only.
+#[test]
+fn a_storm_reveals_a_node_that_acknowledges_before_the_sync() {
+    let mut config = config(1);
+    config.environment = vec![("HOLDFAST_FAULT".to_owned(), "ack-before-sync".to_owned())];
+    let cluster = Cluster::local(&config, &mut Seed::new(3)).expect("there is room for a node");
+    let outcome = run_storm(cluster, 3, &["kill"], 10);
+    assert!(outcome.violations("acked_is_delivered") > 0, "{}", outcome.summary());
+    remove(outcome);
+}
+
+/// The storm controls a running node by its addresses and commands alone.
+#[test]
+fn a_running_node_keeps_every_promise_in_a_storm_through_hooks() {
+    let own = Cluster::local(&config(1), &mut Seed::new(4)).expect("there is room for a node");
+    own.start_all(Duration::from_secs(60)).expect("the node serves");
+    let node = &own.nodes()[0];
+    let pid = node.pid().expect("it runs");
+    let hooks = Hooks {
+        pause: Some(format!("test {{node}} = 1 && kill -STOP {pid}")),
+        resume: Some(format!("kill -CONT {pid}")),
+        ..Hooks::default()
+    };
+    let api = node.api().expect("it has one").clone();
+    let cluster = Cluster::external(&[node.mqtt().clone()], &[api], &hooks);
+    let outcome = run_storm(cluster.expect("it answers"), 4, &["pause", "stampede"], 8);
+    assert_passed(&outcome);
+}
+
+fn remove(outcome: Outcome) {
+    let evidence = outcome.evidence.expect("what went wrong leaves evidence");
+    std::fs::remove_dir_all(evidence).expect("it can be removed");
+}
+
+fn number(variable: &str, default: u64) -> u64 {
+    match std::env::var(variable) {
+        Ok(text) => text.parse().expect("the variable holds a number"),
+        Err(_) => default,
+    }
+}

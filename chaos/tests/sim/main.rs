@@ -1,0 +1,4 @@
+//! Simulations. Their time is virtual, so other work on the machine changes no result.
+
+mod faults;
+mod promises;

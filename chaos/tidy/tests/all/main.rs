@@ -1,0 +1,9 @@
+//! Rules of the project that no other tool checks. They read the source, so they need no build of the broker.
+
+mod dashboards;
+mod documents;
+mod files;
+mod layers;
+mod structure;
+
+mod source;

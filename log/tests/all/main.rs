@@ -1,0 +1,21 @@
+//! The log through its public interface: one engine, clusters in memory, and real disks.
+#![allow(clippy::unwrap_used, reason = "a test stops where it fails")]
+
+mod admission;
+mod cluster;
+mod concurrent_reads;
+mod disk;
+mod hibernation;
+mod kill;
+mod lost_majority;
+mod member_storm;
+mod members;
+mod reading;
+mod recovery;
+mod snapshot;
+mod store_conformance;
+mod unknown_entries;
+
+mod fleet;
+mod machine;
+mod common;

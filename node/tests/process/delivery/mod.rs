@@ -1,0 +1,15 @@
+//! Messages reach their subscribers: order, backlogs, shared subscriptions and takeovers.
+
+mod backlog;
+mod cluster_live;
+mod feeds;
+mod history;
+mod order;
+mod qos2_crash;
+mod remote_reads;
+mod replay;
+mod routing_rules;
+mod shared;
+mod slow_subscriber;
+mod takeover;
+mod watermarks;
