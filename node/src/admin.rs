@@ -55,7 +55,11 @@ mod topic_access;
 mod input;
 mod nodes;
 
+mod api_state;
+mod integration_state;
+mod host_names;
 mod broker;
+mod access_answer;
 mod backup_query;
 mod integration_query;
 mod publish_outcome;
@@ -87,6 +91,7 @@ mod findings;
 mod words;
 mod answer;
 
+pub use access_answer::AccessAnswer;
 pub use access_commands::{
     AccessCommandError, UserChange, add_block, allow_topics, change_user, encode, list_access, remove_access,
     set_role, show_access, test_access,
@@ -98,18 +103,18 @@ pub use answer::{
     NodeState, Partition, Payload, Reason, Replica, ReplicaState, Retained, SessionCounts, SessionState,
     ShareMemberView, SharedSubscription, Subscription, Time,
 };
+pub use api_state::{BrokerHandle, CurrentTls, HttpAccess, Setup};
 pub use backup_query::{BackupPart, BackupQuery, BackupReader, BackupRequest};
 pub use broker::{
-    AccessAnswer, AccessDocument, AccessError, AuditEntry, BrokerHandle, ChangeReply, ChangeResult,
-    CurrentTls, HttpAccess, NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query, ResetOutcome, Setup,
+    AccessDocument, AccessError, AuditEntry, ChangeReply, ChangeResult, NodeAction, NodeRefusal, NodeReply,
+    PublishedMessage, Query, ResetOutcome,
 };
 pub use call::{ApiArgs, ApiClient, CallError};
 pub use findings::{Finding, Health, Level};
-pub use hosts::Hosts;
+pub use host_names::Hosts;
 pub use integration_commands::{IntegrationCommand, IntegrationCommandError};
-pub use integration_query::{
-    FileDigests, IntegrationFacts, IntegrationQuery, IntegrationSession, IntegrationSetup,
-};
+pub use integration_query::{IntegrationFacts, IntegrationQuery, IntegrationSession};
+pub use integration_state::{FileDigests, IntegrationSetup};
 pub use local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
 pub use message_commands::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
 pub use monitor::Monitor;

@@ -25,6 +25,7 @@ mod key;
 mod mistake;
 mod networks;
 mod value;
+mod units;
 
 pub use description::{ListenerDescription, NodeDescription, Setting, Source};
 pub use fault::{Fault, Pretence};
@@ -32,7 +33,8 @@ pub use key::{KEYS, Key};
 pub use memory::StorageMemory;
 pub use mistake::{Mistake, Mistakes, Origin};
 pub use networks::Networks;
-pub use value::{Kind, duration, size};
+pub use units::{duration, size};
+pub use value::Kind;
 
 #[cfg(test)]
 mod tests;

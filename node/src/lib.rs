@@ -28,6 +28,7 @@ pub mod shared_state;
 pub mod demand;
 pub mod logins;
 pub mod client_log;
+mod logged_message;
 pub mod routing;
 pub mod sockets;
 mod task;

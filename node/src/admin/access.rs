@@ -10,14 +10,15 @@ use axum::response::{IntoResponse, Response};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::broker::{AccessDocument, Query, Setup};
-use super::changes::etag;
+use super::broker::{AccessDocument, Query};
 use super::input::{Url, checked};
-use super::page::PageQuery;
 use super::problem::Problem;
 use super::refusals;
 use super::rights::{ADMIN, OPERATOR, VIEWER};
 use super::routes::Routes;
+use crate::admin::access_answer::etag;
+use crate::admin::api_state::Setup;
+use crate::admin::input::page_query;
 use crate::state::access::AccessKind;
 
 mod blocks;
@@ -123,7 +124,7 @@ async fn list(
     item: impl Fn(&AccessDocument) -> Value,
 ) -> Result<Json<Value>, Problem> {
     let url = checked(url)?;
-    let page = PageQuery::new(url.limit, url.cursor.as_deref())?;
+    let page = page_query(url.limit, url.cursor.as_deref())?;
     let prefix = prefix(&url.prefix);
     let query = |page, reply| Query::AccessRows { kind, prefix: prefix.clone(), page, reply };
     let found = setup.page(page, query).await?.unwrap_or_default();

@@ -7,8 +7,8 @@ use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 
 use super::answer::Time;
-use super::broker::{AccessAnswer, AccessDocument, Query};
-use super::changes::{document_change, etag, expected_version, first_administrator};
+use super::broker::{AccessDocument, Query};
+use super::changes::{document_change, expected_version, first_administrator};
 use super::input::{
     Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_name, checked_page,
 };
@@ -18,6 +18,7 @@ use super::problem::Problem;
 use super::requester::{ADMINISTERED, AdministratorDocument, Proof, Requester};
 use super::rights::{ADMIN, AdminRole, METRICS};
 use super::routes::Routes;
+use crate::admin::access_answer::{AccessAnswer, etag};
 use crate::state::access::{AccessChange, AccessKind, Author};
 
 /// Adds the routes of administrators.

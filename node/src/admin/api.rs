@@ -11,12 +11,12 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::answer::{Client, ClientFilter, Cluster, Reason, Retained, SessionState, Subscription};
-use super::broker::{NodeAction, NodeRefusal, Query, Setup};
+use super::broker::{NodeAction, NodeRefusal, Query};
 use super::client_events::client_events;
 use super::client_rates::client_rates;
 use super::health::health;
 use super::input::{Id, OnlyPageQuery, Shared, Url, checked, checked_id, checked_page};
-use super::page::{Page, PageAnswer, PageQuery};
+use super::page::{Page, PageAnswer};
 use super::problem::Problem;
 use super::rights::{Least, METRICS, OPERATOR, VIEWER};
 use super::routes::Routes;
@@ -26,6 +26,8 @@ use super::{
     access, administrators, audit, backup, client_actions, integrations, live, login, messages, mqtt,
     publish, rates, settings, shared_subscriptions, tokens, topics,
 };
+use crate::admin::api_state::Setup;
+use crate::admin::input::page_query;
 
 /// Description of the API, which is served as well.
 const OPENAPI: &str = include_str!("openapi.json");
@@ -214,7 +216,7 @@ enum Order {
 
 async fn clients(State(setup): Shared, url: Url<ClientsQuery>) -> Answer<PageAnswer<Client>> {
     let url = checked(url)?;
-    let page = PageQuery::new(url.limit, url.cursor.as_deref())?;
+    let page = page_query(url.limit, url.cursor.as_deref())?;
     let ClientsQuery { state, prefix, user, address, node, order, .. } = url;
     let filter = ClientFilter { prefix: prefix.unwrap_or_default(), state, user, address, node };
     if let Some(Order::Backlog) = order {
@@ -260,7 +262,7 @@ async fn subscriptions(
     url: Url<SubscriptionsQuery>,
 ) -> Answer<PageAnswer<Subscription>> {
     let SubscriptionsQuery { limit, cursor, filter, topic } = checked(url)?;
-    let page = PageQuery::new(limit, cursor.as_deref())?;
+    let page = page_query(limit, cursor.as_deref())?;
     paged(setup.subscriptions(&SubscriptionSearch { client_id: None, filter, topic }, page).await?)
 }
 
@@ -274,7 +276,7 @@ struct RetainedQuery {
 
 async fn retained(State(setup): Shared, url: Url<RetainedQuery>) -> Answer<PageAnswer<Retained>> {
     let RetainedQuery { limit, cursor, filter } = checked(url)?;
-    let page = PageQuery::new(limit, cursor.as_deref())?;
+    let page = page_query(limit, cursor.as_deref())?;
     let query = |page, reply| Query::Retained { filter: filter.clone(), page, reply };
     paged(setup.page_of_large_items(page, |one: &Retained| one.payload.0.len(), query).await?)
 }

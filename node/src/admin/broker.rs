@@ -1,38 +1,29 @@
 //! Interface between the HTTP server and the broker: queries, and plain values as answers.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use holdfast_codec::Qos;
 use tokio::sync::oneshot;
 
-use super::Hosts;
+use super::access_answer::AccessAnswer;
 use super::answer::{Client, ClientFilter, Cluster, Reason, Retained, SharedSubscription, Time};
-use super::backup_query::{BackupQuery, BackupReader};
-use super::integration_query::{IntegrationQuery, IntegrationSetup};
-use super::local_node::LocalNodeCell;
-use super::monitor::Monitor;
+use super::backup_query::BackupQuery;
+use super::integration_query::IntegrationQuery;
 use super::nodes_query::NodesQuery;
 use super::page::{Page, PageQuery};
-use super::passwords::PasswordHasher;
-use super::problem::Problem;
 use super::publish_outcome::PublishReply;
-use super::readers::LiveReaders;
-use super::secret::SecretDigest;
 use super::status_query::StatusQuery;
 use super::subscription_query::{RecordedSubscriptions, SubscriptionRequest, SubscriptionSearch};
 use crate::access::Policy;
-use crate::history::{HistoryReply, HistoryRequest, Watch};
+use crate::history::Watch;
 use crate::limits::Limits;
 use crate::logins::Refusal;
 use crate::message::Record;
-use crate::metrics::Metrics;
 use crate::state::access::{
     AccessKind, AccessOp, AccessOutcome, AuditRecord, AuditedAction, AuditedChange, Author,
 };
 use crate::state::session::record::Position;
-use crate::topic_rates::TopicBatch;
 
 /// An operator's action on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -340,15 +331,6 @@ impl From<&AuditRecord> for AuditEntry {
     }
 }
 
-/// An applied change of access control.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AccessAnswer {
-    /// New version of the changed rows.
-    pub version: u64,
-    /// Nodes that serve clients and have not confirmed that the change is in force.
-    pub pending: Vec<u64>,
-}
-
 /// Reason why access control was not changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessError {
@@ -369,110 +351,3 @@ pub type ChangeResult = Result<AccessAnswer, AccessError>;
 
 /// Reply to a change of access control.
 pub type ChangeReply = oneshot::Sender<ChangeResult>;
-
-/// Handle of the broker. The functions must not block.
-pub struct BrokerHandle {
-    /// Sends a query. A query that cannot be sent is dropped.
-    pub send: Box<dyn Fn(Query) + Send + Sync>,
-    /// Sends a question about the messages in the log. It does not concern the hub.
-    pub read: Box<dyn Fn(HistoryRequest) + Send + Sync>,
-}
-
-/// Function that returns the TLS configuration for a new connection.
-pub type CurrentTls = Box<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
-
-/// Settings of the HTTP server.
-pub struct Setup {
-    /// Handle of the broker.
-    pub broker: BrokerHandle,
-    /// Metrics for `/metrics`; `None`: it returns 404.
-    pub metrics: Option<Metrics>,
-    /// Time that the broker has to answer.
-    pub answer_max: Duration,
-    /// Settings and listeners of this node.
-    pub node: LocalNodeCell,
-    /// Host names of this node.
-    pub hosts: Hosts,
-    /// Maximum number of connections. The oldest is closed for a new one.
-    pub connections_max: usize,
-    /// Returns the TLS configuration for a new connection. `None`: plain HTTP.
-    pub tls: Option<CurrentTls>,
-    /// Who may use it.
-    pub access: HttpAccess,
-    /// Reads backups, from when the store is open.
-    pub backup: Arc<OnceLock<BackupReader>>,
-    /// Rates and events of the last hour.
-    pub monitor: Monitor,
-    /// Readers of live messages.
-    pub live: LiveReaders,
-    /// Files and connections of integrations.
-    pub integrations: Arc<IntegrationSetup>,
-}
-
-/// Who may use the HTTP server, beside administrators and tokens that the cluster knows.
-#[derive(Default)]
-pub struct HttpAccess {
-    /// `/metrics` answers other machines until there is an administrator.
-    pub open_metrics: bool,
-    /// Passwords are accepted over plain HTTP also from other machines.
-    pub plain_login: bool,
-    /// Digest of the key in `operator.key`, from when that is written.
-    pub operator_key: Arc<OnceLock<SecretDigest>>,
-    /// Password of the administrator `admin`, who is created if the cluster has none.
-    pub first_password: Option<String>,
-    /// Hashes the passwords of administrators.
-    pub passwords: PasswordHasher,
-}
-
-impl Setup {
-    /// Asks a question about the messages in the log, and waits for the answer.
-    ///
-    /// # Errors
-    /// [`Problem`] with status 503 if this node does not have the messages or does not answer in time.
-    pub(super) async fn read<T: Send + 'static>(
-        &self,
-        request: impl FnOnce(HistoryReply<T>) -> HistoryRequest,
-    ) -> Result<T, Problem> {
-        let (reply, answer) = oneshot::channel();
-        // The receiver may have given up.
-        (self.broker.read)(request(Box::new(move |answer| drop(reply.send(answer)))));
-        match tokio::time::timeout(self.answer_max, answer).await {
-            Ok(Ok(answer)) => answer.map_err(|error| Problem::unavailable(&error.to_string())),
-            Ok(Err(_)) => Err(Problem::unavailable("the node is stopping")),
-            Err(_) => Err(Problem::unavailable("the log was not read in time")),
-        }
-    }
-
-    /// Adds messages to the rates of their topics.
-    pub(super) fn count_topics(&self, batch: TopicBatch) {
-        (self.broker.read)(HistoryRequest::Counted(batch));
-    }
-
-    /// Sends a query to the broker and waits for the answer.
-    ///
-    /// # Errors
-    /// [`Problem`] with status 503 if the broker is stopping or does not answer in time.
-    pub(super) async fn ask<T>(&self, query: impl FnOnce(oneshot::Sender<T>) -> Query) -> Result<T, Problem> {
-        self.ask_within(self.answer_max, query).await
-    }
-
-    /// Like [`Setup::ask`], with a time limit of its own.
-    ///
-    /// # Errors
-    /// [`Problem`] with status 503 if the broker is stopping or does not answer in time.
-    pub(super) async fn ask_within<T>(
-        &self,
-        longest: Duration,
-        query: impl FnOnce(oneshot::Sender<T>) -> Query,
-    ) -> Result<T, Problem> {
-        let (reply, answer) = oneshot::channel();
-        (self.broker.send)(query(reply));
-        match tokio::time::timeout(longest, answer).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => {
-                Err(Problem::unavailable("a leader does not answer, or the broker is overloaded or stopping"))
-            }
-            Err(_) => Err(Problem::unavailable("the broker did not answer in time")),
-        }
-    }
-}

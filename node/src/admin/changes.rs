@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use axum::Json;
-use axum::http::{HeaderMap, HeaderName, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, StatusCode, header};
 use serde::Serialize;
-use serde_json::json;
 
-use super::broker::{AccessAnswer, AccessError, Query, Setup};
+use super::broker::{AccessError, Query};
 use super::problem::Problem;
 use super::requester::ADMINISTERED;
+use crate::admin::access_answer::AccessAnswer;
+use crate::admin::api_state::Setup;
 use crate::state::access::{AccessChange, AccessKind, AccessOp, AccessOutcome, AuditedAction, Author};
 
 /// Time that a change may take. The broker itself waits five seconds for nodes that do not confirm it.
@@ -76,23 +75,6 @@ pub(super) fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Probl
     }
 }
 
-/// The header `ETag` of a row with this version.
-pub(super) fn etag(version: u64) -> [(HeaderName, String); 1] {
-    [(header::ETAG, format!("\"{version}\""))]
-}
-
-/// 204, or 202 with the nodes that have not confirmed the change. The header `ETag` has the new version.
-impl IntoResponse for AccessAnswer {
-    fn into_response(self) -> Response {
-        if self.pending.is_empty() {
-            (StatusCode::NO_CONTENT, etag(self.version)).into_response()
-        } else {
-            let pending = Json(json!({ "pending": self.pending }));
-            (StatusCode::ACCEPTED, etag(self.version), pending).into_response()
-        }
-    }
-}
-
 impl From<AccessError> for Problem {
     fn from(error: AccessError) -> Self {
         let conflict = |code, detail: &str| Self::new(StatusCode::CONFLICT, detail).with_code(code);
@@ -132,6 +114,8 @@ impl From<AccessError> for Problem {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderName;
+
     use super::*;
 
     #[test]

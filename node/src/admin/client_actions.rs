@@ -11,13 +11,14 @@ use holdfast_codec::{Limits, Qos, RetainHandling, SubscribeOptions, TopicFilter}
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
 use super::nodes::NodeQuestion;
 use super::problem::Problem;
 use super::rights::OPERATOR;
 use super::routes::Routes;
 use super::subscription_query::SubscriptionRequest;
+use crate::admin::api_state::Setup;
 use crate::integration::row::CLIENT_ID_PREFIX;
 use crate::state::access::{AuditedAction, Author};
 use crate::state::session::op::{SubscriptionChange, SubscriptionOutcome};

@@ -7,13 +7,13 @@ use axum::extract::State;
 use serde::Serialize;
 
 use super::answer::{Client, Time};
-use super::broker::Setup;
 use super::input::{Id, Shared, checked_id};
 use super::monitor::{ClientStep, STEP};
 use super::nodes::NodeQuestion;
 use super::problem::Problem;
 use super::status_query::SessionCursor;
 use super::words::{counted, duration, number, rate};
+use crate::admin::api_state::Setup;
 use crate::history::{HistoryRequest, MatchCount, MatchRange};
 use crate::topic_rates::per_second;
 

@@ -5,14 +5,15 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{Cluster, NodeState, Time};
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::findings::Level;
 use super::input::{Shared, Url, checked};
 use super::monitor::{ClusterEvent, EVENTS_MAX, Subject};
 use super::nodes::NodeQuestion;
-use super::page::PageQuery;
 use super::problem::Problem;
 use super::requester::now_ms;
+use crate::admin::api_state::Setup;
+use crate::admin::input::page_query;
 use crate::history::parse_time;
 
 #[derive(Deserialize)]
@@ -48,7 +49,7 @@ pub(super) async fn cluster_events(
     url: Url<EventsQuery>,
 ) -> Result<Json<ClusterEventList>, Problem> {
     let EventsQuery { since, limit } = checked(url)?;
-    let (since, page) = (checked_since(since.as_deref())?, PageQuery::new(limit.or(Some(EVENTS_MAX)), None)?);
+    let (since, page) = (checked_since(since.as_deref())?, page_query(limit.or(Some(EVENTS_MAX)), None)?);
     let missing_nodes = setup.fetch_reports().await?;
     let events = &setup.monitor.state().events;
     let mut found: Vec<&ClusterEvent> = events.since(since).collect();

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::changes::{document_change, first_administrator};
 use super::problem::Problem;
 use super::requester::{ADMINISTERED, AdministratorDocument};
 use super::rights::AdminRole;
+use crate::admin::api_state::Setup;
 use crate::state::access::{AccessKind, Author};
 
 /// Name of the administrator that a password file creates.

@@ -7,11 +7,12 @@ use axum::extract::State;
 
 use super::answer::{Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, Time};
 use super::attention::needs_attention;
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::findings::{Finding, Health, Level};
 use super::input::Shared;
 use super::problem::Problem;
 use super::words::listed;
+use crate::admin::api_state::Setup;
 
 pub(super) async fn health(State(setup): Shared) -> Result<Json<Health>, Problem> {
     Ok(Json(setup.health().await?))

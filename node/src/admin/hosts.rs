@@ -6,123 +6,53 @@
 //! browser then sends that name as `Host`, so `Host` must be a known name of this node. Addresses cannot be rebound, and
 //! with TLS the browser verifies the name itself.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::uri::Authority;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+use super::host_names::{Hosts, authority, is_own_host, is_own_page, name_of};
 use super::peer::Peer;
 use super::problem::Problem;
 
 /// Paths that neither show data of clients nor change anything. Probes and scrapers may use any host name for them.
 const OPEN: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
-/// Host names of this node.
-#[derive(Clone, Debug, Default)]
-pub struct Hosts {
-    /// Accepted names in `Host`, beside addresses and `localhost`, in lower case.
-    names: Vec<String>,
-    /// Sites whose pages may send requests although a proxy changes `Host`: names, with the port if one was given.
-    sites: Vec<(String, Option<u16>)>,
-}
-
-impl Hosts {
-    /// `configured` are of the form `HOST` or `HOST:PORT`; `names` are other names of this cluster's nodes.
-    pub fn new(configured: &[String], names: impl IntoIterator<Item = String>) -> Self {
-        let parsed = configured.iter().filter_map(|site| site.parse::<Authority>().ok());
-        let sites: Vec<_> = parsed.map(|site| (name_of(&site), site.port_u16())).collect();
-        let names = names.into_iter().map(|name| name.to_ascii_lowercase());
-        Self { names: names.chain(sites.iter().map(|(name, _)| name.clone())).collect(), sites }
-    }
-
-    /// Whether a request with this `Host` is meant for this node.
-    fn is_own(&self, host: &Authority) -> bool {
-        let name = name_of(host);
-        name == "localhost" || is_address(&name) || self.names.contains(&name)
-    }
-
-    /// Whether a page of this origin may call the node that the request names as `host`.
-    fn is_own_page(&self, origin: &HeaderValue, host: &Authority) -> bool {
-        let Some((site, port)) = origin.to_str().ok().and_then(site_of) else { return false };
-        let name = name_of(&site);
-        let own = name == name_of(host) && site.port_u16().unwrap_or(port) == host.port_u16().unwrap_or(port);
-        let named = |known: &(String, Option<u16>)| {
-            known.0 == name && known.1.unwrap_or(port) == site.port_u16().unwrap_or(port)
-        };
-        own || self.sites.iter().any(named)
-    }
-
-    /// Whether a page of `origin` belongs to the host that its WebSocket request names as `host`. The port may differ: pages
-    /// and MQTT have different ones. `is_verified`: TLS has shown that the name is this node's; otherwise it must be known.
-    pub fn is_own_site(&self, origin: &str, host: &str, is_verified: bool) -> bool {
-        let (Some((site, _)), Some(host)) = (site_of(origin), authority(host)) else { return false };
-        name_of(&site) == name_of(&host) && (is_verified || self.is_own(&host))
-    }
-
-    fn check(&self, request: &Request) -> Result<(), Problem> {
-        let mut hosts = request.headers().get_all(header::HOST).iter();
-        let host =
-            hosts.next().filter(|_| hosts.next().is_none()).and_then(|host| authority(host.to_str().ok()?));
-        let Some(host) = host else {
-            return Err(Problem::bad_request("the request needs one Host".to_owned()));
-        };
-        // Over TLS the browser has verified that the name is this node's.
-        let is_verified = request.extensions().get::<Peer>().is_some_and(|peer| peer.is_secure);
-        let mut names = [Some(&host), request.uri().authority()].into_iter().flatten();
-        if let Some(foreign) = names.find(|host| !is_verified && !self.is_own(host)) {
-            let detail = format!(
-                "{} is not known as a name of this node; if it is one, add it to http.hosts",
-                name_of(foreign)
-            );
-            return Err(Problem::new(StatusCode::FORBIDDEN, detail));
-        }
-        if request.headers().get_all(header::ORIGIN).iter().all(|origin| self.is_own_page(origin, &host)) {
-            return Ok(());
-        }
-        let detail = "a web page of another site may not use this API; if it is one of yours, add its host to http.hosts";
-        Err(Problem::new(StatusCode::FORBIDDEN, detail))
-    }
-}
-
 /// Refuses requests of web pages of other sites.
 pub(super) async fn check(State(hosts): State<Arc<Hosts>>, request: Request, next: Next) -> Response {
     if !OPEN.contains(&request.uri().path())
-        && let Err(problem) = hosts.check(&request)
+        && let Err(problem) = check_request(&hosts, &request)
     {
         return problem.into_response();
     }
     next.run(request).await
 }
 
-/// Parses `HOST` or `HOST:PORT`. User names are not allowed.
-fn authority(text: &str) -> Option<Authority> {
-    text.parse().ok().filter(|_| !text.contains('@'))
-}
-
-/// Host and port of an origin, and the default port of its scheme.
-fn site_of(origin: &str) -> Option<(Authority, u16)> {
-    let (scheme, site) = origin.split_once("://")?;
-    let port = match scheme {
-        "http" => 80,
-        "https" => 443,
-        _ => return None,
+fn check_request(own: &Hosts, request: &Request) -> Result<(), Problem> {
+    let mut hosts = request.headers().get_all(header::HOST).iter();
+    let host =
+        hosts.next().filter(|_| hosts.next().is_none()).and_then(|host| authority(host.to_str().ok()?));
+    let Some(host) = host else {
+        return Err(Problem::bad_request("the request needs one Host".to_owned()));
     };
-    Some((authority(site)?, port))
-}
-
-/// The host in lower case, without the dot that ends a complete name.
-fn name_of(authority: &Authority) -> String {
-    let name = authority.host();
-    name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
-}
-
-fn is_address(name: &str) -> bool {
-    let v6 = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
-    v6.is_some_and(|name| name.parse::<Ipv6Addr>().is_ok()) || name.parse::<Ipv4Addr>().is_ok()
+    // Over TLS the browser has verified that the name is this node's.
+    let is_verified = request.extensions().get::<Peer>().is_some_and(|peer| peer.is_secure);
+    let mut names = [Some(&host), request.uri().authority()].into_iter().flatten();
+    if let Some(foreign) = names.find(|host| !is_verified && !is_own_host(own, host)) {
+        let detail = format!(
+            "{} is not known as a name of this node; if it is one, add it to http.hosts",
+            name_of(foreign)
+        );
+        return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+    }
+    if request.headers().get_all(header::ORIGIN).iter().all(|origin| is_own_page(own, origin, &host)) {
+        return Ok(());
+    }
+    let detail =
+        "a web page of another site may not use this API; if it is one of yours, add its host to http.hosts";
+    Err(Problem::new(StatusCode::FORBIDDEN, detail))
 }
 
 #[cfg(test)]
@@ -135,7 +65,7 @@ mod tests {
         let request = headers
             .iter()
             .fold(Request::builder().uri(uri), |request, (name, value)| request.header(*name, *value));
-        let checked = hosts.check(&request.body(Body::empty()).expect("a request"));
+        let checked = check_request(hosts, &request.body(Body::empty()).expect("a request"));
         checked.err().map(|problem| problem.into_response().status().as_u16())
     }
 

@@ -8,9 +8,15 @@ use axum::extract::{Path, Query, State};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::broker::Setup;
-use super::page::PageQuery;
+use super::page::{PageQuery, cursor_key};
 use super::problem::Problem;
+use crate::admin::api_state::Setup;
+
+/// Default number of items of a page.
+const LIMIT: usize = 100;
+
+/// Maximum number of items of a page. It limits the memory of one answer.
+const LIMIT_MAX: usize = 1000;
 
 /// Settings of the server, for handlers.
 pub(super) type Shared = State<Arc<Setup>>;
@@ -40,7 +46,7 @@ pub(super) fn checked<T: DeserializeOwned>(url: Url<T>) -> Result<T, Problem> {
 /// The part of a list that a query asks for.
 pub(super) fn checked_page(url: Url<OnlyPageQuery>) -> Result<PageQuery, Problem> {
     let OnlyPageQuery { limit, cursor } = checked(url)?;
-    PageQuery::new(limit, cursor.as_deref())
+    page_query(limit, cursor.as_deref())
 }
 
 /// The variable part of the path.
@@ -61,4 +67,23 @@ pub(super) fn checked_name(name: String) -> Result<String, Problem> {
     }
     let detail = "a name has from 1 to 64 letters, digits, `.`, `-`, `_` and `@`";
     Err(Problem::bad_request(detail.to_owned()).with_code("name"))
+}
+
+/// Creates a request from `?limit=` and `?cursor=`.
+///
+/// # Errors
+/// [`Problem`] with status 400 if a value is invalid.
+pub(super) fn page_query(limit: Option<usize>, cursor: Option<&str>) -> Result<PageQuery, Problem> {
+    let limit = limit.unwrap_or(LIMIT);
+    if !(1..=LIMIT_MAX).contains(&limit) {
+        return Err(Problem::bad_request(format!("limit is {limit}, and must be from 1 to {LIMIT_MAX}")));
+    }
+    let after = match cursor {
+        Some(text) => Some(
+            cursor_key(text)
+                .ok_or_else(|| Problem::bad_request("the cursor is not one of this API".into()))?,
+        ),
+        None => None,
+    };
+    Ok(PageQuery { limit, after })
 }

@@ -1,19 +1,15 @@
-//! Queries about integrations, and the part of the HTTP server's state that belongs to them.
+//! Queries about integrations.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use super::publish_outcome::PublishReply;
 use crate::access::Policy;
 use crate::integration::assignment::StartRun;
-use crate::integration::outbound::Outbound;
 use crate::integration::row::MessagePosition;
 use crate::integration::status::Status;
 use crate::state::session::record::SessionRecord;
@@ -76,25 +72,3 @@ impl From<&SessionRecord> for IntegrationSession {
         Self { configured: Some(record.core.configured), unfinished: unfinished.collect() }
     }
 }
-
-/// State of the HTTP server for integrations.
-#[derive(Debug, Default)]
-pub struct IntegrationSetup {
-    /// `integrations.dir`.
-    pub dir: Option<PathBuf>,
-    /// HTTP and cluster address of this node.
-    pub addresses: Vec<SocketAddr>,
-    /// Opens connections to targets, from when the store is open.
-    pub outbound: OnceLock<Outbound>,
-    /// Notified when the files are to be read at once.
-    pub reload: Notify,
-    /// The files as they were read last. `None`: they were not read.
-    pub files: Mutex<Option<FileDigests>>,
-    /// Nodes whose files differed from the rows at the last check.
-    pub differing: Mutex<Vec<u64>>,
-    /// Whether the first check has ended.
-    pub checked: AtomicBool,
-}
-
-/// Digest of the settings in each file, by the name of the integration. `None`: the file is invalid.
-pub type FileDigests = BTreeMap<String, Option<u64>>;

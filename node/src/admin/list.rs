@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::page::{Page, PageQuery};
 use super::problem::Problem;
+use crate::admin::api_state::Setup;
 
 /// Maximum number of answers for one page. A filter that matches little leads to a page with few or no items, and a
 /// cursor.

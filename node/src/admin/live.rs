@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::events::{Events, Gone};
 use super::input::{Shared, Url, checked};
 use super::messages::Message;
@@ -25,6 +25,7 @@ use super::rights::Least;
 use super::routes::Routes;
 use super::topic_access::TopicRoles;
 use crate::access::Action;
+use crate::admin::api_state::Setup;
 use crate::history::{Watch, WatchedMessage};
 use crate::message::Record;
 

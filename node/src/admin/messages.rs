@@ -14,9 +14,9 @@ use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{Payload, Time};
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::input::{Shared, Url, checked};
-use super::page::{PageQuery, cursor};
+use super::page::cursor;
 use super::problem::Problem;
 use super::requester::{Requester, now_ms};
 use super::rights::{Least, VIEWER};
@@ -24,6 +24,8 @@ use super::routes::Routes;
 use super::topic_access::TopicAccess;
 use super::trace::{Receiver, trace};
 use crate::access::Action;
+use crate::admin::api_state::Setup;
+use crate::admin::input::page_query;
 use crate::history::{
     HistoryCursor, HistoryFilter, HistoryPosition, HistoryQuery, HistoryRequest, LoggedMessage,
     WatchedMessage, parse_time,
@@ -178,7 +180,7 @@ async fn messages(
 ) -> Result<Json<MessagePage>, Problem> {
     let url = checked(url)?;
     let rules = setup.topic_access(requester.topic_roles()).await?;
-    let page = PageQuery::new(url.limit, url.cursor.as_deref())?;
+    let page = page_query(url.limit, url.cursor.as_deref())?;
     let now = now_ms();
     let from = match (page.after, url.partition, url.offset) {
         (Some(cursor), ..) => cursor.parse::<HistoryCursor>().ok(),

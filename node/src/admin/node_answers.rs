@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::integration_query::IntegrationQuery;
 use super::integrations::local_files;
 use super::nodes::NodeQuestion;
@@ -14,6 +14,7 @@ use super::nodes_query::NodesQuery;
 use super::problem::Problem;
 use super::status_query::StatusQuery;
 use super::{client_actions, refusals};
+use crate::admin::api_state::Setup;
 use crate::history::HistoryRequest;
 
 /// Time between two attempts to reach a hub that does not run yet.

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::nodes_query::{NodeAnswers, NodesQuery};
 use super::problem::Problem;
 use super::status_query::CursorQuestion;
 use super::subscription_query::UnrecordedSearch;
+use crate::admin::api_state::Setup;
 use crate::state::session::op::SubscriptionChange;
 use crate::topic_rates::TopicsQuestion;
 

@@ -3,13 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::answer::Subscription;
-use super::problem::Problem;
-
-/// Default number of items of a page.
-const LIMIT: usize = 100;
-
-/// Maximum number of items of a page. It limits the memory of one answer.
-const LIMIT_MAX: usize = 1000;
 
 /// Request for a part of a sorted list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,32 +41,13 @@ impl<T> From<Page<T>> for PageAnswer<T> {
     }
 }
 
-impl PageQuery {
-    /// Creates a request from `?limit=` and `?cursor=`.
-    ///
-    /// # Errors
-    /// [`Problem`] with status 400 if a value is invalid.
-    pub(super) fn new(limit: Option<usize>, cursor: Option<&str>) -> Result<Self, Problem> {
-        let limit = limit.unwrap_or(LIMIT);
-        if !(1..=LIMIT_MAX).contains(&limit) {
-            return Err(Problem::bad_request(format!("limit is {limit}, and must be from 1 to {LIMIT_MAX}")));
-        }
-        let after = match cursor {
-            Some(text) => Some(
-                key(text).ok_or_else(|| Problem::bad_request("the cursor is not one of this API".into()))?,
-            ),
-            None => None,
-        };
-        Ok(Self { limit, after })
-    }
-}
-
 /// Encodes a key as text that needs no escapes in a URL. Clients must not interpret it, because it may change.
 pub(super) fn cursor(key: &str) -> String {
     key.bytes().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn key(cursor: &str) -> Option<String> {
+/// Decodes a [`cursor`]. `None`: the text is none.
+pub(super) fn cursor_key(cursor: &str) -> Option<String> {
     if !cursor.len().is_multiple_of(2) || !cursor.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
@@ -118,10 +92,10 @@ mod tests {
     #[test]
     fn a_cursor_carries_any_key() {
         for text in ["", "a", "a/b c&d", "\u{e9}\u{1f980}", "a\0b"] {
-            assert_eq!(key(&cursor(text)).as_deref(), Some(text));
+            assert_eq!(cursor_key(&cursor(text)).as_deref(), Some(text));
         }
         for text in ["0", "zz", "ff", "+1", "\u{e9}"] {
-            assert_eq!(key(text), None, "{text}");
+            assert_eq!(cursor_key(text), None, "{text}");
         }
     }
 }

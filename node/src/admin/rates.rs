@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::answer::{Cluster, NodeLoad, SessionCounts, Time};
-use super::broker::Setup;
 use super::cluster_events::{checked_since, cluster_events};
 use super::events::{Events, Gone};
 use super::findings::Health;
@@ -24,6 +23,7 @@ use super::readers::STREAMS_MAX;
 use super::requester::Shown;
 use super::rights::VIEWER;
 use super::routes::Routes;
+use crate::admin::api_state::Setup;
 use crate::metrics::Count;
 use crate::topic_rates::per_second;
 

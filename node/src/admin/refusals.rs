@@ -6,10 +6,11 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::answer::Time;
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::input::Shared;
 use super::nodes::NodeQuestion;
 use super::problem::Problem;
+use crate::admin::api_state::Setup;
 use crate::logins::Refusal;
 
 /// Bytes of the answer of one node, at most: some 1,000 clients.

@@ -9,12 +9,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::answer::NO_LEASE;
-use super::broker::{AccessDocument, Query, Setup};
+use super::broker::{AccessDocument, Query};
 use super::peer::Peer;
 use super::problem::Problem;
 use super::rights::{AdminRole, Rights};
 use super::secret::SecretDigest;
 use super::topic_access::TopicRoles;
+use crate::admin::api_state::Setup;
 use crate::state::access::{AccessKind, Author};
 
 /// Name of the setting that exists from the first administrator on.

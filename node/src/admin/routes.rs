@@ -10,11 +10,11 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 
-use super::broker::Setup;
 use super::peer::Peer;
 use super::problem::Problem;
 use super::requester::{Requester, Shown};
 use super::rights::{Least, METRICS};
+use crate::admin::api_state::Setup;
 
 /// Path that also answers holders of tokens while the node is cut off, because operators need it then.
 const OVERVIEW: &str = "/api/v1/cluster";

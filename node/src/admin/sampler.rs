@@ -8,13 +8,15 @@ use std::time::Duration;
 use x509_parser::pem::Pem;
 
 use super::answer::{Client, NodeState};
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::findings::Level;
 use super::integration_query::IntegrationQuery;
 use super::monitor::{CertificateEnd, FailingIntegration, STEP};
 use super::page::PageQuery;
 use super::problem::Problem;
+use super::sessions::id_and_node;
 use super::status_query::{NodeSample, SlowConsumerSearch, StatusQuery};
+use crate::admin::api_state::Setup;
 use crate::metrics::IntegrationState;
 
 /// Interval between two samples. Unit: ms.
@@ -138,7 +140,8 @@ async fn sample_clients(setup: Arc<Setup>, sample: Arc<NodeSample>) -> Result<()
     }
     let clients: BTreeMap<_, _> = found.iter().map(|client| (&client.client_id, client)).collect();
     let here = clients.values().filter(|client| client.node == Some(sample.cluster.node_id));
-    let local = setup.local_connections(here.filter_map(|client| client.with_node()).collect(), None).await?;
+    let local =
+        setup.local_connections(here.filter_map(|client| id_and_node(client)).collect(), None).await?;
     let local: BTreeMap<_, _> = local.iter().map(|status| (&status.client_id, status)).collect();
     let rates = &mut setup.monitor.state().clients;
     for (client_id, client) in clients {

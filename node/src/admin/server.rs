@@ -22,9 +22,9 @@ use tokio::sync::watch;
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::broker::CurrentTls;
 use super::peer::Peer;
 use super::problem::Problem;
+use crate::admin::api_state::CurrentTls;
 use crate::sockets::{Permit, Sockets};
 
 /// Time limits of a node. `head` is longer than usual scrape intervals.

@@ -6,32 +6,16 @@ use std::collections::HashMap;
 use tokio::sync::mpsc;
 
 use super::answer::{Client, Subscription};
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::nodes::NodeQuestion;
 use super::page::{Page, PageQuery};
 use super::problem::Problem;
 use super::status_query::{ConnectionStatus, CursorQuestion, SessionStatus, StatusQuery};
 use super::subscription_query::{RecordedSubscriptions, SubscriptionSearch, UnrecordedSearch};
+use crate::admin::api_state::Setup;
 
 /// Connections of one query, so that no turn of the hub or of a worker takes long.
 const CONNECTIONS_MAX: usize = 256;
-
-impl Client {
-    /// Whether only its worker knows its subscriptions and its cursor.
-    pub(super) fn is_unrecorded(&self) -> bool {
-        self.node.is_some() && self.session_expiry_seconds == Some(0)
-    }
-
-    /// Client id and number of the node, while it is connected.
-    pub(super) fn with_node(&self) -> Option<(String, u64)> {
-        Some((self.client_id.clone(), self.node?))
-    }
-
-    fn update(&mut self, status: &ConnectionStatus) {
-        (self.subscriptions, self.inflight, self.backlog) =
-            (status.subscriptions, status.inflight, status.behind);
-    }
-}
 
 /// All functions return a [`Problem`] with status 503 if the broker of this node or a leader does not answer.
 impl Setup {
@@ -59,7 +43,7 @@ impl Setup {
         let question = NodeQuestion::Connections { clients: vec![(client_id.to_owned(), node)], cursor };
         let answers = self.ask_members::<Vec<ConnectionStatus>>(Some(node), &question).await?.answers;
         for status in answers.into_iter().flat_map(|(_, found)| found) {
-            session.client.update(&status);
+            update_counts(&mut session.client, &status);
             (session.connection, session.cursor) =
                 (Some(status.connection), status.cursor.unwrap_or_default());
         }
@@ -68,20 +52,20 @@ impl Setup {
 
     /// Completes the items of a list by the numbers that only workers know.
     pub(super) async fn complete_clients(&self, clients: &mut [Client]) -> Result<(), Problem> {
-        let unrecorded = clients.iter_mut().filter(|client| client.is_unrecorded());
+        let unrecorded = clients.iter_mut().filter(|client| is_unrecorded(client));
         let mut clients: HashMap<_, _> =
             unrecorded.map(|client| (client.client_id.clone(), client)).collect();
         if clients.is_empty() {
             return Ok(());
         }
         let question = NodeQuestion::Connections {
-            clients: clients.values().filter_map(|client| client.with_node()).collect(),
+            clients: clients.values().filter_map(|client| id_and_node(client)).collect(),
             cursor: None,
         };
         let answers = self.ask_nodes::<Vec<ConnectionStatus>>(&question).await?.answers;
         for status in answers.iter().flat_map(|(_, found)| found) {
             if let Some(client) = clients.get_mut(&status.client_id) {
-                client.update(status);
+                update_counts(client, status);
             }
         }
         Ok(())
@@ -164,4 +148,19 @@ impl Setup {
         items.iter_mut().for_each(|item| item.lag.clone_from(&lag));
         Ok(Some(Subscription::page(items, page.after.as_deref().unwrap_or_default(), next, page.limit)))
     }
+}
+
+/// Whether only its worker knows the subscriptions and the cursor of a client.
+pub(super) fn is_unrecorded(client: &Client) -> bool {
+    client.node.is_some() && client.session_expiry_seconds == Some(0)
+}
+
+/// Client id and number of the node, while the client is connected.
+pub(super) fn id_and_node(client: &Client) -> Option<(String, u64)> {
+    Some((client.client_id.clone(), client.node?))
+}
+
+fn update_counts(client: &mut Client, status: &ConnectionStatus) {
+    (client.subscriptions, client.inflight, client.backlog) =
+        (status.subscriptions, status.inflight, status.behind);
 }

@@ -6,7 +6,7 @@ use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 
 use super::answer::Time;
-use super::broker::{AccessAnswer, AccessDocument, Query, Setup};
+use super::broker::{AccessDocument, Query};
 use super::changes::document_change;
 use super::input::{
     Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_name, checked_page,
@@ -17,6 +17,8 @@ use super::requester::{ADMINISTERED, TOPIC_TOKEN_PREFIX, TokenDocument, now_ms, 
 use super::rights::{ADMIN, AdminRole};
 use super::routes::Routes;
 use super::secret::{SecretDigest, generate_secret};
+use crate::admin::access_answer::AccessAnswer;
+use crate::admin::api_state::Setup;
 use crate::state::access::{AccessChange, AccessKind, Author};
 
 /// Topic roles of one token, at most.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::problem::Problem;
 use crate::access::{Action, Grant, Principal, Proof, Rights, SecurityContext};
+use crate::admin::api_state::Setup;
 
 /// The MQTT roles of a token.
 #[derive(Clone, Debug)]

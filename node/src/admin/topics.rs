@@ -9,7 +9,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{Payload, Time};
-use super::broker::Setup;
 use super::input::{Shared, Url, checked};
 use super::nodes::NodeQuestion;
 use super::nodes_query::NodeAnswers;
@@ -18,6 +17,8 @@ use super::problem::Problem;
 use super::requester::Requester;
 use super::rights::{Least, VIEWER};
 use super::routes::Routes;
+use crate::admin::api_state::Setup;
+use crate::admin::input::page_query;
 use crate::topic_rates::{TopicLevel, TopicOrder, TopicsAnswer, TopicsQuestion, UNCOUNTED, per_second, sort};
 
 /// Levels of a page. The subscribers of each are counted.
@@ -88,7 +89,7 @@ async fn topics(
     url: Url<TopicsQuery>,
 ) -> Result<Json<TopicPage>, Problem> {
     let TopicsQuery { limit, cursor: from, under, order, prefix } = checked(url)?;
-    let page = PageQuery::new(limit, from.as_deref())?;
+    let page = page_query(limit, from.as_deref())?;
     let page = PageQuery { limit: page.limit.min(LEVELS_MAX), ..page };
     // With its last slash `under` can name an empty level.
     let under = if under.is_empty() || under.ends_with('/') { under } else { under + "/" };

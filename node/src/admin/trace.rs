@@ -8,13 +8,15 @@ use holdfast_codec::{Qos, SubscribeOptions};
 use serde::{Deserialize, Serialize};
 
 use super::answer::{DeliveryState, Time};
-use super::broker::{Query, Setup};
+use super::broker::Query;
 use super::input::{Id, Shared, Url, checked, checked_id};
 use super::page::{Page, PageQuery};
 use super::problem::Problem;
 use super::requester::now_ms;
+use super::sessions::is_unrecorded;
 use super::status_query::{CursorSubscription, SessionCursor, SessionStatus, StatusQuery};
 use super::words::counted;
+use crate::admin::api_state::Setup;
 use crate::history::{HistoryPosition, HistoryRequest, LoggedMessage, MatchRange, parse_time};
 use crate::topic::is_wildcard;
 
@@ -78,7 +80,7 @@ impl Trace {
         let client_id = &session.client.client_id;
         let is_own = self.client_id.as_ref() == Some(client_id);
         let (passed, detail, found) = match best_match(&session.cursor, message.position(), is_own) {
-            _ if session.client.is_unrecorded() && session.connection.is_none() => (
+            _ if is_unrecorded(&session.client) && session.connection.is_none() => (
                 None,
                 format!("Only the node of {client_id} knows its subscriptions, and it does not answer."),
                 None,

@@ -7,16 +7,14 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::{Entry, GroupId};
 
 use super::{
-    AccessChanged, Assign, ConnectionKey, CountSubscribers, DrainId, FeedRequest, ReadConnections,
+    AccessChanged, Assign, ConnectionKey, CountSubscribers, DrainId, FeedRequest, Qos0Batch, ReadConnections,
     ReadSubscriptions, Refused, ReplyTo, RetainedPosition, SecretResult, ShareMember, ShareMemberGone,
     ShareReset,
 };
 use crate::access::{FoundCredential, ProviderAnswer};
-use crate::admin::SlowConsumerSearch;
-use crate::admin::SubscriptionRequest;
+use crate::admin::{SlowConsumerSearch, SubscriptionRequest};
 use crate::history::{HistoryPage, HistoryQuery, Watch};
 use crate::routing::Partition;
-use crate::shared_state::LeaderView;
 use crate::sockets::Permit;
 use crate::state::session::op::ShareWindow;
 use crate::state::session::record::Owner;
@@ -235,25 +233,6 @@ pub struct SelectedRecords {
     pub through: u64,
     /// The records, in the order of their offsets.
     pub entries: Vec<Arc<Entry>>,
-}
-
-/// QoS 0 messages on their way to the sessions of another worker, or to the hub for other nodes.
-#[derive(Clone, Debug)]
-pub struct Qos0Batch {
-    /// Partition of all messages; 0 on a single node, where they may be of several.
-    pub partition: Partition,
-    /// Leader of the partition, as the sender saw it.
-    pub lead: LeaderView,
-    /// Number of messages.
-    pub count: u32,
-    /// Records, one after the other.
-    pub bytes: Bytes,
-    /// Group time at which they were routed, ms.
-    pub stamp: u64,
-    /// Terms of the session groups as the leader of the partition knows them. Only a node that leads a group in exactly
-    /// this term dispatches the messages to its shared subscriptions. Empty on the way to the leader, and on a single
-    /// node.
-    pub terms: Arc<[u64]>,
 }
 
 /// A page of the retained messages for a subscription.

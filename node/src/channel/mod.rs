@@ -1,5 +1,6 @@
 //! Messages between threads, which are always sent in batches: requests to the hub, events for the workers.
 
+mod log_access;
 mod event;
 mod feed;
 mod access;
@@ -14,16 +15,17 @@ mod mailbox;
 
 pub use access::AccessChanged;
 pub use event::{
-    Accepted, Event, Qos0Batch, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit,
-    RetainedPage, SelectedRecords,
+    Accepted, Event, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
+    SelectedRecords,
 };
 pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
 pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};
 pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
+pub use log_access::LogAccess;
 pub use mailbox::{Mailbox, Wake};
 pub use request::{
-    DeliveryProgress, DrainId, FeedReader, FilterChange, FlushResult, PublishBatch, Refused, Released,
-    ReplyTo, Request, RetainedPosition, RetainedScan, ShareFlush,
+    DeliveryProgress, DrainId, FeedReader, FilterChange, FlushResult, PublishBatch, Qos0Batch, Refused,
+    Released, ReplyTo, Request, RetainedPosition, RetainedScan, ShareFlush,
 };
 pub use secret_check::{Secret, SecretCheck, SecretResult, TokenCheck};
 pub use service_call::{ServiceCall, ServiceQuestion};

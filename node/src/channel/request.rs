@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_log::{FinishedFlush, GroupId, StoreError};
 
-use super::{ConnectionKey, MembersRequest, Qos0Batch, ShareMessageKind};
+use super::{ConnectionKey, MembersRequest, ShareMessageKind};
 use crate::access::FileAccess;
 use crate::admin::Query;
 use crate::message::PackedRecords;
 use crate::routing::{Cover, Partition};
+use crate::shared_state::LeaderView;
 use crate::state::session::op::{Attach, Kind, ShareWindow};
 use crate::state::session::record::{Owner, Positions, Window};
 
@@ -271,4 +273,23 @@ pub struct ShareFlush {
 pub enum Refused {
     /// The disk or the quota is full.
     Full,
+}
+
+/// QoS 0 messages on their way to the sessions of another worker, or to the hub for other nodes.
+#[derive(Clone, Debug)]
+pub struct Qos0Batch {
+    /// Partition of all messages; 0 on a single node, where they may be of several.
+    pub partition: Partition,
+    /// Leader of the partition, as the sender saw it.
+    pub lead: LeaderView,
+    /// Number of messages.
+    pub count: u32,
+    /// Records, one after the other.
+    pub bytes: Bytes,
+    /// Group time at which they were routed, ms.
+    pub stamp: u64,
+    /// Terms of the session groups as the leader of the partition knows them. Only a node that leads a group in exactly
+    /// this term dispatches the messages to its shared subscriptions. Empty on the way to the leader, and on a single
+    /// node.
+    pub terms: Arc<[u64]>,
 }

@@ -2,22 +2,8 @@
 
 use std::sync::Arc;
 
-use holdfast_log::Reader;
-
-use crate::channel::{FetchEvent, FetchKind, FetchRequest, Mailbox, Request, Wake};
+use crate::channel::{FetchEvent, FetchKind, FetchRequest, LogAccess, Mailbox, Request, Wake};
 use crate::routing::Partition;
-use crate::shared_state::SharedState;
-
-/// The ways to the log of a partition, on this node or another one.
-#[derive(Clone)]
-pub struct LogAccess {
-    /// Reads the replicas of this node.
-    pub reader: Reader,
-    /// Mailbox of the hub, which passes fetches on.
-    pub hub: Arc<Mailbox<Request>>,
-    /// Knows which partitions are local.
-    pub shared: Arc<SharedState>,
-}
 
 /// Sends and receives the fetches of one reader thread.
 pub(super) struct FetchChannel {

@@ -11,13 +11,13 @@ use std::time::Duration;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 
-use super::fetch_channel::{FetchChannel, LogAccess, WakeReader};
+use super::fetch_channel::{FetchChannel, WakeReader};
 use super::merge::Merge;
 use super::partition_reader::PartitionReader;
 use super::partitions::{PARALLEL_READS, Partitions};
 use super::pauses::Pauses;
 use super::questions::{FindMatches, FindOldest, FirstAfter, LastMessage, MessageAt, OffsetsAt, Question};
-use crate::channel::{FetchKind, Mailbox};
+use crate::channel::{FetchKind, LogAccess, Mailbox};
 use crate::clock::Clock;
 use crate::history::{
     HistoryDensity, HistoryError, HistoryPage, HistoryQuery, HistoryRequest, MatchCount, MatchRange,

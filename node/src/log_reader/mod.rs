@@ -26,10 +26,10 @@ use std::time::Duration;
 
 use holdfast_log::{GroupId, ReadError};
 
+pub use crate::channel::LogAccess;
 use crate::channel::{Event, FetchEvent, FetchKind, FetchRequest, Mailbox, ReadAnswer, ReadRequest};
 use crate::routing::Partition;
 use fetch_channel::FetchChannel;
-pub use fetch_channel::LogAccess;
 pub use history::HistoryReader;
 use record_reader::{Found, RecordReader, required_end};
 use remote_reads::RemoteReads;

@@ -9,11 +9,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::answer::Time;
-use super::super::broker::{AccessAnswer, AccessDocument};
+use super::super::broker::AccessDocument;
 use super::super::input::{Shared, Url};
 use super::super::problem::Problem;
 use super::{Body, ListQuery, body, document, found};
 use crate::access::{Block, BlockKind};
+use crate::admin::access_answer::AccessAnswer;
 use crate::clock::parse_rfc_3339;
 use crate::state::access::{AccessChange, AccessKind, Author};
 

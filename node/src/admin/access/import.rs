@@ -8,11 +8,12 @@ use axum::{Extension, Json};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::super::broker::{Query, Setup};
+use super::super::broker::Query;
 use super::super::input::Shared;
 use super::super::problem::Problem;
 use super::users::{self, CredentialBody};
 use crate::access::{CredentialId, PasswordHash};
+use crate::admin::api_state::Setup;
 use crate::state::access::{AccessOp, Author};
 
 /// Changes that are under way at a time.

@@ -7,11 +7,13 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use serde_json::{Value, json};
 
-use super::super::broker::{Query, Setup};
-use super::super::changes::{document_change, etag, expected_version};
+use super::super::broker::Query;
+use super::super::changes::{document_change, expected_version};
 use super::super::input::Shared;
 use super::super::problem::Problem;
 use super::{Body, body};
+use crate::admin::access_answer::etag;
+use crate::admin::api_state::Setup;
 use crate::limits::{LIMITS_SETTING, Limits};
 use crate::state::access::{AccessKind, Author};
 

@@ -6,12 +6,13 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use serde_json::Value;
 
-use super::super::broker::{AccessAnswer, Setup};
 use super::super::changes::expected_version;
 use super::super::input::{Id, Shared, Url, checked_id};
 use super::super::problem::Problem;
 use super::{ListQuery, found, named};
 use crate::access::{CertificateRuleDocument, ProviderDocument};
+use crate::admin::access_answer::AccessAnswer;
+use crate::admin::api_state::Setup;
 use crate::state::access::{AccessChange, AccessKind, Author};
 
 /// Characters of a name, at most.

@@ -6,12 +6,12 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use serde_json::Value;
 
-use super::super::broker::AccessAnswer;
 use super::super::changes::expected_version;
 use super::super::input::{Id, Shared, Url, checked_id};
 use super::super::problem::Problem;
 use super::{Body, ListQuery, body, found, named};
 use crate::access::{ANONYMOUS_ROLE, RoleDocument, StoredRole};
+use crate::admin::access_answer::AccessAnswer;
 use crate::state::access::{AccessChange, AccessKind, Author};
 
 const KIND: AccessKind = AccessKind::Role;

@@ -5,11 +5,11 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use super::super::broker::Setup;
 use super::super::input::Shared;
 use super::super::problem::Problem;
 use super::{Body, body};
 use crate::access::{Action, Credential, CredentialId, Names, RoleDocument, RuleDocument, explain};
+use crate::admin::api_state::Setup;
 use crate::state::access::AccessKind;
 
 /// Roles of one question.

@@ -11,12 +11,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::answer::Time;
-use super::super::broker::{AccessAnswer, AccessDocument, Setup};
-use super::super::changes::{etag, expected_version};
+use super::super::broker::AccessDocument;
+use super::super::changes::expected_version;
 use super::super::input::{Id, Shared, Url, checked_id};
 use super::super::problem::Problem;
 use super::{Body, ListQuery, body, found};
 use crate::access::{Credential, CredentialId, Mechanism, PasswordHash, ScramKeys, generate_password};
+use crate::admin::access_answer::{AccessAnswer, etag};
+use crate::admin::api_state::Setup;
 use crate::state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
 
 const KIND: AccessKind = AccessKind::Credential;

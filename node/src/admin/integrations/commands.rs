@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use super::rows::{StoredIntegration, audited, existing, hold_logs, log_bounds, offsets_at, session, update};
-use crate::admin::broker::{AccessAnswer, Query, Setup};
+use crate::admin::access_answer::AccessAnswer;
+use crate::admin::api_state::Setup;
+use crate::admin::broker::Query;
 use crate::admin::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::admin::integration_query::IntegrationQuery;
 use crate::admin::problem::Problem;

@@ -8,8 +8,10 @@ use serde_json::{Map, Value};
 
 use super::files::has_file;
 use super::rows::{KIND, NewSettings, StoredIntegration, check_name, existing, facts, find};
-use crate::admin::broker::{AccessAnswer, AccessError, Setup};
-use crate::admin::changes::{document_change, etag, expected_version};
+use crate::admin::access_answer::{AccessAnswer, etag};
+use crate::admin::api_state::Setup;
+use crate::admin::broker::AccessError;
+use crate::admin::changes::{document_change, expected_version};
 use crate::admin::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::admin::problem::Problem;
 use crate::admin::requester::Requester;

@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound};
-use crate::admin::broker::{Query, Setup};
+use crate::admin::api_state::Setup;
+use crate::admin::broker::Query;
 use crate::admin::changes::document_change;
-use crate::admin::integration_query::FileDigests;
+use crate::admin::integration_state::FileDigests;
 use crate::admin::nodes::NodeQuestion;
 use crate::admin::nodes_query::NodeAnswers;
 use crate::admin::problem::Problem;

@@ -6,8 +6,10 @@ use std::ops::Range;
 use axum::http::StatusCode;
 use serde_json::{Map, Value};
 
+use crate::admin::access_answer::AccessAnswer;
 use crate::admin::answer::Time;
-use crate::admin::broker::{AccessAnswer, AccessDocument, Query, Setup};
+use crate::admin::api_state::Setup;
+use crate::admin::broker::{AccessDocument, Query};
 use crate::admin::changes::document_change;
 use crate::admin::integration_query::{IntegrationFacts, IntegrationQuery, IntegrationSession};
 use crate::admin::page::PageQuery;

@@ -13,7 +13,8 @@ use tokio::sync::mpsc;
 
 use super::rows::{NewSettings, audited, check_name, existing, facts, find, log_bounds, outbound};
 use crate::access::Action;
-use crate::admin::broker::{PublishedMessage, Query, Setup};
+use crate::admin::api_state::Setup;
+use crate::admin::broker::{PublishedMessage, Query};
 use crate::admin::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::admin::problem::Problem;
 use crate::admin::requester::now_ms;

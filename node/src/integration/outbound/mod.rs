@@ -2,14 +2,13 @@
 
 mod tls;
 mod addresses;
+mod server;
 mod secret;
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hyper::http::uri::Authority;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -23,34 +22,10 @@ use crate::shared_state::SharedState;
 use tls::TlsFiles;
 
 pub use addresses::AddressRules;
+pub(crate) use secret::SecretSource;
 pub use secret::{SecretName, SecretValue};
+pub use server::Server;
 pub use tls::{TlsSettings, connection_failure};
-
-/// Host and port of a target.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Server {
-    /// A name, or an address without brackets.
-    pub host: String,
-    /// The TCP port.
-    pub port: u16,
-}
-
-impl Server {
-    /// Parses `host`, `host:port` or `[address]:port`. `None`: the text is something else, or has a user part.
-    pub fn parse(text: &str, default_port: u16) -> Option<Self> {
-        let authority: Authority = text.parse().ok().filter(|_| !text.contains('@'))?;
-        let port = if authority.host() == text { default_port } else { authority.port_u16()? };
-        let host = authority.host().trim_start_matches('[').trim_end_matches(']');
-        (!host.is_empty() && port != 0).then(|| Self { host: host.to_owned(), port })
-    }
-}
-
-impl fmt::Display for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, port } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
-    }
-}
 
 /// The address rules and secrets of a node. Clones share them.
 #[derive(Clone, Debug)]
@@ -97,12 +72,16 @@ impl Outbound {
         if name.starts_with(SEALED_PREFIX) {
             let wrong =
                 || Failure::misconfigured("`access.key_file` of this node does not open a stored secret");
-            return self.sealing_key().and_then(|key| key.open(name)).map(SecretValue).ok_or_else(wrong);
+            return self
+                .sealing_key()
+                .and_then(|key| key.open(name))
+                .map(SecretValue::from)
+                .ok_or_else(wrong);
         }
         let missing = || format!("there is no file \"{name}\" in `access.secrets_dir`, or it is empty");
         files
             .get(name)
-            .map(|bytes| SecretValue(bytes.into()))
+            .map(|bytes| SecretValue::from(Box::from(bytes)))
             .ok_or_else(|| Failure::misconfigured(missing()))
     }
 
@@ -126,6 +105,12 @@ impl Outbound {
             }
         }
         if usable.is_empty() { Err(failure) } else { Ok(usable) }
+    }
+}
+
+impl SecretSource for Outbound {
+    fn secret(&self, name: &SecretName) -> Result<SecretValue, Failure> {
+        Outbound::secret(self, name)
     }
 }
 

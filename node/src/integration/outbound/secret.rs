@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::access::check_secret_name;
+use crate::integration::failure::Failure;
 use crate::integration::sealing::SEALED_PREFIX;
 
 /// The name of a file in `access.secrets_dir`, or a sealed secret. It cannot lead out of that directory.
@@ -34,7 +35,13 @@ impl SecretName {
 
 /// A secret. It prints as `***`, and cannot be serialized.
 #[derive(Clone, PartialEq, Eq)]
-pub struct SecretValue(pub(super) Box<[u8]>);
+pub struct SecretValue(Box<[u8]>);
+
+impl From<Box<[u8]>> for SecretValue {
+    fn from(bytes: Box<[u8]>) -> Self {
+        Self(bytes)
+    }
+}
 
 impl SecretValue {
     /// Its bytes.
@@ -47,4 +54,13 @@ impl fmt::Debug for SecretValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("***")
     }
+}
+
+/// Gives templates the secrets that they name.
+pub(crate) trait SecretSource {
+    /// The present value of a secret.
+    ///
+    /// # Errors
+    /// A [`Failure`] of the class `Misconfigured` if this node does not have it.
+    fn secret(&self, name: &SecretName) -> Result<SecretValue, Failure>;
 }

@@ -2,7 +2,7 @@
 
 use super::values::{Placeholder, Value, Values};
 use crate::integration::failure::{Failure, InvalidSetting};
-use crate::integration::outbound::{Outbound, SecretName};
+use crate::integration::outbound::{SecretName, SecretSource};
 
 /// Stands for a secret in previews and errors.
 pub(super) const MASK: &str = "***";
@@ -105,7 +105,7 @@ impl TextTemplate {
     pub(super) fn render_with(
         &self,
         values: &Values<'_>,
-        secrets: Option<&Outbound>,
+        secrets: Option<&dyn SecretSource>,
         append: impl Fn(&str, &mut String) -> Result<(), Failure>,
     ) -> Result<String, Failure> {
         let mut out = String::new();
@@ -114,9 +114,9 @@ impl TextTemplate {
                 (Part::Literal(text), _) => out.push_str(text),
                 (Part::Variable(variable), _) => append(&variable.value(values)?.into_text(), &mut out)?,
                 (Part::Secret(_), None) => out.push_str(MASK),
-                (Part::Secret(name), Some(outbound)) => {
+                (Part::Secret(name), Some(secrets)) => {
                     // A bad secret is not the fault of the message, so it must not make a dead letter.
-                    let secret = outbound.secret(name)?;
+                    let secret = secrets.secret(name)?;
                     let text = std::str::from_utf8(secret.expose()).ok();
                     text.and_then(|text| append(text, &mut out).ok()).ok_or_else(|| {
                         Failure::misconfigured(format!(

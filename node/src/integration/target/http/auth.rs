@@ -7,70 +7,18 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use hyper::Request;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
-use serde::Deserialize;
 use tokio::sync::Mutex;
 
+use super::auth_settings::{AuthSettings, OauthSettings};
 use super::pool::Pool;
 use super::status::failure_of;
-use super::url::{UrlTemplate, form_encoded, percent_encoded};
+use super::url::{form_encoded, percent_encoded};
 use crate::integration::failure::{Failure, FailureKind, InvalidSetting};
 use crate::integration::outbound::{Outbound, SecretName, SecretValue, TlsSettings};
 use crate::integration::target::batch::MaySend;
 
 /// Size of an answer with a token, at most.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
-
-/// The table `auth`.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
-pub(super) enum AuthSettings {
-    Basic { user: String, password_file: SecretName },
-    Bearer { token_file: SecretName },
-    Oauth2(Box<OauthSettings>),
-}
-
-/// The table `auth` of the kind `oauth2`.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct OauthSettings {
-    token_url: String,
-    client_id: String,
-    client_secret_file: SecretName,
-    scope: Option<String>,
-    audience: Option<String>,
-    /// Whether id and secret are in the body of the request instead of its header (RFC 6749, 2.3.1).
-    #[serde(default)]
-    credentials_in_body: bool,
-    /// TLS for `token_url`; unset: that of the integration.
-    tls: Option<TlsSettings>,
-}
-
-impl OauthSettings {
-    fn url(&self) -> Result<UrlTemplate, InvalidSetting> {
-        if self.token_url.contains("${") {
-            return Err(InvalidSetting::new("auth.token_url", "it cannot have placeholders"));
-        }
-        let url = UrlTemplate::parse("auth.token_url", &self.token_url)?;
-        match &self.tls {
-            Some(_) if !url.is_https => Err(InvalidSetting::new("auth.tls", "it needs a URL with https://")),
-            Some(tls) => tls.check().map(|()| url),
-            None => Ok(url),
-        }
-    }
-}
-
-impl AuthSettings {
-    /// Checks the settings, and returns the name of their secret.
-    pub(super) fn check(&self) -> Result<SecretName, InvalidSetting> {
-        match self {
-            Self::Basic { user, .. } if user.contains(':') => {
-                Err(InvalidSetting::new("auth.user", "it cannot contain a colon"))
-            }
-            Self::Basic { password_file: name, .. } | Self::Bearer { token_file: name } => Ok(name.clone()),
-            Self::Oauth2(own) => own.url().map(|_| own.client_secret_file.clone()),
-        }
-    }
-}
 
 enum Scheme {
     Basic { user: String },

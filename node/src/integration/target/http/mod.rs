@@ -2,15 +2,18 @@
 
 mod settings;
 mod auth;
+mod auth_settings;
 mod reply;
 mod request;
 mod status;
 mod pool;
 mod early_answer;
+mod answer;
 mod url;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use answer::Answer;
 use bytes::Bytes;
 use hyper::header::AUTHORIZATION;
 use hyper::{Request, StatusCode};
@@ -24,7 +27,7 @@ use super::values::Values;
 use crate::integration::failure::{Failure, InvalidSetting, Steps};
 use crate::integration::outbound::Outbound;
 use auth::Authorizer;
-use pool::{Answer, Pool};
+use pool::Pool;
 use reply::{REPLY_BYTES_MAX, ReplyFormat};
 use request::{RenderedRequest, RequestFormat};
 

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use hyper::Request;
 use hyper::client::conn::http1;
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
-use hyper::{HeaderMap, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use tokio::io::AsyncReadExt;
 
+use super::answer::{Answer, BodyEnd};
 use super::early_answer::EarlyAnswerStream;
 use super::url::UrlTemplate;
 use crate::integration::failure::{Failure, FailureKind, Steps};
@@ -29,23 +30,6 @@ const IDLE_MAX: Duration = Duration::from_secs(50);
 const AGE_MAX: Duration = Duration::from_secs(300);
 /// A test waits this long for a server to refuse the client certificate.
 const ALERT_WAIT: Duration = Duration::from_millis(250);
-
-/// The answer of a server.
-pub(super) struct Answer {
-    pub(super) status: StatusCode,
-    pub(super) headers: HeaderMap,
-    pub(super) body: Vec<u8>,
-    pub(super) end: BodyEnd,
-}
-
-/// The reason why no more of a body was read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum BodyEnd {
-    Complete,
-    TooLarge,
-    /// The connection ended, or the time.
-    Broken,
-}
 
 type Driver = http1::Connection<TokioIo<EarlyAnswerStream>, Full<Bytes>>;
 

@@ -3,7 +3,7 @@
 use holdfast_codec::{Limits, Property, Qos, topic_name_valid};
 use hyper::header::CONTENT_TYPE;
 
-use super::pool::{Answer, BodyEnd};
+use super::answer::{Answer, BodyEnd};
 use crate::integration::failure::{Failure, InvalidSetting};
 use crate::integration::target::outcome::{Outcome, Reply};
 use crate::integration::target::template::TextTemplate;

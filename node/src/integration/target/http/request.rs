@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::url::{UrlTemplate, form_encoded};
 use crate::integration::failure::Failure;
-use crate::integration::outbound::Outbound;
+use crate::integration::outbound::SecretSource;
 use crate::integration::target::batch::MessageId;
 use crate::integration::target::body::BodyFormat;
 use crate::integration::target::template::TextTemplate;
@@ -72,7 +72,7 @@ impl RequestFormat {
     pub(super) fn render(
         &self,
         mut messages: &[Values<'_>],
-        secrets: Option<&Outbound>,
+        secrets: Option<&dyn SecretSource>,
     ) -> Result<Vec<RenderedRequest>, Failure> {
         let varies = self.templates().any(TextTemplate::varies);
         let mut requests = Vec::new();
@@ -89,7 +89,7 @@ impl RequestFormat {
         Ok(requests)
     }
 
-    fn head(&self, values: &Values<'_>, secrets: Option<&Outbound>) -> Result<RequestHead, Failure> {
+    fn head(&self, values: &Values<'_>, secrets: Option<&dyn SecretSource>) -> Result<RequestHead, Failure> {
         let headers = self.headers.iter().map(|(name, template)| {
             let append = |value: &str, out: &mut String| {
                 header_value(name.as_str(), value).map(|_| out.push_str(value))

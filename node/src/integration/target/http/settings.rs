@@ -7,7 +7,7 @@ use hyper::Method;
 use hyper::header::HeaderName;
 use serde::Deserialize;
 
-use super::auth::AuthSettings;
+use super::auth_settings::AuthSettings;
 use super::reply::ReplyFormat;
 use super::request::RequestFormat;
 use super::url::UrlTemplate;

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use hyper::header::RETRY_AFTER;
 
-use super::pool::Answer;
+use super::answer::Answer;
 use crate::integration::failure::{Failure, FailureKind};
 use crate::integration::outbound::Server;
 

@@ -5,7 +5,7 @@ use hyper::header::HeaderValue;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
 use crate::integration::failure::{Failure, InvalidSetting};
-use crate::integration::outbound::{Outbound, Server};
+use crate::integration::outbound::{SecretSource, Server};
 use crate::integration::target::template::TextTemplate;
 use crate::integration::target::values::Values;
 
@@ -58,7 +58,11 @@ impl UrlTemplate {
     }
 
     /// Path and query for a message. Secrets come from `secrets`, or else are masked.
-    pub(super) fn render(&self, values: &Values<'_>, secrets: Option<&Outbound>) -> Result<Uri, Failure> {
+    pub(super) fn render(
+        &self,
+        values: &Values<'_>,
+        secrets: Option<&dyn SecretSource>,
+    ) -> Result<Uri, Failure> {
         let text = self.path.render_with(values, secrets, |value, out| {
             if value.is_empty() && !out.contains('?') {
                 return Err(Failure::refused("a value for the path of the URL is empty"));

@@ -8,7 +8,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::connection::Connection;
 use super::layout::VersionedRequest;
-use super::sasl::SaslLogin;
+use super::sasl::log_in;
+use super::sasl_settings::SaslLogin;
 use super::settings::KafkaSettings;
 use crate::integration::failure::{Failure, FailureKind, InvalidSetting, Steps};
 use crate::integration::outbound::{Connector, Outbound, Server};
@@ -54,7 +55,7 @@ impl Brokers {
         let login = async {
             connection.read_versions().await?;
             let Some(login) = &self.login else { return Ok(()) };
-            login.log_in(&mut connection, &self.outbound).await
+            log_in(login, &mut connection, &self.outbound).await
         };
         steps.run("login", self.timeout, login).await?;
         Ok(connection)

@@ -9,6 +9,7 @@ mod records;
 mod partitioner;
 mod record_batch;
 mod sasl;
+mod sasl_settings;
 mod connection;
 mod layout;
 mod errors;

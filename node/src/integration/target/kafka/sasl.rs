@@ -8,78 +8,42 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use serde::Deserialize;
 
 use super::connection::Connection;
 use super::errors::check_code;
+use super::sasl_settings::SaslLogin;
 use crate::access::Mechanism;
-use crate::integration::failure::{Failure, InvalidSetting};
-use crate::integration::outbound::{Outbound, SecretName};
+use crate::integration::failure::Failure;
+use crate::integration::outbound::Outbound;
 
 /// The iteration counts that Kafka allows. Fewer weaken the proof, and more would hold up other integrations.
 const ITERATIONS: RangeInclusive<u32> = 4_096..=16_384;
 
-/// The table `sasl`.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct SaslSettings {
-    mechanism: String,
-    user: String,
-    password_file: SecretName,
-}
-
-/// Logs in on new connections.
-pub(super) struct SaslLogin {
-    /// `None`: PLAIN.
-    scram: Option<Mechanism>,
-    user: String,
-    password: SecretName,
-}
-
-impl SaslLogin {
-    pub(super) fn new(settings: &SaslSettings, has_tls: bool) -> Result<Self, InvalidSetting> {
-        let invalid = |reason| InvalidSetting::new("sasl.mechanism", reason);
-        let scram = match settings.mechanism.as_str() {
-            "PLAIN" if has_tls => None,
-            "PLAIN" => return Err(invalid("PLAIN sends the password as it is, so it needs `tls`")),
-            name => Some(
-                Mechanism::named(name)
-                    .ok_or_else(|| invalid("expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"))?,
-            ),
-        };
-        if settings.user.is_empty() || settings.user.contains(char::is_control) {
-            return Err(InvalidSetting::new("sasl.user", "it is empty or has a control character"));
-        }
-        Ok(Self { scram, user: settings.user.clone(), password: settings.password_file.clone() })
-    }
-
-    pub(super) async fn log_in(
-        &self,
-        connection: &mut Connection,
-        outbound: &Outbound,
-    ) -> Result<(), Failure> {
-        let (password, name) =
-            (outbound.secret(&self.password)?, self.scram.map_or("PLAIN", Mechanism::name));
-        let answer = connection.call(&SaslHandshakeRequest::default().with_mechanism(name.into())).await?;
-        check_code(answer.error_code, name)?;
-        let Some(mechanism) = self.scram else {
-            let message = [b"\0", self.user.as_bytes(), b"\0", password.expose()].concat();
-            return authenticate(connection, message.into()).await.map(drop);
-        };
-        let mut nonce = [0; 24];
-        getrandom::fill(&mut nonce)
-            .map_err(|error| Failure::unavailable(format!("no random bytes: {error}")))?;
-        let client = ScramClient::new(mechanism, &self.user, BASE64_STANDARD.encode(nonce));
-        let challenge = authenticate(connection, format!("n,,{}", client.first_bare).into()).await?;
-        let proof = client.prove(&challenge, password.expose()).ok_or_else(|| {
-            Failure::misconfigured(format!("the SCRAM challenge of {} is invalid", connection.server))
-        })?;
-        let last = authenticate(connection, proof.message.into()).await?;
-        let verifier = last.split(|byte| *byte == b',').next().unwrap_or_default();
-        verify_slices_are_equal(verifier, proof.verifier.as_bytes()).map_err(|_| {
-            Failure::misconfigured(format!("{} did not prove that it knows the password", connection.server))
-        })
-    }
+/// Logs in on a new connection.
+pub(super) async fn log_in(
+    login: &SaslLogin,
+    connection: &mut Connection,
+    outbound: &Outbound,
+) -> Result<(), Failure> {
+    let (password, name) = (outbound.secret(&login.password)?, login.scram.map_or("PLAIN", Mechanism::name));
+    let answer = connection.call(&SaslHandshakeRequest::default().with_mechanism(name.into())).await?;
+    check_code(answer.error_code, name)?;
+    let Some(mechanism) = login.scram else {
+        let message = [b"\0", login.user.as_bytes(), b"\0", password.expose()].concat();
+        return authenticate(connection, message.into()).await.map(drop);
+    };
+    let mut nonce = [0; 24];
+    getrandom::fill(&mut nonce).map_err(|error| Failure::unavailable(format!("no random bytes: {error}")))?;
+    let client = ScramClient::new(mechanism, &login.user, BASE64_STANDARD.encode(nonce));
+    let challenge = authenticate(connection, format!("n,,{}", client.first_bare).into()).await?;
+    let proof = client.prove(&challenge, password.expose()).ok_or_else(|| {
+        Failure::misconfigured(format!("the SCRAM challenge of {} is invalid", connection.server))
+    })?;
+    let last = authenticate(connection, proof.message.into()).await?;
+    let verifier = last.split(|byte| *byte == b',').next().unwrap_or_default();
+    verify_slices_are_equal(verifier, proof.verifier.as_bytes()).map_err(|_| {
+        Failure::misconfigured(format!("{} did not prove that it knows the password", connection.server))
+    })
 }
 
 async fn authenticate(connection: &mut Connection, message: Bytes) -> Result<Bytes, Failure> {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::record_batch::Compression;
 use super::records::{HEADER_PREFIX, RecordFormat, topic_name};
-use super::sasl::{SaslLogin, SaslSettings};
+use super::sasl_settings::{SaslLogin, SaslSettings};
 use crate::integration::failure::InvalidSetting;
 use crate::integration::outbound::{Server, TlsSettings};
 use crate::integration::target::body::{BodyFormat, BodySettings, Format, PayloadForm};
