@@ -2,14 +2,16 @@
 
 export CARGO_TERM_COLOR := env("CARGO_TERM_COLOR", "auto")
 env := "scripts/env.sh"
+# With --examples the libraries have the same features as in tests, so they are compiled once.
+build_programs := "cargo build --workspace --bins --examples"
 
 # List the recipes
 default:
     @just --justfile {{justfile()}} --list --unsorted
 
-# Build in release and start a single node on 127.0.0.1 (arguments go to `holdfast start`)
+# Build and start a single node on 127.0.0.1 (arguments go to `holdfast start`)
 run *args: rocksdb
-    {{env}} cargo build --release -p holdfast-node --bin holdfast
+    {{env}} cargo build --profile local -p holdfast-node --bin holdfast
     @{{env}} scripts/run.sh {{args}}
 
 # Run all tests, as CI does: Rust, kill tests, then real MQTT clients against a real node
@@ -43,7 +45,7 @@ clients *args:
 # Try what the clients of others can, with one node and with three, and write the table of docs/mqtt.md
 interop *args: rocksdb
     @scripts/tools.sh test
-    {{env}} cargo build --profile test -p holdfast-node --bin holdfast
+    {{env}} {{build_programs}}
     {{env}} scripts/clients.sh interop {{args}}
 
 # Take the pictures of docs/console.md from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
@@ -123,7 +125,7 @@ kill seed=`date +%s` *args="--rounds 20": build
 
 # Simulated clusters on virtual time, one seed after the other: `./just sim seed=17 --seeds 500 --nodes 5`
 sim seed=`date +%s` *args="--seeds 200": rocksdb
-    {{env}} cargo build --profile test -p holdfast-chaos --bin holdfast-chaos
+    {{env}} {{build_programs}}
     {{env}} sh -c '"$CARGO_TARGET_DIR/debug/holdfast-chaos" sim --seed "$@"' sim {{trim_start_match(seed, "seed=")}} {{args}}
 
 # A night of it: 14,000 simulations of 3 to 7 nodes, then eight storms of 20 minutes over 1 to 7 nodes, then 200 kills
@@ -140,9 +142,9 @@ fuzz seconds="60" target="": rocksdb
     @scripts/tools.sh fuzz
     {{env}} scripts/fuzz.sh {{seconds}} {{target}}
 
-# Build in release and start three nodes on 127.0.0.1 in this terminal (arguments go to each `holdfast start`)
+# Build and start three nodes on 127.0.0.1 in this terminal (arguments go to each `holdfast start`)
 cluster *args: rocksdb
-    {{env}} cargo build --release -p holdfast-node --bin holdfast
+    {{env}} cargo build --profile local -p holdfast-node --bin holdfast
     @{{env}} scripts/cluster.sh {{args}}
 
 # Compile RocksDB once for all profiles (the other recipes do this by themselves)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Starts the release binary as three nodes on loopback in one terminal. Run it through scripts/env.sh.
+# Starts the optimised binary as three nodes on loopback in one terminal. Run it through scripts/env.sh.
 # Arguments go to each `holdfast start`. Ctrl-C stops all three gracefully.
 set -eu
 data=${CLUSTER_DATA:-${XDG_DATA_HOME:-$HOME/.local/share}/holdfast/cluster}
@@ -27,7 +27,7 @@ for node in 1 2 3; do
     mkfifo "$pipes/$node"
     # Ctrl-C does not reach background processes of a script, so this continues until the node's last line.
     sed -u "s/^/[$node] /" <"$pipes/$node" >&2 &
-    "$CARGO_TARGET_DIR/release/holdfast" start --node-id "$node" --data-dir "$data/node-$node" \
+    "$CARGO_TARGET_DIR/local/holdfast" start --node-id "$node" --data-dir "$data/node-$node" \
         --seeds 127.0.0.1:7881,127.0.0.1:7882,127.0.0.1:7883 --cluster "127.0.0.1:788$node" \
         --mqtt "127.0.0.1:188$node" --http "127.0.0.1:808$node" "$@" >"$pipes/$node" 2>&1 &
     pids="$pids $!"

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Starts the release binary as a single node on loopback, and prints its addresses first. Run it through scripts/env.sh.
+# Starts the optimised binary as a single node on loopback, and prints its addresses first. Run it through scripts/env.sh.
 set -eu
 data=${HOLDFAST_RUN_DATA:-${XDG_DATA_HOME:-$HOME/.local/share}/holdfast/run}
 mkdir -p "$data"
@@ -19,4 +19,4 @@ cat >&2 <<TEXT
 
 TEXT
 [ $# -eq 0 ] || echo "  Where these arguments say otherwise, they hold: $*" >&2
-exec "$CARGO_TARGET_DIR/release/holdfast" start --data-dir "$data" "$@"
+exec "$CARGO_TARGET_DIR/local/holdfast" start --data-dir "$data" "$@"

@@ -12,7 +12,7 @@ commit=${1:-$(git -C "$root" describe --tags --abbrev=0 HEAD~ 2>/dev/null ||
 work=$(mktemp -d)
 git -C "$root" worktree add --quiet --detach "$work/source" "$commit"
 trap 'touch "$root"/*/src/lib.rs; git -C "$root" worktree remove --force "$work/source"; rm -rf "$work"' EXIT
-(cd "$root" && cargo build --profile test -p holdfast-node --bin holdfast)
+(cd "$root" && cargo build --workspace --bins --examples)
 cp "$CARGO_TARGET_DIR/debug/holdfast" "$work/holdfast-new"
 # Cargo takes the crates of both folders for the same, so they have to look new: these now, the others at the end.
 touch "$work"/source/*/src/lib.rs

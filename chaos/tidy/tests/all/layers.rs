@@ -1,52 +1,8 @@
-//! Every dependency goes down: between crates, and between the modules of a crate.
+//! Inside a crate every dependency goes down the list of modules in `lib.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
-use crate::source::{none, root, rust};
-
-/// Each crate and the crates of this workspace that it may use.
-const ARROWS: [(&str, &[&str]); 5] = [
-    ("codec", &[]),
-    ("log", &[]),
-    ("cluster", &["log"]),
-    ("node", &["codec", "log", "cluster"]),
-    ("chaos", &["node", "codec"]),
-];
-
-/// External crates that only some of our crates may use.
-const STRANGERS: [(&str, &[&str]); 3] =
-    [("rocksdb", &["log"]), ("raft", &["log"]), ("tokio", &["cluster", "node", "chaos"])];
-
-#[test]
-fn crates_depend_only_on_crates_below_them() {
-    let mut faults = Vec::new();
-    for (own, allowed) in ARROWS {
-        let manifest =
-            fs::read_to_string(root().join(own).join("Cargo.toml")).expect("each crate has a manifest");
-        let mut in_dependencies = false;
-        for line in manifest.lines() {
-            if line.starts_with('[') {
-                in_dependencies = line.contains("dependencies");
-                continue;
-            }
-            let name = line.split(['.', '=', ' ']).next().unwrap_or_default();
-            if !in_dependencies || name.is_empty() {
-                continue;
-            }
-            let ours = name.strip_prefix("holdfast-");
-            // A test may link its own crate again. Every other dependency must be allowed.
-            if ours.is_some_and(|ours| ours != own && !allowed.contains(&ours)) {
-                faults.push(format!("{own} may not use {name}"));
-            }
-            let stranger = STRANGERS.iter().find(|(stranger, _)| *stranger == name);
-            if stranger.is_some_and(|(_, users)| !users.contains(&own)) {
-                faults.push(format!("{own} may not use {name}"));
-            }
-        }
-    }
-    none(faults);
-}
+use crate::source::{libraries, none, rust};
 
 /// Modules of a `lib.rs` in their order, and the module of each re-exported name.
 fn drawing(lib: &str) -> (Vec<String>, BTreeMap<String, String>) {
@@ -104,7 +60,7 @@ fn uses(text: &str) -> BTreeSet<String> {
 fn a_module_uses_only_modules_that_are_listed_below_it() {
     let sources = rust();
     let mut faults = Vec::new();
-    for (own, _) in ARROWS {
+    for own in libraries() {
         let lib = sources.iter().find(|source| source.path == format!("{own}/src/lib.rs"));
         let (modules, faces) = drawing(&lib.expect("each crate has a lib.rs").text);
         for source in sources.iter().filter(|source| !source.is_test()) {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// A source file: its path from the root, and its text.
 pub(crate) struct Source {
@@ -63,4 +64,22 @@ pub(crate) fn rust() -> Vec<Source> {
 #[track_caller]
 pub(crate) fn none(faults: Vec<String>) {
     assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
+}
+
+/// The `Cargo.toml` in a folder of the workspace.
+pub(crate) fn manifest(folder: &str) -> toml::Table {
+    let text = fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("a manifest");
+    text.parse().expect("TOML")
+}
+
+/// Folders of all packages of the workspace.
+pub(crate) fn members() -> impl Iterator<Item = &'static str> {
+    static WORKSPACE: LazyLock<toml::Table> = LazyLock::new(|| manifest("."));
+    let members = WORKSPACE["workspace"]["members"].as_array().expect("a list");
+    members.iter().map(|member| member.as_str().expect("a folder"))
+}
+
+/// Folders of the packages that have a library.
+pub(crate) fn libraries() -> impl Iterator<Item = &'static str> {
+    members().filter(|folder| root().join(folder).join("src/lib.rs").exists())
 }

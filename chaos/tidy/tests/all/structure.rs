@@ -11,14 +11,12 @@ use std::path::{Path, PathBuf};
 
 use syn::{Fields, FnArg, ImplItem, Item, Type, UseTree};
 
-use crate::source::{none, root, tree};
+use crate::source::{libraries, none, root};
 
 /// Fields of a type that changes itself, at most.
 const FIELDS_MAX: usize = 15;
 /// Files that add methods to one type, at most.
 const FILES_MAX: usize = 3;
-/// The crates of the workspace.
-const CRATES: [&str; 5] = ["codec", "log", "cluster", "node", "chaos"];
 
 /// A struct of the workspace.
 #[derive(Default)]
@@ -67,7 +65,7 @@ fn read(dir: &Path, own: &'static str, src: &Path, found: &mut Vec<Module>) {
 
 fn modules() -> Vec<Module> {
     let mut found = Vec::new();
-    for own in CRATES {
+    for own in libraries() {
         let src = root().join(own).join("src");
         read(&src, own, &src, &mut found);
     }

@@ -1,0 +1,84 @@
+//! Rules for the packages of the workspace: what they may depend on, and what keeps their builds short.
+
+use std::collections::BTreeSet;
+
+use crate::source::{manifest, members, none, rust};
+
+/// Each crate, by the last name of its folder, and the crates right below it. It may also use what these may use.
+const BELOW: &[(&str, &[&str])] = &[
+    ("tidy", &[]),
+    ("chaos", &["node"]),
+    ("node", &["codec", "cluster"]),
+    ("cluster", &["log"]),
+    ("log", &[]),
+    ("codec", &[]),
+];
+/// The package that unifies features. It has no code.
+const HACK: &str = "node/workspace-hack";
+/// Integration test programs, at most. Each is linked by itself.
+const TEST_PROGRAMS_MAX: usize = 10;
+
+fn is_below(name: &str, upper: &str) -> bool {
+    let (_, below) = BELOW.iter().find(|(known, _)| *known == upper).expect("each crate is in BELOW");
+    below.iter().any(|lower| *lower == name || is_below(name, lower))
+}
+
+fn may_use(user: &str, dependency: &str) -> bool {
+    match (user, dependency) {
+        (_, "rocksdb" | "raft") => user == "log",
+        ("codec" | "log", "tokio") => false,
+        // The checkers see the broker as other programs do.
+        ("chaos", ours) if ours.starts_with("holdfast-") => {
+            matches!(ours, "holdfast-node" | "holdfast-codec")
+        }
+        _ => dependency
+            .strip_prefix("holdfast-")
+            .is_none_or(|name| is_below(name.trim_start_matches("node-"), user)),
+    }
+}
+
+fn dependencies(folder: &str, table: &str) -> BTreeSet<String> {
+    let manifest = manifest(folder);
+    manifest
+        .get(table)
+        .and_then(toml::Value::as_table)
+        .into_iter()
+        .flat_map(toml::Table::keys)
+        .cloned()
+        .collect()
+}
+
+#[test]
+fn crates_depend_only_on_crates_below_them() {
+    let mut faults = Vec::new();
+    for folder in members().filter(|folder| *folder != HACK) {
+        let user = folder.trim_start_matches("node/").trim_start_matches("chaos/");
+        let mut used = dependencies(folder, "dev-dependencies");
+        used.remove("holdfast-workspace-hack");
+        used.extend(dependencies(folder, "dependencies"));
+        used.extend(dependencies(folder, "build-dependencies"));
+        let forbidden = used.iter().filter(|dependency| !may_use(user, dependency));
+        faults.extend(forbidden.map(|dependency| format!("{folder} may not use {dependency}")));
+    }
+    none(faults);
+}
+
+#[test]
+fn the_workspace_hack_has_every_library_of_the_workspace() {
+    let users = members().filter(|folder| ![HACK, "chaos/tidy"].contains(folder));
+    let used = users
+        .flat_map(|folder| ["dependencies", "dev-dependencies"].map(|table| dependencies(folder, table)));
+    let unified = dependencies(HACK, "dependencies");
+    let missing = used.flatten().filter(|name| !name.starts_with("holdfast-") && !unified.contains(name));
+    none(missing.map(|name| format!("{HACK}/Cargo.toml lacks {name}")).collect());
+}
+
+#[test]
+fn there_are_few_test_programs() {
+    let is_program = |path: &String| {
+        let inside = members().find_map(|folder| path.strip_prefix(&format!("{folder}/tests/")));
+        inside.is_some_and(|inside| inside.split_once('/').is_none_or(|(_, file)| file == "main.rs"))
+    };
+    let programs: Vec<String> = rust().into_iter().map(|source| source.path).filter(is_program).collect();
+    assert!((1..=TEST_PROGRAMS_MAX).contains(&programs.len()), "add a module to one of {programs:?}");
+}
