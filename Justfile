@@ -14,18 +14,18 @@ run *args: rocksdb
     {{env}} cargo build --profile local -p holdfast-node --bin holdfast
     @{{env}} scripts/run.sh {{args}}
 
-# Run all tests, as CI does: Rust, kill tests, then real MQTT clients against a real node
-test: rocksdb
+# Run all tests, as CI does, or the Rust tests whose names match: `./just test takeover`
+[positional-arguments]
+test *filter: rocksdb
+    @scripts/tools.sh nextest
     @scripts/tools.sh test
-    {{env}} cargo build --profile test --workspace --bins --tests
-    @# Simulations have virtual time, so they run while the other tests wait for nodes. The long ones have "simulat" in their names.
-    {{env}} scripts/with-background.sh 'cargo test --workspace -- simulat' \
-        'cargo test --workspace -- --skip simulat && scripts/clients.sh && scripts/without-replicas.sh'
+    {{env}} scripts/test.sh "$@"
 
-# Run the essential tests in less than a minute: the crates' own, without nodes, and the rules for the source
-quick: rocksdb
-    {{env}} cargo test --workspace --lib
-    {{env}} cargo test -p holdfast-tidy
+# Run the tests that start no node, of all crates or of one: `./just quick hub`, `./just quick hub lease`
+[positional-arguments]
+quick *args: rocksdb
+    @scripts/tools.sh nextest
+    {{env}} scripts/quick.sh "$@"
 
 # Run all tests with new seeds, more cases and fuzzing, before a release: `./just test-long seed=17` tries seed 17 again
 test-long seed=`date +%s`: build

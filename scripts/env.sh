@@ -8,6 +8,8 @@ set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$root/target}"
 export ROCKSDB_LIB_DIR="$CARGO_TARGET_DIR/rocksdb" ROCKSDB_STATIC=1
+# scripts/tools.sh installs the subcommands of cargo there.
+export PATH="$root/.tools/bin:$PATH"
 if command -v clang++ >/dev/null 2>&1; then
     export CC="${CC:-clang}" CXX="${CXX:-clang++}"
 fi

@@ -4,6 +4,9 @@
 #   scripts/tools.sh just     the recipe runner, into .tools/bin
 #   scripts/tools.sh build    what a build needs beside Rust: clang with libclang, for RocksDB and its bindings
 #   scripts/tools.sh lint     rustfmt and clippy
+#   scripts/tools.sh nextest  cargo-nextest, into .tools/bin
+#   scripts/tools.sh deny     cargo-deny, into .tools/bin
+#   scripts/tools.sh rsync    rsync, for .ci/run
 #   scripts/tools.sh bench    the broker mosquitto, to measure beside, and a Kafka server
 #   scripts/tools.sh fuzz     cargo-fuzz, into .tools/bin
 #   scripts/tools.sh test     mosquitto and its clients, Prometheus, pytest with paho-mqtt into .tools/python, and the clients
@@ -31,6 +34,9 @@ main() {
     just) need_just ;;
     build) need_rust && need_clang ;;
     lint) need_rust && need_lints ;;
+    nextest) need_rust && need_nextest ;;
+    deny) need_rust && need_deny ;;
+    rsync) need_rsync ;;
     fuzz) need_rust && need_fuzzer ;;
     bench) need_mosquitto_broker && need_kafka ;;
     browser) need_browser ;;
@@ -72,6 +78,32 @@ need_lints() {
     have rustup || { say "rustfmt and clippy are missing, and there is no rustup to add them"; exit 1; }
     say "adding rustfmt and clippy to the Rust toolchain (once)"
     rustup component add rustfmt clippy
+}
+
+# It fails if nextest is older than .config/nextest.toml requires.
+need_nextest() {
+    (cd "$root" && scripts/env.sh cargo nextest show-config version) >/dev/null 2>&1 || install_cargo_tool cargo-nextest 0.9.132
+}
+
+need_deny() {
+    have cargo-deny || [ -x "$tools/bin/cargo-deny" ] || install_cargo_tool cargo-deny 0.19.0
+}
+
+# The build of conda-forge where there is micromamba, or else from source.
+install_cargo_tool() {
+    say "installing $1 into .tools (once)"
+    mkdir -p "$tools/bin"
+    if have micromamba &&
+        micromamba create --yes --override-channels -c conda-forge -p "$tools/$1" "$1=$2" >"$tools/micromamba.log" 2>&1; then
+        ln -sf "../$1/bin/$1" "$tools/bin/$1"
+    else
+        say "compiling it, which takes a few minutes"
+        env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --debug --locked --force --root "$tools" "$1@$2"
+    fi
+}
+
+need_rsync() {
+    have rsync || if can_apt; then apt_install rsync; else refuse rsync; fi
 }
 
 need_fuzzer() {

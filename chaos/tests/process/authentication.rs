@@ -4,8 +4,8 @@
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -29,13 +29,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Threads that connect clients.
 const THREADS: usize = 16;
 const PASSWORD: &str = "kelp and weed";
-
-/// Only one cluster runs at a time, because small machines cannot run several.
-static TURN: Mutex<()> = Mutex::new(());
-
-fn turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn number(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |text| text.parse().expect("the variable holds a number"))
@@ -125,7 +118,6 @@ fn metric(node: &Node, name: &str) -> f64 {
 
 #[test]
 fn clients_of_a_dead_node_come_back_without_another_slow_hash() {
-    let _turn = turn();
     process::raise_open_files();
     let count = number("RETURNING_CLIENTS", 300);
     let folder = tempfile::tempdir().expect("a folder");
@@ -219,7 +211,6 @@ fn measure_connects(node: &Node, stop: &AtomicBool) -> Vec<Duration> {
 
 #[test]
 fn credentials_are_imported_while_clients_are_served() {
-    let _turn = turn();
     let count = number("IMPORTED_CREDENTIALS", 20_000);
     let folder = tempfile::tempdir().expect("a folder");
     let users = write_users(folder.path(), count);
@@ -273,7 +264,6 @@ fn credentials_are_imported_while_clients_are_served() {
 
 #[test]
 fn a_node_that_is_cut_off_does_not_use_a_withdrawn_right() {
-    let _turn = turn();
     let cluster = start(true, &[]);
     let nodes = cluster.nodes();
     let folder = tempfile::tempdir().expect("a folder");
@@ -337,7 +327,6 @@ fn spread_leaders(node: &Node) -> (u64, Vec<u64>) {
 
 #[test]
 fn a_node_that_is_cut_off_from_the_leader_of_a_credential_ends_its_clients() {
-    let _turn = turn();
     let cluster = start(true, &[]);
     let nodes = cluster.nodes();
     // The node of the client leads the meta group and the client's session group, so it keeps its lease and the session.

@@ -30,10 +30,7 @@ fn twenty_kills_lose_nothing_that_was_acknowledged() {
     let kill_test = kill_test(Launcher::Holdfast(binary::holdfast()), rounds, seed);
     let verdict = kill_test.run().expect("this machine can run a broker");
     println!("{}", verdict.summary());
-    assert!(
-        verdict.passed(),
-        "again with: KILL_SEED={seed} KILL_ROUNDS={rounds} cargo test -p holdfast-chaos"
-    );
+    assert!(verdict.passed(), "again with: KILL_SEED={seed} KILL_ROUNDS={rounds} ./just test twenty_kills");
     assert_eq!(verdict.kills, rounds);
     assert!(verdict.acked > u64::from(rounds), "there were too few messages for a meaningful test");
 }

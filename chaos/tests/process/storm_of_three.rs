@@ -41,7 +41,7 @@ fn run_storm(seed: u64, secured: bool) {
     let outcome = storm.run(&mut std::io::stderr()).expect("this machine can run a storm");
     assert!(
         outcome.passed(),
-        "{}again with: STORM_SEED={seed} cargo test -p holdfast-chaos --test storm_of_three",
+        "{}again with: STORM_SEED={seed} ./just test storm_of_three",
         outcome.summary()
     );
 }

@@ -1,5 +1,5 @@
 //! Tests of the checkers: a fault in the node's code breaks each promise, and its checker has to find it in
-//! simulations. `cargo test -p holdfast-chaos --test faults -- --nocapture` prints the number of seeds that each
+//! simulations. `./just test find_each_fault --no-capture` prints the number of seeds that each
 //! needed.
 
 #![cfg(debug_assertions)]
@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 use holdfast_chaos::check::PROMISES;
 use holdfast_chaos::sim::Sim;
 use holdfast_node::config::Fault;
+
+use crate::parts::in_parts;
 
 /// Fault, broken promise, number of nodes.
 const FAULTS: &[(Fault, &str, u8)] = &[
@@ -44,21 +46,24 @@ const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
 /// Simulations of each fault, at most.
 const SEEDS_MAX: u64 = 200;
 
-#[test]
-fn simulations_find_each_fault_by_the_checker_of_the_promise_that_it_breaks() {
-    let mut missed = Vec::new();
-    for &(fault, promise, nodes) in FAULTS {
-        let found = |seed: &u64| {
-            let ignore_local_replicas = WITHOUT_REPLICAS.contains(&fault);
-            let sim = Sim { fault: Some(fault), ignore_local_replicas, ..Sim::new(*seed, nodes) };
-            sim.run().broken.contains(promise)
-        };
-        match (1..=SEEDS_MAX).find(found) {
-            Some(seeds) => println!("| `{}` | `{promise}` | {nodes} | {seeds} |", fault.name()),
-            None => missed.push(format!("{} is not found by {promise}", fault.name())),
+in_parts! {
+    [a b c d e f]
+    #[test]
+    fn simulations_find_each_fault_by_the_checker_of_the_promise_that_it_breaks(part) {
+        let mut missed = Vec::new();
+        for &(fault, promise, nodes) in part.of(FAULTS) {
+            let found = |seed: &u64| {
+                let ignore_local_replicas = WITHOUT_REPLICAS.contains(&fault);
+                let sim = Sim { fault: Some(fault), ignore_local_replicas, ..Sim::new(*seed, nodes) };
+                sim.run().broken.contains(promise)
+            };
+            match (1..=SEEDS_MAX).find(found) {
+                Some(seeds) => println!("| `{}` | `{promise}` | {nodes} | {seeds} |", fault.name()),
+                None => missed.push(format!("{} is not found by {promise}", fault.name())),
+            }
         }
+        assert!(missed.is_empty(), "within {SEEDS_MAX} seeds: {missed:#?}");
     }
-    assert!(missed.is_empty(), "within {SEEDS_MAX} seeds: {missed:#?}");
 }
 
 #[test]

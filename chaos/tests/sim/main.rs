@@ -2,3 +2,5 @@
 
 mod faults;
 mod promises;
+
+mod parts;

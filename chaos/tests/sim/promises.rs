@@ -1,11 +1,14 @@
 //! Simulations of one node and of several: all promises are kept, the same seed gives the same history, and faults in
 //! the node's code are found. Failures print the command that repeats them.
 //!
-//! All seeds are fixed, so a new failure is caused by a change of the code. `SIM_SEED` is the first seed of the two
-//! blocks of further seeds, and `SIM_SEEDS` the length of each. `./just test-long` chooses a new first seed.
+//! All seeds are fixed, so a new failure is caused by a change of the code. `SIM_SEED` is the first seed of the
+//! blocks of further seeds, and `SIM_SEEDS` the length of each. `./just test-long` chooses a new first seed, and
+//! makes each block `SIM_SCALE` times as long.
 
 use holdfast_chaos::sim::{Outcome, Sim, steps};
 use holdfast_node::config::Fault;
+
+use crate::parts::in_parts;
 
 /// Seeds that once broke a promise: the next owner acted on a session before the handover of the last one was
 /// committed, or (the last seed) a full disk refused what the log contained. Changes of scheduler or clients turn them
@@ -86,14 +89,19 @@ fn one_simulated_node_keeps_every_promise() {
     (1..=60).chain(REGRESSIONS).for_each(|seed| keeps_promises(seed, 2_000));
 }
 
-#[test]
-fn several_simulated_nodes_keep_every_promise() {
-    (1..=30).chain(REGRESSIONS_OF_SEVERAL).for_each(|seed| keeps_promises_of(3, seed, steps(3)));
-    (1..=5).for_each(|seed| keeps_promises_of(5, seed, 5_000));
-    REGRESSIONS_OF_FOUR.into_iter().for_each(|seed| keeps_promises_of(4, seed, steps(4)));
-    REGRESSIONS_OF_FIVE.into_iter().for_each(|seed| keeps_promises_of(5, seed, steps(5)));
-    REGRESSIONS_OF_SIX.into_iter().for_each(|seed| keeps_promises_of(6, seed, steps(6)));
-    keeps_promises_of(7, REGRESSION_OF_SEVEN, steps(7));
+in_parts! {
+    [a b c d]
+    #[test]
+    fn several_simulated_nodes_keep_every_promise(part) {
+        let of_three = (1..=30).chain(REGRESSIONS_OF_SEVERAL).map(|seed| (3, seed));
+        let cases = of_three
+            .chain(REGRESSIONS_OF_FOUR.map(|seed| (4, seed)))
+            .chain(REGRESSIONS_OF_FIVE.map(|seed| (5, seed)))
+            .chain(REGRESSIONS_OF_SIX.map(|seed| (6, seed)))
+            .chain([(7, REGRESSION_OF_SEVEN)]);
+        part.of(cases).for_each(|(nodes, seed)| keeps_promises_of(nodes, seed, steps(nodes)));
+        part.of(1..=5).for_each(|seed| keeps_promises_of(5, seed, 5_000));
+    }
 }
 
 #[test]
@@ -118,25 +126,34 @@ fn simulations_of_several_nodes_reveal_acknowledgements_before_the_sync() {
     );
 }
 
-#[test]
-fn one_simulated_node_keeps_every_promise_with_further_seeds() {
-    further_seeds(1_000).for_each(|seed| keeps_promises(seed, steps(1)));
+in_parts! {
+    [a b]
+    #[test]
+    fn one_simulated_node_keeps_every_promise_with_further_seeds(part) {
+        part.of(further_seeds(100)).for_each(|seed| keeps_promises(seed, steps(1)));
+    }
 }
 
-#[test]
-fn three_simulated_nodes_keep_every_promise_with_further_seeds() {
-    further_seeds(60).for_each(|seed| keeps_promises_of(3, seed, steps(3)));
+in_parts! {
+    [a b c d]
+    #[test]
+    fn three_simulated_nodes_keep_every_promise_with_further_seeds(part) {
+        part.of(further_seeds(60)).for_each(|seed| keeps_promises_of(3, seed, steps(3)));
+    }
 }
 
-#[test]
-fn simulated_nodes_keep_every_promise_while_replicas_move() {
-    further_seeds(16).for_each(|seed| keeps_promises_of(4 + (seed % 4) as u8, seed, steps(4)));
+in_parts! {
+    [a b]
+    #[test]
+    fn simulated_nodes_keep_every_promise_while_replicas_move(part) {
+        part.of(further_seeds(16)).for_each(|seed| keeps_promises_of(4 + (seed % 4) as u8, seed, steps(4)));
+    }
 }
 
-/// Seeds from `SIM_SEED` and `SIM_SEEDS`. Default: `count` seeds from 1,000,000.
+/// Seeds from `SIM_SEED` and `SIM_SEEDS`. Default: `count` seeds from 1,000,000, times `SIM_SCALE`.
 fn further_seeds(count: u64) -> std::ops::Range<u64> {
     let first = number("SIM_SEED").unwrap_or(1_000_000);
-    first..first + number("SIM_SEEDS").unwrap_or(count)
+    first..first + number("SIM_SEEDS").unwrap_or(count * number("SIM_SCALE").unwrap_or(1))
 }
 
 #[test]

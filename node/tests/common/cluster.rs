@@ -1,22 +1,22 @@
 //! A cluster of several processes on loopback addresses.
 
 use std::collections::BTreeSet;
-use std::net::UdpSocket;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use super::{Home, Node, PATIENCE, ask, eventually, get};
 
 /// Addresses for the cluster links of the nodes. Their ports were free a moment ago.
+///
+/// Each test process has a loopback address of its own, so no other test takes the port of a node that is not running.
 pub(crate) fn link_addresses(number: usize) -> Vec<String> {
-    let sockets: Vec<_> = (0..number).map(|_| UdpSocket::bind("127.0.0.1:0").expect("a port")).collect();
+    // A process id has at most 22 bits.
+    let host = Ipv4Addr::from_bits(Ipv4Addr::new(127, 64, 0, 0).to_bits() + std::process::id());
+    let sockets: Vec<_> = (0..number).map(|_| UdpSocket::bind((host, 0)).expect("a port")).collect();
     let mut addresses: Vec<_> = sockets.iter().map(|socket| socket.local_addr().expect("bound")).collect();
     addresses.sort();
     addresses.iter().map(ToString::to_string).collect()
 }
-
-/// Only one cluster runs at a time, because a small machine cannot run several.
-static TURN: Mutex<()> = Mutex::new(());
 
 /// A cluster: directories of its nodes, and the running processes.
 pub(crate) struct Cluster {
@@ -26,15 +26,11 @@ pub(crate) struct Cluster {
     seeds: String,
     nodes: Vec<Option<Node>>,
     args: Vec<String>,
-    /// Dropped last, after all nodes have ended.
-    _turn: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
     /// Creates directories and addresses without starting nodes. All nodes get `args`.
     pub(crate) fn new(number: usize, args: &[&str]) -> Self {
-        // The turn comes first: a port that is free now may be in use after the wait.
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let links = link_addresses(number);
         Self {
             homes: (0..number).map(|_| Home::new()).collect(),
@@ -42,7 +38,6 @@ impl Cluster {
             links,
             nodes: (0..number).map(|_| None).collect(),
             args: args.iter().map(ToString::to_string).collect(),
-            _turn: turn,
         }
     }
 
