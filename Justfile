@@ -63,9 +63,11 @@ bench-console *args: build
 check:
     @scripts/tools.sh build
     @scripts/tools.sh lint
+    @scripts/tools.sh linters
     cargo fmt --all --check
-    {{env}} cargo clippy --workspace --all-targets -- -D warnings
+    scripts/lint/lint.py
     {{env}} scripts/deny.sh check bans licenses sources
+    {{env}} cargo clippy --workspace --all-targets -- -D warnings
 
 # Known vulnerabilities of dependencies, before a release (fetches the RustSec database)
 audit:

@@ -4,6 +4,7 @@
 #   scripts/tools.sh just     the recipe runner, into .tools/bin
 #   scripts/tools.sh build    what a build needs beside Rust: clang with libclang, for RocksDB and its bindings
 #   scripts/tools.sh lint     rustfmt and clippy
+#   scripts/tools.sh linters  ruff, mypy, shellcheck, oxlint and tsc, into .tools; a part of `test`
 #   scripts/tools.sh nextest  cargo-nextest, into .tools/bin
 #   scripts/tools.sh deny     cargo-deny, into .tools/bin
 #   scripts/tools.sh rsync    rsync, for .ci/run
@@ -34,6 +35,7 @@ main() {
     just) need_just ;;
     build) need_rust && need_clang ;;
     lint) need_rust && need_lints ;;
+    linters) need_linters ;;
     nextest) need_rust && need_nextest ;;
     deny) need_rust && need_deny ;;
     rsync) need_rsync ;;
@@ -46,7 +48,7 @@ main() {
     libclang) shift && have_libclang "$@" ;;
     kafka) need_kafka ;;
     test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients &&
-        need_kafka && need_console_tools ;;
+        need_kafka && need_console_tools && need_linters ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
 }
@@ -78,6 +80,28 @@ need_lints() {
     have rustup || { say "rustfmt and clippy are missing, and there is no rustup to add them"; exit 1; }
     say "adding rustfmt and clippy to the Rust toolchain (once)"
     rustup component add rustfmt clippy
+}
+
+need_linters() {
+    need_requirements linters "$root/scripts/lint/requirements.txt"
+    wanted=$root/scripts/lint/package.json
+    cmp -s "$wanted" "$tools/linters-js/installed.json" && return
+    say "installing oxlint and tsc into .tools (once)"
+    mkdir -p "$tools/linters-js" && cp "$wanted" "$tools/linters-js"
+    npm_or_get_it install --no-audit --no-fund --ignore-scripts --prefix "$tools/linters-js" >"$tools/npm.log" 2>&1 || {
+        say "npm could not install oxlint and tsc (details in .tools/npm.log)"
+        exit 1
+    }
+    cp "$wanted" "$tools/linters-js/installed.json"
+}
+
+# The Python packages of the file $2, in .tools/$1.
+need_requirements() {
+    cmp -s "$2" "$tools/$1/requirements.txt" && return
+    say "installing $1 into .tools (once)"
+    rm -rf "${tools:?}/$1"
+    pip_install_or_get_pip "$tools/$1" --only-binary :all: -r "$2" || refuse python3 python3-pip
+    cp "$2" "$tools/$1/requirements.txt"
 }
 
 # It fails if nextest is older than .config/nextest.toml requires.
@@ -237,12 +261,7 @@ need_python_packages() {
 need_kafka() {
     have openssl || if can_apt; then apt_install openssl; else refuse openssl; fi
     for name in librdkafka tansu; do
-        wanted=$root/node/tests/clients/requirements-$name.txt
-        cmp -s "$wanted" "$tools/$name/requirements.txt" && continue
-        say "installing $name into .tools (once)"
-        rm -rf "${tools:?}/$name"
-        pip_install_or_get_pip "$tools/$name" --only-binary :all: -r "$wanted" || refuse python3 python3-pip
-        cp "$wanted" "$tools/$name/requirements.txt"
+        need_requirements "$name" "$root/node/tests/clients/requirements-$name.txt"
     done
 }
 
