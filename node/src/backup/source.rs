@@ -5,12 +5,13 @@ use std::sync::{Arc, Weak};
 
 use holdfast_cluster::Identity;
 use holdfast_log::{GroupId, RocksStore, StoreError, StoreView, read_groups};
+use holdfast_node_base::routing::{META, Partition, Routing};
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::backup::{BackupPart, BackupQuery, BackupRequest};
+use holdfast_node_channel::{Mailbox, Request};
 use tokio::sync::oneshot;
 
 use super::stream::{encode, encode_end, encode_header};
-use crate::admin::{BackupPart, BackupQuery, BackupRequest, Query};
-use crate::channel::{Mailbox, Request};
-use crate::routing::{META, Partition, Routing};
 
 /// Bytes that are sent at a time.
 const PIECE_BYTES: usize = 256 * 1024;

@@ -8,14 +8,14 @@ use std::thread::{JoinHandle, Thread};
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use holdfast_node_access::{Behavior, FileAccess, FileFault, Secrets, parse_acl_file, parse_password_file};
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::{Mailbox, Request};
+use holdfast_node_config::Config;
+use holdfast_node_worker::authentication::{PasswordPool, ServiceClient, Verifiers};
 
 use super::threads::{NodeChannels, named};
 use super::{NodeError, chain};
-use crate::access::{Behavior, FileAccess, FileFault, Secrets, parse_acl_file, parse_password_file};
-use crate::authentication::{PasswordPool, ServiceClient, Verifiers};
-use crate::channel::{Mailbox, Request};
-use crate::config::Config;
-use crate::shared_state::SharedState;
 
 /// Interval between two checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_cluster::Identity;
 use holdfast_cluster::link::{CloseCode, Frame, Link};
+use holdfast_node_base::clock::Clock;
+use holdfast_node_config::Config;
 
 use super::NodeError;
 use super::formation::Membership;
-use crate::clock::Clock;
-use crate::config::Config;
 
 /// Interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -15,13 +15,14 @@ use holdfast_cluster::link::{
 };
 use holdfast_cluster::{ClusterRecord, FORMAT, Identity, Member, next_start_number};
 use holdfast_log::NodeId;
+use holdfast_node_api::answer::Reason;
+use holdfast_node_base::clock::{Clock, apart};
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::{Mailbox, Request};
+use holdfast_node_config::Config;
+use holdfast_node_hub::NonMemberAnswer;
 
 use super::NodeError;
-use crate::admin::{Query, Reason};
-use crate::channel::{Mailbox, Request};
-use crate::clock::{Clock, apart};
-use crate::config::Config;
-use crate::hub::NonMemberAnswer;
 
 /// Interval between two steps of a node that waits for others.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

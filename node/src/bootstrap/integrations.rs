@@ -8,18 +8,20 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use holdfast_node_admin::IntegrationSetup;
+use holdfast_node_channel::Request;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::integration::IntegrationQuery;
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_config::Config;
+use holdfast_node_integration::sealing::{KEY_BYTES_MIN, SealingKey};
+use holdfast_node_runner::outbound::{AddressRules, Outbound};
+use holdfast_node_runner::{RunnerContext, run_thread};
 use tokio::sync::{mpsc, watch};
 
 use super::NodeError;
 use super::access::AccessFileError;
 use super::threads::{Failed, NodeChannels, named};
-use crate::admin::{IntegrationQuery, IntegrationSetup, Query};
-use crate::channel::Request;
-use crate::config::Config;
-use crate::integration::outbound::{AddressRules, Outbound};
-use crate::integration::sealing::{KEY_BYTES_MIN, SealingKey};
-use crate::runner::{RunnerContext, run_thread};
-use crate::shared_state::SharedState;
 
 /// Time for which the listeners wait for the integrations of the files.
 const FILES_MAX: Duration = Duration::from_secs(5);

@@ -5,18 +5,19 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use socket2::{Domain, Socket, TcpKeepalive, Type};
-
-use super::NodeError;
-use crate::admin::{Hosts, LocalNode, LocalNodeCell};
-use crate::channel::{Event, Mailbox};
-use crate::config::{
+use holdfast_node_access::hosts::Hosts;
+use holdfast_node_admin::{LocalNode, LocalNodeCell};
+use holdfast_node_channel::sockets::Sockets;
+use holdfast_node_channel::{Event, Mailbox};
+use holdfast_node_config::{
     ClientCertificates, Config, HTTP_LISTENER, Listener, ListenerDescription, ListenerKind, ListenerTls,
     NodeDescription,
 };
-use crate::driver::transport::{PATH, TlsConfig, TransportConfig, WebSocketRules};
+use holdfast_node_worker::driver::transport::{PATH, TlsConfig, TransportConfig, WebSocketRules};
+use socket2::{Domain, Socket, TcpKeepalive, Type};
+
+use super::NodeError;
 use crate::listener::{self, AcceptRate, Certificates, MqttListener, Rules, Watcher};
-use crate::sockets::Sockets;
 
 /// Maximum number of connections that the kernel queues until they are accepted. The kernel has a limit of its own.
 const BACKLOG: i32 = 4_096;

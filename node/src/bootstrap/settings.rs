@@ -1,10 +1,9 @@
 //! Settings of the parts of a node, from its configuration.
 
 use holdfast_log::RocksConfig;
-
-use crate::config::{Config, Fsync, HTTP_LISTENER};
-use crate::hub::{PlacementSettings, StorageLimits};
-use crate::worker::Settings;
+use holdfast_node_config::{Config, Fsync, HTTP_LISTENER};
+use holdfast_node_hub::{PlacementSettings, StorageLimits};
+use holdfast_node_worker::worker::Settings;
 
 /// Chunks that `cluster.move_rate` allows in a second, at least. With larger chunks a receiver would give up waiting for them.
 const CHUNKS_PER_SECOND_MIN: u64 = 16;

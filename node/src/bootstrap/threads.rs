@@ -7,27 +7,27 @@ use std::time::Duration;
 
 use holdfast_cluster::Identity;
 use holdfast_log::{ReadError, RocksStore, Store};
+use holdfast_node_access::FileAccess;
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::metrics::Counters;
+use holdfast_node_channel::history::HistoryRequest;
+use holdfast_node_channel::query::backup::BackupReader;
+use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request};
+use holdfast_node_config::Config;
+use holdfast_node_hub::{self as hub, HubConfig, HubError, OpenedHub};
+use holdfast_node_reader::{HistoryReader, LogReader};
+use holdfast_node_state::meta::{ClusterKey, LEVEL};
+use holdfast_node_worker::authentication::Verifiers;
+use holdfast_node_worker::driver::transport::TransportConfig;
+use holdfast_node_worker::driver::{self, Channels, NotifyWake};
+use holdfast_node_worker::worker::{Worker, WorkerContext, WorkerCounters};
 use tokio::sync::Notify;
 
 use super::foreign_cluster::ForeignClusterCheck;
 use super::formation::Membership;
 use super::settings::{fsync_name, limits, log_config, settings, store_config};
 use super::{NodeError, chain};
-use crate::access::FileAccess;
-use crate::admin::BackupReader;
-use crate::authentication::Verifiers;
 use crate::backup::BackupSource;
-use crate::channel::{Event, Mailbox, ReadRequest, Request};
-use crate::clock::Clock;
-use crate::config::Config;
-use crate::driver::transport::TransportConfig;
-use crate::driver::{self, Channels, NotifyWake};
-use crate::history::HistoryRequest;
-use crate::hub::{self, HubConfig, HubError, OpenedHub};
-use crate::log_reader::{HistoryReader, LogReader};
-use crate::metrics::Counters;
-use crate::state::meta::{ClusterKey, LEVEL};
-use crate::worker::{Worker, WorkerContext, WorkerCounters};
 
 /// Interval between two checks of a node that waits to serve.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

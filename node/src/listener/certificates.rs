@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node_config::{ClientCertificates, ListenerTls};
+use holdfast_node_worker::driver::transport::{ClientAuthorities, TlsConfig, TlsFiles};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -13,9 +15,6 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, We
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
 use webpki::{CertRevocationList, OwnedCertRevocationList};
-
-use crate::config::{ClientCertificates, ListenerTls};
-use crate::driver::transport::{ClientAuthorities, TlsConfig, TlsFiles};
 
 /// Interval between two checks of the files.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -7,11 +7,12 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use holdfast_node_admin::{ConnectToWorker, WorkerConnection};
+use holdfast_node_base::metrics::{Connect, Limited};
+use holdfast_node_channel::sockets::{Permit, Sockets};
+use holdfast_node_channel::{Accepted, Event, Mailbox};
+
 use super::AcceptRate;
-use crate::admin::{ConnectToWorker, WorkerConnection};
-use crate::channel::{Accepted, Event, Mailbox};
-use crate::metrics::{Connect, Limited};
-use crate::sockets::{Permit, Sockets};
 
 /// Maximum number of such clients on a node. One thread copies the bytes of all.
 const CLIENTS_MAX: usize = 100;

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 
 use holdfast_cluster::ClusterRecord;
 use holdfast_log::{Continuation, GroupSpec, NodeId, Recovery, ReplicaId};
+use holdfast_node_api::answer::Time;
+use holdfast_node_base::routing::{META, Partition};
+use holdfast_node_cli::commands::status::columns;
 
 use super::list::{ListError, ReplicaList};
 use super::plan::{GroupPlan, Plan};
 use super::{Directory, RecoverError, RecoveryReport, name, open};
-use crate::admin::{Time, columns};
-use crate::routing::{META, Partition};
 
 const NOTHING_TO_RECOVER: &str = "\
 Every group has a majority on the remaining nodes, so no data is lost. Nothing was changed. Start the nodes, and remove the

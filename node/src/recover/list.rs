@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 
 use holdfast_cluster::{ClusterRecord, Member};
 use holdfast_log::{GroupReport, LogError, Members, Recovery, RecoveryOutcome, ReplicaId};
+use holdfast_node_base::routing::Routing;
 use serde::{Deserialize, Serialize};
-
-use crate::routing::Routing;
 
 /// Version of the file.
 pub(super) const FORMAT: u32 = 1;

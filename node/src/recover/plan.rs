@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_cluster::Member;
 use holdfast_log::{GroupId, ReplicaId};
+use holdfast_node_base::routing::META;
 
 use super::GAP;
 use super::list::{ListError, ListedReplica, ReplicaList};
-use crate::routing::META;
 
 /// The gap of a group without any replica, for each recovery of the cluster. Its last offset and its counter are unknown.
 const EMPTY_GAP: u64 = 1 << 40;
@@ -162,8 +162,8 @@ fn cluster_id(lists: &[&ReplicaList]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::list::{FORMAT, ListedGroup};
     use super::*;
+    use crate::recover::list::{FORMAT, ListedGroup};
 
     /// A voter of a partition whose voters are 1, 2 and 3.
     fn voter(id: u64, term: u64, last: u64) -> ListedReplica {

@@ -15,7 +15,7 @@ from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
 ROOT = pathlib.Path(__file__).parents[3]
-API = json.loads((ROOT / "node/src/admin/openapi.json").read_text())
+API = json.loads((ROOT / "node/admin/src/openapi.json").read_text())
 TYPES = {"object": dict, "array": list, "string": str, "integer": int, "number": (int, float), "boolean": bool, "null": type(None)}
 POSITION = b"holdfast-position"
 TWO_AT_A_TIME = b"\x21\0\2"

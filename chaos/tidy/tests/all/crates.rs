@@ -8,13 +8,28 @@ use crate::source::{manifest, members, none, rust};
 const BELOW: &[(&str, &[&str])] = &[
     ("tidy", &[]),
     ("chaos", &["node"]),
-    ("node", &["codec", "cluster"]),
+    ("node", &["admin", "cli", "hub", "worker", "reader"]),
+    ("admin", &["runner", "config"]),
+    ("cli", &["api", "config"]),
+    ("hub", &["channel"]),
+    ("worker", &["channel"]),
+    ("reader", &["channel"]),
+    ("runner", &["channel"]),
+    ("channel", &["state", "api", "integration"]),
+    ("integration", &["access"]),
+    ("config", &["access"]),
+    ("access", &["base"]),
+    ("api", &["base"]),
+    ("state", &["base"]),
+    ("base", &["codec", "cluster"]),
     ("cluster", &["log"]),
     ("log", &[]),
     ("codec", &[]),
 ];
 /// The package that unifies features. It has no code.
 const HACK: &str = "node/workspace-hack";
+/// Lines below `src` of one crate, at most. A change compiles its whole crate again.
+const CRATE_LINES_MAX: usize = 25_000;
 /// Integration test programs, at most. Each is linked by itself.
 const TEST_PROGRAMS_MAX: usize = 10;
 
@@ -55,6 +70,8 @@ fn crates_depend_only_on_crates_below_them() {
         let user = folder.trim_start_matches("node/").trim_start_matches("chaos/");
         let mut used = dependencies(folder, "dev-dependencies");
         used.remove("holdfast-workspace-hack");
+        // The tests of the server read its answers with the command `status`.
+        used.retain(|dependency| (user, dependency.as_str()) != ("admin", "holdfast-node-cli"));
         used.extend(dependencies(folder, "dependencies"));
         used.extend(dependencies(folder, "build-dependencies"));
         let forbidden = used.iter().filter(|dependency| !may_use(user, dependency));
@@ -81,4 +98,40 @@ fn there_are_few_test_programs() {
     };
     let programs: Vec<String> = rust().into_iter().map(|source| source.path).filter(is_program).collect();
     assert!((1..=TEST_PROGRAMS_MAX).contains(&programs.len()), "add a module to one of {programs:?}");
+}
+
+#[test]
+fn no_crate_exceeds_the_line_limit() {
+    let sources = rust();
+    let lines = |folder: &str| -> usize {
+        sources
+            .iter()
+            .filter(|source| source.path.starts_with(&format!("{folder}/src/")))
+            .map(|source| source.text.lines().count())
+            .sum()
+    };
+    none(
+        members()
+            .filter(|folder| lines(folder) > CRATE_LINES_MAX)
+            .map(|folder| format!("{folder} has {} lines", lines(folder)))
+            .collect(),
+    );
+}
+
+#[test]
+fn three_crates_use_each_module_of_base() {
+    let sources = rust();
+    let lib = sources.iter().find(|source| source.path == "node/base/src/lib.rs").expect("it exists");
+    let users = |module: &str| {
+        let using =
+            sources.iter().filter(|source| source.text.contains(&format!("holdfast_node_base::{module}")));
+        using.filter_map(|source| source.path.split("/src/").next()).collect::<BTreeSet<_>>().len()
+    };
+    let modules = lib.text.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
+    none(
+        modules
+            .filter(|module| users(module) < 3)
+            .map(|module| format!("{module} belongs to its users"))
+            .collect(),
+    );
 }

@@ -25,6 +25,13 @@ fn drawing(lib: &str) -> (Vec<String>, BTreeMap<String, String>) {
     (modules, faces)
 }
 
+fn defines(lib: &str, name: &str) -> bool {
+    let words: Vec<&str> = lib.split(|c: char| !(c.is_alphanumeric() || c == '_')).collect();
+    words
+        .windows(2)
+        .any(|pair| matches!(pair[0], "struct" | "enum" | "const" | "fn" | "type") && pair[1] == name)
+}
+
 /// First names after `crate::` in a text without its comments.
 fn uses(text: &str) -> BTreeSet<String> {
     let code =
@@ -62,7 +69,8 @@ fn a_module_uses_only_modules_that_are_listed_below_it() {
     let mut faults = Vec::new();
     for own in libraries() {
         let lib = sources.iter().find(|source| source.path == format!("{own}/src/lib.rs"));
-        let (modules, faces) = drawing(&lib.expect("each crate has a lib.rs").text);
+        let lib = &lib.expect("each crate has a lib.rs").text;
+        let (modules, faces) = drawing(lib);
         for source in sources.iter().filter(|source| !source.is_test()) {
             let Some(inside) = source.path.strip_prefix(&format!("{own}/src/")) else { continue };
             let module = inside.split(['/', '.']).next().unwrap_or_default();
@@ -74,6 +82,8 @@ fn a_module_uses_only_modules_that_are_listed_below_it() {
                     Some(_) => {
                         faults.push(format!("{}: crate::{name} is listed above {module}", source.path))
                     }
+                    // The root defines it, as `Hub`. Its parts use it as they would use the `mod.rs` of their folder.
+                    None if defines(lib, &name) => {}
                     None => faults.push(format!("{}: crate::{name} is no module of lib.rs", source.path)),
                 }
             }

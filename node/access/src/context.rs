@@ -1,0 +1,274 @@
+//! Identity and rules of the client of a connection, and all decisions about it.
+
+use std::sync::Arc;
+
+use holdfast_node_base::limits::ClientLimits;
+use holdfast_node_base::topic::is_same;
+
+use crate::action::Action;
+use crate::credential::{CredentialId, FoundCredential};
+use crate::policy::{Acl, Policy};
+use crate::principal::{Principal, Proof, Rights};
+use crate::role::{Role, Rule, Verdict, decide, decide_filter};
+use crate::stored::ClientRoles;
+use crate::template::UnusableName;
+
+/// Decision about a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grant {
+    /// The client may receive all messages that match the filter.
+    Full,
+    /// The client may receive some of them: each message is checked.
+    PerMessage,
+    /// The subscription is refused.
+    Refused,
+}
+
+/// Reason why a client may not connect, or must be disconnected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AccessRefusal {
+    /// A rule names the client, and its name cannot be part of a topic.
+    #[error(transparent)]
+    UnusableName(#[from] UnusableName),
+    /// The user was removed or has another password, or its authentication provider was changed.
+    #[error("the user was removed or has another password, or its authentication provider was changed")]
+    Withdrawn,
+}
+
+/// Proof that a client may receive a message. Only this module creates it, so that no delivery can skip the check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuthorizedDelivery(());
+
+/// Identity and rules of the client of a connection.
+#[derive(Debug)]
+pub struct SecurityContext {
+    principal: Principal,
+    policy: Arc<Policy>,
+    rules: ClientRules,
+    last_publish: LastPublish,
+}
+
+/// The rules of one client.
+#[derive(Debug)]
+enum ClientRules {
+    /// It may do everything.
+    None,
+    /// Those of the ACL file.
+    File {
+        /// Rules of its user.
+        own: Arc<Role>,
+        /// Rules with placeholders, filled in for this client.
+        filled: Box<[Rule]>,
+    },
+    /// Those of roles.
+    Roles(ClientRoles),
+}
+
+/// The last decision about a publish: most clients publish to one topic many times.
+#[derive(Debug, Default)]
+struct LastPublish {
+    topic: String,
+    allowed: bool,
+}
+
+/// Decides whether a client may receive a message to this topic. `context` is `None` if no access control is
+/// configured.
+#[inline]
+pub fn authorize(context: Option<&SecurityContext>, topic: &str) -> Option<AuthorizedDelivery> {
+    context.is_none_or(|context| context.may_receive(topic)).then_some(AuthorizedDelivery(()))
+}
+
+/// Decides whether a will may be published by the rules of now. `client` is who has left it.
+pub fn may_publish_will(policy: &Arc<Policy>, client: Principal, topic: &str) -> bool {
+    SecurityContext::new(policy, client).is_ok_and(|context| context.decide(Action::Publish, topic))
+}
+
+impl SecurityContext {
+    /// Creates the context of a client that has authenticated.
+    ///
+    /// # Errors
+    /// [`AccessRefusal`]: the client must be refused.
+    pub fn new(policy: &Arc<Policy>, principal: Principal) -> Result<Self, AccessRefusal> {
+        let mut context = Self {
+            principal,
+            policy: Arc::clone(policy),
+            rules: ClientRules::None,
+            last_publish: LastPublish::default(),
+        };
+        context.rules = context.find_rules()?;
+        Ok(context)
+    }
+
+    /// Applies a new policy to all later decisions.
+    ///
+    /// # Errors
+    /// [`AccessRefusal`] if the client may not stay connected. The caller closes the connection at once.
+    pub fn update(&mut self, policy: &Arc<Policy>) -> Result<(), AccessRefusal> {
+        if Arc::ptr_eq(&self.policy, policy) {
+            return Ok(());
+        }
+        self.policy = Arc::clone(policy);
+        self.last_publish = LastPublish::default();
+        self.rules = self.find_rules()?;
+        Ok(())
+    }
+
+    /// Follows a changed credential, if the client has authenticated by it: its roles count from now on.
+    ///
+    /// # Errors
+    /// [`AccessRefusal`]: it was deleted or disabled, or has another secret. The caller closes the connection at once.
+    pub fn follow_credential(
+        &mut self,
+        changed: &CredentialId,
+        now: Option<&FoundCredential>,
+    ) -> Result<(), AccessRefusal> {
+        let Proof::Credential { id, created, secret_changed, .. } = &self.principal.proof else {
+            return Ok(());
+        };
+        if id != changed {
+            return Ok(());
+        }
+        let is_valid = |now: &&FoundCredential| {
+            now.created == *created
+                && now.credential.secret_changed == *secret_changed
+                && now.admits(&self.principal.client_id)
+        };
+        let now = now.filter(is_valid).ok_or(AccessRefusal::Withdrawn)?;
+        self.principal.rights = Rights::Roles(now.credential.roles.clone().into());
+        self.last_publish = LastPublish::default();
+        self.rules = self.find_rules()?;
+        Ok(())
+    }
+
+    fn find_rules(&self) -> Result<ClientRules, AccessRefusal> {
+        let (principal, policy) = (&self.principal, &self.policy);
+        let in_file = principal.user.as_ref().and_then(|user| policy.password_of(user));
+        let is_valid = match &principal.proof {
+            Proof::Nothing => policy.allows_anonymous(),
+            Proof::FilePassword(verified) => in_file == Some(verified),
+            // The file overrides what is stored under the same name.
+            Proof::Credential { id, by, .. } => in_file.is_none() && policy.accepts_credential(id, *by),
+            Proof::Provider { name, edition, rule, .. } => {
+                policy.accepts_provider(name, *edition, rule.as_ref())
+            }
+            Proof::Session => true,
+        };
+        if !is_valid {
+            return Err(AccessRefusal::Withdrawn);
+        }
+        let names = principal.names();
+        match &principal.rights {
+            Rights::Roles(roles) => Ok(ClientRules::Roles(policy.roles(roles, None, names)?)),
+            Rights::Own { rules, roles } => {
+                Ok(ClientRules::Roles(policy.roles(roles, Some(rules), names)?))
+            }
+            Rights::File => self.file_rules(),
+        }
+    }
+
+    fn file_rules(&self) -> Result<ClientRules, AccessRefusal> {
+        if self.principal.is_anonymous()
+            && let Some(roles) = self.policy.anonymous_role(&self.principal)
+        {
+            return Ok(ClientRules::Roles(roles?));
+        }
+        let Some(acl) = self.policy.acl() else { return Ok(ClientRules::None) };
+        let own = acl.own_role(self.principal.user.as_deref());
+        Ok(ClientRules::File { own, filled: acl.fill(self.principal.names())? })
+    }
+
+    /// The rate limits that the roles of the client set.
+    pub fn limits(&self) -> ClientLimits {
+        match &self.rules {
+            ClientRules::Roles(roles) => roles.limits(),
+            ClientRules::None | ClientRules::File { .. } => ClientLimits::default(),
+        }
+    }
+
+    /// Who the client is.
+    pub fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    /// Decides whether the client may publish to a topic.
+    #[inline]
+    pub fn may_publish(&mut self, topic: &str) -> bool {
+        if !is_same(&self.last_publish.topic, topic) {
+            self.decide_publish(topic);
+        }
+        self.last_publish.allowed
+    }
+
+    #[cold]
+    fn decide_publish(&mut self, topic: &str) {
+        let allowed = self.decide(Action::Publish, topic);
+        let last = &mut self.last_publish;
+        last.topic.clear();
+        last.topic.push_str(topic);
+        last.allowed = allowed;
+    }
+
+    fn may_receive(&self, topic: &str) -> bool {
+        self.decide(Action::Subscribe, topic)
+    }
+
+    /// Decides about one topic.
+    pub fn decide(&self, action: Action, topic: &str) -> bool {
+        let verdict = match (&self.rules, self.policy.acl()) {
+            (ClientRules::None, _) => return true,
+            (ClientRules::Roles(roles), _) => roles.decide(action, topic),
+            (ClientRules::File { .. }, None) => Verdict::NoRule,
+            (ClientRules::File { own, filled }, Some(acl)) => match own.decide(action, topic) {
+                Verdict::NoRule => acl.everybody.decide(action, topic).max(decide(filled, action, topic)),
+                own => own,
+            },
+        };
+        verdict == Verdict::Allowed
+    }
+
+    /// Decides about a subscription. `filter` is without Share Name. The members of a shared subscription receive each
+    /// message only once among them. A client that may receive only some of the messages is refused as a member: the
+    /// others would be lost.
+    pub fn may_subscribe(&self, filter: &str, shared: bool) -> Grant {
+        match (&self.rules, self.policy.acl()) {
+            (ClientRules::None, _) => Grant::Full,
+            (ClientRules::Roles(roles), _) => by_roles(roles, filter, shared),
+            (ClientRules::File { .. }, None) => Grant::Refused,
+            (ClientRules::File { own, filled }, Some(acl)) => {
+                let grant_parts = self.policy.behavior().grant_parts;
+                by_file(acl, (own, filled), grant_parts, (filter, shared))
+            }
+        }
+    }
+}
+
+/// Decides about a subscription by roles.
+fn by_roles(roles: &ClientRoles, filter: &str, shared: bool) -> Grant {
+    let verdict = roles.decide_filter(filter);
+    if verdict.denied || !verdict.partly_allowed {
+        Grant::Refused
+    } else if verdict.allowed && !verdict.partly_denied {
+        Grant::Full
+    } else if !shared && (verdict.allowed || verdict.by_pattern || roles.grants_parts()) {
+        Grant::PerMessage
+    } else {
+        Grant::Refused
+    }
+}
+
+/// Decides about a subscription by an ACL file. `client`: the rules of its user, and those that were filled in for it.
+fn by_file(acl: &Acl, client: (&Role, &[Rule]), grant_parts: bool, (filter, shared): (&str, bool)) -> Grant {
+    let own = client.0.decide_filter(filter);
+    let all = acl.everybody.decide_filter(filter).and(decide_filter(client.1, filter));
+    let some = own.partly_allowed || all.partly_allowed && !all.denied;
+    let covered = own.allowed || all.allowed && !all.denied;
+    if own.denied || !some {
+        Grant::Refused
+    } else if !own.partly_denied && (own.allowed || all.allowed && !all.partly_denied) {
+        Grant::Full
+    } else if !shared && (covered || grant_parts) {
+        Grant::PerMessage
+    } else {
+        Grant::Refused
+    }
+}

@@ -1,0 +1,49 @@
+//! Access control: which clients may publish and subscribe to which topics. All functions are pure: files are given as
+//! text.
+//!
+//! A client authenticates as a [`Principal`]. A [`Role`] is a list of rules for it. A [`Policy`] is everything that is
+//! configured or stored, as of one time; a change makes a new one. A connection holds a [`SecurityContext`]: who its client is,
+//! and the rules for it. Only a context authorizes a delivery, so no message is encoded for a client without the check.
+
+pub mod logins;
+pub mod hosts;
+mod context;
+mod files;
+mod policy;
+mod principal;
+mod stored;
+mod provider;
+mod credential;
+mod blocks;
+mod document;
+mod template;
+mod role;
+mod patterns;
+mod action;
+mod password;
+
+pub use action::{Action, Actions};
+pub use blocks::{Block, BlockFault, BlockKind, Blocks, ClientNames};
+pub use context::{AccessRefusal, AuthorizedDelivery, Grant, SecurityContext, authorize, may_publish_will};
+pub use credential::{Credential, CredentialId, FoundCredential, ScramKeys};
+pub use document::StoredDocument;
+pub use files::{FileFault, parse_acl_file, parse_password_file};
+pub use password::{HashFault, PasswordHash, generate_password};
+pub use patterns::{PatternFault, Patterns};
+pub use policy::{Acl, Admission, AnonymousClients, Behavior, FileAccess, Policy, Users};
+pub use principal::{CredentialProof, Principal, Proof, Rights};
+pub use provider::{
+    BasicSettings, CertificateRuleDocument, CertificateSettings, ClientCertificate, ClusterSecret,
+    CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer, ProviderDocument,
+    ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service, ServiceSettings,
+    Shown, TokenPlace, TokenSettings, Tokens, check_secret_name,
+};
+pub use role::{Role, Rule, Verdict};
+pub use stored::{
+    ANONYMOUS_ROLE, ActionsName, ExplainFault, Explanation, PatternsDocument, RoleDocument, RoleFault,
+    RuleDocument, Stored, StoredRole, explain,
+};
+pub use template::{Marks, Names, Template, UnusableName};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+//! Wrong secrets by source address. Names are never locked, because an attacker could lock out others by that.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use holdfast_node_base::limits::client_address;
+
+/// Wrong secrets that an address may send at once.
+const BURST: u64 = 10;
+/// Time after which it may send one more. Unit: ms.
+const INTERVAL: u64 = 10_000;
+/// Wrong secrets of an address that count, if they all came at once.
+const COUNTED_MAX: u64 = 60;
+/// Addresses that are remembered.
+const ADDRESSES_MAX: usize = 65_536;
+
+/// A client whose secret was never verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stranger {
+    /// Its address.
+    pub address: IpAddr,
+    /// Monotonic time at which its secret came, ms.
+    pub since: u64,
+}
+
+/// The addresses that have guessed, as [`client_address`] groups them, each with the time at which nothing will be left of it, ms.
+#[derive(Debug, Default)]
+pub(super) struct Guesses {
+    until: HashMap<IpAddr, u64>,
+}
+
+impl Guesses {
+    pub(super) fn must_wait(&self, address: IpAddr, now: u64) -> bool {
+        self.until.get(&client_address(address)).is_some_and(|until| *until > now + (BURST - 1) * INTERVAL)
+    }
+
+    pub(super) fn add(&mut self, address: IpAddr, now: u64) {
+        let address = client_address(address);
+        if self.until.len() >= ADDRESSES_MAX && !self.until.contains_key(&address) {
+            self.until.retain(|_, until| *until > now);
+            let oldest = self.until.iter().min_by_key(|(_, until)| **until).map(|(address, _)| *address);
+            if let Some(oldest) = oldest.filter(|_| self.until.len() >= ADDRESSES_MAX) {
+                self.until.remove(&oldest);
+            }
+        }
+        let until = self.until.entry(address).or_default();
+        *until = ((*until).max(now) + INTERVAL).min(now + COUNTED_MAX * INTERVAL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(text: &str) -> IpAddr {
+        text.parse().expect("an address")
+    }
+
+    #[test]
+    fn ten_wrong_secrets_are_free_and_then_one_in_ten_seconds() {
+        let (mut guesses, own) = (Guesses::default(), address("192.0.2.7"));
+        for _ in 0..BURST {
+            assert!(!guesses.must_wait(own, 500));
+            guesses.add(own, 500);
+        }
+        assert!(guesses.must_wait(own, 500) && guesses.must_wait(address("::ffff:192.0.2.7"), 10_499));
+        assert!(!guesses.must_wait(address("192.0.2.8"), 500) && !guesses.must_wait(own, 10_500));
+        guesses.add(own, 10_500);
+        assert!(guesses.must_wait(own, 10_500) && !guesses.must_wait(own, 20_500));
+    }
+
+    #[test]
+    fn a_network_of_ipv6_counts_as_one_and_the_table_is_bounded() {
+        let mut guesses = Guesses::default();
+        (0..BURST).for_each(|_| guesses.add(address("2001:db8::1"), 0));
+        assert!(
+            guesses.must_wait(address("2001:db8::2:3"), 0)
+                && !guesses.must_wait(address("2001:db8:0:1::1"), 0)
+        );
+        for number in 0..70_000 {
+            guesses.add(IpAddr::V4(number.into()), 1_000);
+        }
+        assert_eq!(guesses.until.len(), ADDRESSES_MAX);
+    }
+}

@@ -1,0 +1,177 @@
+//! Settings of a provider, as the admin API takes them and the cluster stores them.
+
+use serde::{Deserialize, Serialize};
+
+use super::Method;
+use super::fault::ProviderFault;
+use super::jwt::{TokenSettings, Tokens};
+use super::scram::Mechanism;
+use super::secrets::Secrets;
+use super::service::{Service, ServiceSettings};
+use crate::CredentialId;
+
+/// A provider. Exactly one of the methods is there.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ProviderDocument {
+    /// Place in the order of the providers: the lowest is asked first. Providers with the same position are asked in the
+    /// order of their names.
+    #[serde(default)]
+    pub position: u32,
+    /// Whether it is asked.
+    #[serde(default = "switched_on")]
+    pub enabled: bool,
+    /// What happens to a client if the provider is not available.
+    #[serde(default)]
+    pub on_error: OnError,
+    /// Roles of its clients, if it names no others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<Box<str>>,
+    /// By passwords of stored credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub basic: Option<BasicSettings>,
+    /// By client certificates and the certificate rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<CertificateSettings>,
+    /// By signed tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jwt: Option<TokenSettings>,
+    /// By SCRAM with stored credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scram: Option<ScramSettings>,
+    /// By an HTTP service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<ServiceSettings>,
+}
+
+/// What happens to a client if a provider is not available.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnError {
+    /// It is refused.
+    #[default]
+    Refuse,
+    /// The next provider is asked.
+    Skip,
+}
+
+/// Settings for passwords of stored credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BasicSettings {
+    /// Kinds of credentials that count; empty: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub credentials: Vec<CredentialKind>,
+}
+
+/// Kind of a stored credential, by what it belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CredentialKind {
+    /// A user.
+    User,
+    /// A client id.
+    ClientId,
+    /// A user with one client id.
+    UserAndClientId,
+}
+
+/// Settings for SCRAM.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ScramSettings {
+    /// Mechanisms that clients may use; empty: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mechanisms: Vec<Mechanism>,
+}
+
+impl BasicSettings {
+    /// Whether passwords of this kind of credential are verified.
+    pub fn verifies(&self, id: &CredentialId) -> bool {
+        let kind = match (&id.user, &id.client_id) {
+            (Some(_), Some(_)) => CredentialKind::UserAndClientId,
+            (Some(_), None) => CredentialKind::User,
+            (None, _) => CredentialKind::ClientId,
+        };
+        self.credentials.is_empty() || self.credentials.contains(&kind)
+    }
+}
+
+impl ScramSettings {
+    /// Whether clients may use this mechanism.
+    pub fn offers(&self, mechanism: Mechanism) -> bool {
+        self.mechanisms.is_empty() || self.mechanisms.contains(&mechanism)
+    }
+}
+
+/// Settings for client certificates. The certificate rules say who is admitted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CertificateSettings {}
+
+impl Default for ProviderDocument {
+    fn default() -> Self {
+        Self {
+            position: 0,
+            enabled: switched_on(),
+            on_error: OnError::default(),
+            roles: Vec::new(),
+            basic: None,
+            certificate: None,
+            jwt: None,
+            scram: None,
+            http: None,
+        }
+    }
+}
+
+fn switched_on() -> bool {
+    true
+}
+
+impl ProviderDocument {
+    /// Reads and checks the settings of a provider.
+    ///
+    /// # Errors
+    /// [`ProviderFault`]: they must not be saved.
+    pub fn parse(text: &str) -> Result<Self, ProviderFault> {
+        let document: Self = serde_json::from_str(text)?;
+        document.check()?;
+        Ok(document)
+    }
+
+    fn check(&self) -> Result<(), ProviderFault> {
+        let Self { basic, certificate, jwt, scram, http, .. } = self;
+        let methods =
+            [basic.is_some(), certificate.is_some(), jwt.is_some(), scram.is_some(), http.is_some()];
+        if methods.into_iter().filter(|is_there| *is_there).count() != 1 {
+            return Err(ProviderFault::Method);
+        }
+        if !self.roles.is_empty() && (basic.is_some() || certificate.is_some() || scram.is_some()) {
+            return Err(ProviderFault::Roles);
+        }
+        jwt.as_ref().map_or(Ok(()), TokenSettings::check)?;
+        http.as_ref().map_or(Ok(()), ServiceSettings::check)
+    }
+
+    /// Names of the secrets that it uses.
+    pub(super) fn secret_names(&self) -> impl Iterator<Item = &str> {
+        let of_tokens = self.jwt.iter().filter_map(|jwt| jwt.secret_file.as_deref());
+        of_tokens.chain(self.http.iter().flat_map(ServiceSettings::secret_names))
+    }
+
+    /// Prepares the method with the secrets of this node.
+    ///
+    /// # Errors
+    /// [`ProviderFault`]: the provider is not available on this node.
+    pub(super) fn method(&self, secrets: &Secrets) -> Result<Method, ProviderFault> {
+        let Self { basic, jwt, scram, http, .. } = self;
+        Ok(match (basic, jwt, scram, http) {
+            (Some(basic), ..) => Method::Basic(basic.clone()),
+            (_, Some(jwt), ..) => Method::Token(Tokens::new(jwt, secrets)?),
+            (_, _, Some(scram), _) => Method::Scram(scram.clone()),
+            (.., Some(http)) => Method::Service(Service::new(http, secrets)?),
+            _ => Method::Certificate,
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! Credentials in bulk, one JSON document a line. An import may be repeated.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::{Extension, Json};
+use holdfast_node_access::{CredentialId, PasswordHash};
+use holdfast_node_channel::query::Query;
+use holdfast_node_state::access::{AccessOp, Author};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::users::{self, CredentialBody};
+use crate::context::input::Shared;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Changes that are under way at a time.
+const AT_ONCE: usize = 512;
+/// Lines with errors that the answer names.
+const ERRORS_MAX: usize = 100;
+
+/// One line.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line {
+    user: Option<Box<str>>,
+    client_id: Option<Box<str>>,
+    password_hash: String,
+    #[serde(default)]
+    roles: Vec<Box<str>>,
+    #[serde(default)]
+    client_ids: Vec<Box<str>>,
+    #[serde(default)]
+    disabled: bool,
+    #[serde(default)]
+    note: String,
+}
+
+pub(super) async fn import(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    lines: Bytes,
+) -> Result<Json<Value>, Problem> {
+    let text =
+        std::str::from_utf8(&lines).map_err(|_| Problem::bad_request("the body is no UTF-8".into()))?;
+    users::begin_credentials(&setup, &author).await?;
+    let (mut written, mut errors) = (0_u64, Vec::new());
+    let lines: Vec<(usize, &str)> =
+        (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()).collect();
+    for part in lines.chunks(AT_ONCE) {
+        let mut under_way = tokio::task::JoinSet::new();
+        for (number, line) in part {
+            match credential(line) {
+                Ok((id, new)) => {
+                    under_way.spawn(write(Arc::clone(&setup), author.clone(), (id, new), *number));
+                }
+                Err(error) => errors.push((*number, error)),
+            }
+        }
+        for result in under_way.join_all().await {
+            match result {
+                Ok(()) => written += 1,
+                Err(error) => errors.push(error),
+            }
+        }
+    }
+    errors.sort_unstable();
+    let failed = errors.len();
+    let errors = errors.into_iter().take(ERRORS_MAX);
+    let errors: Vec<Value> = errors.map(|(line, error)| json!({ "line": line, "error": error })).collect();
+    Ok(Json(json!({ "written": written, "failed": failed, "errors": errors })))
+}
+
+async fn write(
+    setup: Arc<Setup>,
+    author: Author,
+    (id, new): (CredentialId, CredentialBody),
+    number: usize,
+) -> Result<(), (usize, String)> {
+    let failed = |problem: Problem| (number, problem.detail().to_owned());
+    let change = users::replacement(&setup, &id, new).await.map_err(failed)?;
+    let op = AccessOp { changes: vec![change], author: Some(author), actions: Vec::new() };
+    let answer = setup.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await;
+    answer.map_err(failed)?.map_err(|error| failed(error.into()))?;
+    Ok(())
+}
+
+fn credential(line: &str) -> Result<(CredentialId, CredentialBody), String> {
+    let line: Line = serde_json::from_str(line).map_err(|error| error.to_string())?;
+    let id = CredentialId { user: line.user, client_id: line.client_id };
+    if id.group_name().is_empty() {
+        return Err("`user` or `client_id` is missing".to_owned());
+    }
+    PasswordHash::parse(&line.password_hash).map_err(|fault| format!("`password_hash` {fault}"))?;
+    let new = CredentialBody {
+        password_hash: Some(line.password_hash),
+        roles: Some(line.roles),
+        client_ids: Some(line.client_ids),
+        disabled: Some(line.disabled),
+        note: Some(line.note),
+        ..CredentialBody::default()
+    };
+    Ok((id, new))
+}

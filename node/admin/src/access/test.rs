@@ -1,0 +1,92 @@
+//! Decisions on request: may this client publish to that topic, and which rule says so?
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use holdfast_node_access::{Action, Credential, CredentialId, Names, RoleDocument, RuleDocument, explain};
+use holdfast_node_state::access::AccessKind;
+use serde::{Deserialize, Serialize};
+
+use super::{Body, body};
+use crate::context::input::Shared;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Roles of one question.
+const ROLES_MAX: usize = 32;
+
+/// The question.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Question {
+    user: Option<String>,
+    client_id: String,
+    common_name: Option<String>,
+    /// Roles; without them those of the credential count.
+    roles: Option<Vec<Box<str>>>,
+    /// A role that is not saved, in addition.
+    role: Option<RoleDocument>,
+    action: ActionName,
+    topic: String,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ActionName {
+    Publish,
+    Subscribe,
+}
+
+/// The answer, with the rule that has decided; none if no rule matches, which is a refusal.
+#[derive(Debug, Serialize)]
+pub(super) struct Decision {
+    allowed: bool,
+    role: Option<Box<str>>,
+    rule: Option<RuleDocument>,
+}
+
+pub(super) async fn test(State(setup): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
+    let question = body(question)?;
+    let names = match question.roles.clone() {
+        Some(roles) => roles,
+        None if question.role.is_some() => Vec::new(),
+        None => roles_of(&setup, question.user.as_deref(), &question.client_id).await?,
+    };
+    if names.len() > ROLES_MAX {
+        return Err(Problem::bad_request(format!("a question has at most {ROLES_MAX} roles")));
+    }
+    let mut roles: Vec<(Box<str>, RoleDocument)> = Vec::new();
+    for name in names {
+        let row = setup.row(AccessKind::Role, &name).await?;
+        let role = row.and_then(|row| serde_json::from_str(&row.document).ok());
+        roles.extend(role.map(|role| (name, role)));
+    }
+    let Question { user, client_id, common_name, role, action, topic, .. } = question;
+    roles.extend(role.map(|role| ("".into(), role)));
+    let action = match action {
+        ActionName::Publish => Action::Publish,
+        ActionName::Subscribe => Action::Subscribe,
+    };
+    // The patterns are compiled for it, which takes longer than other requests may wait.
+    let decision = tokio::task::spawn_blocking(move || {
+        let client =
+            Names { user: user.as_deref(), client_id: &client_id, common_name: common_name.as_deref() };
+        explain(&roles, client, action, &topic)
+    });
+    let decision = decision.await.map_err(|_| Problem::unavailable("the node is stopping"))?;
+    let decision = decision.map_err(|fault| Problem::bad_request(fault.to_string()))?;
+    let (allowed, by) = (decision.allowed, decision.by);
+    let (role, rule) = by.map_or((None, None), |(role, rule)| (Some(role), rule));
+    Ok(Json(Decision { allowed, role, rule }))
+}
+
+/// Roles of the credential that a client would authenticate by.
+async fn roles_of(setup: &Setup, user: Option<&str>, client_id: &str) -> Result<Vec<Box<str>>, Problem> {
+    for id in CredentialId::candidates(user, client_id) {
+        let row = setup.row(AccessKind::Credential, &id.row_name()).await?.filter(|row| row.version > 0);
+        if let Some(credential) = row.and_then(|row| serde_json::from_str::<Credential>(&row.document).ok()) {
+            return Ok(credential.roles);
+        }
+    }
+    Err(Problem::new(StatusCode::NOT_FOUND, "the client has no credential; name its roles in `roles`"))
+}

@@ -1,0 +1,86 @@
+//! The audit records: who changed access control, and when.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::Method;
+use holdfast_node_access::CredentialId;
+use holdfast_node_api::answer::Time;
+use holdfast_node_api::page::{Page, PageAnswer};
+use holdfast_node_api::rights::ADMIN;
+use holdfast_node_channel::query::{AuditEntry, Query};
+use holdfast_node_state::access::{AccessKind, AuditedAction, AuditedChange};
+use serde::Serialize;
+
+use crate::auth::routes::Routes;
+use crate::context::input::{OnlyPageQuery, Shared, Url, checked_page};
+use crate::http::problem::Problem;
+
+/// Adds the route of the audit records.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes.add(Method::GET, "/api/v1/audit", ADMIN, list)
+}
+
+/// A change of access control.
+#[derive(Debug, Serialize)]
+struct Record {
+    time: Time,
+    /// Name of the administrator, or `token:` and the name of a token. Empty: nobody had to authenticate.
+    author: String,
+    address: String,
+    changes: Vec<Change>,
+}
+
+/// A changed row. Its content is not there, because it may hold secrets.
+#[derive(Debug, Serialize)]
+struct Change {
+    kind: String,
+    name: String,
+    /// Client id of a credential that is for one client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_id: Option<String>,
+    before: Option<u64>,
+    after: Option<u64>,
+}
+
+impl From<AuditedChange> for Change {
+    fn from(change: AuditedChange) -> Self {
+        let kind = match change.kind() {
+            AccessKind::Setting => "setting",
+            AccessKind::Provider => "provider",
+            AccessKind::Role => "role",
+            AccessKind::CertificateRule => "certificate",
+            AccessKind::Block => "block",
+            AccessKind::Administrator => "admin",
+            AccessKind::Token => "token",
+            AccessKind::Integration => "integration",
+            AccessKind::Login => "login",
+            AccessKind::Credential => "credential",
+        };
+        let AuditedChange { name, before, after, .. } = change;
+        let (name, client_id) = match CredentialId::from_row_name(&name).filter(|_| kind == "credential") {
+            Some(id) => (id.user.unwrap_or_default().into(), id.client_id.map(Into::into)),
+            None => (name, None),
+        };
+        Self { kind: kind.to_owned(), name, client_id, before, after }
+    }
+}
+
+impl From<AuditedAction> for Change {
+    fn from(AuditedAction { kind, name, client_id }: AuditedAction) -> Self {
+        Self { kind, name, client_id, before: None, after: None }
+    }
+}
+
+impl From<AuditEntry> for Record {
+    fn from(AuditEntry { time, author, changes, actions }: AuditEntry) -> Self {
+        let changes =
+            changes.into_iter().map(Change::from).chain(actions.into_iter().map(Change::from)).collect();
+        Self { time, author: author.name, address: author.address, changes }
+    }
+}
+
+async fn list(State(setup): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Record>>, Problem> {
+    let query = |page, reply| Query::Audit { page, reply };
+    let Page { items, next } = setup.page(checked_page(url)?, query).await?.unwrap_or_default();
+    Ok(Json(Page { items: items.into_iter().map(Record::from).collect(), next }.into()))
+}

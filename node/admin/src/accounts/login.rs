@@ -1,0 +1,107 @@
+//! Logins: an administrator sends name and password once, and then a cookie that every node knows.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{HeaderName, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use holdfast_node_api::rights::{AdminRole, Least, METRICS, Rights};
+use holdfast_node_api::secret::{SecretDigest, generate_secret};
+use holdfast_node_state::access::{AccessChange, AccessKind};
+use serde::{Deserialize, Serialize};
+
+use crate::auth::changes::document_change;
+use crate::auth::requester::{AdministratorDocument, COOKIE, LoginDocument, Proof, Requester, now_ms};
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Shared, checked_body};
+use crate::http::peer::Peer;
+use crate::http::problem::Problem;
+
+/// Time after which a login ends.
+const LOGIN_TIME: Duration = Duration::from_secs(12 * 60 * 60);
+
+/// Adds the routes of logins.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes
+        .add(Method::POST, "/api/v1/login", Least::Anyone, login)
+        .add(Method::GET, "/api/v1/login", METRICS, show)
+        .add(Method::POST, "/api/v1/logout", METRICS, logout)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LoginBody {
+    name: String,
+    password: String,
+}
+
+/// Who sends the request.
+#[derive(Debug, Serialize)]
+struct Identity {
+    /// Empty: there is no administrator, and nobody has to authenticate.
+    name: String,
+    role: AdminRole,
+    payloads: bool,
+}
+
+impl Identity {
+    fn new(name: &str, rights: Rights) -> Self {
+        Self { name: name.to_owned(), role: rights.role, payloads: rights.payloads }
+    }
+}
+
+async fn show(Extension(requester): Extension<Requester>) -> Json<Identity> {
+    Json(Identity::new(&requester.author.name, requester.rights))
+}
+
+async fn login(
+    State(setup): Shared,
+    Extension(peer): Extension<Peer>,
+    body: Body<LoginBody>,
+) -> Result<Response, Problem> {
+    peer.check_password_transport(setup.access.plain_login)?;
+    let LoginBody { name, password } = checked_body(body)?;
+    let found: Option<AdministratorDocument> = setup.document(AccessKind::Administrator, &name).await?;
+    let hash = found.as_ref().map(|found| found.password.clone());
+    let is_right = setup.access.passwords.verify(hash, password, peer.address.ip()).await?;
+    let Some(found) = found.filter(|_| is_right) else {
+        // The name may be a password in the wrong field.
+        tracing::warn!(address = %peer.address, "a login with a wrong name or password is refused");
+        let detail = "name or password is wrong";
+        return Err(Problem::new(StatusCode::UNAUTHORIZED, detail).with_code("not_authenticated"));
+    };
+    let cookie = generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))?;
+    let stored = LoginDocument {
+        administrator: name.clone(),
+        password: SecretDigest::of(&found.password).to_hex(),
+        expires: now_ms() + u64::try_from(LOGIN_TIME.as_millis()).unwrap_or(u64::MAX),
+    };
+    let change = document_change(AccessKind::Login, &SecretDigest::of(&cookie).to_hex(), &stored);
+    setup.change(None, vec![change]).await?;
+    tracing::info!(administrator = name, address = %peer.address, "logged in");
+    let rights = Rights { role: found.role, payloads: found.payloads };
+    Ok((set_cookie(&cookie, LOGIN_TIME, peer), Json(Identity::new(&name, rights))).into_response())
+}
+
+/// Ends the login on every node.
+async fn logout(
+    State(setup): Shared,
+    Extension(peer): Extension<Peer>,
+    Extension(requester): Extension<Requester>,
+) -> Result<Response, Problem> {
+    let end = set_cookie("", Duration::ZERO, peer);
+    let Proof::Login(digest) = requester.proof else {
+        return Ok((StatusCode::NO_CONTENT, end).into_response());
+    };
+    let change = AccessChange::new(AccessKind::Login, digest.to_hex(), None);
+    Ok((end, setup.change(None, vec![change]).await?).into_response())
+}
+
+/// Scripts cannot read the cookie, and browsers send it only with requests of the node's own pages.
+fn set_cookie(value: &str, age: Duration, peer: Peer) -> [(HeaderName, String); 1] {
+    let secure = if peer.is_secure { "; Secure" } else { "" };
+    let age = age.as_secs();
+    let text = format!("{COOKIE}={value}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
+    [(header::SET_COOKIE, text)]
+}

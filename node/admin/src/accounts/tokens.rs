@@ -1,0 +1,142 @@
+//! API tokens: secrets with which programs use the API. The cluster keeps only their digests.
+
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
+use holdfast_node_api::answer::Time;
+use holdfast_node_api::page::{Page, PageAnswer};
+use holdfast_node_api::rights::{ADMIN, AdminRole};
+use holdfast_node_api::secret::{SecretDigest, generate_secret};
+use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::{AccessDocument, Query};
+use holdfast_node_state::access::{AccessChange, AccessKind, Author};
+use serde::{Deserialize, Serialize};
+
+use crate::auth::changes::document_change;
+use crate::auth::requester::{ADMINISTERED, TOPIC_TOKEN_PREFIX, TokenDocument, now_ms, token_id};
+use crate::auth::routes::Routes;
+use crate::context::input::{
+    Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_name, checked_page,
+};
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Topic roles of one token, at most.
+const TOPIC_ROLES_MAX: usize = 32;
+
+/// Adds the routes of tokens.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes
+        .add(Method::GET, "/api/v1/tokens", ADMIN, list)
+        .add(Method::POST, "/api/v1/tokens", ADMIN, create)
+        .add(Method::GET, "/api/v1/tokens/{id}", ADMIN, show)
+        .add(Method::DELETE, "/api/v1/tokens/{id}", ADMIN, remove)
+}
+
+/// A token, as the API shows it.
+#[derive(Debug, Serialize)]
+struct Token {
+    id: String,
+    name: String,
+    role: AdminRole,
+    payloads: bool,
+    topic_roles: Vec<Box<str>>,
+    expires: Option<Time>,
+    /// The secret, only in the answer to its creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+}
+
+/// Body of a POST.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TokenBody {
+    name: String,
+    role: AdminRole,
+    #[serde(default)]
+    payloads: bool,
+    #[serde(default)]
+    topic_roles: Vec<Box<str>>,
+    /// Seconds until it is invalid; `None`: it never is.
+    expires_in: Option<u64>,
+}
+
+fn shown(row: AccessDocument) -> Option<Token> {
+    let TokenDocument { name, role, payloads, topic_roles, expires, .. } =
+        serde_json::from_str(&row.document).ok()?;
+    Some(Token { id: row.name, name, role, payloads, topic_roles, expires: expires.map(Time), token: None })
+}
+
+async fn list(State(setup): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Token>>, Problem> {
+    let (kind, prefix) = (AccessKind::Token, String::new());
+    let query = |page, reply| Query::AccessRows { kind, prefix: prefix.clone(), page, reply };
+    let Page { items, next } = setup.page(checked_page(url)?, query).await?.unwrap_or_default();
+    Ok(Json(Page { items: items.into_iter().filter_map(shown).collect(), next }.into()))
+}
+
+async fn show(State(setup): Shared, id: Id) -> Result<Json<Token>, Problem> {
+    let id = checked_id(id)?;
+    let row = setup.row(AccessKind::Token, &id).await?;
+    row.and_then(shown).map(Json).ok_or_else(|| unknown(&id))
+}
+
+async fn create(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    body: Body<TokenBody>,
+) -> Result<(StatusCode, Json<Token>), Problem> {
+    let TokenBody { name, role, payloads, topic_roles, expires_in } = checked_body(body)?;
+    let name = checked_name(name)?;
+    if setup.row(AccessKind::Setting, ADMINISTERED).await?.is_none() {
+        let detail = "create an administrator first: until there is one, nobody needs a token";
+        return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("no_administrator"));
+    }
+    check_topic_roles(&setup, &topic_roles).await?;
+    let secret = generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))?;
+    let digest = SecretDigest::of(&secret);
+    let expires = expires_in.map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
+    let id = token_id(digest);
+    let prefix = if topic_roles.is_empty() { "" } else { TOPIC_TOKEN_PREFIX };
+    let sha256 = format!("{prefix}{}", digest.to_hex());
+    let stored = TokenDocument {
+        name: name.clone(),
+        role,
+        payloads,
+        topic_roles: topic_roles.clone(),
+        sha256,
+        expires,
+    };
+    let change = document_change(AccessKind::Token, &id, &stored).expecting(Some(0));
+    setup.change(Some(&author), vec![change]).await?;
+    let token =
+        Token { id, name, role, payloads, topic_roles, expires: expires.map(Time), token: Some(secret) };
+    Ok((StatusCode::CREATED, Json(token)))
+}
+
+async fn check_topic_roles(setup: &Setup, roles: &[Box<str>]) -> Result<(), Problem> {
+    if roles.len() > TOPIC_ROLES_MAX {
+        return Err(Problem::bad_request(format!("a token has at most {TOPIC_ROLES_MAX} topic roles")));
+    }
+    for role in roles {
+        if setup.row(AccessKind::Role, role).await?.is_none() {
+            return Err(Problem::bad_request(format!("there is no role \"{role}\"")));
+        }
+    }
+    Ok(())
+}
+
+async fn remove(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+) -> Result<AccessAnswer, Problem> {
+    let id = checked_id(id)?;
+    if setup.row(AccessKind::Token, &id).await?.is_none() {
+        return Err(unknown(&id));
+    }
+    setup.change(Some(&author), vec![AccessChange::new(AccessKind::Token, id, None)]).await
+}
+
+fn unknown(id: &str) -> Problem {
+    Problem::new(StatusCode::NOT_FOUND, format!("there is no token \"{id}\""))
+}

@@ -1,0 +1,138 @@
+//! Changes of access control: preconditions of a request, the proposal, and its answer.
+
+use std::time::Duration;
+
+use axum::http::{HeaderMap, StatusCode, header};
+use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::{AccessError, Query};
+use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessOutcome, AuditedAction, Author};
+use serde::Serialize;
+
+use super::requester::ADMINISTERED;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Time that a change may take. The broker itself waits five seconds for nodes that do not confirm it.
+const CHANGE_MAX: Duration = Duration::from_secs(20);
+
+impl Setup {
+    /// Writes an audit record of actions that change no row. A cluster of a feature level without audit records writes none.
+    ///
+    /// # Errors
+    /// [`Problem`] if the record is not committed. The caller does not carry out the actions.
+    pub(crate) async fn audit(&self, author: &Author, actions: Vec<AuditedAction>) -> Result<(), Problem> {
+        let op = AccessOp { changes: Vec::new(), author: Some(author.clone()), actions };
+        match self.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await? {
+            Ok(_) | Err(AccessError::FeatureLevel) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Makes all of these changes or none, and returns when they are in force. `None` as author: no audit record.
+    ///
+    /// # Errors
+    /// [`Problem`] if they are refused, or the broker does not answer.
+    pub(crate) async fn change(
+        &self,
+        author: Option<&Author>,
+        changes: Vec<AccessChange>,
+    ) -> Result<AccessAnswer, Problem> {
+        self.propose(AccessOp { changes, author: author.cloned(), actions: Vec::new() }).await
+    }
+
+    /// Like [`Setup::change`], for a whole operation.
+    pub(crate) async fn propose(&self, op: AccessOp) -> Result<AccessAnswer, Problem> {
+        Ok(self.ask_within(CHANGE_MAX, |reply| Query::ChangeAccess { op, confirm: true, reply }).await??)
+    }
+}
+
+/// A change that stores `document` under this name.
+pub(crate) fn document_change(kind: AccessKind, name: &str, document: &impl Serialize) -> AccessChange {
+    let text = serde_json::to_string(document).expect("a document has only texts as keys");
+    AccessChange::new(kind, name, Some(text))
+}
+
+/// Change that belongs to the creation of the first administrator. Only one of several that are made at once succeeds.
+pub(crate) fn first_administrator() -> AccessChange {
+    AccessChange::new(AccessKind::Setting, ADMINISTERED, Some("true".to_owned())).expecting(Some(0))
+}
+
+/// Version that a row must have, from `If-Match` and `If-None-Match`; 0: it must not exist. `None`: any.
+///
+/// # Errors
+/// [`Problem`] with status 400 if a header is neither a version nor `*`.
+pub(crate) fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
+    let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
+        (None, None) => Ok(None),
+        (None, Some("*")) => Ok(Some(0)),
+        (Some(tag), None) => {
+            let version = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')?.parse().ok());
+            let fault = || Problem::bad_request(format!("{tag} is no ETag of this API"));
+            version.filter(|version| *version > 0).map(Some).ok_or_else(fault)
+        }
+        _ => Err(Problem::bad_request("send either If-Match with an ETag, or If-None-Match: *".to_owned())),
+    }
+}
+
+impl From<AccessError> for Problem {
+    fn from(error: AccessError) -> Self {
+        let conflict = |code, detail: &str| Self::new(StatusCode::CONFLICT, detail).with_code(code);
+        match error {
+            AccessError::NotServing => Self::unavailable("this node does not serve; ask another one"),
+            AccessError::FeatureLevel => conflict(
+                "feature_level",
+                "some nodes have an earlier version, which does not know this change; upgrade them first",
+            ),
+            AccessError::InFile => conflict(
+                "in_file",
+                "the password file has this user; change it there, or remove it from the file",
+            ),
+            AccessError::TooMany => {
+                let detail = "too many changes in this second; send the request again";
+                Self::new(StatusCode::TOO_MANY_REQUESTS, detail).with_code("too_many_changes")
+            }
+            AccessError::Refused(AccessOutcome::OtherVersion { name, .. }) if name == ADMINISTERED => {
+                conflict("first_admin", "somebody else has created the first administrator; log in")
+            }
+            AccessError::Refused(AccessOutcome::OtherVersion { name, found }) => {
+                let detail = match found {
+                    Some(version) => format!("\"{name}\" exists, and has version {version}"),
+                    None => format!("\"{name}\" does not exist"),
+                };
+                Self::new(StatusCode::PRECONDITION_FAILED, detail).with_code("version_mismatch")
+            }
+            AccessError::Refused(AccessOutcome::LastAdministrator) => {
+                conflict("last_admin", "nobody else has the role `admin`; create another administrator first")
+            }
+            AccessError::Refused(refused) => {
+                conflict("full", &format!("the cluster refuses it: {refused:?}"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderName;
+
+    use super::*;
+
+    #[test]
+    fn a_request_may_name_the_version_that_it_changes() {
+        let expected = |name: HeaderName, value: &'static str| {
+            expected_version(&HeaderMap::from_iter([(name, value.parse().expect("a value"))])).ok()
+        };
+        assert_eq!(expected_version(&HeaderMap::new()).expect("none"), None);
+        assert_eq!(expected(header::IF_MATCH, "\"7\""), Some(Some(7)));
+        assert_eq!(expected(header::IF_NONE_MATCH, "*"), Some(Some(0)));
+        for (name, value) in [
+            (header::IF_MATCH, "*"),
+            (header::IF_MATCH, "7"),
+            (header::IF_MATCH, "\"0\""),
+            (header::IF_NONE_MATCH, "\"7\""),
+        ] {
+            assert_eq!(expected(name.clone(), value), None, "{name}: {value}");
+        }
+    }
+}

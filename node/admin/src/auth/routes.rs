@@ -1,0 +1,128 @@
+//! Routes of the API. A route can be added only with the least rights that it needs.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::handler::Handler;
+use axum::http::{Method, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, on};
+use holdfast_node_api::rights::{Least, METRICS};
+
+use super::requester::{Requester, Shown};
+use crate::context::state::Setup;
+use crate::http::peer::Peer;
+use crate::http::problem::Problem;
+
+/// Path that also answers holders of tokens while the node is cut off, because operators need it then.
+const OVERVIEW: &str = "/api/v1/cluster";
+/// Routes whose handlers apply topic roles. A token with topic roles may use no others.
+const WITH_TOPIC_ACCESS: [&str; 5] = [
+    "/api/v1/messages",
+    "/api/v1/messages/live",
+    "/api/v1/messages/{partition}/{offset}",
+    "/api/v1/messages/{partition}/{offset}/payload",
+    "/api/v1/publish",
+];
+
+/// Routes, and the rights that they need.
+pub(crate) struct Routes {
+    setup: Arc<Setup>,
+    router: Router<Arc<Setup>>,
+    /// Method, path and least rights of each route.
+    declared: Vec<(Method, &'static str, Least)>,
+}
+
+/// What the check of a route knows.
+#[derive(Clone)]
+struct Guard {
+    setup: Arc<Setup>,
+    least: Least,
+    path: &'static str,
+}
+
+impl Routes {
+    pub(crate) fn new(setup: Arc<Setup>) -> Self {
+        Self { setup, router: Router::new(), declared: Vec::new() }
+    }
+
+    /// Adds a route. Its handler runs only for those who have the `least` rights, and can take them as
+    /// `Extension<Author>` or `Extension<Requester>`.
+    pub(crate) fn add<T: 'static>(
+        mut self,
+        method: Method,
+        path: &'static str,
+        least: Least,
+        handler: impl Handler<T, Arc<Setup>>,
+    ) -> Self {
+        let filter = MethodFilter::try_from(method.clone()).expect("a standard method");
+        let guard = Guard { setup: Arc::clone(&self.setup), least, path };
+        self.router = self.router.route(path, on(filter, handler).layer(from_fn_with_state(guard, check)));
+        self.declared.push((method, path, least));
+        self
+    }
+
+    /// Method, path and least rights of each route.
+    #[cfg(test)]
+    pub(crate) fn declared(&self) -> &[(Method, &'static str, Least)] {
+        &self.declared
+    }
+
+    /// The router. Other paths are answered by `no_path`, other methods by `no_method`.
+    pub(crate) fn finish<P: 'static, M: 'static>(
+        self,
+        no_path: impl Handler<P, Arc<Setup>>,
+        no_method: impl Handler<M, Arc<Setup>>,
+    ) -> Router {
+        self.router.fallback(no_path).method_not_allowed_fallback(no_method).with_state(self.setup)
+    }
+}
+
+/// Lets a request pass to its handler if its sender has the rights.
+async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
+    if guard.least == Least::Anyone {
+        return next.run(request).await;
+    }
+    let Some(peer) = request.extensions().get::<Peer>().copied() else {
+        return Problem::new(StatusCode::FORBIDDEN, "the address of the client is not known").into_response();
+    };
+    let shown = Shown::find(request.headers());
+    match guard.admit(shown, peer).await {
+        Ok(requester) => {
+            request.extensions_mut().insert(requester.author.clone());
+            request.extensions_mut().insert(requester);
+            next.run(request).await
+        }
+        Err(problem) => {
+            let status = problem.status();
+            let mut response = problem.into_response();
+            if status == StatusCode::UNAUTHORIZED {
+                let scheme = header::HeaderValue::from_static("Bearer");
+                response.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
+            }
+            response
+        }
+    }
+}
+
+impl Guard {
+    async fn admit(&self, shown: Option<Shown>, peer: Peer) -> Result<Requester, Problem> {
+        let may_be_open = self.least == METRICS && self.setup.access.open_metrics;
+        let requester = self.setup.requester(shown, peer, may_be_open).await?;
+        if self.least != METRICS && self.path != OVERVIEW && requester.may_be_withdrawn() {
+            self.setup.check_lease().await?;
+        }
+        if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {
+            let detail = "a token with topic roles may only read and publish messages";
+            return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
+        }
+        if self.least.is_met_by(requester.rights) {
+            return Ok(requester);
+        }
+        let least = self.least.names().join("` and the right `");
+        let detail = format!("this needs at least the role `{least}`");
+        Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"))
+    }
+}

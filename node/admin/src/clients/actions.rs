@@ -1,0 +1,300 @@
+//! Actions of an operator on clients: disconnect them, remove their sessions, add and remove their subscriptions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
+use holdfast_codec::{Limits, Qos, RetainHandling, SubscribeOptions, TopicFilter};
+use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::subscription::SubscriptionRequest;
+use holdfast_node_integration::row::CLIENT_ID_PREFIX;
+use holdfast_node_state::access::{AuditedAction, Author};
+use holdfast_node_state::session::op::{SubscriptionChange, SubscriptionOutcome};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
+use crate::context::nodes::NodeQuestion;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Clients of one request, at most.
+const CLIENTS_MAX: usize = 1_000;
+/// Actions in one audit record, at most.
+const ACTIONS_MAX: usize = 100;
+/// Time for which a change of a subscription is tried. It is longer than the usual lease of a node that has failed.
+const CHANGE_MAX: Duration = Duration::from_secs(15);
+/// Pause before the next attempt.
+const RETRY: Duration = Duration::from_millis(50);
+/// Highest Subscription Identifier. MQTT 5.0, 3.8.2.1.2.
+const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
+
+/// Adds the routes.
+pub(crate) fn add(routes: Routes) -> Routes {
+    let subscriptions = "/api/v1/clients/{client_id}/subscriptions";
+    routes
+        .add(Method::DELETE, "/api/v1/clients/{client_id}", OPERATOR, disconnect_one)
+        .add(Method::POST, "/api/v1/disconnect", OPERATOR, disconnect_several)
+        .add(Method::POST, subscriptions, OPERATOR, subscribe)
+        .add(Method::DELETE, subscriptions, OPERATOR, unsubscribe)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DisconnectQuery {
+    #[serde(default)]
+    forget: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DisconnectBody {
+    client_ids: BTreeSet<String>,
+    #[serde(default)]
+    forget: bool,
+}
+
+/// Client ids by their result.
+#[derive(Default, Serialize)]
+struct Disconnected {
+    done: Vec<String>,
+    /// They have no session.
+    unknown: Vec<String>,
+    /// The broker has not answered, so the result is not known.
+    failed: Vec<String>,
+}
+
+async fn disconnect_one(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    url: Url<DisconnectQuery>,
+) -> Result<StatusCode, Problem> {
+    let body = DisconnectBody { client_ids: [checked_id(id)?].into(), forget: checked(url)?.forget };
+    let result = to_the_end(disconnect(setup, author, body)).await?;
+    match result.unknown.first() {
+        Some(client_id) => Err(Problem::no_client(client_id)),
+        None if result.done.is_empty() => {
+            Err(Problem::unavailable("this node does not serve; ask another one"))
+        }
+        None => Ok(StatusCode::NO_CONTENT),
+    }
+}
+
+async fn disconnect_several(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    body: Body<DisconnectBody>,
+) -> Result<Json<Disconnected>, Problem> {
+    let body = checked_body(body)?;
+    if body.client_ids.len() > CLIENTS_MAX {
+        return Err(Problem::bad_request(format!("a request names at most {CLIENTS_MAX} clients")));
+    }
+    to_the_end(disconnect(setup, author, body)).await.map(Json)
+}
+
+async fn disconnect(
+    setup: Arc<Setup>,
+    author: Author,
+    body: DisconnectBody,
+) -> Result<Disconnected, Problem> {
+    let DisconnectBody { client_ids, forget } = body;
+    if let Some(id) = client_ids.iter().find(|id| id.starts_with(CLIENT_ID_PREFIX)) {
+        let detail = format!("{id} belongs to an integration; pause or delete that instead");
+        return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("integration"));
+    }
+    // All are sent before the first answer, so that they share commits.
+    let send = |client_id: String| {
+        let (reply, answer) = tokio::sync::oneshot::channel();
+        (setup.broker.send)(Query::Disconnect { client_id: client_id.clone(), forget, reply });
+        (client_id, answer)
+    };
+    let answers: Vec<_> = client_ids.into_iter().map(send).collect();
+    let (mut result, deadline) = (Disconnected::default(), Instant::now() + setup.answer_max);
+    for (client_id, answer) in answers {
+        match tokio::time::timeout_at(deadline, answer).await {
+            Ok(Ok(true)) => result.done.push(client_id),
+            Ok(Ok(false)) => result.unknown.push(client_id),
+            _ => result.failed.push(client_id),
+        }
+    }
+    let kind = if forget { "forget" } else { "disconnect" };
+    audit(&setup, &author, result.done.iter().map(|id| AuditedAction::new(kind, id, None)).collect()).await;
+    Ok(result)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct SubscribeBody {
+    filter: String,
+    qos: u8,
+    no_local: bool,
+    retain_as_published: bool,
+    retain_handling: u8,
+    subscription_id: Option<u32>,
+}
+
+impl SubscribeBody {
+    /// The options, if a client could send this subscription. The error is a reason for the operator.
+    fn options(&self, limits: &Limits) -> Result<SubscribeOptions, &'static str> {
+        let filter = TopicFilter::parse(&self.filter, limits).ok_or("`filter` is no valid topic filter")?;
+        if self.no_local && filter.filter() != self.filter {
+            // [MQTT-3.8.3-4]
+            return Err("a shared subscription cannot have `no_local`");
+        }
+        if self.subscription_id.is_some_and(|id| !(1..=SUBSCRIPTION_ID_MAX).contains(&id)) {
+            return Err("`subscription_id` is a number from 1 to 268435455");
+        }
+        let handlings = [RetainHandling::Send, RetainHandling::SendIfNew, RetainHandling::DoNotSend];
+        let retain_handling = handlings.get(usize::from(self.retain_handling));
+        Ok(SubscribeOptions {
+            qos: Qos::from_u8(self.qos).ok_or("`qos` is 0, 1 or 2")?,
+            no_local: self.no_local,
+            retain_as_published: self.retain_as_published,
+            retain_handling: *retain_handling.ok_or("`retain_handling` is 0, 1 or 2")?,
+        })
+    }
+}
+
+/// The client gets only what its own rules allow, so a subscription shows no payloads that it could not ask for itself.
+async fn subscribe(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<SubscribeBody>,
+) -> Result<StatusCode, Problem> {
+    let (client_id, body) = (checked_id(id)?, checked_body(body)?);
+    let mqtt = &setup.node.get()?.config.mqtt;
+    let topic_levels_max = u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX);
+    let options = body.options(&Limits { topic_levels_max, ..Limits::default() });
+    let change = SubscriptionChange {
+        client_id,
+        options: Some(options.map_err(|detail| Problem::bad_request(detail.to_owned()))?.to_u8().into()),
+        filter: body.filter,
+        id: body.subscription_id,
+        subscriptions_max: mqtt.subscriptions_max as u64,
+    };
+    to_the_end(change_subscription(setup, author, change)).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UnsubscribeQuery {
+    filter: String,
+}
+
+async fn unsubscribe(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    url: Url<UnsubscribeQuery>,
+) -> Result<StatusCode, Problem> {
+    let (client_id, filter) = (checked_id(id)?, checked(url)?.filter);
+    if TopicFilter::parse(&filter, &Limits { topic_levels_max: u16::MAX, ..Limits::default() }).is_none() {
+        return Err(Problem::bad_request("`filter` is no valid topic filter".to_owned()));
+    }
+    let change = SubscriptionChange { client_id, filter, ..SubscriptionChange::default() };
+    to_the_end(change_subscription(setup, author, change)).await
+}
+
+async fn change_subscription(
+    setup: Arc<Setup>,
+    author: Author,
+    change: SubscriptionChange,
+) -> Result<StatusCode, Problem> {
+    let conflict = |code, detail| Err(Problem::new(StatusCode::CONFLICT, detail).with_code(code));
+    if change.client_id.starts_with(CLIENT_ID_PREFIX) {
+        return conflict(
+            "integration",
+            "this session belongs to an integration; change its `topics` instead",
+        );
+    }
+    match change_at_owner(&setup, &change).await? {
+        SubscriptionOutcome::Done => {
+            let kind = if change.options.is_some() { "subscribe" } else { "unsubscribe" };
+            let action = AuditedAction::new(kind, &change.filter, Some(&change.client_id));
+            audit(&setup, &author, vec![action]).await;
+            Ok(StatusCode::NO_CONTENT)
+        }
+        SubscriptionOutcome::NoSession => Err(Problem::no_client(&change.client_id)),
+        SubscriptionOutcome::NoSubscription => {
+            Err(Problem::new(StatusCode::NOT_FOUND, "the session has no subscription with this filter"))
+        }
+        SubscriptionOutcome::NotAuthorized => {
+            conflict("not_authorized", "the rules do not allow this filter to the client")
+        }
+        SubscriptionOutcome::QuotaExceeded => conflict(
+            "quota_exceeded",
+            "the session is at a limit (mqtt.subscriptions_max), or a disk is full",
+        ),
+        SubscriptionOutcome::FeatureLevel => {
+            conflict("feature_level", "some nodes have an earlier version; upgrade them first")
+        }
+        SubscriptionOutcome::Unavailable => {
+            Err(Problem::unavailable("a node does not serve, or a partition has no leader"))
+        }
+        SubscriptionOutcome::Busy | SubscriptionOutcome::ConnectedTo(_) => {
+            Err(Problem::unavailable("the node of the client has not made the change in time; try again"))
+        }
+    }
+}
+
+/// Makes the change where the client is. The client may connect, leave or move meanwhile.
+async fn change_at_owner(setup: &Setup, change: &SubscriptionChange) -> Result<SubscriptionOutcome, Problem> {
+    let deadline = Instant::now() + CHANGE_MAX;
+    // An attempt without an answer may have made the change.
+    let mut was_unanswered = false;
+    loop {
+        let mut outcome = change_here(setup, change.clone()).await.ok();
+        if let Some(SubscriptionOutcome::ConnectedTo(node)) = outcome {
+            let question = NodeQuestion::ChangeSubscription(change.clone());
+            outcome =
+                setup.ask_members(Some(node), &question).await?.answers.pop().map(|(_, outcome)| outcome);
+        }
+        was_unanswered |= outcome.is_none();
+        match outcome.unwrap_or(SubscriptionOutcome::Busy) {
+            SubscriptionOutcome::Busy | SubscriptionOutcome::ConnectedTo(_) if Instant::now() < deadline => {
+                tokio::time::sleep(RETRY).await;
+            }
+            SubscriptionOutcome::NoSubscription if was_unanswered => return Ok(SubscriptionOutcome::Done),
+            outcome => return Ok(outcome),
+        }
+    }
+}
+
+/// Asks the broker of this node for a change.
+///
+/// # Errors
+/// [`Problem`] with status 503 if it does not answer, for example because the client has left.
+pub(crate) async fn change_here(
+    setup: &Setup,
+    change: SubscriptionChange,
+) -> Result<SubscriptionOutcome, Problem> {
+    setup.ask(|reply| Query::ChangeSubscription(Box::new(SubscriptionRequest { change, reply }))).await
+}
+
+/// Writes the audit records of actions that are done. If the cluster cannot store them, they go to the log of this node.
+async fn audit(setup: &Setup, author: &Author, actions: Vec<AuditedAction>) {
+    let mut is_stored = true;
+    for actions in actions.chunks(ACTIONS_MAX) {
+        is_stored = is_stored && setup.audit(author, actions.to_vec()).await.is_ok();
+        if !is_stored {
+            tracing::warn!(target: "audit", ?author, ?actions, "the cluster has not stored an audit record");
+        }
+    }
+}
+
+/// Runs an action to its end, also if its HTTP client leaves. Otherwise that client could avoid the audit record.
+///
+/// # Errors
+/// [`Problem`] of the action.
+async fn to_the_end<T: Send + 'static>(
+    action: impl Future<Output = Result<T, Problem>> + Send + 'static,
+) -> Result<T, Problem> {
+    tokio::spawn(action).await.unwrap_or_else(|_| Err(Problem::unavailable("the node is stopping")))
+}

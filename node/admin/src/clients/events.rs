@@ -1,0 +1,104 @@
+//! The last events of one client, from all nodes.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use holdfast_codec::ReasonCode;
+use holdfast_node_api::answer::Time;
+use holdfast_node_api::findings::Level;
+use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, EVENTS_MAX};
+use serde::Serialize;
+
+use crate::auth::requester::Requester;
+use crate::context::input::{Id, Shared, checked_id};
+use crate::context::nodes::NodeQuestion;
+use crate::http::problem::Problem;
+
+/// The events, the newest first.
+#[derive(Serialize)]
+pub(crate) struct ClientEventList {
+    items: Vec<ShownEvent>,
+    missing_nodes: Vec<u64>,
+}
+
+#[derive(Serialize)]
+struct ShownEvent {
+    time: Time,
+    kind: ClientLogKind,
+    level: Level,
+    node: u64,
+    address: Option<String>,
+    reason: Option<String>,
+    detail: String,
+}
+
+pub(crate) async fn client_events(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    id: Id,
+) -> Result<Json<ClientEventList>, Problem> {
+    let found = setup.ask_nodes::<Vec<ClientLogEvent>>(&NodeQuestion::ClientEvents(checked_id(id)?)).await?;
+    let mut items = Vec::new();
+    for (node, events) in found.answers {
+        for mut event in events {
+            // The answers of providers need the role that the list of refusals needs.
+            event.providers.take_if(|_| !OPERATOR.is_met_by(requester.rights));
+            items.push(ShownEvent::of(node, event));
+        }
+    }
+    // Within one millisecond the new connection follows the takeover, also on another node.
+    items.sort_by_key(|event| (std::cmp::Reverse(event.time), event.kind == ClientLogKind::TakenOver));
+    items.truncate(EVENTS_MAX);
+    Ok(Json(ClientEventList { items, missing_nodes: found.missing }))
+}
+
+impl ShownEvent {
+    fn of(node: u64, event: ClientLogEvent) -> Self {
+        let kind = event.kind();
+        let code = event.code.and_then(|code| ReasonCode::from_u8(u8::try_from(code).ok()?));
+        let reason = code
+            .map(in_words)
+            .or_else(|| (kind == ClientLogKind::Closed).then(|| "connection lost".to_owned()));
+        let [why, address, filter] =
+            [&reason, &event.address, &event.filter].map(|text| text.as_deref().unwrap_or_default());
+        let (level, detail) = match (kind, code) {
+            (ClientLogKind::Connected, _) => {
+                let session = if event.session_present { "session present" } else { "new session" };
+                (Level::Good, format!("Connected to node {node} from {address}, {session}."))
+            }
+            (ClientLogKind::Closed, Some(ReasonCode::Success)) => {
+                (Level::Plain, format!("Disconnected from node {node}."))
+            }
+            (ClientLogKind::Closed, None) => {
+                (Level::Warn, format!("The connection to node {node} ended without DISCONNECT."))
+            }
+            (ClientLogKind::Closed, _) => (Level::Warn, format!("Closed by node {node}: {why}.")),
+            (ClientLogKind::TakenOver, _) => {
+                (Level::Warn, format!("Closed by node {node}: another connection uses its client id."))
+            }
+            (ClientLogKind::Refused, _) if event.filter.is_some() => {
+                (Level::Bad, format!("Subscription to {filter} refused: {why}."))
+            }
+            (ClientLogKind::Refused, _) => {
+                let said = event.providers.map_or_else(String::new, |said| format!(" ({said})"));
+                (Level::Bad, format!("Refused by node {node}: {why}{said}."))
+            }
+            (ClientLogKind::Subscribed, _) => (Level::Plain, format!("Subscribed to {filter}.")),
+            (ClientLogKind::Unsubscribed, _) => (Level::Plain, format!("Unsubscribed from {filter}.")),
+        };
+        Self { time: Time(event.time), kind, level, node, address: event.address, reason, detail }
+    }
+}
+
+/// The name of a Reason Code in small letters. MQTT 5.0, 2.4.
+fn in_words(code: ReasonCode) -> String {
+    if code == ReasonCode::Success {
+        return "normal disconnection".to_owned();
+    }
+    let mut words = String::new();
+    for letter in format!("{code:?}").chars() {
+        words.extend((letter.is_ascii_uppercase() && !words.is_empty()).then_some(' '));
+        words.push(letter.to_ascii_lowercase());
+    }
+    words
+}

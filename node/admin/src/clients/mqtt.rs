@@ -1,0 +1,139 @@
+//! MQTT over WebSocket on the HTTP port, for the test client of the console. RFC 6455; MQTT 5.0, section 6.
+//!
+//! A login allows to open the WebSocket, so the HTTP port is no new way in for strangers. It gives no rights in MQTT:
+//! the client authenticates by its CONNECT. A worker serves the client as on any listener. This thread passes the
+//! request head to it, and then copies the bytes in both directions.
+
+use std::io;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use holdfast_node_access::AnonymousClients;
+use holdfast_node_api::rights::{ADMIN, Least, OPERATOR, VIEWER};
+use holdfast_node_state::access::{AccessKind, CREDENTIALS_IN_USE};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+
+use crate::auth::requester::Requester;
+use crate::auth::routes::Routes;
+use crate::context::input::Shared;
+use crate::http::local_node::WorkerConnection;
+use crate::http::peer::Peer;
+use crate::http::problem::Problem;
+
+/// Headers of the handshake. The worker gets no others: `Origin` is checked already, and it needs no cookie.
+const HANDSHAKE: [&str; 6] =
+    ["host", "upgrade", "connection", "sec-websocket-key", "sec-websocket-version", "sec-websocket-protocol"];
+/// Time for which one direction stays open after the other has ended.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Adds the route.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes.add(Method::GET, "/mqtt", VIEWER, upgrade)
+}
+
+async fn upgrade(
+    State(setup): Shared,
+    Extension(peer): Extension<Peer>,
+    Extension(requester): Extension<Requester>,
+    mut request: Request,
+) -> Result<Response, Problem> {
+    peer.check_password_transport(setup.access.plain_login)?;
+    let node = setup.node.get()?;
+    if !node.is_open_to(peer) && !ADMIN.is_met_by(requester.rights) {
+        let detail = "no MQTT listener of this node accepts your address without a client certificate, so MQTT on \
+                      the HTTP port needs the role `admin`";
+        return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
+    }
+    let allows_anonymous = match node.config.access.anonymous {
+        AnonymousClients::Allowed => true,
+        AnonymousClients::AllowedWithoutCredentials => {
+            setup.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_none()
+        }
+        AnonymousClients::Refused => false,
+    };
+    // A firewall may be all that protects the listeners then.
+    if allows_anonymous
+        && !(OPERATOR.is_met_by(requester.rights) && Least::Payloads.is_met_by(requester.rights))
+    {
+        let detail = "this node accepts anonymous clients, so MQTT on the HTTP port needs the role `operator` and the \
+                      right `payloads`";
+        return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
+    }
+    let Some(upgraded) = request.extensions_mut().remove::<OnUpgrade>() else {
+        return Err(Problem::new(StatusCode::UPGRADE_REQUIRED, "this path serves MQTT over WebSocket only"));
+    };
+    let WorkerConnection { stream, permits } = (node.connect)(peer.address).map_err(Problem::unavailable)?;
+    let head = request_head(&request);
+    let mut worker = BufReader::new(UnixStream::from_std(stream).map_err(closed)?);
+    worker.write_all(&head).await.map_err(closed)?;
+    let response = read_response(&mut worker).await?;
+    tokio::spawn(async move {
+        copy(upgraded, worker).await;
+        drop(permits);
+    });
+    Ok(response)
+}
+
+fn closed(error: impl std::fmt::Display) -> Problem {
+    Problem::unavailable(&format!("the broker has closed the connection: {error}"))
+}
+
+fn request_head(request: &Request) -> Vec<u8> {
+    let mut head = format!("{} /mqtt {:?}\r\n", request.method(), request.version()).into_bytes();
+    for (name, value) in request.headers().iter().filter(|(name, _)| HANDSHAKE.contains(&name.as_str())) {
+        head.extend([name.as_ref(), b": ".as_slice(), value.as_bytes(), b"\r\n"].concat());
+    }
+    head.extend(b"\r\n");
+    head
+}
+
+/// Reads the answer of the worker to the handshake. A refusal becomes a [`Problem`].
+async fn read_response(worker: &mut BufReader<UnixStream>) -> Result<Response, Problem> {
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        if worker.read_until(b'\n', &mut head).await.map_err(closed)? == 0 {
+            return Err(closed(io::ErrorKind::UnexpectedEof));
+        }
+    }
+    let mut headers = [httparse::EMPTY_HEADER; 8];
+    let mut parsed = httparse::Response::new(&mut headers);
+    parsed.parse(&head).map_err(closed)?;
+    let status = StatusCode::from_u16(parsed.code.unwrap_or_default()).map_err(closed)?;
+    if status != StatusCode::SWITCHING_PROTOCOLS {
+        let mut reason = String::new();
+        worker.read_line(&mut reason).await.map_err(closed)?;
+        return Err(Problem::new(status, reason.trim_end()));
+    }
+    let headers = parsed.headers.iter();
+    let response = headers.fold(Response::builder(), |response, one| response.header(one.name, one.value));
+    response.status(status).body(Body::empty()).map_err(closed)
+}
+
+/// Copies bytes until the client or the worker ends the connection.
+async fn copy(upgraded: OnUpgrade, worker: BufReader<UnixStream>) {
+    let Ok(client) = upgraded.await else { return };
+    let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
+    let (mut from_worker, mut to_worker) = tokio::io::split(worker);
+    // An error ends a direction as its end does. The worker counts and logs the lost connection.
+    let inbound = async {
+        let _ = tokio::io::copy(&mut from_client, &mut to_worker).await;
+        let _ = to_worker.shutdown().await;
+        tokio::time::sleep(LINGER).await;
+    };
+    let outbound = async {
+        let _ = tokio::io::copy(&mut from_worker, &mut to_client).await;
+        let _ = to_client.shutdown().await;
+        tokio::time::sleep(LINGER).await;
+    };
+    tokio::select! {
+        () = inbound => {}
+        () = outbound => {}
+    }
+}

@@ -1,0 +1,166 @@
+//! Whether one client keeps up: the messages that wait for it, and its last hour.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::State;
+use holdfast_node_api::answer::{Client, Time};
+use holdfast_node_api::format::{counted, duration, number, rate};
+use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
+use holdfast_node_channel::query::status::SessionCursor;
+use holdfast_node_channel::topic_rates::per_second;
+use serde::Serialize;
+
+use crate::context::input::{Id, Shared, checked_id};
+use crate::context::nodes::NodeQuestion;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+use crate::monitor::{ClientStep, STEP};
+
+/// Answer of `/api/v1/clients/{client_id}/rates`.
+#[derive(Serialize)]
+pub(crate) struct ClientProgress {
+    sentence: String,
+    /// Messages that match a subscription and were not sent.
+    waiting: u64,
+    /// Whether the count has ended at its bound.
+    waiting_is_more: bool,
+    behind: u64,
+    delivered_per_second: Option<f64>,
+    arriving_per_second: Option<f64>,
+    catches_up_seconds: Option<u64>,
+    subscriptions: Vec<SubscriptionProgress>,
+    step_seconds: u64,
+    counted_since: Time,
+    steps: Vec<ShownStep>,
+    missing_nodes: Vec<u64>,
+}
+
+#[derive(Serialize)]
+struct SubscriptionProgress {
+    filter: String,
+    /// `None` for a shared subscription, which has a cursor of its own.
+    waiting: Option<u64>,
+    arriving_per_second: Option<f64>,
+}
+
+#[derive(Serialize)]
+struct ShownStep {
+    time: Time,
+    behind: u32,
+    waiting: Option<u32>,
+    delivered: Option<f64>,
+}
+
+pub(crate) async fn client_rates(State(setup): Shared, id: Id) -> Result<Json<ClientProgress>, Problem> {
+    let client_id = checked_id(id)?;
+    let mut session = setup.session(&client_id, None).await?;
+    session.cursor.subscriptions.sort_by(|one, other| one.filter.cmp(&other.filter));
+    let (client, cursor) = (&session.client, &session.cursor);
+    let (count, arriving) = tokio::try_join!(setup.count_waiting(client, cursor), setup.arriving(cursor))?;
+    let is_cut = client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64;
+    let waiting_is_more = count.is_partial || is_cut && client.backlog > 0;
+    let question =
+        NodeQuestion::ClientSteps { client_id, waiting: (!waiting_is_more).then_some(count.total) };
+    let found = setup.ask_nodes::<Vec<ClientStep>>(&question).await?;
+    let mut steps: Vec<ClientStep> = found.answers.into_iter().flat_map(|(_, steps)| steps).collect();
+    // Of the steps with one time the last one stays: that of the node with the connection.
+    steps.sort_by_key(|step| (step.delivered, step.behind));
+    let steps: BTreeMap<u64, ClientStep> = steps.into_iter().map(|step| (step.time(), step)).collect();
+    let now = setup.monitor.state().sample.time;
+    let recent = steps.range(now.saturating_sub(2 * STEP).max(client.since.0)..);
+    let delivered = recent.rev().find_map(|(_, step)| step.delivered).map(u64::from);
+    let own = cursor.subscriptions.iter().zip(&arriving).filter(|(one, _)| !one.is_shared());
+    let all_arriving = own.map(|(_, count)| *count).sum::<Option<u64>>().filter(|_| !is_cut);
+    let gain = delivered.zip(all_arriving).map(|(out, new)| out.saturating_sub(new));
+    let gain = gain.filter(|gain| *gain > 0 && count.total > 0 && !waiting_is_more);
+    let subscriptions =
+        cursor.subscriptions.iter().zip(arriving).map(|(one, arriving)| SubscriptionProgress {
+            filter: one.filter.clone(),
+            waiting: (!one.is_shared()).then(|| count.by_filter.get(&one.filter).copied().unwrap_or(0)),
+            arriving_per_second: arriving.map(per_second),
+        });
+    let mut progress = ClientProgress {
+        sentence: String::new(),
+        waiting: count.total,
+        waiting_is_more,
+        behind: client.backlog,
+        delivered_per_second: delivered.map(per_second),
+        arriving_per_second: all_arriving.map(per_second),
+        catches_up_seconds: gain.map(|gain| (count.total * STEP / 1_000).div_ceil(gain)),
+        subscriptions: subscriptions.collect(),
+        step_seconds: STEP / 1_000,
+        counted_since: Time(steps.keys().next().copied().unwrap_or(now)),
+        steps: steps.into_values().map(ShownStep::from).collect(),
+        missing_nodes: found.missing,
+    };
+    progress.sentence = sentence(client, &progress);
+    Ok(Json(progress))
+}
+
+impl From<ClientStep> for ShownStep {
+    fn from(step: ClientStep) -> Self {
+        let delivered = step.delivered.map(|count| per_second(count.into()));
+        Self { time: Time(step.time()), behind: step.behind, waiting: step.waiting, delivered }
+    }
+}
+
+impl Setup {
+    /// Counts the messages after a cursor that match its subscriptions.
+    async fn count_waiting(&self, client: &Client, cursor: &SessionCursor) -> Result<MatchCount, Problem> {
+        if client.backlog == 0 {
+            return Ok(MatchCount::default());
+        }
+        let ranges = cursor.subscriptions.iter().filter(|one| !one.is_shared()).map(|one| {
+            let offsets = one.starts.iter().zip(&cursor.next).map(|(start, next)| *start.max(next)..u64::MAX);
+            MatchRange { filter: one.filter.clone(), offsets: (0..).zip(offsets).collect() }
+        });
+        let ranges = ranges.collect();
+        self.read(|reply| HistoryRequest::Count(ranges, reply)).await
+    }
+
+    /// Messages of an interval that match each subscription; `None` where there are too many topics to look at.
+    async fn arriving(&self, cursor: &SessionCursor) -> Result<Vec<Option<u64>>, Problem> {
+        let filters: Vec<String> = cursor.subscriptions.iter().map(|one| one.plain().to_owned()).collect();
+        let mut sums = vec![Some(0); filters.len()];
+        for (_, counts) in self.ask_nodes::<Vec<Option<u64>>>(&NodeQuestion::Arriving(filters)).await?.answers
+        {
+            for (sum, count) in sums.iter_mut().zip(counts) {
+                *sum = sum.zip(count).map(|(sum, count)| sum + count);
+            }
+        }
+        Ok(sums)
+    }
+}
+
+fn sentence(client: &Client, progress: &ClientProgress) -> String {
+    let waiting = match (progress.waiting, progress.waiting_is_more) {
+        (0, false) => "No message waits for it.".to_owned(),
+        (1, false) => "1 message waits for it.".to_owned(),
+        (0 | 1, true) => {
+            format!("It is {} behind, and few of them may be for it.", counted(client.backlog, "message"))
+        }
+        (count, false) => format!("{} messages wait for it.", number(count)),
+        (count, true) => format!("At least {} messages wait for it.", number(count)),
+    };
+    let Some(node) = client.node else { return format!("It is away. {waiting}") };
+    if progress.missing_nodes.contains(&node) {
+        return format!("It was connected to node {node}, which does not answer.");
+    }
+    if client.subscriptions == 0 {
+        return "It has no subscriptions, so it gets no messages.".to_owned();
+    }
+    if progress.waiting == 0 && !progress.waiting_is_more {
+        return format!("It keeps up. {waiting}");
+    }
+    let Some((out, new)) = progress.delivered_per_second.zip(progress.arriving_per_second) else {
+        return waiting;
+    };
+    let outlook = match progress.catches_up_seconds {
+        Some(seconds) => format!("catches up in about {}", duration(seconds)),
+        None if out > new => "catches up".to_owned(),
+        None if out < new => "falls further behind".to_owned(),
+        None => "does not catch up".to_owned(),
+    };
+    format!("{waiting} It reads {} while {} arrive, so it {outlook}.", rate(out), rate(new))
+}

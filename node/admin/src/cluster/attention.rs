@@ -1,0 +1,166 @@
+//! Findings that need somebody although the cluster serves.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_api::answer::{Client, Cluster, NodeState, Partition};
+use holdfast_node_api::findings::{Finding, Level};
+use holdfast_node_api::format::{counted, duration, number};
+use holdfast_node_base::metrics::{Activity, Count};
+
+use crate::monitor::{ClusterStep, MonitorState, Subject};
+
+const MINUTE: u64 = 60_000;
+const DAY: u64 = 24 * 60 * MINUTE;
+/// Steps of a minute.
+const MINUTE_STEPS: usize = 6;
+/// Slow consumers that are named.
+const CLIENTS_MAX: usize = 5;
+/// Refusals for one reason in a minute that need no attention.
+const REFUSALS_MAX: u64 = 10;
+/// Reasons for which QoS 0 is dropped although its subscriber is connected.
+const QOS0_REASONS: [&str; 5] = ["outgoing_full", "no_leader", "leader_moved", "queue_full", "limited"];
+
+/// The findings.
+pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Finding> {
+    let steps = state.rates.since(state.rates.complete.saturating_sub(5 * MINUTE));
+    let minutes: Vec<Activity> = steps.rchunks(MINUTE_STEPS).map(sum).collect();
+    let mut slow: Vec<&Client> = state.sample.slow.iter().collect();
+    slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
+    let mut findings = Vec::from_iter(missing_copies(cluster));
+    findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
+    findings.extend(integrations(cluster, state));
+    findings.extend(minutes.first().into_iter().flat_map(refusals));
+    findings.extend(dropped(&minutes));
+    findings.extend(slow.into_iter().filter_map(|client| slow_consumer(client, state)).take(CLIENTS_MAX));
+    findings.extend(super::placement_findings::placement_findings(cluster));
+    findings.extend(versions(cluster, state.sample.time));
+    findings
+}
+
+fn warning(code: &str, subject: &str, detail: String, advice: &str) -> Finding {
+    Finding {
+        code: code.to_owned(),
+        level: Level::Warn,
+        subject: subject.to_owned(),
+        detail,
+        advice: advice.to_owned(),
+    }
+}
+
+fn sum(steps: &[ClusterStep]) -> Activity {
+    let mut sum = Activity::default();
+    steps.iter().for_each(|step| sum.add(&step.activity));
+    sum
+}
+
+fn missing_copies(cluster: &Cluster) -> Option<Finding> {
+    let is_dead = |id: u64| cluster.nodes.iter().any(|node| node.id == id && node.state == NodeState::Dead);
+    let copies = |one: &Partition| {
+        let wanted = one.replicas.len().min(cluster.replicas as usize);
+        (one.replicas.iter().filter(|replica| !is_dead(replica.node)).count(), wanted)
+    };
+    let (left, wanted) =
+        cluster.partitions.iter().map(copies).filter(|(left, wanted)| left < wanted).min()?;
+    let detail = format!("Partitions have {left} of {wanted} copies.");
+    Some(warning("copies_missing", "", detail, "The node that is down, or a new one, brings them back."))
+}
+
+fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
+    let now = state.sample.time;
+    let end = state.certificates.get(&node)?.as_ref().filter(|end| end.time < now + 14 * DAY)?;
+    let (level, ends) = match end.time.checked_sub(now) {
+        Some(left) => (Level::Warn, format!("ends in {}", duration(left / 1_000))),
+        None => (Level::Bad, "has ended".to_owned()),
+    };
+    let detail = format!("The certificate {} of node {node} {ends}.", end.file);
+    let advice = "Replace the file; the node reads it without a restart.";
+    Some(Finding { level, ..warning("certificate_ends", &node.to_string(), detail, advice) })
+}
+
+/// Integrations that cannot deliver. The last report of a node that is down does not count: another node runs them now.
+fn integrations(cluster: &Cluster, state: &MonitorState) -> Vec<Finding> {
+    let runners =
+        cluster.nodes.iter().filter(|node| matches!(node.state, NodeState::Alive | NodeState::Draining));
+    let reported = runners.filter_map(|node| state.integrations.get(&node.id)).flatten();
+    let failing: BTreeMap<_, _> = reported.filter(|(_, one)| one.needs_attention).collect();
+    let findings = failing.into_iter().map(|(name, one)| {
+        warning("integration_failing", name, format!("Integration {name} cannot deliver."), &one.reason)
+    });
+    findings.collect()
+}
+
+fn refusals(minute: &Activity) -> impl Iterator<Item = Finding> {
+    minute.refused.iter().filter(|(_, count)| **count > REFUSALS_MAX).map(|(reason, count)| {
+        let advice = match reason.as_str() {
+            "unauthorized" => "The list of refusals names the clients and what each provider said.",
+            "quota" => "A limit of connections, connects or sessions is reached.",
+            "transport" => "TLS, WebSocket or the PROXY header fails before CONNECT.",
+            _ => "",
+        };
+        let detail = format!("{} connections were refused in the last minute ({reason}).", number(*count));
+        warning("refusals", reason, detail, advice)
+    })
+}
+
+/// QoS 0 is dropped for more than 1 % of the deliveries in each of five minutes.
+fn dropped(minutes: &[Activity]) -> Option<Finding> {
+    let by_reason = |minute: &Activity| {
+        QOS0_REASONS.map(|reason| (minute.dropped.get(reason).copied().unwrap_or(0), reason))
+    };
+    let lost = |minute: &Activity| by_reason(minute).iter().map(|(count, _)| count).sum::<u64>();
+    if minutes.len() < 5 || minutes.iter().any(|minute| lost(minute) * 99 <= minute.count(Count::PublishSent))
+    {
+        return None;
+    }
+    let (_, reason) = by_reason(&minutes[0]).into_iter().max()?;
+    let detail =
+        format!("{} messages of QoS 0 were dropped in 5 min.", number(minutes.iter().map(lost).sum()));
+    Some(warning("messages_dropped", reason, detail, &format!("The most frequent reason is {reason}.")))
+}
+
+/// A slow consumer falls further behind, or is far behind for ten minutes.
+fn slow_consumer(client: &Client, state: &MonitorState) -> Option<Finding> {
+    let Client { client_id, backlog, .. } = client;
+    let event = state.events.ongoing(&Subject::SlowConsumer(client_id.clone()))?;
+    let steps = state.clients.steps(client_id);
+    let mut minute = steps.iter().rev().take(MINUTE_STEPS).filter(|step| step.time() > client.since.0);
+    let advice = if minute.next_back().is_some_and(|step| u64::from(step.behind) < *backlog) {
+        "It falls further behind.".to_owned()
+    } else {
+        let lasted = Some(event.to.saturating_sub(event.from)).filter(|lasted| *lasted > 10 * MINUTE)?;
+        format!("It has been far behind for {}.", duration(lasted / 1_000))
+    };
+    let detail = format!("{client_id} is {} behind.", counted(*backlog, "message"));
+    Some(warning("client_behind", client_id, detail, &advice))
+}
+
+/// Processes of two versions have run for a day.
+fn versions(cluster: &Cluster, now: u64) -> Option<Finding> {
+    let alive = cluster.nodes.iter().filter(|node| node.state == NodeState::Alive);
+    let old = alive.filter(|node| node.load.since.is_some_and(|since| since.0 + DAY < now));
+    let versions: BTreeMap<&str, u64> = old.map(|node| (node.version.as_str(), node.id)).collect();
+    let named: Vec<String> =
+        versions.iter().map(|(version, node)| format!("node {node} runs {version}")).collect();
+    let detail = format!("Versions have differed for more than a day: {}.", named.join(", "));
+    (named.len() > 1).then(|| warning("versions_differ", "", detail, "Finish the upgrade."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drops_need_attention_above_one_percent_in_each_of_five_minutes() {
+        let minute = |lost| Activity {
+            counts: [(Count::PublishSent as usize, 990)].into(),
+            dropped: [("outgoing_full".to_owned(), lost), ("expired".to_owned(), 500)].into(),
+            ..Activity::default()
+        };
+        assert_eq!(
+            dropped(&[11; 5].map(minute)).unwrap().detail,
+            "55 messages of QoS 0 were dropped in 5 min."
+        );
+        assert_eq!(dropped(&[11; 4].map(minute)), None);
+        assert_eq!(dropped(&[900, 900, 10, 900, 900].map(minute)), None);
+    }
+}

@@ -1,0 +1,133 @@
+//! The events of the cluster in words.
+
+use axum::Json;
+use axum::extract::State;
+use holdfast_node_api::answer::{Cluster, NodeState, Time};
+use holdfast_node_api::findings::Level;
+use holdfast_node_base::logged_message::parse_time;
+use holdfast_node_channel::query::Query;
+use serde::{Deserialize, Serialize};
+
+use crate::auth::requester::now_ms;
+use crate::context::input::{Shared, Url, checked, page_query};
+use crate::context::nodes::NodeQuestion;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+use crate::monitor::{ClusterEvent, EVENTS_MAX, Subject};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EventsQuery {
+    since: Option<String>,
+    limit: Option<usize>,
+}
+
+/// The events, the newest first.
+#[derive(Serialize)]
+pub(crate) struct ClusterEventList {
+    items: Vec<ShownEvent>,
+    missing_nodes: Vec<u64>,
+}
+
+#[derive(Serialize)]
+struct ShownEvent {
+    kind: &'static str,
+    level: Level,
+    from: Time,
+    /// `None`: it has not ended.
+    to: Option<Time>,
+    node: Option<u64>,
+    previous_node: Option<u64>,
+    partition: Option<u16>,
+    client_id: Option<String>,
+    detail: String,
+}
+
+pub(crate) async fn cluster_events(
+    State(setup): Shared,
+    url: Url<EventsQuery>,
+) -> Result<Json<ClusterEventList>, Problem> {
+    let EventsQuery { since, limit } = checked(url)?;
+    let (since, page) = (checked_since(since.as_deref())?, page_query(limit.or(Some(EVENTS_MAX)), None)?);
+    let missing_nodes = setup.fetch_reports().await?;
+    let events = &setup.monitor.state().events;
+    let mut found: Vec<&ClusterEvent> = events.since(since).collect();
+    found.sort_by_key(|event| std::cmp::Reverse((event.from, &event.subject)));
+    let items = found.into_iter().take(page.limit);
+    let items = items.map(|event| ShownEvent::of(event, events.ongoing(&event.subject) == Some(event)));
+    Ok(Json(ClusterEventList { items: items.collect(), missing_nodes }))
+}
+
+/// The value of `?since=` in ms since 1970; 0 without one.
+pub(crate) fn checked_since(since: Option<&str>) -> Result<u64, Problem> {
+    let since = since.map_or(Some(0), |since| parse_time(since, now_ms()));
+    since.ok_or_else(|| Problem::bad_request("`since` is a time as -10m or 2026-12-31T12:00:00Z".to_owned()))
+}
+
+impl Setup {
+    /// Merges the rates and events of the other nodes into the monitor. Returns the nodes that have not answered.
+    pub(crate) async fn fetch_reports(&self) -> Result<Vec<u64>, Problem> {
+        let question = NodeQuestion::Monitor(self.monitor.state().reported.clone());
+        let found = self.ask_nodes(&question).await?;
+        found.answers.into_iter().for_each(|(node, report)| self.monitor.state().merge(node, report));
+        Ok(found.missing)
+    }
+
+    /// The cluster as this node sees it.
+    pub(crate) async fn cluster(&self) -> Result<Cluster, Problem> {
+        Ok(self.with_down_times(self.ask(|reply| Query::Cluster { reply }).await?))
+    }
+
+    /// Adds since when dead nodes are down.
+    pub(crate) fn with_down_times(&self, mut cluster: Cluster) -> Cluster {
+        let events = &self.monitor.state().events;
+        for node in cluster.nodes.iter_mut().filter(|node| node.state == NodeState::Dead) {
+            node.load.since = events.ongoing(&Subject::NodeDown(node.id)).map(|event| Time(event.from));
+        }
+        cluster
+    }
+}
+
+impl ShownEvent {
+    fn of(event: &ClusterEvent, is_ongoing: bool) -> Self {
+        let is = if is_ongoing { "is" } else { "was" };
+        let new = |kind, level, node: Option<&u64>, detail| Self {
+            kind,
+            level,
+            from: Time(event.from),
+            to: (!is_ongoing).then_some(Time(event.to)),
+            node: node.copied(),
+            previous_node: event.previous,
+            partition: None,
+            client_id: None,
+            detail,
+        };
+        let of_node = |kind, level, node: &u64, rest: &str| {
+            new(kind, level, Some(node), format!("Node {node} {rest}."))
+        };
+        match &event.subject {
+            Subject::NodeStarted { node, version, .. } => {
+                of_node("node_started", Level::Plain, node, &format!("started with {version}"))
+            }
+            Subject::NodeDown(node) => of_node("node_down", Level::Bad, node, &format!("{is} down")),
+            Subject::NodeJoining(node) => {
+                of_node("node_joining", Level::Plain, node, &format!("{is} joining"))
+            }
+            Subject::NodeDraining(node) => {
+                of_node("node_draining", Level::Plain, node, &format!("{is} drained"))
+            }
+            Subject::NodeRemoved(node) => of_node("node_removed", Level::Plain, node, "was removed"),
+            Subject::DiskFull(node) => {
+                of_node("disk_full", Level::Bad, node, &format!("{is} out of disk space"))
+            }
+            Subject::SlowConsumer(client_id) => {
+                let detail = format!("{client_id} {is} reading too slowly.");
+                Self { client_id: Some(client_id.clone()), ..new("slow_consumer", Level::Warn, None, detail) }
+            }
+            Subject::LeaderChanged { partition, leader, .. } => {
+                let rest = format!("became the leader of partition {partition}");
+                Self { partition: Some(*partition), ..of_node("leader_changed", Level::Plain, leader, &rest) }
+            }
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! The health of the cluster in words: one sentence, what may still fail, and what needs attention.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::State;
+use holdfast_node_api::answer::{Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, Time};
+use holdfast_node_api::findings::{Finding, Health, Level};
+use holdfast_node_api::format::listed;
+use holdfast_node_channel::query::Query;
+
+use super::attention::needs_attention;
+use crate::context::input::Shared;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+pub(crate) async fn health(State(setup): Shared) -> Result<Json<Health>, Problem> {
+    Ok(Json(setup.health().await?))
+}
+
+impl Setup {
+    /// The health of the cluster, as this node sees it.
+    ///
+    /// # Errors
+    /// [`Problem`] with status 503 if the broker does not answer.
+    pub(crate) async fn health(&self) -> Result<Health, Problem> {
+        let cluster = self.ask(|reply| Query::Cluster { reply }).await?;
+        let reasons = self.ask(|reply| Query::Ready { reply }).await?;
+        let state = self.monitor.state();
+        let mut health = assess(&cluster, &reasons, needs_attention(&cluster, &state));
+        health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
+        Ok(health)
+    }
+}
+
+/// Health of a cluster. `reasons`: why the node that answers is not ready. `attention`: findings that do not concern the
+/// service as a whole, so that they change neither level nor sentence.
+fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Health {
+    let mut findings = Vec::new();
+    let mut add = |code: &str, level, subject: String, detail: String| {
+        findings.push(Finding {
+            code: code.to_owned(),
+            level,
+            subject,
+            detail,
+            advice: advice(code).to_owned(),
+        });
+    };
+    let own = cluster.node_id;
+    for reason in reasons.iter().filter(|reason| reason.code != "no_leader") {
+        let detail = format!("Node {own} does not serve clients: {}.", reason.detail);
+        add("not_serving", Level::Bad, own.to_string(), detail);
+    }
+    let leaderless = leaderless_groups(cluster);
+    let others = if leaderless.is_empty() { " The others serve everything." } else { "" };
+    for (subject, detail) in leaderless {
+        add("no_leader", Level::Bad, subject, detail);
+    }
+    for node in cluster.nodes.iter().filter(|node| node.disk_full) {
+        let (level, detail) = full_disk(cluster, node.id);
+        add("disk_full", level, node.id.to_string(), detail);
+    }
+    for node in &cluster.nodes {
+        let (code, level, detail) = match node.state {
+            NodeState::Dead => ("node_down", Level::Warn, format!("Node {} is down.{others}", node.id)),
+            NodeState::Joining => ("node_joining", Level::Plain, format!("Node {} is joining.", node.id)),
+            NodeState::Draining => ("node_draining", Level::Plain, format!("Node {} is drained.", node.id)),
+            NodeState::Alive | NodeState::Removed => continue,
+        };
+        add(code, level, node.id.to_string(), detail);
+    }
+    for partition in cluster.partitions.iter().filter(|partition| partition.lost_entries > 0) {
+        let (id, count) = (partition.id, partition.lost_entries);
+        let detail =
+            format!("Messages of partition {id} are lost: no node can read {count} entries of its log.");
+        add("messages_lost", Level::Warn, id.to_string(), detail);
+    }
+    if cluster.fsync != "always" {
+        let detail = "Messages are acknowledged before they are on disk (storage.fsync).";
+        add("unsafe_fsync", Level::Warn, String::new(), detail.to_owned());
+    }
+    findings.sort_by_key(|finding| finding.level);
+    let level = findings.first().map_or(Level::Good, |worst| worst.level);
+    let sentence = match findings.first() {
+        Some(worst) => worst.detail.clone(),
+        None if attention.is_empty() => "All is well.".to_owned(),
+        None => "Every partition has a leader, and every node serves.".to_owned(),
+    };
+    findings.extend(attention);
+    findings.sort_by_key(|finding| finding.level);
+    Health { level, sentence, detail: reserve(cluster), findings, last_finding: None }
+}
+
+/// Subject and sentence for the partitions without a leader, and for the session groups without one.
+fn leaderless_groups(cluster: &Cluster) -> Vec<(String, String)> {
+    let partitions = cluster.partitions.iter().filter(|one| one.leader.is_none());
+    let session_groups = cluster.session_groups.iter().filter(|one| one.leader.is_none());
+    let partitions: Vec<String> = partitions.map(|one| one.id.to_string()).collect();
+    let session_groups: Vec<String> = session_groups.map(|one| one.id.to_string()).collect();
+    let sentence = |noun: &str, ids: &[String], effect: &str| match ids {
+        [] => None,
+        [id] => Some(format!("{noun} {id} has no leader: its {effect}.")),
+        _ => Some(format!("{noun}s {} have no leader: their {effect}.", listed(ids))),
+    };
+    let of_partitions = partitions.first().cloned().zip(sentence("Partition", &partitions, "messages wait"));
+    let of_sessions = sentence("Session group", &session_groups, "clients cannot connect");
+    of_partitions.into_iter().chain(of_sessions.map(|detail| (String::new(), detail))).collect()
+}
+
+/// The effect of a full disk.
+fn full_disk(cluster: &Cluster, node: u64) -> (Level, String) {
+    let refuses =
+        |one: &Partition| one.refuses_messages && one.replicas.iter().any(|replica| replica.node == node);
+    if cluster.partitions.iter().any(refuses) {
+        (Level::Bad, format!("New messages are refused: the disk of node {node} is full."))
+    } else {
+        (Level::Warn, format!("The disk of node {node} is full: only other nodes store new messages."))
+    }
+}
+
+/// The remedy for a finding about the cluster.
+fn advice(code: &str) -> &'static str {
+    match code {
+        "not_serving" => "Clients can connect to another node.",
+        "no_leader" => "A majority of the nodes with a replica must run and reach each other.",
+        "disk_full" => "Free space on its disk, or remove absent sessions that hold messages back.",
+        "node_down" => "Start it again, or replace it.",
+        "unsafe_fsync" => "A loss of power may lose acknowledged messages.",
+        _ => "",
+    }
+}
+
+fn alive(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+    cluster.nodes.iter().filter(|node| matches!(node.state, NodeState::Alive | NodeState::Draining))
+}
+
+/// Says how many more nodes may fail.
+fn reserve(cluster: &Cluster) -> String {
+    if cluster.nodes.len() == 1 {
+        return "This is a single node: its disk has the only copy of the data.".to_owned();
+    }
+    // A full node may lack so many messages that it cannot take the place of another.
+    let serving: BTreeSet<u64> = alive(cluster).filter(|node| !node.disk_full).map(|node| node.id).collect();
+    let spare = |replicas: &Vec<Replica>| {
+        let replicas = replicas.iter();
+        let voters: Vec<u64> =
+            replicas.filter(|one| one.state != ReplicaState::Learner).map(|one| one.node).collect();
+        let well = voters.iter().filter(|node| serving.contains(node)).count();
+        well.saturating_sub(voters.len() / 2 + 1)
+    };
+    let partitions = cluster.partitions.iter().map(|partition| &partition.replicas);
+    let session_groups = cluster.session_groups.iter().map(|group| &group.replicas);
+    match partitions.chain(session_groups).map(spare).min().unwrap_or(0) {
+        0 => "No other node may fail now.".to_owned(),
+        1 => "Any one node may fail.".to_owned(),
+        count => format!("Any {count} nodes may fail."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node_api::answer::{Group, NodeLoad};
+    use holdfast_node_channel::query::status::NodeSample;
+
+    use super::*;
+    use crate::monitor::MonitorState;
+
+    fn node(id: u64, state: NodeState) -> Node {
+        Node {
+            id,
+            address: String::new(),
+            state,
+            version: "1".into(),
+            feature_level: 1,
+            replicas: 1,
+            votes: 1,
+            leads: 1,
+            disk_full: false,
+            placement: Default::default(),
+            load: NodeLoad::default(),
+        }
+    }
+
+    /// Three nodes, of which these are not alive, and one partition.
+    fn cluster(others: &[(u64, NodeState)]) -> Cluster {
+        let state =
+            |id| others.iter().find(|(other, _)| *other == id).map_or(NodeState::Alive, |(_, state)| *state);
+        let replica = |node| Replica { node, state: ReplicaState::Follower, r#match: None, behind: 0 };
+        Cluster {
+            integration_files_differ: Vec::new(),
+            moves: Default::default(),
+            cluster_id: "c".into(),
+            node_id: 1,
+            feature_level: 1,
+            fsync: "always".into(),
+            routing_rules: Vec::new(),
+            slot_table_version: 1,
+            replicas: 3,
+            nodes: (1..=3).map(|id| node(id, state(id))).collect(),
+            partitions: vec![Partition {
+                id: 0,
+                leader: Some(1),
+                preferred_leader: None,
+                refuses_messages: false,
+                term: 1,
+                replicas: (1..=3).map(replica).collect(),
+                first_offset: 0,
+                next_offset: 0,
+                committed: 0,
+                committed_term: 0,
+                lost_entries: 0,
+            }],
+            ..Cluster::default()
+        }
+    }
+
+    #[test]
+    fn the_worst_comes_first_and_the_detail_says_what_may_still_fail() {
+        let health = |cluster: &Cluster| assess(cluster, &[], Vec::new());
+        let well = health(&cluster(&[]));
+        assert_eq!(
+            (well.level, &*well.sentence, &*well.detail),
+            (Level::Good, "All is well.", "Any one node may fail.")
+        );
+        let mut down = cluster(&[(2, NodeState::Dead), (3, NodeState::Draining)]);
+        let found = health(&down);
+        assert_eq!(
+            (found.level, &*found.sentence),
+            (Level::Warn, "Node 2 is down. The others serve everything.")
+        );
+        assert_eq!((&*found.detail, found.findings.len()), ("No other node may fail now.", 2));
+        down.partitions[0].leader = None;
+        down.nodes[0].disk_full = true;
+        let codes: Vec<String> = health(&down).findings.into_iter().map(|finding| finding.code).collect();
+        assert_eq!(codes, ["no_leader", "disk_full", "node_down", "node_draining"]);
+    }
+
+    #[test]
+    fn groups_without_a_leader_are_named_whatever_their_kind() {
+        let details = |cluster: &Cluster| -> Vec<String> {
+            assess(cluster, &[], Vec::new()).findings.into_iter().map(|finding| finding.detail).collect()
+        };
+        let mut down = cluster(&[(2, NodeState::Dead)]);
+        let group = |id| Group { id, leader: None, preferred_leader: None, term: 1, replicas: Vec::new() };
+        down.session_groups = vec![group(1), group(4)];
+        let sessions = "Session groups 1 and 4 have no leader: their clients cannot connect.";
+        assert_eq!(details(&down), [sessions, "Node 2 is down."]);
+        down.partitions[0].leader = None;
+        assert_eq!(
+            details(&down),
+            ["Partition 0 has no leader: its messages wait.", sessions, "Node 2 is down."]
+        );
+    }
+
+    #[test]
+    fn a_finding_about_a_client_does_not_make_the_headline() {
+        let slow = Finding {
+            code: "client_behind".into(),
+            level: Level::Warn,
+            subject: "slow".into(),
+            detail: String::new(),
+            advice: String::new(),
+        };
+        let health = assess(&cluster(&[]), &[], vec![slow.clone()]);
+        assert_eq!((health.level, health.findings.len()), (Level::Good, 1));
+        assert_ne!(health.sentence, "All is well.");
+        let reason = Reason { code: "no_lease".into(), detail: "this node is drained".into() };
+        let health = assess(&cluster(&[]), &[reason], vec![slow]);
+        assert_eq!(health.sentence, "Node 1 does not serve clients: this node is drained.");
+    }
+
+    #[test]
+    fn versions_need_attention_when_they_differ_for_a_day() {
+        let mut cluster = cluster(&[]);
+        cluster.nodes.iter_mut().for_each(|node| node.load.since = Some(Time(node.id)));
+        cluster.nodes[2].version = "2".into();
+        let codes = |time| {
+            let state = MonitorState {
+                sample: NodeSample { time, ..NodeSample::default() }.into(),
+                ..MonitorState::default()
+            };
+            needs_attention(&cluster, &state).into_iter().map(|finding| finding.code).collect::<Vec<_>>()
+        };
+        assert!(codes(86_400_002).is_empty());
+        assert_eq!(codes(86_400_004), ["versions_differ"]);
+    }
+}

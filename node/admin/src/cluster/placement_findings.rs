@@ -1,0 +1,91 @@
+//! Findings about the placement of replicas. They need somebody, or explain what the cluster is doing.
+
+use holdfast_node_api::answer::{Cluster, Moves, Node, NodeState};
+use holdfast_node_api::findings::{Finding, Level};
+use holdfast_node_api::format::{counted, duration};
+
+/// The findings.
+pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(moves(&cluster.moves));
+    let nodes = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed).count();
+    let (partitions, has_spare) = (cluster.partitions.len(), nodes > cluster.replicas as usize);
+    findings.extend(cluster.nodes.iter().flat_map(|node| of_node(node, has_spare)));
+    if has_spare && cluster.moves.replacement_blocked {
+        let detail = "Too many nodes are down: none is replaced automatically.".to_owned();
+        let advice = "Start them again, or run `holdfast replace` for each node that is lost.";
+        findings.push(finding("replacement_blocked", Level::Warn, detail, advice));
+    }
+    if cluster.moves.unplaceable > 0 {
+        let groups = counted(cluster.moves.unplaceable as u64, "group");
+        let detail = format!("No node can take a new replica of {groups}.");
+        let advice = "Add a node, or free disk space (storage.low).";
+        findings.push(finding("no_node_for_replica", Level::Warn, detail, advice));
+    }
+    if has_spare && partitions < 2 * nodes {
+        let detail =
+            format!("The cluster has {} for {nodes} nodes.", counted(partitions as u64, "partition"));
+        let advice =
+            "With fewer than two for each node the load is uneven. Their number is fixed at the founding.";
+        findings.push(finding("few_partitions", Level::Warn, detail, advice));
+    }
+    findings
+}
+
+fn finding(code: &str, level: Level, detail: String, advice: &str) -> Finding {
+    Finding { code: code.to_owned(), level, subject: String::new(), detail, advice: advice.to_owned() }
+}
+
+fn moves(moves: &Moves) -> Option<Finding> {
+    let all = counted((moves.running + moves.waiting) as u64, "group");
+    if moves.paused {
+        let detail = format!("Moves are paused, with {all} to move.");
+        return Some(finding(
+            "moves_paused",
+            Level::Warn,
+            detail,
+            "Dead nodes are not replaced until `holdfast moves resume`.",
+        ));
+    }
+    let detail = format!("The cluster moves {} of {all}, about {}.", moves.running, duration(moves.seconds));
+    (moves.running + moves.waiting > 0).then(|| finding("moves", Level::Plain, detail, ""))
+}
+
+fn of_node(node: &Node, has_spare: bool) -> Vec<Finding> {
+    let (id, placement, mut findings) = (node.id, &node.placement, Vec::new());
+    let mut add = |code, level, detail, advice| {
+        findings.push(Finding { subject: id.to_string(), ..finding(code, level, detail, advice) });
+    };
+    if placement.disk_low && !node.disk_full {
+        let detail = format!("Node {id} is running out of disk space (storage.low).");
+        add(
+            "disk_low",
+            Level::Warn,
+            detail,
+            "Its replicas move to nodes with room. Add a node if there is none.",
+        );
+    }
+    if placement.disk_slow {
+        let detail = format!("The disk of node {id} is slow: the node leads nothing.");
+        add("disk_slow", Level::Warn, detail, "It leads again after ten good minutes.");
+    }
+    if let Some(until) = placement.maintenance_until {
+        add("node_maintenance", Level::Plain, format!("Node {id} is under maintenance until {until}."), "");
+    }
+    if placement.replaced && has_spare {
+        let detail = format!("Other nodes take the replicas of node {id}.");
+        add("node_replaced", Level::Plain, detail, "Start it again, or remove it with `holdfast remove`.");
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moves_are_named_with_their_number_and_time() {
+        assert_eq!(moves(&Moves::default()), None);
+        let some = Moves { running: 3, waiting: 38, seconds: 250, ..Moves::default() };
+        assert_eq!(moves(&some).unwrap().detail, "The cluster moves 3 of 41 groups, about 4 min.");
+    }
+}

@@ -1,0 +1,215 @@
+//! Rates of the whole cluster in the last hour, and a stream of what changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::response::Response;
+use axum::{Extension, Json};
+use holdfast_node_api::answer::{Cluster, NodeLoad, SessionCounts, Time};
+use holdfast_node_api::findings::Health;
+use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::metrics::Count;
+use holdfast_node_channel::topic_rates::per_second;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::events::{checked_since, cluster_events};
+use crate::auth::requester::Shown;
+use crate::auth::routes::Routes;
+use crate::context::input::{Shared, Url, checked};
+use crate::context::state::Setup;
+use crate::http::peer::Peer;
+use crate::http::problem::Problem;
+use crate::http::readers::STREAMS_MAX;
+use crate::http::sse::{Events, Gone};
+use crate::monitor::{ClusterStep, STEP};
+
+/// Interval between two looks for changes.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Interval of the check whether the reader still has the right to read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Header with the last event that a reader has got.
+const LAST_EVENT: &str = "last-event-id";
+
+/// Adds the routes.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes
+        .add(Method::GET, "/api/v1/rates", VIEWER, rates)
+        .add(Method::GET, "/api/v1/stream", VIEWER, stream)
+        .add(Method::GET, "/api/v1/cluster/events", VIEWER, cluster_events)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RatesQuery {
+    since: Option<String>,
+}
+
+/// Rates of the cluster.
+#[derive(Serialize)]
+struct Rates {
+    step_seconds: u64,
+    steps: Vec<Step>,
+    /// Members that the last step lacks.
+    missing_nodes: Vec<u64>,
+}
+
+/// Rates of one step. Unit: a second.
+#[derive(Serialize)]
+struct Step {
+    /// End of the step.
+    time: Time,
+    published: f64,
+    delivered: f64,
+    dropped: f64,
+    connects: f64,
+    bytes_in: f64,
+    bytes_out: f64,
+    /// Connected clients at its end.
+    clients: u64,
+    /// Sessions at its end, with and without a connection.
+    sessions: u64,
+    acknowledge_p99_ms: Option<u64>,
+    refused: f64,
+    dropped_by_reason: BTreeMap<String, f64>,
+    refused_by_reason: BTreeMap<String, f64>,
+    missing_nodes: Vec<u64>,
+}
+
+impl From<ClusterStep> for Step {
+    fn from(step: ClusterStep) -> Self {
+        let rate = |count| per_second(step.activity.count(count));
+        let rates = |counts: &BTreeMap<String, u64>| {
+            counts.iter().map(|(reason, count)| (reason.clone(), per_second(*count))).collect()
+        };
+        Self {
+            time: Time(step.time),
+            published: rate(Count::PublishReceived),
+            delivered: rate(Count::PublishSent),
+            dropped: rate(Count::PublishDropped),
+            connects: rate(Count::ConnectReceived),
+            bytes_in: rate(Count::BytesReceived),
+            bytes_out: rate(Count::BytesSent),
+            clients: step.clients,
+            sessions: step.sessions,
+            acknowledge_p99_ms: step.activity.settled_p99(),
+            refused: per_second(step.activity.refused.values().sum()),
+            dropped_by_reason: rates(&step.activity.dropped),
+            refused_by_reason: rates(&step.activity.refused),
+            missing_nodes: step.missing.into_iter().collect(),
+        }
+    }
+}
+
+async fn rates(State(setup): Shared, url: Url<RatesQuery>) -> Result<Json<Rates>, Problem> {
+    Ok(Json(setup.rates(checked_since(checked(url)?.since.as_deref())?)))
+}
+
+impl Setup {
+    fn rates(&self, since: u64) -> Rates {
+        let steps: Vec<Step> = self.monitor.state().rates.since(since).into_iter().map(Step::from).collect();
+        let missing_nodes = steps.last().map(|last| last.missing_nodes.clone()).unwrap_or_default();
+        Rates { step_seconds: STEP / 1_000, steps, missing_nodes }
+    }
+}
+
+/// A reader, and what it was sent last.
+struct Reader {
+    setup: Arc<Setup>,
+    events: Events,
+    /// Secret of its request.
+    shown: Option<Shown>,
+    peer: Peer,
+    /// End of the last step, ms since 1970.
+    since: u64,
+    health: Option<Health>,
+    cluster: Option<Cluster>,
+}
+
+async fn stream(
+    State(setup): Shared,
+    Extension(peer): Extension<Peer>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let Some(permit) = setup.live.admit_stream() else {
+        let detail = format!("{STREAMS_MAX} others read the stream of this node; ask another one");
+        return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
+    };
+    let last = headers.get(LAST_EVENT).and_then(|last| last.to_str().ok()?.parse().ok());
+    let (events, response) = Events::new();
+    let shown = Shown::find(&headers);
+    let since = last.unwrap_or(0);
+    let reader = Reader { setup, events, shown, peer, since, health: None, cluster: None };
+    tokio::spawn(async move {
+        // The stream ends, and the reader connects again.
+        let _ = reader.follow().await;
+        drop(permit);
+    });
+    Ok(response)
+}
+
+impl Reader {
+    async fn follow(mut self) -> Result<(), Gone> {
+        let mut interval = interval(INTERVAL);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checked_at = Instant::now();
+        loop {
+            let now = interval.tick().await;
+            if now >= checked_at + CHECK_INTERVAL {
+                checked_at = now;
+                let requester = self.setup.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
+                if !VIEWER.is_met_by(requester.rights) {
+                    return Ok(());
+                }
+            }
+            self.send_changes().await?;
+        }
+    }
+
+    async fn send_changes(&mut self) -> Result<(), Gone> {
+        let rates = self.setup.rates(self.since);
+        if let Some(last) = rates.steps.last() {
+            self.since = last.time.0;
+            self.events.send_numbered("rates", self.since, &rates).await?;
+        }
+        // All readers share one sample, so their number does not concern the hub.
+        let latest = self.setup.monitor.state().latest.clone();
+        let latest = match latest {
+            Some(latest) => latest,
+            None => Arc::new(tokio::try_join!(self.setup.health(), self.setup.cluster()).map_err(|_| Gone)?),
+        };
+        let (health, cluster) = &*latest;
+        if self.health.as_ref() != Some(health) {
+            self.events.send("health", health).await?;
+            self.health = Some(health.clone());
+        }
+        let states = Some(without_figures(cluster.clone()));
+        if self.cluster != states || !rates.steps.is_empty() {
+            self.events.send("cluster", cluster).await?;
+            self.cluster = states;
+        }
+        self.events.keep_open().await
+    }
+}
+
+/// The cluster without the figures that change with each message or client.
+fn without_figures(mut cluster: Cluster) -> Cluster {
+    cluster.sessions = SessionCounts::default();
+    (cluster.moves.bytes, cluster.moves.seconds) = (0, 0);
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.load = NodeLoad { since: node.load.since, ..NodeLoad::default() });
+    for partition in &mut cluster.partitions {
+        (partition.committed, partition.first_offset, partition.next_offset) = (0, 0, 0);
+    }
+    let groups =
+        cluster.session_groups.iter_mut().chain(&mut cluster.meta_group).map(|group| &mut group.replicas);
+    for replica in groups.chain(cluster.partitions.iter_mut().map(|one| &mut one.replicas)).flatten() {
+        (replica.r#match, replica.behind) = (None, 0);
+    }
+    cluster
+}

@@ -1,0 +1,32 @@
+//! State of the HTTP server for integrations: their files, and connections for trials.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, OnceLock};
+
+use holdfast_node_runner::outbound::Outbound;
+use tokio::sync::Notify;
+
+/// State of the HTTP server for integrations.
+#[derive(Debug, Default)]
+pub struct IntegrationSetup {
+    /// `integrations.dir`.
+    pub dir: Option<PathBuf>,
+    /// HTTP and cluster address of this node.
+    pub addresses: Vec<SocketAddr>,
+    /// Opens connections to targets, from when the store is open.
+    pub outbound: OnceLock<Outbound>,
+    /// Notified when the files are to be read at once.
+    pub reload: Notify,
+    /// The files as they were read last. `None`: they were not read.
+    pub files: Mutex<Option<FileDigests>>,
+    /// Nodes whose files differed from the rows at the last check.
+    pub differing: Mutex<Vec<u64>>,
+    /// Whether the first check has ended.
+    pub checked: AtomicBool,
+}
+
+/// Digest of the settings in each file, by the name of the integration. `None`: the file is invalid.
+pub type FileDigests = BTreeMap<String, Option<u64>>;

@@ -1,0 +1,8 @@
+//! The state of the server, and the ways in which handlers read their input and ask the nodes.
+
+pub(crate) mod sessions;
+pub(crate) mod input;
+pub(crate) mod nodes;
+mod list;
+pub(crate) mod state;
+pub(crate) mod integration_state;

@@ -1,0 +1,80 @@
+//! Questions about state that only one node has in its memory. The node that serves a request asks the others.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::nodes::{NodeAnswers, NodesQuery};
+use holdfast_node_channel::query::status::CursorQuestion;
+use holdfast_node_channel::query::subscription::UnrecordedSearch;
+use holdfast_node_channel::topic_rates::TopicsQuestion;
+use holdfast_node_state::session::op::SubscriptionChange;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::state::Setup;
+use crate::http::problem::Problem;
+
+/// A question to a node. Its JSON form goes over the link. A node that does not know a question counts as missing.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum NodeQuestion {
+    /// Its settings and listeners.
+    Description,
+    /// The clients that it has refused. It empties the list with `forget`.
+    Refusals { forget: bool },
+    /// Change a subscription of a client that is connected to it.
+    ChangeSubscription(SubscriptionChange),
+    /// Levels of the tree of topics, as the node has counted them.
+    Topics(TopicsQuestion),
+    /// Number of its subscribers of each topic.
+    Subscribers(Vec<String>),
+    /// Messages of an interval that match each Topic Filter.
+    Arriving(Vec<String>),
+    /// Rates and events that are newer than the last report of each node.
+    Monitor(BTreeMap<u64, u64>),
+    /// The status of those clients that are connected to it. Each client id comes with the number of its node.
+    Connections { clients: Vec<(String, u64)>, cursor: Option<CursorQuestion> },
+    /// The events of a client.
+    ClientEvents(String),
+    /// The steps of a client, which it samples from now on. `waiting` is the count of the node that asks.
+    ClientSteps { client_id: String, waiting: Option<u64> },
+    /// The subscriptions that only its workers know.
+    Subscriptions(UnrecordedSearch),
+    /// Its status of one integration, or of all.
+    IntegrationStatus(Option<String>),
+    /// Its files in `integrations.dir`, and its addresses.
+    IntegrationFiles,
+}
+
+impl Setup {
+    /// Asks all members, this node included. Answers and missing nodes are in the order of their numbers.
+    ///
+    /// # Errors
+    /// [`Problem`] with status 503 if the broker of this node does not answer.
+    pub(crate) async fn ask_nodes<T: DeserializeOwned>(
+        &self,
+        question: &NodeQuestion,
+    ) -> Result<NodeAnswers<T>, Problem> {
+        self.ask_members(None, question).await
+    }
+
+    /// Like [`Setup::ask_nodes`]; with `only` it asks just this node.
+    pub(crate) async fn ask_members<T: DeserializeOwned>(
+        &self,
+        only: Option<u64>,
+        question: &NodeQuestion,
+    ) -> Result<NodeAnswers<T>, Problem> {
+        let question = serde_json::to_vec(question).expect("a question is plain data").into();
+        let found = self.ask(|reply| Query::Nodes(NodesQuery::Ask { only, question, reply })).await?;
+        let (mut answers, mut missing) = (Vec::new(), found.missing);
+        for (node, json) in found.answers {
+            match serde_json::from_slice(&json) {
+                Ok(answer) => answers.push((node, answer)),
+                Err(_) => missing.push(node),
+            }
+        }
+        answers.sort_by_key(|(node, _)| *node);
+        missing.sort_unstable();
+        Ok(NodeAnswers { answers, missing })
+    }
+}

@@ -1,0 +1,84 @@
+//! Settings and MQTT listeners of this node, as the HTTP server uses them.
+
+use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, OnceLock};
+
+use holdfast_node_channel::sockets::Permit;
+use holdfast_node_config::{ClientCertificates, Config, NodeDescription};
+
+use super::peer::Peer;
+use super::problem::Problem;
+
+/// Opens a connection to a worker for a client with this address. The error is a reason for the client.
+pub type ConnectToWorker = Box<dyn Fn(SocketAddr) -> Result<WorkerConnection, &'static str> + Send + Sync>;
+
+/// A node whose listeners are open.
+pub struct LocalNode {
+    /// Its settings.
+    pub config: Config,
+    /// Its settings and listeners for operators.
+    pub description: NodeDescription,
+    /// Opens a connection for a client of the HTTP port.
+    pub connect: ConnectToWorker,
+}
+
+/// Holds the [`LocalNode`] from when its listeners are open. The HTTP server starts earlier.
+#[derive(Clone, Default)]
+pub struct LocalNodeCell(Arc<OnceLock<LocalNode>>);
+
+impl LocalNodeCell {
+    /// Stores the node. Only the first call counts.
+    pub fn set(&self, node: LocalNode) {
+        self.0.get_or_init(|| node);
+    }
+
+    /// The node.
+    ///
+    /// # Errors
+    /// [`Problem`] with status 503 before its listeners are open.
+    pub(crate) fn get(&self) -> Result<&LocalNode, Problem> {
+        self.0.get().ok_or_else(|| Problem::unavailable("this node does not serve yet; ask another one"))
+    }
+}
+
+/// A connection to a worker, which expects MQTT over WebSocket on it.
+pub struct WorkerConnection {
+    /// The socket, which does not block.
+    pub stream: UnixStream,
+    /// Permits that count the connection and its sockets. Drop them after the sockets.
+    pub permits: Vec<Permit>,
+}
+
+impl LocalNode {
+    /// Whether some listener accepts a client with this address and without a certificate.
+    pub(crate) fn is_open_to(&self, peer: Peer) -> bool {
+        self.config.listeners.mqtt.iter().any(|listener| {
+            let clients = listener.tls.as_ref().map(|tls| &tls.clients);
+            !matches!(clients, Some(ClientCertificates::Required { .. }))
+                && listener.proxy_from.is_empty()
+                && (peer.is_local() || !listener.address.ip().is_loopback())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node_config::Sources;
+
+    use super::*;
+
+    #[test]
+    fn a_listener_on_loopback_is_not_open_to_other_machines() {
+        let is_open = |bound: &str, peer: &str| {
+            let flags = vec![("--mqtt", bound.to_owned()), ("--allow-anonymous", "true".to_owned())];
+            let config = Config::load(&Sources { flags, ..Sources::default() }).expect("valid settings");
+            let connect = Box::new(|_| Err("not used"));
+            let node = LocalNode { config, description: NodeDescription::default(), connect };
+            node.is_open_to(Peer { address: peer.parse().expect("an address"), is_secure: true })
+        };
+        assert!(is_open("127.0.0.1:1883", "127.0.0.1:9"));
+        assert!(is_open("0.0.0.0:1883", "192.0.2.1:9"));
+        assert!(!is_open("127.0.0.1:1883", "192.0.2.1:9"));
+    }
+}

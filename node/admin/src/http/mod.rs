@@ -1,0 +1,9 @@
+//! Parts of the HTTP server that know no route.
+
+pub(crate) mod hosts;
+pub(crate) mod local_node;
+pub(crate) mod passwords;
+pub(crate) mod peer;
+pub(crate) mod sse;
+pub(crate) mod readers;
+pub(crate) mod problem;

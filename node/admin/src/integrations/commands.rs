@@ -1,0 +1,193 @@
+//! Commands for an integration: pause, resume, seek, skip, and the retry of dead letters.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
+use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, HistoryRequest};
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::integration::IntegrationQuery;
+use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_integration::dead_letter::{TOPIC_PREFIX, encode_retry};
+use holdfast_node_integration::row::{CursorCommand, MessagePosition};
+use holdfast_node_state::access::Author;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+
+use super::rows::{StoredIntegration, audited, existing, hold_logs, log_bounds, offsets_at, session, update};
+use crate::auth::requester::now_ms;
+use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Commands that may wait for the leader of the session group.
+const COMMANDS_MAX: usize = 8;
+
+type Changed = Result<AccessAnswer, Problem>;
+
+pub(super) async fn pause(State(setup): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
+    update(&setup, &author, &checked_id(id)?, "pause", set_paused(true)).await
+}
+
+/// An integration that is not paused starts anew, so it tries a failed target at once.
+pub(super) async fn resume(State(setup): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
+    update(&setup, &author, &checked_id(id)?, "resume", set_paused(false)).await
+}
+
+fn set_paused(paused: bool) -> impl Fn(&mut StoredIntegration) -> Result<(), Problem> {
+    move |stored| {
+        stored.row.paused = paused;
+        Ok(())
+    }
+}
+
+fn add_command(command: CursorCommand) -> impl Fn(&mut StoredIntegration) -> Result<(), Problem> {
+    move |stored| {
+        if stored.row.commands.len() >= COMMANDS_MAX {
+            return Err(Problem::unavailable("earlier commands wait for a node that runs the integration"));
+        }
+        stored.row.commands.insert(stored.version, command.clone());
+        Ok(())
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Seek {
+    to: Value,
+}
+
+pub(super) async fn seek(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<Seek>,
+) -> Changed {
+    let offsets = match checked_body(body)?.to {
+        Value::String(position) => (0..).zip(offsets_at(&setup, &position).await?).collect(),
+        other => checked_offsets(&setup, other).await?,
+    };
+    let offsets = hold_logs(&setup, offsets).await?;
+    update(&setup, &author, &checked_id(id)?, "seek", add_command(CursorCommand::Seek(offsets))).await
+}
+
+async fn checked_offsets(setup: &Setup, to: Value) -> Result<BTreeMap<u32, u64>, Problem> {
+    let offsets: BTreeMap<u32, u64> = serde_json::from_value(to).unwrap_or_default();
+    if offsets.is_empty() {
+        let detail = "`to` is `now`, `earliest`, a time, or offsets by partition such as {\"3\": 1200}";
+        return Err(Problem::bad_request(detail.to_owned()));
+    }
+    let bounds = log_bounds(setup).await?;
+    for (partition, offset) in &offsets {
+        let detail = match bounds.get(*partition as usize) {
+            None => format!("there is no partition {partition}"),
+            Some(has) if (has.start..=has.end).contains(offset) => continue,
+            Some(has) => {
+                format!("the offsets of partition {partition} are from {} to {}", has.start, has.end)
+            }
+        };
+        return Err(Problem::bad_request(detail));
+    }
+    Ok(offsets)
+}
+
+pub(super) async fn skip(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<MessagePosition>,
+) -> Changed {
+    let (name, position) = (existing(&setup, &checked_id(id)?).await?.name, checked_body(body)?);
+    if !is_unfinished(&setup, &name, position).await? {
+        let detail = "this is no unfinished message of the integration; its status names the oldest one";
+        return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("not_unfinished"));
+    }
+    let action = format!("skip/{}/{}", position.partition, position.offset);
+    update(&setup, &author, &name, &action, add_command(CursorCommand::Skip(position))).await
+}
+
+/// Whether the committed window has a message. The runner can name one before it commits its window, so it waits a second.
+async fn is_unfinished(setup: &Setup, name: &str, position: MessagePosition) -> Result<bool, Problem> {
+    for _ in 0..10 {
+        if session(setup, name).await?.unfinished.contains(&position) {
+            return Ok(true);
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    Ok(false)
+}
+
+/// The first and the last dead letter, each as a time or as a position in the history.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Retry {
+    from: Option<String>,
+    to: Option<String>,
+}
+
+/// Copies dead letters to the topic that only their integration reads. So the retry is as durable as any message.
+pub(super) async fn retry(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<Retry>,
+) -> Result<Json<Value>, Problem> {
+    let (name, Retry { from, to }) = (existing(&setup, &checked_id(id)?).await?.name, checked_body(body)?);
+    let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
+    let (from, to) = (bound(from, HistoryPosition::default())?, bound(to, last)?);
+    setup.audit(&author, vec![audited(&name, "dead_letters/retry")]).await?;
+    let mut query = HistoryQuery {
+        filter: HistoryFilter::topics(&format!("{TOPIC_PREFIX}{name}")),
+        from: HistoryPosition::before(from.time).into(),
+        until: to.time,
+        // A message that fails again is a new dead letter, which this request must not find.
+        below: offsets_at(&setup, "now").await?,
+        messages_max: 1_024,
+        bytes_max: 1 << 20,
+        read_max: 16 << 20,
+        time_max: setup.answer_max / 5,
+    };
+    let mut retried = 0;
+    loop {
+        let mut page = setup.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
+        page.messages.retain(|message| (from..=to).contains(&message.position()));
+        if tokio::time::timeout(setup.answer_max, publish(&setup, &name, &page.messages)).await != Ok(true) {
+            let detail =
+                format!("the log takes no messages now; at least {retried} dead letters are sent again");
+            return Err(Problem::unavailable(&detail));
+        }
+        retried += page.messages.len();
+        let Some(next) = page.next else { return Ok(Json(json!({ "retried": retried }))) };
+        query.from = next;
+    }
+}
+
+/// One end of a range of dead letters. A time takes partition and offset from `open`.
+fn bound(text: Option<String>, open: HistoryPosition) -> Result<HistoryPosition, Problem> {
+    let Some(text) = text else { return Ok(open) };
+    let at_time = || Some(HistoryPosition { time: parse_time(&text, now_ms())?, ..open });
+    let invalid =
+        || Problem::bad_request(format!("`{text}` is neither a time nor the position of a message"));
+    text.parse().ok().or_else(at_time).ok_or_else(invalid)
+}
+
+/// Stores the retries of dead letters. Returns whether the log has all.
+async fn publish(setup: &Setup, name: &str, letters: &[LoggedMessage]) -> bool {
+    let mut outcomes = Vec::new();
+    for letter in letters {
+        let (reply, outcome) = oneshot::channel();
+        let record = encode_retry(name, letter.record());
+        (setup.broker.send)(Query::Integration(IntegrationQuery::Publish { record, reply }));
+        outcomes.push(outcome);
+    }
+    for outcome in outcomes {
+        if outcome.await != Ok(PublishOutcome::Stored) {
+            return false;
+        }
+    }
+    true
+}

@@ -1,0 +1,253 @@
+//! `integrations.dir`: one TOML file for each integration. Each node reads it, and compares it with the rows.
+//!
+//! A node writes a file to its row if no other node has another content; otherwise the leader of the meta group decides.
+//! A row is deleted only when all nodes answer and none has its file, because its cursor goes with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::http::StatusCode;
+use holdfast_node_base::routing::hash;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::nodes::NodeAnswers;
+use holdfast_node_integration::row::IntegrationRow;
+use holdfast_node_state::access::{AccessChange, Author};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, outbound};
+use crate::auth::changes::document_change;
+use crate::context::integration_state::FileDigests;
+use crate::context::nodes::NodeQuestion;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Interval between two reads of the directory.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The same while the cluster cannot take a change.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which a file must be missing before its integration is deleted, unless an operator sends SIGHUP.
+const MISSING_MIN: Duration = Duration::from_secs(60);
+/// Time for the resolution of the name of a node.
+const RESOLVE_MAX: Duration = Duration::from_secs(1);
+
+/// The answer of a node about its files.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NodeFiles {
+    has_dir: bool,
+    /// `None`: it has not read a directory.
+    files: Option<FileDigests>,
+    /// Addresses on which it listens, and which no integration may call.
+    addresses: Vec<SocketAddr>,
+}
+
+impl NodeFiles {
+    fn may_have(&self, name: &str) -> bool {
+        self.files.as_ref().map_or(self.has_dir, |files| files.contains_key(name))
+    }
+}
+
+/// Integrations whose file no node has. An editor or a mount may remove a file for a moment.
+#[derive(Default)]
+struct MissingFiles {
+    since: BTreeMap<String, Instant>,
+    /// Whether an operator has asked for this check.
+    is_requested: bool,
+}
+
+impl MissingFiles {
+    /// Removes the deletions that are not due.
+    fn delay_deletions(&mut self, changes: &mut Vec<AccessChange>) {
+        let before = std::mem::take(&mut self.since);
+        changes.retain(|AccessChange { name, document, .. }| {
+            if document.is_some() {
+                return true;
+            }
+            let since = before.get(name).copied().unwrap_or_else(|| {
+                tracing::warn!(integration = name, "its file is missing; it will be deleted with its cursor");
+                Instant::now()
+            });
+            self.since.insert(name.clone(), since);
+            self.is_requested || since.elapsed() >= MISSING_MIN
+        });
+    }
+}
+
+/// The answer of this node.
+pub(crate) fn local_files(setup: &Setup) -> NodeFiles {
+    let own = &setup.integrations;
+    let files = own.files.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    NodeFiles { has_dir: own.dir.is_some(), files, addresses: own.addresses.clone() }
+}
+
+/// Nodes whose files differed from the rows at the last check.
+pub(crate) fn differing_files(setup: &Setup) -> Vec<u64> {
+    setup.integrations.differing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+/// Whether a node that answers may have the file of an integration.
+pub(super) async fn has_file(setup: &Setup, name: &str) -> Result<bool, Problem> {
+    let nodes = setup.ask_nodes::<NodeFiles>(&NodeQuestion::IntegrationFiles).await?;
+    Ok(nodes.answers.iter().any(|(_, node)| node.may_have(name)))
+}
+
+/// Follows the files and the addresses of the nodes, from when this node serves. It never returns.
+pub(crate) async fn watch(setup: Arc<Setup>) {
+    let own = &setup.integrations;
+    own.reload.notified().await;
+    let (mut logged, mut missing) = (BTreeSet::new(), MissingFiles::default());
+    loop {
+        let mut faults = BTreeSet::new();
+        let interval =
+            check(&setup, &mut missing, &mut faults).await.map_or(RETRY_INTERVAL, |()| CHECK_INTERVAL);
+        faults.difference(&logged).for_each(|fault| tracing::error!("integrations.dir: {fault}"));
+        logged = faults;
+        own.checked.store(true, std::sync::atomic::Ordering::Release);
+        missing.is_requested = tokio::time::timeout(interval, own.reload.notified()).await.is_ok();
+    }
+}
+
+/// Reads the files and changes the rows. `faults` gets the mistakes that an operator has to correct.
+async fn check(
+    setup: &Setup,
+    missing: &mut MissingFiles,
+    faults: &mut BTreeSet<String>,
+) -> Result<(), Problem> {
+    let files = read_files(setup, faults).await;
+    let digest_of = |(name, new): (&String, &Option<NewSettings>)| {
+        (name.clone(), new.as_ref().map(|new| digest(&new.document)))
+    };
+    let digests = files.as_ref().map(|files| files.iter().map(digest_of).collect());
+    *setup.integrations.files.lock().unwrap_or_else(PoisonError::into_inner) = digests;
+    // The rows come first: the node that has written one of them had its file before.
+    let rows = all(setup).await?;
+    let nodes = setup.ask_nodes::<NodeFiles>(&NodeQuestion::IntegrationFiles).await?;
+    set_own_addresses(setup, &nodes).await?;
+    if let Some(files) = files {
+        let author = Author { name: "integrations.dir".to_owned(), address: String::new() };
+        let mut changes = changes(setup, files, &rows, &nodes).await?;
+        missing.delay_deletions(&mut changes);
+        for change in changes {
+            let name = change.name.clone();
+            match setup.change(Some(&author), vec![change]).await {
+                Err(problem) if problem.status() == StatusCode::CONFLICT => {
+                    faults.insert(format!("{name}.toml: {}", problem.detail()));
+                }
+                // Another node has written the row.
+                Err(problem) if problem.status() == StatusCode::PRECONDITION_FAILED => {}
+                Err(problem) => return Err(problem),
+                Ok(_) => tracing::info!(integration = name, "a change in integrations.dir is in force"),
+            }
+        }
+    }
+    let in_files = all(setup).await?.into_iter().filter(|stored| stored.row.in_file);
+    let stored = Some(in_files.map(|stored| (stored.name, Some(digest(&stored.row.settings)))).collect());
+    let differing = nodes.answers.iter().filter(|(_, node)| node.has_dir && node.files != stored);
+    *setup.integrations.differing.lock().unwrap_or_else(PoisonError::into_inner) =
+        differing.map(|(number, _)| *number).collect();
+    Ok(())
+}
+
+/// The changes of rows that this node has to make.
+async fn changes(
+    setup: &Setup,
+    files: BTreeMap<String, Option<NewSettings>>,
+    rows: &[StoredIntegration],
+    nodes: &NodeAnswers<NodeFiles>,
+) -> Result<Vec<AccessChange>, Problem> {
+    let is_gone =
+        |name: &str| nodes.missing.is_empty() && !nodes.answers.iter().any(|(_, node)| node.may_have(name));
+    let gone = rows.iter().filter(|stored| stored.row.in_file && is_gone(&stored.name));
+    let delete =
+        |old: &StoredIntegration| AccessChange::new(KIND, &old.name, None).expecting(Some(old.version));
+    let mut changes: Vec<_> = gone.map(delete).collect();
+    for (name, new) in files {
+        let old = rows.iter().find(|stored| stored.name == name);
+        let is_stored =
+            |new: &NewSettings| old.is_some_and(|old| old.row.in_file && old.row.settings == new.document);
+        let Some(new) = new.filter(|new| !is_stored(new)) else { continue };
+        let own = digest(&new.document);
+        let is_agreed = nodes
+            .answers
+            .iter()
+            .filter_map(|(_, node)| *node.files.as_ref()?.get(&name)?)
+            .all(|other| other == own);
+        if is_agreed || facts(setup).await?.leads_meta {
+            let row = IntegrationRow { in_file: true, ..new.into_row(setup, old).await? };
+            changes
+                .push(document_change(KIND, &name, &row).expecting(Some(old.map_or(0, |old| old.version))));
+        }
+    }
+    Ok(changes)
+}
+
+fn digest(settings: &Map<String, Value>) -> u64 {
+    hash(&serde_json::to_vec(settings).expect("it has only texts as keys"))
+}
+
+/// The settings in each file, or `None` for an invalid file. `None` as a whole: there is no directory to read.
+async fn read_files(
+    setup: &Setup,
+    faults: &mut BTreeSet<String>,
+) -> Option<BTreeMap<String, Option<NewSettings>>> {
+    let dir = setup.integrations.dir.clone()?;
+    let texts = tokio::task::spawn_blocking(move || read_dir(&dir)).await.ok()?;
+    let texts = texts.map_err(|error| faults.insert(format!("cannot read the directory: {error}"))).ok()?;
+    let files = texts.into_iter().map(|(name, text)| {
+        let parsed = text.map_err(|error| error.to_string()).and_then(|text| parse(setup, &name, &text));
+        let parsed = parsed.map_err(|fault| faults.insert(format!("{name}.toml is not used: {fault}")));
+        (name, parsed.ok())
+    });
+    Some(files.collect())
+}
+
+/// Name and content of each TOML file. Names with a dot in front do not count: a mounted directory has some.
+fn read_dir(dir: &Path) -> std::io::Result<Vec<(String, std::io::Result<String>)>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if let Some(name) = name.strip_suffix(".toml").filter(|_| !name.starts_with('.')) {
+            files.push((name.to_owned(), std::fs::read_to_string(entry.path())));
+        }
+    }
+    Ok(files)
+}
+
+fn parse(setup: &Setup, name: &str, text: &str) -> Result<NewSettings, String> {
+    // The full text of the error quotes the line, which may have a secret.
+    let mut table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
+        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+        format!("line {}: {}", 1 + before.filter(|byte| *byte == b'\n').count(), error.message())
+    })?;
+    if let Some(toml::Value::Datetime(time)) = table.get("start") {
+        table.insert("start".to_owned(), time.to_string().into());
+    }
+    let document = table.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
+    let checked = check_name(name).and_then(|()| NewSettings::check(setup, document, None));
+    checked.map_err(|problem| problem.detail().to_owned())
+}
+
+/// Tells the connections to targets the addresses of all nodes. Those of a node that does not answer stay.
+async fn set_own_addresses(setup: &Setup, nodes: &NodeAnswers<NodeFiles>) -> Result<(), Problem> {
+    let (cluster, outbound) = (setup.ask(|reply| Query::Cluster { reply }).await?, outbound(setup)?);
+    let mut own = BTreeSet::from_iter(setup.integrations.addresses.iter().copied());
+    own.extend(outbound.own_addresses().into_iter().filter(|_| !nodes.missing.is_empty()));
+    for member in cluster.nodes.iter().filter(|member| member.id != cluster.node_id) {
+        let resolved = tokio::time::timeout(RESOLVE_MAX, tokio::net::lookup_host(&member.address)).await;
+        let hosts: Vec<SocketAddr> = resolved.into_iter().flatten().flatten().collect();
+        let answer = nodes.answers.iter().filter(|(number, _)| *number == member.id);
+        for address in answer.flat_map(|(_, node)| &node.addresses) {
+            if address.ip().is_unspecified() {
+                own.extend(hosts.iter().map(|host| SocketAddr::new(host.ip(), address.port())));
+            } else {
+                own.insert(*address);
+            }
+        }
+    }
+    outbound.set_own_addresses(own.into_iter().collect());
+    Ok(())
+}

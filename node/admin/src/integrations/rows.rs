@@ -1,0 +1,246 @@
+//! Reads and writes the rows of integrations.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use axum::http::StatusCode;
+use holdfast_node_api::answer::Time;
+use holdfast_node_api::page::PageQuery;
+use holdfast_node_base::logged_message::{HistoryPosition, parse_time};
+use holdfast_node_channel::history::HistoryRequest;
+use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery, IntegrationSession};
+use holdfast_node_channel::query::status::StatusQuery;
+use holdfast_node_channel::query::{AccessDocument, Query};
+use holdfast_node_integration::failure::InvalidSetting;
+use holdfast_node_integration::row::IntegrationRow;
+use holdfast_node_integration::sealing::seal;
+use holdfast_node_integration::settings::IntegrationSettings;
+use holdfast_node_runner::outbound::Outbound;
+use holdfast_node_state::access::{AccessKind, AccessOp, AuditedAction, Author};
+use holdfast_node_state::session::record::Position;
+use serde_json::{Map, Value};
+
+use crate::auth::changes::document_change;
+use crate::auth::requester::now_ms;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+pub(super) const KIND: AccessKind = AccessKind::Integration;
+/// Fields that answers add to the settings. A change ignores them, so that an answer can be sent back.
+const ADDED_FIELDS: [&str; 5] = ["name", "source", "paused", "version", "changed"];
+/// Attempts of a change while others change the same row.
+const ATTEMPTS_MAX: usize = 5;
+
+/// A row, with its version.
+#[derive(Clone)]
+pub(super) struct StoredIntegration {
+    pub(super) name: String,
+    pub(super) version: u64,
+    pub(super) changed: Time,
+    pub(super) row: IntegrationRow,
+}
+
+impl From<AccessDocument> for StoredIntegration {
+    /// A row that cannot be read has no settings. It can be replaced or deleted.
+    fn from(AccessDocument { name, version, changed, document }: AccessDocument) -> Self {
+        Self { name, version, changed, row: serde_json::from_str(&document).unwrap_or_default() }
+    }
+}
+
+impl StoredIntegration {
+    /// The fields that answers add to the settings.
+    pub(super) fn added_fields(&self) -> Map<String, Value> {
+        let source = if self.row.in_file { "file" } else { "api" };
+        let values: [Value; 5] = [
+            self.name.clone().into(),
+            source.into(),
+            self.row.paused.into(),
+            self.version.into(),
+            self.changed.to_string().into(),
+        ];
+        ADDED_FIELDS.map(str::to_owned).into_iter().zip(values).collect()
+    }
+}
+
+impl From<InvalidSetting> for Problem {
+    fn from(invalid: InvalidSetting) -> Self {
+        Self::bad_request(invalid.to_string()).with_code("invalid_setting")
+    }
+}
+
+pub(super) async fn find(setup: &Setup, name: &str) -> Result<Option<StoredIntegration>, Problem> {
+    Ok(setup.row(KIND, name).await?.map(Into::into))
+}
+
+/// The row with this name, or a problem with status 404.
+pub(super) async fn existing(setup: &Setup, name: &str) -> Result<StoredIntegration, Problem> {
+    let missing = || Problem::new(StatusCode::NOT_FOUND, format!("there is no integration \"{name}\""));
+    find(setup, name).await?.ok_or_else(missing)
+}
+
+/// All rows in the order of their names.
+pub(super) async fn all(setup: &Setup) -> Result<Vec<StoredIntegration>, Problem> {
+    let page = PageQuery { limit: KIND.rows_max(), after: None };
+    let found =
+        setup.ask(|reply| Query::AccessRows { kind: KIND, prefix: String::new(), page, reply }).await?;
+    Ok(found.items.into_iter().map(Into::into).collect())
+}
+
+pub(super) async fn facts(setup: &Setup) -> Result<IntegrationFacts, Problem> {
+    setup.ask(|reply| Query::Integration(IntegrationQuery::Facts { reply })).await
+}
+
+/// The session of an integration, or a problem with status 503 if its group has no leader.
+pub(super) async fn session(setup: &Setup, name: &str) -> Result<IntegrationSession, Problem> {
+    setup.ask(|reply| Query::Integration(IntegrationQuery::Session { name: name.to_owned(), reply })).await
+}
+
+pub(super) fn outbound(setup: &Setup) -> Result<&Outbound, Problem> {
+    setup.integrations.outbound.get().ok_or_else(|| Problem::unavailable("this node is starting"))
+}
+
+/// The offsets that the log has, by partition.
+pub(super) async fn log_bounds(setup: &Setup) -> Result<Vec<Range<u64>>, Problem> {
+    setup.ask(|reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply })).await
+}
+
+/// Lets the leaders keep the logs from these offsets until an integration has them as its cursor. Returns the offsets by
+/// partition, raised to the start of their logs.
+pub(super) async fn hold_logs(
+    setup: &Setup,
+    offsets: BTreeMap<u32, u64>,
+) -> Result<BTreeMap<u32, u64>, Problem> {
+    let hold = offsets.iter().map(|(&partition, &next)| Position { partition, next }).collect();
+    let bounds = setup.ask(|reply| Query::Status(StatusQuery::LogBounds { hold, reply })).await?;
+    Ok((0..)
+        .zip(bounds)
+        .filter_map(|(number, has)| Some((number, has.start.max(*offsets.get(&number)?))))
+        .collect())
+}
+
+/// The offset of each partition at `now`, `earliest` or a time.
+pub(super) async fn offsets_at(setup: &Setup, position: &str) -> Result<Vec<u64>, Problem> {
+    match (position, parse_time(position, now_ms())) {
+        ("now", _) => Ok(log_bounds(setup).await?.iter().map(|bounds| bounds.end).collect()),
+        ("earliest", _) => Ok(log_bounds(setup).await?.iter().map(|bounds| bounds.start).collect()),
+        // The clock of the operator may be a minute ahead.
+        (_, Some(time)) if time > now_ms() + 60_000 => {
+            Err(Problem::bad_request(format!("{position} is in the future")))
+        }
+        (_, Some(time)) => {
+            setup.read(|reply| HistoryRequest::Offsets(HistoryPosition::before(time), reply)).await
+        }
+        _ => Err(Problem::bad_request("a position is `now`, `earliest` or a time".to_owned())),
+    }
+}
+
+/// Checks the name of an integration. It is a topic level, a file name and the value of a label.
+pub(super) fn check_name(name: &str) -> Result<(), Problem> {
+    let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    if (1..=64).contains(&name.len()) && name.chars().all(is_good) && !name.starts_with('.') {
+        return Ok(());
+    }
+    let detail = "a name has from 1 to 64 letters, digits, `.`, `-` and `_`, and does not begin with `.`";
+    Err(Problem::bad_request(detail.to_owned()).with_code("name"))
+}
+
+/// Settings that may be saved.
+pub(super) struct NewSettings {
+    /// The document, with sealed secrets.
+    pub(super) document: Map<String, Value>,
+    pub(super) parsed: IntegrationSettings,
+}
+
+impl NewSettings {
+    /// Seals and checks the settings that replace those of `old`.
+    pub(super) fn check(
+        setup: &Setup,
+        mut document: Map<String, Value>,
+        old: Option<&StoredIntegration>,
+    ) -> Result<Self, Problem> {
+        seal(
+            &mut document,
+            old.map_or(&Map::new(), |old| &old.row.settings),
+            outbound(setup)?.sealing_key(),
+        )?;
+        if Value::from(document.clone()).to_string().len() > KIND.document_bytes_max() {
+            return Err(Problem::bad_request(format!(
+                "settings may have {} bytes",
+                KIND.document_bytes_max()
+            )));
+        }
+        Ok(Self { parsed: IntegrationSettings::parse(&document)?, document })
+    }
+
+    /// The same for the body of a request, which may be an earlier answer.
+    pub(super) fn of_request(
+        setup: &Setup,
+        mut body: Map<String, Value>,
+        old: Option<&StoredIntegration>,
+    ) -> Result<Self, Problem> {
+        body.retain(|field, _| !ADDED_FIELDS.contains(&field.as_str()));
+        Self::check(setup, body, old)
+    }
+
+    /// The row with these settings. It keeps pause and cursor of `old`.
+    pub(super) async fn into_row(
+        self,
+        setup: &Setup,
+        old: Option<&StoredIntegration>,
+    ) -> Result<IntegrationRow, Problem> {
+        let starts = match old {
+            None => {
+                let starts = (0..).zip(offsets_at(setup, &self.parsed.start).await?).collect();
+                hold_logs(setup, starts).await?.into_values().collect()
+            }
+            // The session has still to begin there.
+            Some(old)
+                if session(setup, &old.name).await?.configured < Some(old.version)
+                    && !old.row.starts.is_empty() =>
+            {
+                old.row.starts.clone()
+            }
+            Some(_) => offsets_at(setup, "now").await?,
+        };
+        Ok(IntegrationRow {
+            settings: self.document,
+            starts,
+            ..old.map(|old| old.row.clone()).unwrap_or_default()
+        })
+    }
+}
+
+/// A command as the audit records show it.
+pub(super) fn audited(name: &str, action: &str) -> AuditedAction {
+    AuditedAction::new("integration", &format!("{name}/{action}"), None)
+}
+
+/// Changes an existing row for an `action` of an operator. It begins again if another change comes in between.
+pub(super) async fn update(
+    setup: &Setup,
+    author: &Author,
+    name: &str,
+    action: &str,
+    change: impl Fn(&mut StoredIntegration) -> Result<(), Problem>,
+) -> Result<AccessAnswer, Problem> {
+    let mut attempts = 1..ATTEMPTS_MAX;
+    loop {
+        let mut stored = existing(setup, name).await?;
+        // While the session group has no leader, all commands stay.
+        let configured = session(setup, name).await.unwrap_or_default().configured;
+        stored.row.commands.retain(|after, _| Some(*after) >= configured);
+        change(&mut stored)?;
+        let row = document_change(KIND, name, &stored.row).expecting(Some(stored.version));
+        let op = AccessOp {
+            changes: vec![row],
+            author: Some(author.clone()),
+            actions: vec![audited(name, action)],
+        };
+        match setup.propose(op).await {
+            Err(problem)
+                if problem.status() == StatusCode::PRECONDITION_FAILED && attempts.next().is_some() => {}
+            other => return other,
+        }
+    }
+}

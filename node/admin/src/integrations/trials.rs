@@ -1,0 +1,248 @@
+//! `test` and `preview`, for saved or unsaved settings. They run on the asked node, and do not touch the session.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use holdfast_node_access::Action;
+use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
+use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::matches_filter;
+use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery, HistoryRequest, Watch};
+use holdfast_node_channel::query::{PublishedMessage, Query};
+use holdfast_node_integration::assignment::IntegrationRole;
+use holdfast_node_integration::batch::{Message, TargetContext};
+use holdfast_node_integration::failure::InvalidSetting;
+use holdfast_node_integration::logged::{for_target, is_wanted};
+use holdfast_node_integration::outcome::Preview;
+use holdfast_node_integration::settings::{IntegrationSettings, KindSettings};
+use holdfast_node_runner::bridge::probe;
+use holdfast_node_runner::target::Target;
+use holdfast_node_state::access::Author;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use tokio::sync::mpsc;
+
+use super::rows::{NewSettings, audited, check_name, existing, facts, find, log_bounds, outbound};
+use crate::auth::requester::now_ms;
+use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Messages that a preview shows.
+const SHOWN_MAX: usize = 10;
+/// Offsets at the end of each partition that are searched, step by step until enough messages are found.
+const DEPTHS: [u64; 4] = [16, 256, 4_096, 65_536];
+/// Time after which the search ends with the messages that it has.
+const SEARCH_MAX: Duration = Duration::from_secs(3);
+/// Time for which matching messages are counted.
+const SAMPLE_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TestRequest {
+    settings: Option<Map<String, Value>>,
+    #[serde(default)]
+    send: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PreviewRequest {
+    settings: Option<Map<String, Value>>,
+}
+
+/// The settings of the request, else the saved ones, and the context of a target that has no epoch.
+async fn prepare(
+    setup: &Setup,
+    id: Id,
+    unsaved: Option<Map<String, Value>>,
+) -> Result<(IntegrationSettings, TargetContext), Problem> {
+    let name = checked_id(id)?;
+    check_name(&name)?;
+    let settings = match unsaved {
+        Some(body) => NewSettings::of_request(setup, body, find(setup, &name).await?.as_ref())?.parsed,
+        None => IntegrationSettings::parse(&existing(setup, &name).await?.row.settings)?,
+    };
+    let cluster = setup.ask(|reply| Query::Cluster { reply }).await?;
+    let (node, messages_max) = (cluster.node_id, settings.schedule.messages_max);
+    Ok((
+        settings,
+        TargetContext { integration: name, cluster: cluster.cluster_id, node, epoch: 0, messages_max },
+    ))
+}
+
+pub(super) async fn test(
+    State(setup): Shared,
+    Extension(author): Extension<Author>,
+    id: Id,
+    body: Body<TestRequest>,
+) -> Result<Json<Value>, Problem> {
+    let TestRequest { settings, send } = checked_body(body)?;
+    let (settings, context) = prepare(&setup, id, settings).await?;
+    // A test shows secrets to the server that its settings name.
+    setup.audit(&author, vec![audited(&context.integration, "test")]).await?;
+    let (node, sample) = (context.node, test_message(&settings));
+    let name = Some("test");
+    let message = Message { client_id: name, user: name, common_name: name, ..for_target(&sample) };
+    let steps = match &settings.kind {
+        KindSettings::Mqtt(bridge) => probe::test(bridge, outbound(&setup)?, send).await,
+        KindSettings::Target(target) => {
+            Target::new(target, context, outbound(&setup)?)?.test(send.then_some(message)).await
+        }
+    };
+    Ok(Json(json!({ "ok": steps.iter().all(|step| step.error.is_none()), "node": node, "steps": steps })))
+}
+
+/// A message that the first filter matches.
+fn test_message(settings: &IntegrationSettings) -> LoggedMessage {
+    let topic = settings.subscriptions().next().map_or("#", |(filter, _)| filter).replace(['+', '#'], "test");
+    let payload = br#"{"test":true}"#.to_vec();
+    let message =
+        PublishedMessage { topic, payload, qos: 1, retain: false, expiry: None, properties: Vec::new() };
+    let (mut record, now) = (Vec::new(), now_ms());
+    message.record(0).encode(&mut record);
+    LoggedMessage { partition: NO_PARTITION, offset: now, stamp: now, record: record.into() }
+}
+
+/// Partition in the id of a message that is not in the log. A receiver cannot take it for another message.
+const NO_PARTITION: Partition = Partition::new(u16::MAX);
+
+pub(super) async fn preview(
+    State(setup): Shared,
+    id: Id,
+    body: Body<PreviewRequest>,
+) -> Result<Json<Value>, Problem> {
+    let (settings, context) = prepare(&setup, id, checked_body(body)?.settings).await?;
+    let policy = facts(&setup).await?.policy;
+    let role = IntegrationRole::of(&context.integration, &settings, policy);
+    let rights = role.map_err(|reason| InvalidSetting::new("role", reason))?.map(|role| role.context());
+    let selects = |record: &Record<'_>| {
+        is_wanted(&settings, record)
+            && rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, record.topic))
+    };
+    let mut newest = Newest { selects: &selects, messages: BTreeMap::new() };
+    tokio::time::timeout(SEARCH_MAX, search_log(&setup, &settings, &mut newest)).await.unwrap_or(Ok(()))?;
+    let [qos0, qos1, qos2] = sample(&setup, &settings, &mut newest).await?;
+    let messages: Vec<_> = newest.messages.values().map(for_target).collect();
+    let rendered: Vec<_> = match &settings.kind {
+        KindSettings::Mqtt(bridge) => newest
+            .messages
+            .values()
+            .map(|one| probe::preview(bridge, &context.cluster, &one.record()))
+            .collect(),
+        KindSettings::Target(target) => {
+            let target = Target::new(target, context, outbound(&setup)?)?;
+            messages.iter().map(|message| target.preview(message)).collect()
+        }
+    };
+    let requests = messages.iter().zip(rendered).map(|(message, rendered)| {
+        let mut request = json!(rendered.as_ref().unwrap_or(&Preview::default()));
+        request["topic"] = message.topic.into();
+        request["error"] = rendered.err().map(|failure| failure.reason).into();
+        request
+    });
+    let matching = json!({ "qos0": qos0, "qos1": qos1, "qos2": qos2 });
+    Ok(Json(
+        json!({ "requests": requests.collect::<Value>(), "messages": messages.len(), "matching": matching }),
+    ))
+}
+
+/// The newest messages that an integration would get.
+struct Newest<'a> {
+    selects: &'a (dyn Fn(&Record<'_>) -> bool + Sync),
+    messages: BTreeMap<HistoryPosition, LoggedMessage>,
+}
+
+impl Newest<'_> {
+    fn add(&mut self, message: LoggedMessage) {
+        if (self.selects)(&message.record()) {
+            self.messages.insert(message.position(), message);
+        }
+        if self.messages.len() > SHOWN_MAX {
+            self.messages.pop_first();
+        }
+    }
+}
+
+async fn search_log(
+    setup: &Setup,
+    settings: &IntegrationSettings,
+    newest: &mut Newest<'_>,
+) -> Result<(), Problem> {
+    let bounds = log_bounds(setup).await?;
+    let mut below: Vec<u64> = bounds.iter().map(|has| has.end).collect();
+    for depth in DEPTHS {
+        let starts: Vec<u64> =
+            bounds.iter().map(|has| has.end.saturating_sub(depth).max(has.start)).collect();
+        for (filter, _) in settings.subscriptions() {
+            let mut next = Some(HistoryCursor { next: starts.clone(), ..HistoryCursor::default() });
+            while let Some(from) = next {
+                let query = HistoryQuery {
+                    filter: HistoryFilter::topics(filter),
+                    from,
+                    until: u64::MAX,
+                    below: below.clone(),
+                    messages_max: 1_024,
+                    bytes_max: 1 << 20,
+                    read_max: 16 << 20,
+                    time_max: setup.answer_max / 5,
+                };
+                let page = setup.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
+                page.messages.into_iter().for_each(|message| newest.add(message));
+                next = page.next;
+            }
+        }
+        if newest.messages.len() == SHOWN_MAX {
+            break;
+        }
+        below = starts;
+    }
+    Ok(())
+}
+
+/// Watches the filters for a second. Returns the matching messages a second by QoS, and adds those that the log lacks.
+/// A reader sees only the first messages of a second; the others are assumed to be like them.
+async fn sample(
+    setup: &Setup,
+    settings: &IntegrationSettings,
+    newest: &mut Newest<'_>,
+) -> Result<[u64; 3], Problem> {
+    let _permit =
+        setup.live.admit().ok_or_else(|| Problem::unavailable("too many readers of live messages"))?;
+    let mut readers = Vec::new();
+    for (filter, _) in &settings.filters {
+        let ((feed, messages), skipped) = (mpsc::channel(256), Arc::new(AtomicU64::new(0)));
+        readers.push((messages, Arc::clone(&skipped)));
+        (setup.broker.send)(Query::Watch(Watch {
+            filter: HistoryFilter::topics(filter),
+            feed,
+            skipped,
+            started: None,
+        }));
+    }
+    tokio::time::sleep(SAMPLE_TIME).await;
+    let (mut rates, mut offset) = ([0.0; 3], 0);
+    for (at, (mut messages, skipped)) in readers.into_iter().enumerate() {
+        messages.close();
+        let weight = 1.0 + skipped.load(Ordering::Relaxed) as f64 / messages.len().max(1) as f64;
+        while let Ok(seen) = messages.try_recv() {
+            offset += 1;
+            let message =
+                LoggedMessage { partition: NO_PARTITION, offset, stamp: seen.time, record: seen.record };
+            let record = message.record();
+            if settings.filters[..at].iter().any(|(earlier, _)| matches_filter(earlier, record.topic)) {
+                continue;
+            }
+            rates[usize::from(record.qos.get())] += weight;
+            if seen.position.is_none() && seen.payload_bytes == record.payload.len() {
+                newest.add(message);
+            }
+        }
+    }
+    Ok(rates.map(|rate: f64| rate.round() as u64))
+}

@@ -1,0 +1,122 @@
+//! The HTTP server: health, metrics, the admin API and the console, on a thread of its own.
+//!
+//! It uses the broker only through the [`BrokerHandle`]: each request becomes a [`Query`], and the answers are plain
+//! values. If the broker does not answer in time, the response is 503. Each route names the least role that it needs
+//! (`routes`), and web pages of other sites are refused (`hosts`).
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use axum::middleware::from_fn_with_state;
+use holdfast_node_base::metrics::{Metrics, UPKEEP};
+use tokio::sync::oneshot;
+
+use accounts::first_admin;
+use http::hosts;
+use server::Server;
+
+mod server;
+mod console;
+mod api;
+mod node_answers;
+mod sampler;
+mod integrations;
+mod cluster;
+mod clients;
+mod messages;
+mod access;
+mod accounts;
+mod auth;
+mod context;
+mod monitor;
+mod http;
+
+pub use context::integration_state::{FileDigests, IntegrationSetup};
+pub use context::state::{BrokerHandle, CurrentTls, HttpAccess, Setup};
+pub use http::local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
+pub use http::passwords::PasswordHasher;
+pub use http::readers::LiveReaders;
+pub use monitor::Monitor;
+
+#[cfg(test)]
+mod tests;
+
+/// Time that a graceful stop waits for current requests.
+const STOP_MAX: Duration = Duration::from_secs(1);
+
+/// The running HTTP server. [`HttpServer::close`] stops it.
+#[derive(Debug)]
+pub struct HttpServer {
+    address: SocketAddr,
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<io::Result<()>>,
+}
+
+/// Serves `listener` on a new thread.
+///
+/// # Errors
+/// [`io::Error`] if the thread cannot be started. The caller ends the process.
+pub fn open(listener: TcpListener, setup: Setup) -> io::Result<HttpServer> {
+    listener.set_nonblocking(true)?;
+    let address = listener.local_addr()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (stop, stopped) = oneshot::channel();
+    let serve = move || runtime.block_on(serve(listener, setup, stopped));
+    let thread = std::thread::Builder::new().name("admin".into()).spawn(serve)?;
+    Ok(HttpServer { address, stop, thread })
+}
+
+impl HttpServer {
+    /// Local address of the listener.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Accepts no more requests, waits at most a second for the current ones, and ends the thread.
+    ///
+    /// # Errors
+    /// [`io::Error`] of the thread. The process ends anyway.
+    pub fn close(self) -> io::Result<()> {
+        // An error means that the thread has ended. The join returns its error.
+        let _ = self.stop.send(());
+        self.thread.join().expect("the admin thread does not panic")
+    }
+}
+
+async fn serve(listener: TcpListener, mut setup: Setup, stopped: oneshot::Receiver<()>) -> io::Result<()> {
+    let listener = tokio::net::TcpListener::from_std(listener)?;
+    let is_reachable = !listener.local_addr()?.ip().is_loopback();
+    let (metrics, connections_max, tls) = (setup.metrics.clone(), setup.connections_max, setup.tls.take());
+    let (hosts, setup) = (Arc::new(setup.hosts.clone()), Arc::new(setup));
+    let router = api::router(Arc::clone(&setup)).merge(console::router());
+    let router = router.layer(from_fn_with_state(hosts, hosts::check));
+    let server = Server::new(router, connections_max, tls);
+    tokio::spawn(node_answers::serve(Arc::clone(&setup)));
+    tokio::spawn(sampler::run(Arc::clone(&setup)));
+    tokio::spawn(integrations::watch(Arc::clone(&setup)));
+    let mut upkeep = tokio::time::interval(UPKEEP);
+    let keep = async {
+        loop {
+            upkeep.tick().await;
+            metrics.iter().for_each(Metrics::upkeep);
+        }
+    };
+    let first_admin = async {
+        first_admin::create(setup, is_reachable).await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = server.accept(&listener) => {}
+        () = keep => {}
+        () = first_admin => {}
+        // An error stops the server too: the handle was dropped.
+        _ = stopped => {}
+    }
+    drop(listener);
+    // A longer request is aborted, so that no client delays the stop.
+    let _ = tokio::time::timeout(STOP_MAX, server.finish()).await;
+    Ok(())
+}

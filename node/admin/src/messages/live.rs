@@ -1,0 +1,165 @@
+//! Messages as they come, those of QoS 0 too, for readers of the API.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::response::Response;
+use holdfast_node_access::Action;
+use holdfast_node_api::rights::Least;
+use holdfast_node_base::message::Record;
+use holdfast_node_channel::history::{Watch, WatchedMessage};
+use holdfast_node_channel::query::Query;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::history::Message;
+use crate::auth::requester::{Requester, Shown};
+use crate::auth::routes::Routes;
+use crate::auth::topic_access::TopicRoles;
+use crate::context::input::{Shared, Url, checked};
+use crate::context::state::Setup;
+use crate::http::peer::Peer;
+use crate::http::problem::Problem;
+use crate::http::readers::READERS_MAX;
+use crate::http::sse::{Events, Gone};
+
+/// Messages on their way from a worker.
+const FEED_MAX: usize = 256;
+/// Interval in which messages are sent together.
+const INTERVAL: Duration = Duration::from_millis(100);
+const SECOND: Duration = Duration::from_secs(1);
+/// Interval of the check whether the reader still has the right to read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time after which a silent stream sends a comment.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Adds the route.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes.add(Method::GET, "/api/v1/messages/live", Least::Payloads, live)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LiveQuery {
+    filter: Option<String>,
+    contains: Option<String>,
+    client_id: Option<String>,
+}
+
+/// Messages that were left out since the last such event.
+#[derive(Serialize)]
+struct Skipped {
+    skipped: u64,
+}
+
+/// A reader, and what it was sent.
+struct Reader {
+    setup: Arc<Setup>,
+    events: Events,
+    /// Secret of its request.
+    shown: Option<Shown>,
+    peer: Peer,
+    topic_roles: Option<TopicRoles>,
+}
+
+async fn live(
+    State(setup): Shared,
+    Extension(peer): Extension<Peer>,
+    Extension(requester): Extension<Requester>,
+    headers: HeaderMap,
+    url: Url<LiveQuery>,
+) -> Result<Response, Problem> {
+    let LiveQuery { filter, contains, client_id } = checked(url)?;
+    let rules = setup.topic_access(requester.topic_roles()).await?;
+    let filter = setup.history_filter(filter, contains, client_id, rules).await?;
+    let Some(permit) = setup.live.admit() else {
+        let detail = format!("{READERS_MAX} others read live messages on this node; ask another one");
+        return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
+    };
+    let (feed, messages) = mpsc::channel(FEED_MAX);
+    let skipped = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&skipped);
+    setup.ask(|reply| Query::Watch(Watch { filter, feed, skipped: counted, started: Some(reply) })).await?;
+    let (events, response) = Events::new();
+    let topic_roles = requester.topic_roles().cloned();
+    let reader = Reader { setup, events, shown: Shown::find(&headers), peer, topic_roles };
+    tokio::spawn(async move {
+        // The stream ends, and the reader connects again.
+        let _ = reader.follow(messages, &skipped).await;
+        drop(permit);
+    });
+    Ok(response)
+}
+
+impl Reader {
+    async fn follow(
+        mut self,
+        mut messages: mpsc::Receiver<WatchedMessage>,
+        skipped: &AtomicU64,
+    ) -> Result<(), Gone> {
+        let mut interval = interval(INTERVAL);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let began = Instant::now();
+        let (mut counted_at, mut checked_at, mut sent_at) = (began, began, began);
+        self.events.keep_open().await?;
+        loop {
+            let now = interval.tick().await;
+            let mut batch = Vec::new();
+            while let Ok(message) = messages.try_recv() {
+                batch.push(message);
+            }
+            if self.events.is_gone() || batch.is_empty() && messages.is_closed() {
+                return Ok(());
+            }
+            if !batch.is_empty() {
+                sent_at = now;
+                self.send(&batch).await?;
+            }
+            if now >= counted_at + SECOND {
+                counted_at = now;
+                let skipped = skipped.swap(0, Ordering::Relaxed);
+                if skipped > 0 {
+                    self.events.send("skipped", &Skipped { skipped }).await?;
+                }
+            }
+            if now >= sent_at + SILENCE_MAX {
+                sent_at = now;
+                self.events.keep_open().await?;
+            }
+            if now >= checked_at + CHECK_INTERVAL {
+                checked_at = now;
+                let requester = self.setup.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
+                if requester.may_be_withdrawn() {
+                    self.setup.check_lease().await.map_err(|_| Gone)?;
+                }
+                if !Least::Payloads.is_met_by(requester.rights) {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    async fn send(&mut self, batch: &[WatchedMessage]) -> Result<(), Gone> {
+        let records = batch.iter().filter_map(|message| Some((message, Record::decode(&message.record)?.0)));
+        let records: Vec<_> = records.collect();
+        // The worker has the rules with which the stream began. If a right is withdrawn, the reader has to connect again.
+        let rules = self.setup.topic_access(self.topic_roles.as_ref()).await.map_err(|_| Gone)?;
+        if !records.iter().all(|(_, record)| rules.allow(Action::Subscribe, record.topic)) {
+            return Err(Gone);
+        }
+        let hashes: BTreeSet<u64> = records.iter().map(|(_, record)| record.publisher).collect();
+        // The stream goes on without names while a session group has no leader.
+        let names = self.setup.publisher_names(hashes).await.unwrap_or_default();
+        for (watched, record) in &records {
+            let message = Message::watched(watched, record, &names);
+            self.events.send("message", &message).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,156 @@
+//! Publishes a message for a script or an operator. The answer comes when the message is stored on a majority of the nodes.
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use holdfast_codec::Property;
+use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_base::topic::is_wildcard;
+use holdfast_node_channel::history::POSITION;
+use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_channel::query::{PublishedMessage, Query};
+use holdfast_node_channel::topic_rates::TopicBatch;
+use holdfast_node_config::Config;
+use holdfast_node_state::access::AuditedAction;
+use serde::Deserialize;
+
+use crate::auth::requester::{Requester, now_ms};
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Shared, checked_body};
+use crate::http::problem::Problem;
+
+/// Bytes of a topic, as for clients.
+const TOPIC_BYTES_MAX: usize = 4_096;
+
+/// Adds the route.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes.add(Method::POST, "/api/v1/publish", OPERATOR, publish)
+}
+
+/// The message.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Message {
+    topic: String,
+    /// The payload as text.
+    payload: Option<String>,
+    /// The payload as base64, instead of text.
+    payload_base64: Option<String>,
+    #[serde(default = "at_least_once")]
+    qos: u8,
+    #[serde(default)]
+    retain: bool,
+    /// Seconds until it expires.
+    expiry_seconds: Option<u32>,
+    content_type: Option<String>,
+    /// Payload Format Indicator.
+    #[serde(default)]
+    is_text: bool,
+    response_topic: Option<String>,
+    /// As base64.
+    correlation_data: Option<String>,
+    #[serde(default)]
+    user_properties: Vec<UserProperty>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UserProperty {
+    name: String,
+    value: String,
+}
+
+fn at_least_once() -> u8 {
+    1
+}
+
+async fn publish(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    body: Body<Message>,
+) -> Result<StatusCode, Problem> {
+    let message = message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
+    check_limits(&message, &setup.node.get()?.config).map_err(Problem::bad_request)?;
+    setup.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
+    let mut counted = TopicBatch::default();
+    counted.add(&message.topic, &message.payload, now_ms(), 1);
+    // A token with topic roles acts as a client. Its messages would push the actions of operators out of the audit records.
+    if requester.topic_roles().is_none() {
+        setup.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
+    }
+    match setup.ask(|reply| Query::Publish { message: Box::new(message), reply }).await? {
+        PublishOutcome::Stored => {
+            setup.count_topics(counted);
+            Ok(StatusCode::NO_CONTENT)
+        }
+        PublishOutcome::Full => {
+            let detail = "the disk of a node is full: new messages are refused";
+            Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))
+        }
+        PublishOutcome::NotServing => Err(Problem::unavailable("this node does not serve; ask another one")),
+    }
+}
+
+/// Checks a message against the settings that limit the messages of clients.
+fn check_limits(message: &PublishedMessage, Config { mqtt, .. }: &Config) -> Result<(), String> {
+    if message.retain && !mqtt.retained_available {
+        return Err("retained messages are switched off (mqtt.retained_available)".to_owned());
+    }
+    if message.topic.split('/').count() > mqtt.topic_levels_max {
+        return Err(format!("a topic has at most {} levels (mqtt.topic_levels_max)", mqtt.topic_levels_max));
+    }
+    if message.topic.len() + message.properties.len() + message.payload.len() > mqtt.packet_bytes_max as usize
+    {
+        return Err(format!("a message has at most {} bytes (mqtt.packet_bytes_max)", mqtt.packet_bytes_max));
+    }
+    Ok(())
+}
+
+/// Checks a message as the broker checks those of clients.
+fn message(message: Message) -> Result<PublishedMessage, &'static str> {
+    let Message { topic, payload, payload_base64, qos, retain, expiry_seconds, .. } = message;
+    let is_name = |topic: &str| {
+        (1..=TOPIC_BYTES_MAX).contains(&topic.len()) && !topic.contains('\0') && !is_wildcard(topic)
+    };
+    if !is_name(&topic) || !message.response_topic.as_deref().is_none_or(is_name) {
+        return Err("`topic` and `response_topic` must have from 1 to 4096 bytes, and no wildcard");
+    }
+    if topic.starts_with('$') {
+        return Err("topics that begin with `$` belong to the broker");
+    }
+    if qos > 2 {
+        return Err("`qos` is 0, 1 or 2");
+    }
+    let payload = match (payload, payload_base64) {
+        (text, None) => text.unwrap_or_default().into_bytes(),
+        (None, Some(text)) => STANDARD.decode(text).map_err(|_| "`payload_base64` is not base64")?,
+        (Some(_), Some(_)) => return Err("a message has either `payload` or `payload_base64`"),
+    };
+    let mut properties = Vec::new();
+    let texts = message.user_properties.iter().flat_map(|one| [&one.name, &one.value]);
+    let is_text = |text: &String| text.len() <= usize::from(u16::MAX) && !text.contains('\0');
+    if !texts.chain(&message.content_type).all(is_text) {
+        return Err("a property has at most 65535 bytes, and no U+0000");
+    }
+    if message.is_text {
+        std::str::from_utf8(&payload).map_err(|_| "the payload is not UTF-8, although `is_text` says so")?;
+        Property::PayloadFormatIndicator(true).encode(&mut properties);
+    }
+    if let Some(topic) = &message.response_topic {
+        Property::ResponseTopic(topic).encode(&mut properties);
+    }
+    if let Some(text) = &message.correlation_data {
+        let data = STANDARD.decode(text).ok().filter(|data| data.len() <= usize::from(u16::MAX));
+        Property::CorrelationData(&data.ok_or("`correlation_data` is base64 of at most 65535 bytes")?)
+            .encode(&mut properties);
+    }
+    if let Some(kind) = &message.content_type {
+        Property::ContentType(kind).encode(&mut properties);
+    }
+    for UserProperty { name, value } in message.user_properties.iter().filter(|one| one.name != POSITION) {
+        Property::UserProperty(name, value).encode(&mut properties);
+    }
+    Ok(PublishedMessage { topic, payload, qos, retain, expiry: expiry_seconds, properties })
+}

@@ -1,0 +1,77 @@
+//! Shared subscriptions: a list, and their reset to another place in the log.
+
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
+use holdfast_node_api::answer::SharedSubscription;
+use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::rights::{OPERATOR, VIEWER};
+use holdfast_node_base::logged_message::HistoryPosition;
+use holdfast_node_channel::history::HistoryRequest;
+use holdfast_node_channel::query::{Query, ResetOutcome};
+use holdfast_node_state::access::AuditedAction;
+use holdfast_node_state::session::record::Position;
+use serde::Deserialize;
+
+use crate::auth::requester::{Requester, now_ms};
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_page};
+use crate::http::problem::Problem;
+
+/// Adds the routes.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes.add(Method::GET, "/api/v1/shared_subscriptions", VIEWER, list).add(
+        Method::POST,
+        "/api/v1/shared_subscriptions/{name}/reset",
+        OPERATOR,
+        reset,
+    )
+}
+
+async fn list(
+    State(setup): Shared,
+    url: Url<OnlyPageQuery>,
+) -> Result<Json<PageAnswer<SharedSubscription>>, Problem> {
+    let found = setup.page(checked_page(url)?, |page, reply| Query::SharedSubscriptions { page, reply });
+    Ok(Json(found.await?.unwrap_or_default().into()))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reset {
+    /// `now`, or a start as `holdfast-from` takes it.
+    to: String,
+}
+
+async fn reset(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    name: Id,
+    body: Body<Reset>,
+) -> Result<StatusCode, Problem> {
+    let share = checked_id(name)?;
+    let Reset { to } = checked_body(body)?;
+    let next = if to == "now" {
+        Vec::new()
+    } else {
+        let Some(after) = HistoryPosition::parse_start(&to, now_ms()) else {
+            let detail =
+                "`to` is now, first, a time as -1h or 2026-12-31T12:00:00Z, or the position of a message";
+            return Err(Problem::bad_request(detail.to_owned()));
+        };
+        let offsets = setup.read(|reply| HistoryRequest::Offsets(after, reply)).await?;
+        (0..).zip(offsets).map(|(partition, next)| Position { partition, next }).collect()
+    };
+    setup.audit(&requester.author, vec![AuditedAction::new("reset", &share, None)]).await?;
+    let asked = share.clone();
+    match setup.ask(|reply| Query::ResetShare { share: asked, next, reply }).await? {
+        ResetOutcome::Sent => Ok(StatusCode::ACCEPTED),
+        ResetOutcome::Unknown => {
+            let detail = format!("there is no shared subscription \"{share}\"; its name begins with $share/");
+            Err(Problem::new(StatusCode::NOT_FOUND, detail))
+        }
+        ResetOutcome::NoDispatcher => {
+            Err(Problem::unavailable("no node dispatches the shared subscription now; ask again"))
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Topics by rate, level by level. All nodes are asked, because each one counts what its own clients publish.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::http::Method;
+use axum::{Extension, Json};
+use bytes::Bytes;
+use holdfast_node_api::answer::{Payload, Time};
+use holdfast_node_api::page::{PageQuery, cursor};
+use holdfast_node_api::rights::{Least, VIEWER};
+use holdfast_node_channel::query::nodes::NodeAnswers;
+use holdfast_node_channel::topic_rates::{
+    TopicLevel, TopicOrder, TopicsAnswer, TopicsQuestion, UNCOUNTED, per_second, sort,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::auth::requester::Requester;
+use crate::auth::routes::Routes;
+use crate::context::input::{Shared, Url, checked, page_query};
+use crate::context::nodes::NodeQuestion;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Levels of a page. The subscribers of each are counted.
+const LEVELS_MAX: usize = 100;
+
+/// Adds the route.
+pub(crate) fn add(routes: Routes) -> Routes {
+    routes.add(Method::GET, "/api/v1/topics", VIEWER, topics)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TopicsQuery {
+    limit: Option<usize>,
+    cursor: Option<String>,
+    #[serde(default)]
+    under: String,
+    #[serde(default)]
+    order: TopicOrder,
+    #[serde(default)]
+    prefix: String,
+}
+
+/// A page of levels.
+#[derive(Serialize)]
+struct TopicPage {
+    items: Vec<Topic>,
+    next_cursor: Option<String>,
+    /// Number of the levels behind this page, at least.
+    more: usize,
+    /// Messages to topics beyond the limit of a node, on any level.
+    others: Option<Rate>,
+    /// Nodes that have not answered, so that their clients are not counted.
+    missing_nodes: Vec<u64>,
+}
+
+#[derive(Serialize)]
+struct Rate {
+    messages_per_second: f64,
+    bytes_per_second: f64,
+}
+
+impl Rate {
+    fn of(level: &TopicLevel) -> Self {
+        Self { messages_per_second: per_second(level.messages), bytes_per_second: per_second(level.bytes) }
+    }
+}
+
+/// One level.
+#[derive(Serialize)]
+struct Topic {
+    name: String,
+    #[serde(flatten)]
+    rate: Rate,
+    /// Topics at and below this level.
+    topics: u64,
+    /// Time of the last message.
+    time: Time,
+    /// Beginning of the last payload to this very topic. `None`: there are only topics below, or the requester may not read payloads.
+    value: Option<Payload>,
+    /// Sessions and shared subscriptions that get its messages. `None`: there are only topics below, or too many to count.
+    subscribers: Option<u64>,
+}
+
+async fn topics(
+    State(setup): Shared,
+    Extension(requester): Extension<Requester>,
+    url: Url<TopicsQuery>,
+) -> Result<Json<TopicPage>, Problem> {
+    let TopicsQuery { limit, cursor: from, under, order, prefix } = checked(url)?;
+    let page = page_query(limit, from.as_deref())?;
+    let page = PageQuery { limit: page.limit.min(LEVELS_MAX), ..page };
+    // With its last slash `under` can name an empty level.
+    let under = if under.is_empty() || under.ends_with('/') { under } else { under + "/" };
+    let question =
+        TopicsQuestion { under: under.clone(), order, after: page.after, limit: page.limit, prefix };
+    let NodeAnswers { answers, missing } =
+        setup.ask_nodes::<TopicsAnswer>(&NodeQuestion::Topics(question)).await?;
+    let count = answers.iter().map(|(_, answer)| answer.count).max().unwrap_or(0);
+    let mut others = TopicLevel::default();
+    answers.iter().for_each(|(_, answer)| others.add(answer.others.clone()));
+    let mut levels: BTreeMap<String, TopicLevel> = BTreeMap::new();
+    for level in answers.into_iter().flat_map(|(_, answer)| answer.levels) {
+        match levels.get_mut(&level.name) {
+            Some(known) => known.add(level),
+            None => drop(levels.insert(level.name.clone(), level)),
+        }
+    }
+    let mut levels: Vec<TopicLevel> = levels.into_values().collect();
+    sort(&mut levels, order);
+    let more = count.max(levels.len()).saturating_sub(page.limit);
+    let continues = order == TopicOrder::Name && more > 0;
+    levels.truncate(page.limit);
+    let subscribers = setup.subscribers(&under, &levels).await?;
+    let next_cursor = levels.last().filter(|_| continues).map(|last| cursor(&last.name));
+    let shows_values = Least::Payloads.is_met_by(requester.rights);
+    let items = levels.into_iter().map(|level| Topic::of(level, &subscribers, shows_values));
+    let others = (others.messages > 0).then(|| Rate::of(&others));
+    Ok(Json(TopicPage { items: items.collect(), next_cursor, more, others, missing_nodes: missing }))
+}
+
+impl Setup {
+    /// Number of subscribers of each level that is a topic.
+    async fn subscribers(
+        &self,
+        under: &str,
+        levels: &[TopicLevel],
+    ) -> Result<BTreeMap<String, u64>, Problem> {
+        let names: Vec<&String> =
+            levels.iter().filter(|one| one.value.is_some()).map(|one| &one.name).collect();
+        if names.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let topic = |name: &&String| format!("{under}{name}");
+        let question = NodeQuestion::Subscribers(names.iter().map(topic).collect());
+        let mut counts = vec![0; names.len()];
+        for (_, answer) in self.ask_nodes::<Vec<u64>>(&question).await?.answers {
+            counts.iter_mut().zip(answer).for_each(|(sum, count)| *sum += count);
+        }
+        Ok(names.into_iter().cloned().zip(counts).filter(|(_, count)| *count < UNCOUNTED).collect())
+    }
+}
+
+impl Topic {
+    fn of(level: TopicLevel, subscribers: &BTreeMap<String, u64>, shows_value: bool) -> Self {
+        Self {
+            rate: Rate::of(&level),
+            topics: level.topics,
+            time: Time(level.time),
+            value: level.value.filter(|_| shows_value).map(|value| Payload(Bytes::from(value))),
+            subscribers: subscribers.get(&level.name).copied(),
+            name: level.name,
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! What has become of a message for one client: the first step that fails is the answer.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::State;
+use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_node_api::answer::{DeliveryState, Time};
+use holdfast_node_api::format::counted;
+use holdfast_node_api::page::{Page, PageQuery};
+use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
+use holdfast_node_base::topic::is_wildcard;
+use holdfast_node_channel::history::{HistoryRequest, MatchRange};
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor, SessionStatus, StatusQuery};
+use serde::{Deserialize, Serialize};
+
+use crate::auth::requester::now_ms;
+use crate::context::input::{Id, Shared, Url, checked, checked_id};
+use crate::context::sessions::is_unrecorded;
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Sessions that the answer to one message names.
+const RECEIVERS_MAX: usize = 20;
+/// Bytes of a PUBLISH of MQTT 5.0 beside topic, properties and payload, at least.
+const HEADER_BYTES_MIN: usize = 5;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TraceQuery {
+    topic: String,
+    at: Option<String>,
+}
+
+/// The steps of a message on its way to a client.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Trace {
+    /// The answer in words.
+    sentence: String,
+    /// The message; `null` if none was found.
+    position: Option<String>,
+    time: Option<Time>,
+    /// Its publisher, if that has a session.
+    client_id: Option<String>,
+    qos: Option<u8>,
+    /// Up to the first one that fails.
+    steps: Vec<Step>,
+}
+
+#[derive(Debug, Serialize)]
+struct Step {
+    step: &'static str,
+    /// `null`: not known.
+    passed: Option<bool>,
+    detail: String,
+}
+
+/// A durable session that gets a message.
+#[derive(Debug, Serialize)]
+pub(crate) struct Receiver {
+    client_id: String,
+    state: DeliveryState,
+    /// Messages of the partition that come before it, whether they match or not.
+    before: u64,
+}
+
+impl Trace {
+    fn add(&mut self, step: &'static str, passed: Option<bool>, detail: impl Into<String>) {
+        let detail = detail.into();
+        self.sentence.clone_from(&detail);
+        self.steps.push(Step { step, passed, detail });
+    }
+
+    /// Adds the steps `matches` and `allowed`. Returns the subscription that gets the message, unless a step fails.
+    fn add_subscription<'a>(
+        &mut self,
+        session: &'a SessionStatus,
+        message: &LoggedMessage,
+    ) -> Option<&'a CursorSubscription> {
+        let client_id = &session.client.client_id;
+        let is_own = self.client_id.as_ref() == Some(client_id);
+        let (passed, detail, found) = match best_match(&session.cursor, message.position(), is_own) {
+            _ if is_unrecorded(&session.client) && session.connection.is_none() => (
+                None,
+                format!("Only the node of {client_id} knows its subscriptions, and it does not answer."),
+                None,
+            ),
+            None => (Some(false), format!("No subscription of {client_id} matches the topic."), None),
+            Some((how, one)) => {
+                let (passed, rest) = match how {
+                    Match::Plain | Match::Shared => (Some(true), ""),
+                    Match::Replayed => (Some(true), ", with a replay that includes the message"),
+                    Match::MaybeReplayed => {
+                        (None, " later, with a replay that may have begun behind the message")
+                    }
+                    Match::NoLocal => (Some(false), " with No Local, and the message is its own"),
+                    Match::Later if message.record().retain => {
+                        (None, " later, and may have got it as a retained message")
+                    }
+                    Match::Later => (Some(false), " after the message was sent"),
+                };
+                (passed, format!("{client_id} has subscribed to {}{rest}.", one.filter), Some(one))
+            }
+        };
+        self.add("matches", passed, detail);
+        let found = found.filter(|_| passed == Some(true))?;
+        let detail = match session.cursor.allowed {
+            Some(true) => format!("{client_id} may read the topic."),
+            Some(false) => format!("{client_id} may not read the topic."),
+            None => format!("The rights of {client_id} come from its authentication provider."),
+        };
+        self.add("allowed", session.cursor.allowed, detail);
+        Some(found).filter(|_| session.cursor.allowed != Some(false))
+    }
+}
+
+/// Relation of a message to a subscription that matches its topic. Those that deliver it come first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    Plain,
+    Replayed,
+    Shared,
+    /// The replay began at a time relative to the SUBSCRIBE, which is not kept.
+    MaybeReplayed,
+    NoLocal,
+    /// The subscription is younger than the message.
+    Later,
+}
+
+/// The subscription that is most likely to deliver a message. `is_own`: the client has published it.
+fn best_match(
+    cursor: &SessionCursor,
+    message: HistoryPosition,
+    is_own: bool,
+) -> Option<(Match, &CursorSubscription)> {
+    let relation = |one: &CursorSubscription| {
+        let from = one.replayed_from.as_deref();
+        let replayed = from.and_then(|from| HistoryPosition::parse_start(from, now_ms()));
+        if one.is_shared() {
+            Match::Shared
+        } else if is_own && SubscribeOptions::from_u8(one.options).is_ok_and(|options| options.no_local) {
+            Match::NoLocal
+        } else if message.offset >= offset_in(&one.starts, message) {
+            Match::Plain
+        } else if replayed.into_iter().chain(one.replayed_to).any(|start| start < message) {
+            Match::Replayed
+        } else if from.is_some_and(|from| from.starts_with('-')) {
+            Match::MaybeReplayed
+        } else {
+            Match::Later
+        }
+    };
+    cursor.subscriptions.iter().map(|one| (relation(one), one)).min_by_key(|(how, one)| (*how, &one.filter))
+}
+
+/// The one of the offsets of all partitions that concerns a message.
+fn offset_in(offsets: &[u64], message: HistoryPosition) -> u64 {
+    offsets.get(usize::from(message.partition)).copied().unwrap_or(0)
+}
+
+/// State of a message for a subscription that is not shared, and the next offset that it gets in the partition.
+fn state(
+    cursor: &SessionCursor,
+    subscription: &CursorSubscription,
+    message: HistoryPosition,
+) -> (DeliveryState, u64) {
+    let next = offset_in(&cursor.next, message).max(offset_in(&subscription.starts, message));
+    let is_in_flight = cursor.flights.contains(&(message.partition, message.offset));
+    if !is_in_flight && subscription.replayed_to.is_some_and(|sent| sent < message) {
+        return (DeliveryState::Waiting, next);
+    }
+    (DeliveryState::of(is_in_flight, message.offset, next), next)
+}
+
+/// The last step of a message that the cursor of a session has passed.
+fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool) -> (Option<bool>, String) {
+    let (client_id, record) = (&session.client.client_id, message.record());
+    let size = record.topic.len() + record.properties.len() + record.payload.len();
+    let packet_max = session.connection.as_ref().and_then(|connection| connection.packet_bytes_max);
+    let options =
+        session.cursor.subscriptions.iter().filter_map(|one| SubscribeOptions::from_u8(one.options).ok());
+    let qos = options.map(|options| options.qos).max().unwrap_or_default().min(record.qos);
+    if let Some(bytes) = packet_max.filter(|bytes| size + HEADER_BYTES_MIN > *bytes as usize) {
+        (Some(false), format!("The message is larger than the {bytes} bytes that {client_id} accepts."))
+    } else if has_expired {
+        (None, format!("{client_id} has got the message, unless it had expired before."))
+    } else if qos == Qos::AtMostOnce {
+        (
+            None,
+            format!(
+                "{client_id} gets the topic with QoS 0: the message was sent or dropped, and has no acknowledgement."
+            ),
+        )
+    } else {
+        (Some(true), format!("{client_id} has got the message, and acknowledged it."))
+    }
+}
+
+pub(crate) async fn trace(
+    State(setup): Shared,
+    id: Id,
+    url: Url<TraceQuery>,
+) -> Result<Json<Trace>, Problem> {
+    let client_id = checked_id(id)?;
+    let TraceQuery { topic, at } = checked(url)?;
+    let now = now_ms();
+    let until = at.as_deref().map_or(Some(now), |at| parse_time(at, now));
+    let Some(until) = until.filter(|_| !topic.is_empty() && !is_wildcard(&topic)) else {
+        let detail = "`topic` is the name of a topic, and `at` a time as -1h or 2026-12-31T12:00:00Z";
+        return Err(Problem::bad_request(detail.to_owned()));
+    };
+    // The clocks of nodes and operators differ a little, and the last message is meant.
+    let until = if at.is_some() { until } else { u64::MAX };
+    let (found, complete) =
+        setup.read(|reply| HistoryRequest::Last { topic: topic.clone(), until, reply }).await?;
+    let session = setup.session(&client_id, Some(&topic)).await?;
+    let mut trace = Trace::default();
+    let Some(found) = found else {
+        if complete {
+            let detail = "There is no message to this topic in the log. It keeps those of QoS 1 and 2, and retained ones.";
+            trace.add("published", Some(false), detail);
+        } else {
+            let detail = "No message to this topic was found in the newest part of the log. For an older one name its time.";
+            trace.add("published", None, detail);
+        }
+        return Ok(Json(trace));
+    };
+    let time = Time(found.stamp);
+    (trace.position, trace.time) = (Some(found.position().to_string()), Some(time));
+    let (publisher, qos) = (found.record().publisher, found.record().qos.get());
+    (trace.client_id, trace.qos) =
+        (setup.publisher_names([publisher].into()).await?.remove(&publisher), Some(qos));
+    let by = trace.client_id.as_ref().map_or_else(String::new, |publisher| format!(" by {publisher}"));
+    trace.add("published", Some(true), format!("The message was published{by} with QoS {qos} at {time}."));
+    let (partition, offset) = (found.partition.get(), found.offset);
+    trace.add("committed", Some(true), format!("It is stored in partition {partition} at offset {offset}."));
+    if let Some(subscription) = trace.add_subscription(&session, &found) {
+        let (passed, detail) = setup.delivery(&session, subscription, &found).await?;
+        trace.add("delivered", passed, detail);
+    }
+    Ok(Json(trace))
+}
+
+impl Setup {
+    /// Result and sentence of the step `delivered`.
+    async fn delivery(
+        &self,
+        session: &SessionStatus,
+        subscription: &CursorSubscription,
+        found: &LoggedMessage,
+    ) -> Result<(Option<bool>, String), Problem> {
+        let (client_id, message) = (&session.client.client_id, found.position());
+        let away = if session.client.node.is_some() { "" } else { ", which is not connected" };
+        let has_expired =
+            found.record().expiry.is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= now_ms());
+        let detail = match state(&session.cursor, subscription, message) {
+            (DeliveryState::Sent, _) => {
+                format!("The message was sent, and not acknowledged by {client_id}{away}.")
+            }
+            _ if subscription.is_shared() => return self.shared_delivery(subscription, message).await,
+            (DeliveryState::Acknowledged, _) => return Ok(passed_by(session, found, has_expired)),
+            _ if has_expired => format!("The message has expired while it waited for {client_id}{away}."),
+            _ if subscription.replayed_to.is_some() => {
+                format!("The message waits for {client_id}{away}, until its replay has come that far.")
+            }
+            (_, next) => {
+                let all = self.session(client_id, None).await?.cursor.subscriptions;
+                let own = all.iter().filter(|one| !one.is_shared());
+                let starts = own.map(|one| {
+                    (
+                        one.plain(),
+                        offset_in(&one.starts, message).max(offset_in(&session.cursor.next, message)),
+                    )
+                });
+                let starts = starts.chain([(subscription.plain(), next)]).collect();
+                format!(
+                    "The message waits for {client_id}{away}, {}.",
+                    self.place_in_line(starts, message).await?
+                )
+            }
+        };
+        Ok((Some(false), detail))
+    }
+
+    /// The same for a member of a shared subscription that does not hold the message.
+    async fn shared_delivery(
+        &self,
+        subscription: &CursorSubscription,
+        message: HistoryPosition,
+    ) -> Result<(Option<bool>, String), Problem> {
+        let share = &subscription.filter;
+        let query = |reply| Query::Status(StatusQuery::Share { share: share.clone(), message, reply });
+        Ok(match self.ask(query).await? {
+            Some((DeliveryState::Waiting, next)) => {
+                let place = self.place_in_line([(subscription.plain(), next)].into(), message).await?;
+                (Some(false), format!("The message waits for a member of {share}, {place}."))
+            }
+            Some((DeliveryState::Sent, _)) => {
+                (Some(false), format!("No member of {share} has acknowledged the message yet."))
+            }
+            _ => (
+                None,
+                format!(
+                    "{share} has passed the message. Only one member gets a message, and there is no record of which."
+                ),
+            ),
+        })
+    }
+
+    /// Says how many messages of its partition come before a message. `starts`: Topic Filters with their next offsets.
+    async fn place_in_line(
+        &self,
+        starts: BTreeSet<(&str, u64)>,
+        message: HistoryPosition,
+    ) -> Result<String, Problem> {
+        let range = |(filter, next): (&str, u64)| MatchRange {
+            filter: filter.to_owned(),
+            offsets: vec![(message.partition, next..message.offset)],
+        };
+        let ranges = starts.into_iter().map(range).collect();
+        let count = self.read(|reply| HistoryRequest::Count(ranges, reply)).await?;
+        Ok(match (count.total, count.is_partial) {
+            (0, false) => "as the next one of its partition".to_owned(),
+            (total, false) => format!("behind {} of its partition", counted(total, "older message")),
+            (total, true) => format!("behind at least {} of its partition", counted(total, "older message")),
+        })
+    }
+
+    /// Durable sessions that get a message, and whether there may be more. `publisher` is its client id.
+    pub(crate) async fn receivers(
+        &self,
+        found: &LoggedMessage,
+        publisher: Option<&String>,
+    ) -> Result<(Vec<Receiver>, bool), Problem> {
+        let (topic, message) = (found.record().topic, found.position());
+        let page = PageQuery { limit: 4 * RECEIVERS_MAX, after: None };
+        let Page { items, next } = self.recorded_subscriptions(topic, page).await?;
+        let clients: BTreeSet<String> = items.into_iter().map(|one| one.client_id).collect();
+        let sessions = self.recorded_sessions(clients.into_iter().collect(), Some(topic)).await?;
+        let mut receivers = sessions.into_iter().filter_map(|SessionStatus { client, cursor, .. }| {
+            let (how, subscription) = best_match(&cursor, message, publisher == Some(&client.client_id))?;
+            let (state, next) = state(&cursor, subscription, message);
+            let receiver =
+                Receiver { client_id: client.client_id, state, before: message.offset.saturating_sub(next) };
+            (how <= Match::Replayed && cursor.allowed != Some(false)).then_some(receiver)
+        });
+        let first = receivers.by_ref().take(RECEIVERS_MAX).collect();
+        Ok((first, next.is_some() || receivers.next().is_some()))
+    }
+}

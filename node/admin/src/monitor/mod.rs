@@ -1,0 +1,176 @@
+//! The recent past of the cluster, in the memory of each node: rates, events, and the rates of some clients.
+//!
+//! Each node samples itself, and fetches the rates and events that the others know. Merging is commutative, so all nodes
+//! come to the same state, and the past of a node outlives it.
+
+mod clients;
+mod events;
+mod rates;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use holdfast_node_api::answer::{Client, Cluster};
+use holdfast_node_api::findings::Health;
+use holdfast_node_channel::query::status::NodeSample;
+use holdfast_node_config::Config;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use clients::{ClientRates, ClientStep};
+pub(crate) use events::{ClusterEvent, ClusterEvents, EVENTS_MAX, Subject};
+pub(crate) use rates::{ClusterRates, ClusterStep, NodeStep, STEP};
+
+/// Time in ms by which an exchange reaches back behind the last one, because news may come late.
+const OVERLAP: u64 = 60_000;
+/// Age in ms of a node's last report from which on the others pass its steps on. If they always did, the bytes of an exchange
+/// would grow with the cube of the number of nodes.
+const REPORT_AGE_MAX: u64 = 2 * STEP;
+
+/// The state, and the settings that answers about it name.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    state: Mutex<MonitorState>,
+    /// Files with the certificates of this node.
+    pub(crate) certificates: Vec<PathBuf>,
+    /// Kind of each listener, by its name.
+    pub(crate) transports: BTreeMap<String, &'static str>,
+    /// Whether the HTTP port uses TLS.
+    pub(crate) is_https: bool,
+    /// `retention.age`.
+    pub(crate) retention_age: Duration,
+}
+
+impl Monitor {
+    /// The monitor of a node with these settings.
+    pub fn new(config: &Config) -> Self {
+        let listeners = &config.listeners.mqtt;
+        let tls = listeners.iter().filter_map(|listener| listener.tls.as_ref()).chain(&config.http.tls);
+        let link = config.cluster.tls.iter().map(|tls| &tls.cert);
+        Self {
+            state: Mutex::default(),
+            certificates: tls.flat_map(|tls| &tls.pairs).map(|(cert, _)| cert).chain(link).cloned().collect(),
+            transports: listeners.iter().map(|one| (one.name.clone(), one.kind.name())).collect(),
+            is_https: config.http.tls.is_some(),
+            retention_age: config.retention.age,
+        }
+    }
+
+    /// The state. Only the admin thread uses it.
+    pub(crate) fn state(&self) -> MutexGuard<'_, MonitorState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The certificate of a node that ends first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct CertificateEnd {
+    /// End of its validity, ms since 1970.
+    pub(crate) time: u64,
+    /// Name of its file.
+    pub(crate) file: String,
+}
+
+/// An integration whose messages waited for its target at the end of a step.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct FailingIntegration {
+    /// The reason in its status.
+    pub(crate) reason: String,
+    /// Whether it is misconfigured, or has failed at the step before too.
+    pub(crate) needs_attention: bool,
+}
+
+/// The state of the monitor.
+#[derive(Debug, Default)]
+pub(crate) struct MonitorState {
+    /// The last sample.
+    pub(crate) sample: Arc<NodeSample>,
+    /// Health and cluster at the last sample, for all readers of the stream. `None`: the hub does not answer.
+    pub(crate) latest: Option<Arc<(Health, Cluster)>>,
+    pub(crate) rates: ClusterRates,
+    pub(crate) events: ClusterEvents,
+    pub(crate) clients: ClientRates,
+    /// Slow consumers that only their nodes know, by node.
+    pub(crate) slow: BTreeMap<u64, Vec<Client>>,
+    /// By node.
+    pub(crate) certificates: BTreeMap<u64, Option<CertificateEnd>>,
+    /// By runner and name.
+    pub(crate) integrations: BTreeMap<u64, BTreeMap<String, FailingIntegration>>,
+    /// Time at which something needed attention last, ms since 1970.
+    pub(crate) last_finding: Option<u64>,
+    /// Time of the last report of each node.
+    pub(crate) reported: BTreeMap<u64, u64>,
+}
+
+/// The part of a node's state that another one may lack.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MonitorReport {
+    time: u64,
+    steps: Vec<NodeStep>,
+    events: Vec<ClusterEvent>,
+    slow: Vec<Client>,
+    certificate: Option<CertificateEnd>,
+    integrations: BTreeMap<String, FailingIntegration>,
+    last_finding: Option<u64>,
+}
+
+impl MonitorState {
+    /// The report for a node that has the reports of these times.
+    pub(crate) fn report(&self, reported: &BTreeMap<u64, u64>) -> MonitorReport {
+        let own = self.sample.cluster.node_id;
+        let since = reported.get(&own).map_or(0, |time| time.saturating_sub(OVERLAP));
+        let reports_itself = |node| {
+            reported.get(&node).is_some_and(|time| time.saturating_add(REPORT_AGE_MAX) > self.sample.time)
+        };
+        let is_wanted = |node| node == own || !reported.contains_key(&own) || !reports_itself(node);
+        MonitorReport {
+            time: self.sample.time,
+            steps: self.rates.of_nodes(since).filter(|step| is_wanted(step.node)).cloned().collect(),
+            events: self.events.since(since).cloned().collect(),
+            slow: self.slow.get(&own).cloned().unwrap_or_default(),
+            certificate: self.certificates.get(&own).cloned().flatten(),
+            integrations: self.integrations.get(&own).cloned().unwrap_or_default(),
+            last_finding: self.last_finding,
+        }
+    }
+
+    /// Merges the report of a node.
+    pub(crate) fn merge(&mut self, node: u64, report: MonitorReport) {
+        self.reported.insert(node, report.time);
+        if node == self.sample.cluster.node_id {
+            return;
+        }
+        self.slow.insert(node, report.slow);
+        report.steps.into_iter().for_each(|step| self.rates.add(step));
+        report.events.into_iter().for_each(|event| self.events.add(event));
+        self.certificates.insert(node, report.certificate);
+        self.integrations.insert(node, report.integrations);
+        self.last_finding = self.last_finding.max(report.last_finding);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_has_the_steps_of_another_node_only_if_the_asking_node_may_lack_them() {
+        let mut state = MonitorState::default();
+        let sample = Arc::make_mut(&mut state.sample);
+        (sample.time, sample.cluster.node_id) = (100_000, 1);
+        for node in 1..=3 {
+            let step = serde_json::json!({ "time": 100_000, "node": node });
+            state.rates.add(serde_json::from_value(step).unwrap());
+        }
+        let nodes = |reported: &[(u64, u64)]| {
+            let report = state.report(&reported.iter().copied().collect());
+            report.steps.iter().map(|step| step.node).collect::<Vec<_>>()
+        };
+        assert_eq!(nodes(&[(1, 90_000), (2, 90_000), (3, 90_000)]), [1]);
+        assert_eq!(nodes(&[(1, 90_000), (2, 90_000), (3, 80_000)]), [1, 3], "node 3 is silent");
+        assert_eq!(nodes(&[(1, 90_000), (2, 90_000)]), [1, 3], "node 3 has never answered");
+        assert_eq!(nodes(&[(2, 90_000), (3, 90_000)]), [1, 2, 3], "the first exchange brings everything");
+    }
+}

@@ -1,0 +1,129 @@
+//! Who is let in, from which address and over which connection. The simulated broker has the real rows.
+
+use std::net::SocketAddr;
+use std::sync::Mutex;
+
+use axum::http::StatusCode;
+use holdfast_node_api::rights::AdminRole;
+use holdfast_node_api::secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};
+use holdfast_node_channel::query::AccessDocument;
+use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_state::access::{AccessChange, AccessKind, AccessOutcome, AccessTable, OperationTime};
+use holdfast_node_state::changes::Changes;
+
+use super::*;
+use crate::auth::changes::{document_change, first_administrator};
+use crate::auth::requester::{AdministratorDocument, Requester, Shown};
+use crate::http::peer::Peer;
+use crate::http::problem::Problem;
+
+const HERE: &str = "127.0.0.1:5";
+const ELSEWHERE: &str = "10.1.2.3:5";
+
+/// A broker that knows only the rows of access control.
+#[derive(Default)]
+struct Rows(Mutex<(AccessTable, u64)>);
+
+impl Rows {
+    fn answer(&self, query: Query) {
+        let mut rows = self.0.lock().expect("no panic holds it");
+        let (table, version) = &mut *rows;
+        match query {
+            Query::AccessRow { kind, name, reply } => {
+                let row = table.get(kind, &name).map(|row| AccessDocument {
+                    name: name.clone(),
+                    version: row.version,
+                    changed: Time(row.changed),
+                    document: row.document.clone(),
+                });
+                drop(reply.send(row));
+            }
+            Query::ChangeAccess { op, reply, .. } => {
+                *version += 1;
+                let at = OperationTime { version: *version, stamp: 0 };
+                let result = match table.apply(at, &op, &mut Changes::default()) {
+                    AccessOutcome::Applied(version) => Ok(AccessAnswer { version, pending: Vec::new() }),
+                    refused => Err(AccessError::Refused(refused)),
+                };
+                drop(reply.send(result));
+            }
+            other => answer(other, true),
+        }
+    }
+}
+
+fn node(access: HttpAccess) -> Setup {
+    let rows = Rows::default();
+    Setup { access, ..setup(Box::new(move |query| rows.answer(query))) }
+}
+
+async fn ask(setup: &Setup, address: &str, may_be_open: bool) -> Result<Requester, Problem> {
+    let peer = Peer { address: address.parse::<SocketAddr>().expect("an address"), is_secure: false };
+    setup.requester(None, peer, may_be_open).await
+}
+
+async fn add_administrator(setup: &Setup) {
+    let document = AdministratorDocument { role: AdminRole::Admin, payloads: true, password: "x".to_owned() };
+    let change = document_change(AccessKind::Administrator, "ann", &document);
+    setup.change(None, vec![change, first_administrator()]).await.expect("it is the first");
+}
+
+fn run(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(test);
+}
+
+#[test]
+fn without_an_administrator_only_this_machine_is_let_in() {
+    run(async {
+        let setup = node(HttpAccess::default());
+        for address in [HERE, "[::1]:5", "[::ffff:127.0.0.1]:5"] {
+            let requester = ask(&setup, address, false).await.expect(address);
+            assert_eq!((requester.author.name.as_str(), requester.author.address.as_str()), ("", address));
+        }
+        for address in [ELSEWHERE, "[fd00::1]:5", "[::ffff:10.1.2.3]:5"] {
+            let problem = ask(&setup, address, false).await.expect_err(address);
+            assert_eq!((problem.status(), problem.code()), (StatusCode::FORBIDDEN, Some("no_administrator")));
+        }
+        assert!(ask(&setup, ELSEWHERE, true).await.is_ok(), "metrics with allow_anonymous");
+        add_administrator(&setup).await;
+        for (address, may_be_open) in [(HERE, false), (ELSEWHERE, false), (ELSEWHERE, true)] {
+            let problem = ask(&setup, address, may_be_open).await.expect_err(address);
+            assert_eq!(problem.status(), StatusCode::UNAUTHORIZED);
+        }
+    });
+}
+
+#[test]
+fn only_one_of_two_first_administrators_is_created() {
+    run(async {
+        let setup = node(HttpAccess::default());
+        add_administrator(&setup).await;
+        let bob = AccessChange::new(AccessKind::Administrator, "bob", Some("{}".to_owned()));
+        let problem = setup.change(None, vec![bob, first_administrator()]).await.expect_err("the second one");
+        assert_eq!((problem.status(), problem.code()), (StatusCode::CONFLICT, Some("first_admin")));
+        assert!(setup.row(AccessKind::Administrator, "bob").await.expect("it answers").is_none());
+    });
+}
+
+#[test]
+fn the_key_of_the_operator_has_all_rights_and_a_damaged_row_has_none() {
+    run(async {
+        let dir = tempfile::tempdir().expect("a folder");
+        let access = HttpAccess::default();
+        access.operator_key.set(write_operator_key(dir.path()).expect("written")).expect("once");
+        let setup = node(access);
+        add_administrator(&setup).await;
+        let key = std::fs::read_to_string(dir.path().join(OPERATOR_KEY_FILE)).expect("it is there");
+        let peer = Peer { address: ELSEWHERE.parse().expect("an address"), is_secure: false };
+        let shown = Shown::Token(SecretDigest::of(key.trim_end()));
+        let requester = setup.requester(Some(shown), peer, false).await.expect("the key");
+        assert_eq!(requester.author.name, "key:operator");
+        let other = SecretDigest::of("hf_other");
+        let id = crate::auth::requester::token_id(other);
+        let damaged = AccessChange::new(AccessKind::Token, id, Some("{\"name\":1}".to_owned()));
+        setup.change(None, vec![damaged]).await.expect("stored");
+        let problem = setup.requester(Some(Shown::Token(other)), peer, false).await.expect_err("damaged");
+        assert_eq!(problem.status(), StatusCode::UNAUTHORIZED);
+    });
+}

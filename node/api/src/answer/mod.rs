@@ -1,0 +1,475 @@
+//! Answers of the admin API: plain values. Their JSON form is a public interface.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, Serializer};
+
+mod placement;
+
+pub use placement::{Moves, NodePlacement};
+
+/// Answer of `/api/v1/cluster`.
+#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cluster {
+    /// UUID of the cluster.
+    pub cluster_id: String,
+    /// Number of the node that answers.
+    pub node_id: u64,
+    /// Feature level of the cluster. Nodes of the first version do not report it.
+    #[serde(default)]
+    pub feature_level: u32,
+    /// Value of `storage.fsync`.
+    pub fsync: String,
+    /// Routing rules of the founding.
+    #[serde(default)]
+    pub routing_rules: Vec<String>,
+    /// Version of the table from slots to partitions.
+    #[serde(default)]
+    pub slot_table_version: u64,
+    /// Requested replicas of each group. The number of nodes limits them.
+    #[serde(default)]
+    pub replicas: u32,
+    /// All nodes.
+    pub nodes: Vec<Node>,
+    /// All partitions.
+    pub partitions: Vec<Partition>,
+    /// Nodes whose files in `integrations.dir` differ from the settings in force. The HTTP server fills it in.
+    #[serde(default)]
+    pub integration_files_differ: Vec<u64>,
+    /// All session groups.
+    #[serde(default)]
+    pub session_groups: Vec<Group>,
+    /// The meta group.
+    pub meta_group: Option<Group>,
+    /// Number of the sessions.
+    #[serde(default)]
+    pub sessions: SessionCounts,
+    /// The moves of replicas.
+    #[serde(default)]
+    pub moves: Moves,
+}
+
+/// Number of the sessions of the cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionCounts {
+    /// Sessions with a connection.
+    pub connected: u64,
+    /// Sessions without one.
+    pub disconnected: u64,
+}
+
+/// A session group, or the meta group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Group {
+    /// Number among the groups of its kind, from 0.
+    pub id: u32,
+    /// Number of the leader's node, if there is a leader.
+    pub leader: Option<u64>,
+    /// The node that leads it while all nodes are well.
+    pub preferred_leader: Option<u64>,
+    /// Term of the leader.
+    pub term: u64,
+    /// Replicas of the group.
+    pub replicas: Vec<Replica>,
+}
+
+/// Figures that a node reports. They are `None` while it is silent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLoad {
+    /// Connected clients.
+    pub clients: Option<u64>,
+    /// Size of its file system.
+    pub disk_bytes: Option<u64>,
+    /// Free bytes of its file system.
+    pub disk_free_bytes: Option<u64>,
+    /// Bytes of its log and state.
+    pub stored_bytes: Option<u64>,
+    /// Start of its process. For a dead node: the time at which it was heard last.
+    pub since: Option<Time>,
+}
+
+/// One node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    /// Number of the node.
+    pub id: u64,
+    /// Address of its cluster link.
+    pub address: String,
+    /// State of the node.
+    pub state: NodeState,
+    /// Version of its software.
+    pub version: String,
+    /// Highest feature level that it knows; 0 before its first start.
+    #[serde(default)]
+    pub feature_level: u32,
+    /// Number of groups of which it has a replica: partitions, session groups and the meta group.
+    #[serde(default)]
+    pub replicas: usize,
+    /// Number of groups in which it votes.
+    #[serde(default)]
+    pub votes: usize,
+    /// Number of groups that it leads.
+    #[serde(default)]
+    pub leads: usize,
+    /// Whether its disk is full, so that it stores no new messages.
+    #[serde(default)]
+    pub disk_full: bool,
+    /// Its clients and its disk.
+    #[serde(flatten)]
+    pub load: NodeLoad,
+    /// Zone and states that decide its share of the replicas.
+    #[serde(flatten)]
+    pub placement: NodePlacement,
+}
+
+/// State of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeState {
+    /// Its lease is valid.
+    Alive,
+    /// Its lease has ended.
+    Dead,
+    /// It has joined and not served yet.
+    Joining,
+    /// It is drained.
+    Draining,
+    /// It was removed, and its replicas are being removed.
+    Removed,
+}
+
+/// One partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Partition {
+    /// Number of the partition, from 0.
+    pub id: u32,
+    /// Number of the leader's node, if there is a leader.
+    pub leader: Option<u64>,
+    /// The node that leads it while all nodes are well.
+    pub preferred_leader: Option<u64>,
+    /// Whether it refuses new messages, because too many of its disks are full.
+    #[serde(default)]
+    pub refuses_messages: bool,
+    /// Term of the leader.
+    pub term: u64,
+    /// Replicas of the partition.
+    pub replicas: Vec<Replica>,
+    /// Offset of the first stored message.
+    pub first_offset: u64,
+    /// Offset of the next message.
+    pub next_offset: u64,
+    /// Committed index of the log.
+    pub committed: u64,
+    /// Term in which `committed` was known. It is above `term` while this node has not heard from the present leader.
+    #[serde(default)]
+    pub committed_term: u64,
+    /// Entries that no replica can read, as far as this node has found out since its start. Their messages are lost.
+    #[serde(default)]
+    pub lost_entries: u64,
+}
+
+/// One replica of a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    /// Number of its node.
+    pub node: u64,
+    /// Role of the replica.
+    pub state: ReplicaState,
+    /// Last index that is known to be on its disk. Only the leader knows that of other nodes.
+    pub r#match: Option<u64>,
+    /// Committed entries that it lacks, as the leader reports once a second.
+    #[serde(default)]
+    pub behind: u64,
+}
+
+/// Role of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicaState {
+    /// It leads.
+    Leader,
+    /// It votes and follows.
+    Follower,
+    /// It asks for votes.
+    Candidate,
+    /// It follows without a vote.
+    Learner,
+}
+
+/// Code of the reason that a node does not belong to the cluster now.
+pub const NO_LEASE: &str = "no_lease";
+
+/// Reason why a node is not ready.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reason {
+    /// Short name, such as `no_leader`.
+    pub code: String,
+    /// Description for an operator.
+    pub detail: String,
+}
+
+/// One session.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Client {
+    /// Client Identifier.
+    pub client_id: String,
+    /// Whether it has a connection.
+    pub state: SessionState,
+    /// Number of the node with its connection, while it is connected.
+    pub node: Option<u64>,
+    /// Protocol version of the last connection: `3.1`, `3.1.1` or `5.0`.
+    pub protocol: String,
+    /// Address of the client, while it is connected.
+    pub address: Option<String>,
+    /// Time of the last connect or disconnect.
+    pub since: Time,
+    /// User name of the last connection.
+    pub user: Option<String>,
+    /// Keep Alive in seconds.
+    pub keep_alive_seconds: u32,
+    /// Session Expiry Interval in seconds; `null`: the session never expires.
+    pub session_expiry_seconds: Option<u32>,
+    /// Number of subscriptions.
+    pub subscriptions: u64,
+    /// Number of unacknowledged QoS 1 and 2 messages to the client.
+    pub inflight: u64,
+    /// Number of messages after its cursor.
+    pub backlog: u64,
+}
+
+/// Selects sessions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientFilter {
+    /// Only client ids with this prefix; empty for all.
+    pub prefix: String,
+    /// Only sessions in this state.
+    pub state: Option<SessionState>,
+    /// Only sessions of this user.
+    pub user: Option<String>,
+    /// Only connected clients whose address begins with this text.
+    pub address: Option<String>,
+    /// Only clients that are connected to this node.
+    pub node: Option<u64>,
+}
+
+/// Whether a session has a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SessionState {
+    /// It has a connection.
+    Connected,
+    /// It has none.
+    Disconnected,
+}
+
+/// One subscription.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subscription {
+    /// Client Identifier of the session.
+    pub client_id: String,
+    /// Topic Filter, without Share Name.
+    pub filter: String,
+    /// Share Name of a shared subscription.
+    pub share: Option<String>,
+    /// Maximum QoS.
+    pub qos: u8,
+    /// No Local.
+    pub no_local: bool,
+    /// Retain As Published.
+    pub retain_as_published: bool,
+    /// Retain Handling.
+    pub retain_handling: u8,
+    /// Subscription Identifier.
+    pub subscription_id: Option<u32>,
+    /// Lag of the session. Only in the list of one session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag: Option<Vec<Lag>>,
+}
+
+/// A shared subscription.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedSubscription {
+    /// Share Name.
+    pub share: String,
+    /// Topic Filter.
+    pub filter: String,
+    /// The node that gives its messages to the members.
+    pub node: Option<u64>,
+    /// The first 100 members, in the order of their client ids.
+    pub members: Vec<ShareMemberView>,
+    /// Number of all members.
+    pub member_count: u64,
+    /// Messages that were given to members and are not acknowledged.
+    pub unacknowledged: u64,
+    /// Messages after its cursor, whether they match the filter or not.
+    pub behind: u64,
+}
+
+/// A member of a shared subscription.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareMemberView {
+    /// Client Identifier.
+    pub client_id: String,
+    /// The node to which it is connected.
+    pub node: Option<u64>,
+    /// Messages that it was given and has not acknowledged. `None`: its session ends with its connection, so there is no record.
+    pub unacknowledged: Option<u64>,
+}
+
+/// Lag of a session in one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lag {
+    /// Number of the partition.
+    pub partition: u32,
+    /// Number of messages after the cursor, whether they match a subscription or not.
+    pub messages: u64,
+}
+
+/// One retained message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Retained {
+    /// Topic Name.
+    pub topic: String,
+    /// QoS of the message.
+    pub qos: u8,
+    /// Time of its publication.
+    pub published: Time,
+    /// Time at which it expires, if it does.
+    pub expires: Option<Time>,
+    /// Payload.
+    pub payload: Payload,
+}
+
+/// What has become of a message for a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DeliveryState {
+    /// The client has acknowledged it, or got it at QoS 0.
+    Acknowledged,
+    /// It was sent and is not acknowledged.
+    Sent,
+    /// It waits in the log.
+    Waiting,
+}
+
+impl DeliveryState {
+    /// State of the message at `offset` for a reader whose next offset is `next`.
+    pub fn of(is_in_flight: bool, offset: u64, next: u64) -> Self {
+        match (is_in_flight, offset < next) {
+            (true, _) => Self::Sent,
+            (false, true) => Self::Acknowledged,
+            (false, false) => Self::Waiting,
+        }
+    }
+}
+
+/// A payload, encoded as base64 in JSON.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Payload(pub Bytes);
+
+impl Serialize for Payload {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+        let mut text = String::with_capacity(self.0.len().div_ceil(3) * 4);
+        for chunk in self.0.chunks(3) {
+            let byte = |n: usize| u32::from(chunk.get(n).copied().unwrap_or(0));
+            let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
+            for digit in 0..4 {
+                let pad = digit > chunk.len();
+                text.push(if pad {
+                    '='
+                } else {
+                    char::from(DIGITS[(bits >> (18 - 6 * digit)) as usize & 63])
+                });
+            }
+        }
+        serializer.serialize_str(&text)
+    }
+}
+
+/// Time in milliseconds since 1970, encoded as RFC 3339 in JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Time(pub u64);
+
+impl Serialize for Time {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let time = holdfast_node_base::clock::parse_rfc_3339(&String::deserialize(deserializer)?);
+        time.map(Self).ok_or_else(|| serde::de::Error::custom("this is no time as in RFC 3339"))
+    }
+}
+
+impl std::fmt::Display for Time {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (seconds, millis) = (self.0 / 1000, self.0 % 1000);
+        let (year, month, day) = date(seconds / 86_400);
+        let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
+    }
+}
+
+/// Converts days since 1970 to year, month and day in the Gregorian calendar.
+fn date(days: u64) -> (u64, u64, u64) {
+    // Years begin in March, so that the leap day is the last day of a year.
+    let days = days + 719_468;
+    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
+    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
+    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
+}
+
+impl Subscription {
+    /// Creates a subscription from a filter with `$share/name/`, as the client wrote it, and its options byte. `None`
+    /// if the options are invalid.
+    pub fn of(client_id: &str, filter: &str, options: u8, subscription_id: Option<u32>) -> Option<Self> {
+        let options = holdfast_codec::SubscribeOptions::from_u8(options).ok()?;
+        let shared = filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
+        let (share, plain) = match shared {
+            Some((share, plain)) => (Some(share.to_owned()), plain),
+            None => (None, filter),
+        };
+        Some(Self {
+            client_id: client_id.to_owned(),
+            filter: plain.to_owned(),
+            share,
+            qos: options.qos.get(),
+            no_local: options.no_local,
+            retain_as_published: options.retain_as_published,
+            retain_handling: options.to_u8() >> 4,
+            subscription_id,
+            lag: None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_rfc_3339() {
+        let text = |seconds: u64| serde_json::to_string(&Time(seconds * 1000 + 7)).expect("json");
+        assert_eq!(text(0), "\"1970-01-01T00:00:00.007Z\"");
+        assert_eq!(text(951_782_400), "\"2000-02-29T00:00:00.007Z\"");
+        assert_eq!(text(1_735_689_599), "\"2024-12-31T23:59:59.007Z\"");
+        assert_eq!(text(4_107_542_400), "\"2100-03-01T00:00:00.007Z\"");
+    }
+
+    #[test]
+    fn payloads_are_base64() {
+        let text =
+            |bytes: &'static [u8]| serde_json::to_string(&Payload(Bytes::from_static(bytes))).expect("json");
+        assert_eq!(text(b""), "\"\"");
+        assert_eq!(text(b"f"), "\"Zg==\"");
+        assert_eq!(text(b"fo"), "\"Zm8=\"");
+        assert_eq!(text(b"foo"), "\"Zm9v\"");
+        assert_eq!(text(b"foob\xff\xfe"), "\"Zm9vYv/+\"");
+    }
+}

@@ -1,0 +1,50 @@
+//! The health of the cluster as plain values.
+
+use serde::{Deserialize, Serialize};
+
+use crate::answer::Time;
+
+/// Answer of `/api/v1/health`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Health {
+    /// How bad it is.
+    pub level: Level,
+    /// The most important fact.
+    pub sentence: String,
+    /// What may still fail.
+    pub detail: String,
+    /// What needs attention, the worst first.
+    pub findings: Vec<Finding>,
+    /// Time at which something needed attention last; `None` while something does.
+    pub last_finding: Option<Time>,
+}
+
+/// How bad something is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Level {
+    /// Clients notice it.
+    Bad,
+    /// It needs somebody.
+    Warn,
+    /// It is intended.
+    Plain,
+    /// All is well.
+    Good,
+}
+
+/// Something that needs attention.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// Name of the kind, for programs.
+    pub code: String,
+    /// How bad it is.
+    pub level: Level,
+    /// What it concerns: a node, a partition or a client id.
+    pub subject: String,
+    /// A sentence.
+    pub detail: String,
+    /// A sentence about the cause or the remedy. It may be empty.
+    #[serde(default)]
+    pub advice: String,
+}

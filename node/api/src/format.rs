@@ -1,0 +1,46 @@
+//! Numbers and times in sentences.
+
+/// A number with commas: `18,240`.
+pub fn number(value: u64) -> String {
+    if value < 1_000 { value.to_string() } else { format!("{},{:03}", number(value / 1_000), value % 1_000) }
+}
+
+/// A number and its noun: `1 message`, `2 messages`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", number(count), if count == 1 { "" } else { "s" })
+}
+
+/// Several items: `1, 4 and 7`. Of more than nine it names eight: `0, 1, 2, 3, 4, 5, 6, 7 and 8 more`.
+pub fn listed(items: &[String]) -> String {
+    const NAMED_MAX: usize = 8;
+    let (first, rest) = items.split_at(items.len().saturating_sub(1).min(NAMED_MAX));
+    let last = if rest.len() > 1 { format!("{} more", rest.len()) } else { rest.concat() };
+    if first.is_empty() { last } else { format!("{} and {last}", first.join(", ")) }
+}
+
+/// A rate with one decimal below 10: `0.5/s`, `47/s`.
+pub fn rate(per_second: f64) -> String {
+    format!("{per_second:.*}/s", usize::from(per_second < 10.0))
+}
+
+/// A length of time in its largest unit: `13 min`.
+pub fn duration(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => counted(seconds / 86_400, "day"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_names_its_first_items_and_counts_the_rest() {
+        let of = |count| listed(&(0..count).map(|id: u32| id.to_string()).collect::<Vec<_>>());
+        assert_eq!([of(1), of(3)], ["0", "0, 1 and 2"]);
+        assert_eq!([of(9), of(16)], ["0, 1, 2, 3, 4, 5, 6, 7 and 8", "0, 1, 2, 3, 4, 5, 6, 7 and 8 more"]);
+    }
+}

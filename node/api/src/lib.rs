@@ -1,0 +1,8 @@
+//! Answers and rights of the admin API. Its server and the command line share them.
+
+pub mod rights;
+pub mod secret;
+pub mod page;
+pub mod findings;
+pub mod format;
+pub mod answer;

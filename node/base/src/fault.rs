@@ -1,0 +1,138 @@
+//! Faults that are injected to test the checkers. Without debug assertions [`Fault::is_in`] is `false` at compile time.
+
+use holdfast_log::Sabotage;
+
+/// A fault. Each violates one guarantee, and the checker of that guarantee has to find it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// A message is acknowledged before it is on the disk.
+    AckBeforeSync,
+    /// Nothing is synced. Only a simulated disk has this fault.
+    NeverSync,
+    /// A resumed session continues at the end of the log, not at its cursor.
+    ForgetCursor,
+    /// The floors of a session group leave out new sessions, so retention removes their messages.
+    FloorIgnoresSession,
+    /// A leader accepts repeated messages.
+    ForgetTokens,
+    /// The messages of one turn of a worker are appended in reverse.
+    ReverseBatch,
+    /// A silent node is fenced in no partition.
+    SkipFence,
+    /// A silent node is not fenced in one partition.
+    SkipOneFence,
+    /// An old owner of a session does not learn that it has lost it.
+    KeepOldOwner,
+    /// Some retained messages are not replaced.
+    KeepRetained,
+    /// A read is answered without the leader.
+    SkipReadIndex,
+    /// A former leader continues to feed, and its frames are accepted.
+    AcceptFormerFeed,
+    /// Session Present is sometimes 0 although there is a session.
+    DenySession,
+    /// A session that reads the log gets messages that match none of its filters.
+    IgnoreFilter,
+    /// Unfinished messages of a member that leaves a shared subscription are lost.
+    LoseShared,
+    /// A message of a shared subscription is delivered to two members.
+    ShareTwice,
+    /// Some wills that are due are not published.
+    DropWill,
+    /// A will is published twice.
+    WillTwice,
+    /// A QoS 0 message is delivered twice to the sessions of its worker.
+    LiveTwice,
+    /// A node without connections to others acknowledges messages by itself.
+    AckAlone,
+    /// A replica votes for every candidate of a term.
+    VoteTwice,
+    /// A replica votes for candidates whose log is behind its own.
+    VoteBlindly,
+    /// A replica accepts appends that do not match its log.
+    AppendBlindly,
+    /// Node 2 does not apply some entries.
+    SkipApply,
+}
+
+impl Fault {
+    /// All faults with their names.
+    pub const ALL: [(&str, Fault); 24] = [
+        ("ack-before-sync", Fault::AckBeforeSync),
+        ("never-sync", Fault::NeverSync),
+        ("forget-cursor", Fault::ForgetCursor),
+        ("floor-ignores-session", Fault::FloorIgnoresSession),
+        ("forget-tokens", Fault::ForgetTokens),
+        ("reverse-batch", Fault::ReverseBatch),
+        ("skip-fence", Fault::SkipFence),
+        ("skip-one-fence", Fault::SkipOneFence),
+        ("keep-old-owner", Fault::KeepOldOwner),
+        ("keep-retained", Fault::KeepRetained),
+        ("skip-read-index", Fault::SkipReadIndex),
+        ("accept-former-feed", Fault::AcceptFormerFeed),
+        ("deny-session", Fault::DenySession),
+        ("ignore-filter", Fault::IgnoreFilter),
+        ("lose-shared", Fault::LoseShared),
+        ("share-twice", Fault::ShareTwice),
+        ("drop-will", Fault::DropWill),
+        ("will-twice", Fault::WillTwice),
+        ("live-twice", Fault::LiveTwice),
+        ("ack-alone", Fault::AckAlone),
+        ("vote-twice", Fault::VoteTwice),
+        ("vote-blindly", Fault::VoteBlindly),
+        ("append-blindly", Fault::AppendBlindly),
+        ("skip-apply", Fault::SkipApply),
+    ];
+
+    /// The fault with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().find(|(known, _)| *known == name).map(|(_, fault)| *fault)
+    }
+
+    /// Name of the fault.
+    pub fn name(self) -> &'static str {
+        let known = Self::ALL.iter().find(|(_, fault)| *fault == self);
+        known.map_or("", |(name, _)| name)
+    }
+
+    /// The fault in the form of the log engine, if it violates a rule of Raft.
+    pub const fn of_log(injected: Option<Self>) -> Option<Sabotage> {
+        match injected {
+            Some(Self::VoteTwice) => Some(Sabotage::VoteTwice),
+            Some(Self::VoteBlindly) => Some(Sabotage::VoteBlindly),
+            Some(Self::AppendBlindly) => Some(Sabotage::AppendBlindly),
+            _ => None,
+        }
+    }
+
+    /// Whether this fault is `injected`.
+    pub const fn is_in(self, injected: Option<Self>) -> bool {
+        cfg!(debug_assertions)
+            && match injected {
+                Some(injected) => injected as u8 == self as u8,
+                None => false,
+            }
+    }
+}
+
+/// Simulated differences between nodes, for tests. Without debug assertions there are none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Pretence {
+    /// Error of the wall clock in milliseconds.
+    pub clock_ms: i64,
+    /// Highest feature level that the node knows.
+    pub level: Option<u32>,
+}
+
+impl Pretence {
+    /// Parses `clock-ms=NUMBER` or `feature-level=NUMBER`.
+    #[doc(hidden)]
+    pub fn named(text: &str) -> Option<Self> {
+        let (what, number) = text.split_once('=')?;
+        match what {
+            "clock-ms" => Some(Self { clock_ms: number.parse().ok()?, level: None }),
+            "feature-level" => Some(Self { clock_ms: 0, level: Some(number.parse().ok()?) }),
+            _ => None,
+        }
+    }
+}

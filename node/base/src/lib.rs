@@ -1,0 +1,13 @@
+//! Topics, records, routing, limits, metrics and the clock. A module belongs here only if three crates need it.
+
+pub mod logged_message;
+pub mod routing;
+pub mod clock;
+pub mod fault;
+pub mod networks;
+pub mod units;
+pub mod limits;
+pub mod events;
+pub mod message;
+pub mod metrics;
+pub mod topic;

@@ -1,0 +1,321 @@
+//! Events: messages to a worker from the hub, the log reader, the password pool and other workers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_codec::ReasonCode;
+use holdfast_log::{Entry, GroupId};
+use holdfast_node_access::{FoundCredential, ProviderAnswer};
+use holdfast_node_base::routing::Partition;
+use holdfast_node_state::session::op::ShareWindow;
+use holdfast_node_state::session::record::Owner;
+use holdfast_node_state::session::{Attached, Outcome};
+
+use crate::history::{HistoryPage, HistoryQuery, Watch};
+use crate::query::status::SlowConsumerSearch;
+use crate::query::subscription::SubscriptionRequest;
+use crate::sockets::Permit;
+use crate::sys_topics::Value;
+use crate::{
+    AccessChanged, Assign, ConnectionKey, CountSubscribers, DrainId, FeedRequest, Qos0Batch, ReadConnections,
+    ReadSubscriptions, Refused, ReplyTo, RetainedPosition, SecretResult, ShareMember, ShareMemberGone,
+    ShareReset,
+};
+
+/// A new connection.
+#[derive(Debug)]
+pub struct Accepted {
+    /// Its socket.
+    pub stream: std::net::TcpStream,
+    /// Address of the other end.
+    pub peer: std::net::SocketAddr,
+    /// Permit that counts the socket.
+    pub permit: Permit,
+    /// Number of the listener.
+    pub listener: u16,
+}
+
+/// An event for a worker.
+#[derive(Debug)]
+pub enum Event {
+    /// The next committed entry of a local partition.
+    Entry(Partition, Arc<Entry>),
+    /// The next records of a partition that match the interest of this node.
+    Selected(Arc<SelectedRecords>),
+    /// The worker receives the feeds of the partitions from now on. Contains the next offset of each.
+    FeedStarted(Arc<[u64]>),
+    /// The oldest `count` outstanding records of the worker in a partition were committed or refused.
+    Settled {
+        /// The partition.
+        partition: Partition,
+        /// Number of records.
+        count: u32,
+        /// Reason why they were not appended; `None`: they were committed.
+        refused: Option<Refused>,
+    },
+    /// A CONNECT is committed, and no other connection holds the session any more.
+    Attached(ConnectionKey, Box<Attached>),
+    /// The CONNECT is refused: the session of its client id belongs to another user, or there are too many sessions.
+    ConnectRefused(ConnectionKey, ReasonCode),
+    /// The secret of a client that connects was verified.
+    SecretChecked {
+        /// The connection.
+        connection: ConnectionKey,
+        /// The result.
+        result: SecretResult,
+    },
+    /// An HTTP service has answered about a client that connects.
+    ServiceAnswered {
+        /// The connection.
+        connection: ConnectionKey,
+        /// The answer.
+        answer: ProviderAnswer,
+    },
+    /// Users, rules or credentials have changed.
+    AccessChanged(Box<AccessChanged>),
+    /// The stored credentials by which a client that connects may authenticate, in the order in which they are tried.
+    CredentialsFound {
+        /// The connection.
+        connection: ConnectionKey,
+        /// The credentials. `None`: the node cannot tell now, because its replica is too old.
+        found: Option<Vec<FoundCredential>>,
+    },
+    /// A session operation is committed.
+    OpCommitted {
+        /// The connection.
+        connection: ConnectionKey,
+        /// Number of the operation.
+        tag: u64,
+        /// Result, or the reason why it was refused.
+        outcome: Result<Outcome, Refused>,
+    },
+    /// Answer to a barrier: start of a subscription. The worker has got the feeds up to there, and perhaps further.
+    BarrierPassed {
+        /// The connection.
+        connection: ConnectionKey,
+        /// Number of the request.
+        tag: u64,
+        /// Start by partition. The offsets of partitions that the barrier does not cover have no meaning.
+        starts: Arc<[u64]>,
+    },
+    /// Answer to a barrier: a partition has no leader.
+    BarrierFailed {
+        /// The connection.
+        connection: ConnectionKey,
+        /// Number of the request.
+        tag: u64,
+    },
+    /// Boot epoch under which the node serves from now on; 0: it does not serve. Connections of other boots are closed,
+    /// and their requests are not answered any more.
+    Boot(u64),
+    /// The hub asks for the next offsets of the partitions that durable sessions read, for the delivery watermark.
+    ReportDelivery {
+        /// Boot epoch, for the answer.
+        boot: u64,
+    },
+    /// The leader of a session group has not answered for too long: connections of its sessions are closed.
+    GroupStale(GroupId),
+    /// Retained messages.
+    Retained(Box<RetainedPage>),
+    /// Closes a connection, because another one takes over the session or an operator ends it. Answered by `Released`.
+    CloseConnection {
+        /// The connection.
+        connection: ConnectionKey,
+        /// Whether another connection takes over the session.
+        taken_over: bool,
+    },
+    /// Reads the remaining input of a connection before another one takes over its session. Answered by `InputDrained`.
+    DrainInput {
+        /// The connection.
+        connection: ConnectionKey,
+        /// Identifies the request.
+        by: DrainId,
+    },
+    /// Entries read from the log.
+    Read(Box<ReadAnswer>),
+    /// Messages of the log that are replayed for a subscription.
+    Replay(Box<ReplayPage>),
+    /// QoS 0 messages from another worker or another node.
+    Qos0(Qos0Batch),
+    /// New values of the `$SYS` topics.
+    SysTopics(Arc<[Value]>),
+    /// Term in which the worker dispatches those shared subscriptions of a session group that hash to it; 0: no longer.
+    DispatcherTerm(GroupId, u64),
+    /// All nodes have reported the members of this group and term to the dispatcher: it may assign messages.
+    ShareGroupReady(GroupId, u64),
+    /// These nodes have begun to dispatch the shared subscriptions of session groups, and request their members.
+    MembersRequested(Arc<[(u64, crate::MembersRequest)]>),
+    /// Committed window from which this worker continues a shared subscription that it dispatches.
+    ShareStarted(Box<ShareWindow>),
+    /// From here on the feeds have all records for the shared subscription with this number.
+    ShareFed(u64),
+    /// A member of a shared subscription that this worker dispatches.
+    ShareMember(Box<ShareMember>),
+    /// A member's connection has left a shared subscription: its unfinished QoS 1 messages can be assigned again.
+    ShareMemberGone(Box<ShareMemberGone>),
+    /// A member has left a shared subscription permanently: messages bound to its session are dropped.
+    ShareMemberLeft {
+        /// `$share/name/filter`.
+        share: String,
+        /// The member's client id.
+        client_id: String,
+    },
+    /// A node cannot be reached, or its boots up to this one have ended: its members are gone.
+    ShareNodeLost {
+        /// The node.
+        node: u64,
+        /// The boot.
+        boot: u64,
+    },
+    /// A shared subscription has no members left on any node.
+    ShareRemoved(String),
+    /// A shared subscription continues elsewhere.
+    ShareReset(Box<ShareReset>),
+    /// The window of a shared subscription with this tag is committed.
+    ShareWindowCommitted(u64),
+    /// A message of a shared subscription for a connection of this worker.
+    Assign(Box<Assign>),
+    /// A member has finished a message of a shared subscription.
+    ShareMessageDone {
+        /// `$share/name/filter`.
+        share: Arc<str>,
+        /// The member's client id.
+        client_id: Arc<str>,
+        /// Partition and offset of the message.
+        done: (u16, u64),
+        /// Connection to notify when the end of a QoS 2 message is recorded.
+        notify: Option<Box<Owner>>,
+    },
+    /// The dispatcher of a shared subscription has registered a member of this worker.
+    ShareJoined {
+        /// The member's connection.
+        connection: ConnectionKey,
+        /// `$share/name/filter`.
+        share: Arc<str>,
+    },
+    /// The dispatcher has recorded that a QoS 2 message is finished, so the member may forget it.
+    ShareDoneRecorded {
+        /// The member's connection.
+        connection: ConnectionKey,
+        /// Partition and offset of the message.
+        done: (u16, u64),
+    },
+    /// Count the sessions that get the messages of some topics.
+    CountSubscribers(CountSubscribers),
+    /// The admin API asks for the status of connections.
+    Connections(Box<ReadConnections>),
+    /// The admin API looks for slow consumers.
+    SlowConsumers(SlowConsumerSearch),
+    /// A reader of the admin API that sees messages as they come.
+    Watch(Box<Watch>),
+    /// A request of the integration thread.
+    Feed(FeedRequest),
+    /// A new connection for this worker.
+    Accepted(Accepted),
+    /// Request of the admin API for subscriptions that only the worker knows, because their sessions are not in the
+    /// log.
+    Subscriptions(Box<ReadSubscriptions>),
+    /// An operator changes a subscription of a connection.
+    ChangeSubscription(ConnectionKey, Box<SubscriptionRequest>),
+    /// Closes all connections with 0x8B (server shutting down), then ends the worker.
+    Stop,
+}
+
+/// The records in a range of offsets that match the interest of this node.
+#[derive(Debug)]
+pub struct SelectedRecords {
+    /// The partition.
+    pub partition: Partition,
+    /// Whether the feed begins here. Otherwise offsets between the last range and this one have to be read from the log.
+    pub is_first: bool,
+    /// First offset of the range.
+    pub from: u64,
+    /// First offset after the range.
+    pub through: u64,
+    /// The records, in the order of their offsets.
+    pub entries: Vec<Arc<Entry>>,
+}
+
+/// A page of the retained messages for a subscription.
+#[derive(Debug)]
+pub struct RetainedPage {
+    /// The connection.
+    pub connection: ConnectionKey,
+    /// Number of the request.
+    pub tag: u64,
+    /// In byte order of their topics.
+    pub hits: Vec<RetainedHit>,
+    /// Position of the next page; `None`: this is the last one.
+    pub next: Option<RetainedPosition>,
+}
+
+/// One retained message.
+#[derive(Clone, Debug)]
+pub struct RetainedHit {
+    /// Partition.
+    pub partition: Partition,
+    /// Offset of its publish.
+    pub offset: u64,
+    /// Group time, ms.
+    pub stamp: u64,
+    /// The record.
+    pub record: Bytes,
+}
+
+/// Request of a worker to read entries of the log.
+#[derive(Debug)]
+pub struct ReadRequest {
+    /// Worker.
+    pub worker: u32,
+    /// Connection of the session; `None` for a shared subscription.
+    pub connection: Option<ConnectionKey>,
+    /// Number of the request, returned with the answer.
+    pub tag: u64,
+    /// The partition.
+    pub partition: Partition,
+    /// First offset.
+    pub from: u64,
+    /// Read only entries that may contain a message for one of these filters. Empty: read exactly `offsets`.
+    pub filters: Arc<[String]>,
+    /// Offsets to read, in ascending order. Used if `filters` is empty.
+    pub offsets: Vec<u64>,
+}
+
+/// Request of a worker for a page of the log, which is replayed for a subscription.
+#[derive(Debug)]
+pub struct ReplayRequest {
+    /// Connection that waits for the answer.
+    pub from: ReplyTo,
+    /// The question.
+    pub query: HistoryQuery,
+}
+
+/// Answer to a [`ReplayRequest`].
+#[derive(Debug)]
+pub struct ReplayPage {
+    /// The connection.
+    pub connection: ConnectionKey,
+    /// Number of the request.
+    pub tag: u64,
+    /// The messages; `None`: the log cannot be read now.
+    pub page: Option<HistoryPage>,
+}
+
+/// Answer to a [`ReadRequest`].
+#[derive(Debug)]
+pub struct ReadAnswer {
+    /// Connection of the session; `None` for a shared subscription.
+    pub connection: Option<ConnectionKey>,
+    /// Number of the request.
+    pub tag: u64,
+    /// The partition.
+    pub partition: Partition,
+    /// Entries in ascending order.
+    pub entries: Vec<Arc<Entry>>,
+    /// All entries below this offset were searched.
+    pub through: u64,
+    /// Of a read by filters: the messages from its first offset up to this one no longer exist.
+    pub truncated: u64,
+    /// Of a read by offsets: those that no longer exist, because they are truncated or no replica can read them.
+    pub missing: Vec<u64>,
+}

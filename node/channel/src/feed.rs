@@ -1,0 +1,81 @@
+//! Messages between the integration thread and the worker that has the session of an integration.
+
+use std::sync::Arc;
+
+use holdfast_codec::{Limits, Side, Version, Violation, decode};
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_integration::assignment::Assignment;
+use holdfast_node_state::session::record::TargetSession;
+use tokio::sync::mpsc::UnboundedSender;
+
+use crate::ConnectionKey;
+
+/// A request of the integration thread to a worker.
+#[derive(Debug)]
+pub enum FeedRequest {
+    /// Attach the session and pass its messages on. The channel closes when the session is detached; its window limits
+    /// the messages in it.
+    Open(Arc<Assignment>, UnboundedSender<FeedEvent>),
+    /// The messages with these Packet Identifiers are finished.
+    Finish(ConnectionKey, Vec<u16>),
+    /// Commit the window and detach the session.
+    Close(ConnectionKey),
+    /// Packets of MQTT 5.0 from a bridge, which the session handles like those of a client: PUBLISH, PUBREC and PUBREL.
+    Packets(ConnectionKey, Vec<u8>),
+    /// The target of a bridge has a new session: forget its unfinished QoS 2 messages.
+    ForgetIncoming(ConnectionKey),
+    /// Commit the subscriptions of a bridge at its target. [`FeedEvent::TargetRecorded`] follows.
+    RecordTarget(ConnectionKey, Box<TargetSession>),
+}
+
+/// An event of a worker for the integration thread.
+#[derive(Debug)]
+pub enum FeedEvent {
+    /// The session is attached. This is the first event.
+    Opened(Box<OpenedFeed>),
+    /// Packets of MQTT 5.0 for a bridge: PUBACK, PUBREC, PUBREL and PUBCOMP.
+    Packets(Vec<u8>),
+    /// The session has handled so many further bytes of [`FeedRequest::Packets`].
+    Handled(usize),
+    /// A [`FeedRequest::RecordTarget`] is committed, so this connection still owned the session then.
+    TargetRecorded,
+    /// The messages of one turn, in the order of each partition.
+    Messages(Vec<FeedMessage>),
+}
+
+/// An attached session.
+#[derive(Debug)]
+pub struct OpenedFeed {
+    /// Its connection, which has no socket.
+    pub connection: ConnectionKey,
+    /// Its epoch.
+    pub epoch: u64,
+    /// Limits of the packets that it accepts.
+    pub limits: Limits,
+    /// Whether it accepts retained messages.
+    pub retain_available: bool,
+    /// Subscriptions of a bridge at its target, as far as they are known.
+    pub target: TargetSession,
+}
+
+impl OpenedFeed {
+    /// The reason why the session would close its connection for this packet; `None`: it accepts it.
+    pub fn violation(&self, packet: &[u8]) -> Option<Violation> {
+        decode(packet, Version::V5, Side::Server, &self.limits).err()
+    }
+}
+
+/// An unfinished message of an integration.
+#[derive(Debug)]
+pub struct FeedMessage {
+    /// Packet Identifier of its flight.
+    pub packet_id: u16,
+    /// Whether the flight has QoS 2. Only those of a bridge can.
+    pub exactly_once: bool,
+    /// Whether an earlier owner of the session had the flight.
+    pub is_repeat: bool,
+    /// Rest of its Message Expiry Interval. Unit: seconds.
+    pub expiry: Option<u32>,
+    /// The message. Its record is a copy: one message must not keep a whole entry in memory.
+    pub message: LoggedMessage,
+}

@@ -1,0 +1,68 @@
+//! Messages between threads, which are always sent in batches: requests to the hub, events for the workers.
+
+mod log_access;
+mod event;
+mod feed;
+mod access;
+mod request;
+mod fetch;
+mod share;
+mod gather;
+mod tally;
+mod secret_check;
+mod service_call;
+mod mailbox;
+pub mod event_message;
+pub mod query;
+pub mod sys_topics;
+pub mod history;
+pub mod topic_rates;
+pub mod shared_state;
+pub mod demand;
+pub mod client_log;
+pub mod sockets;
+
+pub use access::AccessChanged;
+pub use event::{
+    Accepted, Event, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
+    SelectedRecords,
+};
+pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
+pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};
+pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter};
+pub use log_access::LogAccess;
+pub use mailbox::{Mailbox, Wake};
+pub use request::{
+    DeliveryProgress, DrainId, FeedReader, FilterChange, FlushResult, PublishBatch, Qos0Batch, Refused,
+    Released, ReplyTo, Request, RetainedPosition, RetainedScan, ShareFlush,
+};
+pub use secret_check::{Secret, SecretCheck, SecretResult, TokenCheck};
+pub use service_call::{ServiceCall, ServiceQuestion};
+pub use share::{
+    Assign, AssignedMessage, MembersRequest, ShareAssign, ShareDoneRecorded, ShareHeld, ShareJoined,
+    ShareMember, ShareMemberGone, ShareMessage, ShareMessageDone, ShareMessageKind, ShareReset,
+};
+pub use tally::{CountSubscribers, Tally};
+
+/// Identifies a connection of a worker. The generation prevents late messages for a closed connection from reaching the
+/// next one in the same slot.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
+pub struct ConnectionKey {
+    /// Slot in the worker's table of connections.
+    pub slot: u32,
+    /// Counts the uses of the slot.
+    pub generation: u32,
+}
+
+impl ConnectionKey {
+    /// The key as one number, for session records.
+    pub fn get(self) -> u64 {
+        u64::from(self.generation) << 32 | u64::from(self.slot)
+    }
+
+    /// The key from [`ConnectionKey::get`].
+    pub fn from_number(number: u64) -> Self {
+        let slot = u32::try_from(number & 0xffff_ffff).expect("masked");
+        Self { slot, generation: u32::try_from(number >> 32).expect("shifted") }
+    }
+}

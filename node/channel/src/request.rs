@@ -1,0 +1,295 @@
+//! Requests: messages to the hub from workers and the admin API.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_log::{FinishedFlush, GroupId, StoreError};
+use holdfast_node_access::FileAccess;
+use holdfast_node_base::message::PackedRecords;
+use holdfast_node_base::routing::{Cover, Partition};
+use holdfast_node_state::session::op::{Attach, Kind, ShareWindow};
+use holdfast_node_state::session::record::{Owner, Positions, Window};
+
+use crate::query::Query;
+use crate::shared_state::LeaderView;
+use crate::{ConnectionKey, MembersRequest, ShareMessageKind};
+
+/// Connection that waits for an answer, and the number of its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplyTo {
+    /// Number of the worker.
+    pub worker: u32,
+    /// Connection of the worker.
+    pub connection: ConnectionKey,
+    /// Number of the request, returned with the answer.
+    pub tag: u64,
+}
+
+/// Identifies a request to read the remaining input of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DrainId {
+    /// Node that made the request.
+    pub node: u64,
+    /// Number of the request on that node.
+    pub number: u64,
+}
+
+/// A request to the hub.
+#[derive(Debug)]
+pub enum Request {
+    /// Publishes of one worker and turn for one partition.
+    Publish(PublishBatch),
+    /// Topic Filters that a worker has begun or ceased to use.
+    Interest(Vec<FilterChange>),
+    /// QoS 0 messages for other nodes: for all that have subscriptions, or for the leader of the partition.
+    Qos0(Qos0Batch),
+    /// An operation for a session group. Answered when it is committed.
+    SessionOp {
+        /// Connection that waits for the answer.
+        from: ReplyTo,
+        /// The group.
+        group: GroupId,
+        /// The operation.
+        op: Box<Kind>,
+    },
+    /// An operation for a session group that is not answered.
+    UnansweredSessionOp {
+        /// The group.
+        group: GroupId,
+        /// The operation.
+        op: Box<Kind>,
+    },
+    /// A CONNECT at a node or listener that has no room for another client. It is accepted if the client is connected to this node
+    /// already, because that connection ends then.
+    Reconnect(Box<Attach>),
+    /// Requests the starts in the partitions that some filters cover. The worker receives the feeds from now on. Answered
+    /// by `BarrierPassed` when they have passed everything that any node acknowledged before, or by `BarrierFailed` if a
+    /// partition has no leader.
+    Barrier(ReplyTo, Vec<Cover>),
+    /// A reader has announced its filter, and waits until the feeds are matched with it. The worker receives them from
+    /// now on.
+    AwaitFeeds {
+        /// Number of the worker.
+        worker: u32,
+        /// The reader.
+        reader: FeedReader,
+        /// Partitions of its filter.
+        cover: Cover,
+    },
+    /// Requests the retained messages for a subscription.
+    Retained(Box<RetainedScan>),
+    /// The previous owner of a session has released it, or a CONNECT was not answered in time.
+    Released(Box<Released>),
+    /// The remaining input of a connection was read. If the client had closed it, this is recorded.
+    InputDrained {
+        /// Identifies the request.
+        by: DrainId,
+        /// Whether the connection is still open.
+        open: bool,
+    },
+    /// A message about a shared subscription for a node, which may be this one.
+    ShareMessage {
+        /// Destination.
+        to: u64,
+        /// The message.
+        message: Box<ShareMessageKind>,
+    },
+    /// The worker has reported all its members to the dispatcher of this group and term.
+    MembersReported(MembersRequest),
+    /// Cursor and assignments of a shared subscription, to be committed.
+    ShareWindow(Box<ShareFlush>),
+    /// Progress of a worker, for the delivery watermark.
+    Delivery(DeliveryProgress),
+    /// A reader thread asks or answers another node.
+    Fetch(Box<crate::FetchRequest>),
+    /// A query of the admin API.
+    Query(Query),
+    /// The files of users and rules have changed.
+    AccessFiles(Arc<FileAccess>),
+    /// A worker uses all changes of access control up to this number.
+    AccessInForce {
+        /// The worker.
+        worker: u32,
+        /// Number of the last change.
+        number: u64,
+    },
+    /// Find the stored credentials of a client that connects. Answered by `CredentialsFound`.
+    FindCredentials {
+        /// Worker and connection.
+        from: ReplyTo,
+        /// User name of the client.
+        user: Option<Box<str>>,
+        /// Client Identifier.
+        client_id: Box<str>,
+    },
+    /// The derived state has been written out.
+    Flushed(FlushResult),
+    /// Syncs the log, then ends the hub.
+    Stop,
+}
+
+impl Request {
+    /// Whether the request belongs to a connection. Such requests are ignored after the node has stopped serving.
+    pub fn needs_boot(&self) -> bool {
+        match self {
+            Self::Qos0(_) | Self::Interest(_) | Self::Query(_) | Self::Flushed(_) | Self::Stop => false,
+            Self::AccessFiles(_) | Self::AccessInForce { .. } => false,
+            // The hub checks each of these messages by itself.
+            Self::ShareMessage { .. } | Self::MembersReported(_) | Self::Fetch(_) => false,
+            Self::Publish(_)
+            | Self::FindCredentials { .. }
+            | Self::SessionOp { .. }
+            | Self::Reconnect(_)
+            | Self::UnansweredSessionOp { .. }
+            | Self::Barrier(..)
+            | Self::AwaitFeeds { .. }
+            | Self::Retained(_)
+            | Self::Released(_)
+            | Self::InputDrained { .. }
+            | Self::Delivery(_)
+            | Self::ShareWindow(_) => true,
+        }
+    }
+}
+
+/// Progress of the delivery to the durable sessions of a worker.
+#[derive(Debug)]
+pub enum DeliveryProgress {
+    /// The worker has other offsets than it has reported.
+    Advanced,
+    /// Answer to the hub. It follows the windows of all sessions with unfinished messages below the offsets.
+    Report {
+        /// Boot epoch of the request.
+        boot: u64,
+        /// Next offsets of the partitions that durable sessions read.
+        next: Positions,
+    },
+}
+
+/// A reader of feeds that is no session.
+#[derive(Debug)]
+pub enum FeedReader {
+    /// The shared subscription with this number at its dispatcher. Answered by `ShareFed`.
+    Share(u64),
+    /// A reader of live messages in the admin API.
+    Watcher(tokio::sync::oneshot::Sender<()>),
+}
+
+/// A Topic Filter that a worker has begun or ceased to use.
+#[derive(Clone, Debug)]
+pub struct FilterChange {
+    /// Topic Filter without Share Name.
+    pub filter: Arc<str>,
+    /// Whether the worker uses it.
+    pub wanted: bool,
+}
+
+/// Result of a flush on another thread.
+pub struct FlushResult(pub Result<FinishedFlush, StoreError>);
+
+impl std::fmt::Debug for FlushResult {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("FlushResult").field(&self.0.is_ok()).finish()
+    }
+}
+
+/// Publishes of one worker and turn for one partition.
+#[derive(Debug)]
+pub struct PublishBatch {
+    /// Worker that waits for the acknowledgement.
+    pub worker: u32,
+    /// Boot epoch under which it was sent.
+    pub boot: u64,
+    /// The partition.
+    pub partition: Partition,
+    /// Number of refusals that the worker had received for the partition. A batch that was sent before the worker knew of the latest
+    /// refusal is refused too: clients send the refused messages again, and later ones must not overtake them.
+    pub refusals: u64,
+    /// Records that fit one entry. They are acknowledged cumulatively, in order.
+    pub records: PackedRecords,
+}
+
+/// A scan of the retained messages that a filter matches.
+#[derive(Debug)]
+pub struct RetainedScan {
+    /// Connection that waits for the answer.
+    pub from: ReplyTo,
+    /// Topic Filter.
+    pub filter: String,
+    /// Only messages below these offsets, one for each partition.
+    pub below: Vec<u64>,
+    /// Position from which the scan continues.
+    pub after: RetainedPosition,
+}
+
+/// Position in a scan of retained messages: partitions in order, topics in byte order within each.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RetainedPosition {
+    /// Partition number.
+    pub partition: u16,
+    /// Text from which the scan of the partition continues, which need not be a topic; empty at its start.
+    pub topic: String,
+}
+
+impl RetainedPosition {
+    /// Text form for a session record.
+    pub fn to_text(&self) -> String {
+        format!("{}\0{}", self.partition, self.topic)
+    }
+
+    /// Parses [`RetainedPosition::to_text`]. An invalid text is the start.
+    pub fn from_text(text: &str) -> Self {
+        text.split_once('\0').map_or_else(Self::default, |(partition, topic)| Self {
+            partition: partition.parse().unwrap_or_default(),
+            topic: topic.to_owned(),
+        })
+    }
+}
+
+/// Last state of a session, from its previous owner.
+#[derive(Debug)]
+pub struct Released {
+    /// Connection of the previous owner.
+    pub owner: Owner,
+    /// Last cursor and window of a durable session.
+    pub window: Option<Window>,
+}
+
+/// Window of a shared subscription, to be committed.
+#[derive(Debug)]
+pub struct ShareFlush {
+    /// Worker that dispatches it.
+    pub worker: u32,
+    /// Boot epoch under which it was sent.
+    pub boot: u64,
+    /// Number returned in [`crate::Event::ShareWindowCommitted`]; 0: no answer.
+    pub tag: u64,
+    /// The window.
+    pub window: ShareWindow,
+}
+
+/// Reason why a batch was not appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refused {
+    /// The disk or the quota is full.
+    Full,
+}
+
+/// QoS 0 messages on their way to the sessions of another worker, or to the hub for other nodes.
+#[derive(Clone, Debug)]
+pub struct Qos0Batch {
+    /// Partition of all messages; 0 on a single node, where they may be of several.
+    pub partition: Partition,
+    /// Leader of the partition, as the sender saw it.
+    pub lead: LeaderView,
+    /// Number of messages.
+    pub count: u32,
+    /// Records, one after the other.
+    pub bytes: Bytes,
+    /// Group time at which they were routed, ms.
+    pub stamp: u64,
+    /// Terms of the session groups as the leader of the partition knows them. Only a node that leads a group in exactly
+    /// this term dispatches the messages to its shared subscriptions. Empty on the way to the leader, and on a single
+    /// node.
+    pub terms: Arc<[u64]>,
+}

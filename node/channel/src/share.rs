@@ -1,0 +1,288 @@
+//! Messages between the members of shared subscriptions and the workers that dispatch them: values within a node,
+//! protobuf between nodes.
+//!
+//! ```text
+//! dispatcher                                          member
+//!     | -- RequestMembers (to every node) -------------> |
+//!     | <- Member (one for each) ----------------------- |
+//!     | <- MembersReported (one for each node) --------- |
+//!     | -- Joined -------------------------------------> |
+//!     | -- Assign -------------------------------------> |
+//!     | <- Done ---------------------------------------- |
+//!     | -- DoneRecorded (QoS 2, after the commit) -----> |
+//!     | <- Gone ---------------------------------------- |
+//! ```
+//! All messages from and to a dispatcher carry the term in which its node leads the session group; those of another
+//! term are ignored. Between two nodes, messages arrive in order or are lost with the connection. Then the dispatcher
+//! removes the members of the other node, and requests them again.
+
+use std::sync::Arc;
+
+use holdfast_log::{Entry, GroupId};
+use holdfast_node_base::message::Excerpt;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_state::session::record::{Owner, Position};
+
+use crate::ConnectionKey;
+
+/// A message about a shared subscription.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareMessage {
+    /// Content. `None`: a kind of a later version, which is ignored.
+    #[prost(oneof = "ShareMessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    pub kind: Option<ShareMessageKind>,
+}
+
+/// Kinds of messages.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum ShareMessageKind {
+    /// To every node: requests the members of the shared subscriptions of a session group.
+    #[prost(message, tag = "1")]
+    RequestMembers(MembersRequest),
+    /// To the dispatcher's node: all members of this node were reported.
+    #[prost(message, tag = "2")]
+    MembersReported(MembersRequest),
+    /// To the dispatcher: a member.
+    #[prost(message, tag = "3")]
+    Member(ShareMember),
+    /// To the dispatcher: a member's connection accepts no more messages.
+    #[prost(message, tag = "4")]
+    Gone(ShareMemberGone),
+    /// To the dispatcher: a member has finished a message.
+    #[prost(message, tag = "5")]
+    Done(ShareMessageDone),
+    /// To a member: the dispatcher has registered it.
+    #[prost(message, tag = "6")]
+    Joined(ShareJoined),
+    /// To a member: a message.
+    #[prost(message, tag = "7")]
+    Assign(ShareAssign),
+    /// To a member: the end of a QoS 2 message is recorded.
+    #[prost(message, tag = "8")]
+    DoneRecorded(ShareDoneRecorded),
+    /// To the dispatcher: an operator lets it continue elsewhere.
+    #[prost(message, tag = "9")]
+    Reset(ShareReset),
+}
+
+/// Where a shared subscription continues.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ShareReset {
+    /// `$share/name/filter`.
+    #[prost(string, tag = "1")]
+    pub share: String,
+    /// The next offsets. Empty: with new messages.
+    #[prost(message, repeated, tag = "2")]
+    pub next: Vec<Position>,
+}
+
+/// A node has begun to dispatch the shared subscriptions of a session group.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct MembersRequest {
+    /// Number of the session group.
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// Term in which the node leads it.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+}
+
+/// A member of a shared subscription.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareMember {
+    /// `$share/name/filter`.
+    #[prost(string, tag = "1")]
+    pub share: String,
+    /// Client Identifier.
+    #[prost(string, tag = "2")]
+    pub client_id: String,
+    /// Incarnation of its session.
+    #[prost(uint64, tag = "3")]
+    pub incarnation: u64,
+    /// Its connection.
+    #[prost(message, required, tag = "4")]
+    pub owner: Owner,
+    /// Subscription options byte.
+    #[prost(uint32, tag = "5")]
+    pub options: u32,
+    /// Subscription Identifier, 0: none.
+    #[prost(uint32, tag = "6")]
+    pub id: u32,
+    /// Maximum number of unfinished messages.
+    #[prost(uint32, tag = "7")]
+    pub capacity: u32,
+    /// Messages of this subscription that it has not finished.
+    #[prost(message, repeated, tag = "8")]
+    pub held: Vec<ShareHeld>,
+    /// Term of the dispatcher.
+    #[prost(uint64, tag = "9")]
+    pub term: u64,
+    /// Epoch of the session's owner.
+    #[prost(uint64, tag = "10")]
+    pub epoch: u64,
+    /// Whether its node lacks any partition, so that assignments contain their records.
+    #[prost(bool, tag = "11")]
+    pub needs_records: bool,
+}
+
+/// An unfinished message of a member.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ShareHeld {
+    /// Partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// Offset.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    /// Whether it is delivered at QoS 2.
+    #[prost(bool, tag = "3")]
+    pub exactly_once: bool,
+    /// Whether the member has finished it, and only the dispatcher's record is missing.
+    #[prost(bool, tag = "4")]
+    pub recording: bool,
+}
+
+/// A member's connection accepts no more messages.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareMemberGone {
+    /// `$share/name/filter`.
+    #[prost(string, tag = "1")]
+    pub share: String,
+    /// Client Identifier.
+    #[prost(string, tag = "2")]
+    pub client_id: String,
+    /// The connection.
+    #[prost(message, required, tag = "3")]
+    pub owner: Owner,
+    /// Messages that were assigned to it, and that it has not begun to send.
+    #[prost(message, repeated, tag = "4")]
+    pub unsent: Vec<ShareHeld>,
+    /// Term of the dispatcher.
+    #[prost(uint64, tag = "5")]
+    pub term: u64,
+}
+
+/// A member has finished a message.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareMessageDone {
+    /// `$share/name/filter`.
+    #[prost(string, tag = "1")]
+    pub share: String,
+    /// Client Identifier.
+    #[prost(string, tag = "2")]
+    pub client_id: String,
+    /// Partition.
+    #[prost(uint32, tag = "3")]
+    pub partition: u32,
+    /// Offset.
+    #[prost(uint64, tag = "4")]
+    pub offset: u64,
+    /// Connection to notify when the end of a QoS 2 message is recorded.
+    #[prost(message, optional, tag = "5")]
+    pub notify: Option<Owner>,
+    /// Term of the dispatcher.
+    #[prost(uint64, tag = "6")]
+    pub term: u64,
+}
+
+/// The dispatcher has registered a member.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareJoined {
+    /// The member's connection.
+    #[prost(message, required, tag = "1")]
+    pub owner: Owner,
+    /// `$share/name/filter`.
+    #[prost(string, tag = "2")]
+    pub share: String,
+}
+
+/// A message for a member.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareAssign {
+    /// The member's connection.
+    #[prost(message, required, tag = "1")]
+    pub owner: Owner,
+    /// `$share/name/filter`.
+    #[prost(string, tag = "2")]
+    pub share: String,
+    /// Subscription options byte of the member.
+    #[prost(uint32, tag = "3")]
+    pub options: u32,
+    /// Subscription Identifier, 0: none.
+    #[prost(uint32, tag = "4")]
+    pub id: u32,
+    /// Partition, if the message is in the log.
+    #[prost(uint32, tag = "5")]
+    pub partition: u32,
+    /// Offset, if the message is in the log.
+    #[prost(uint64, tag = "6")]
+    pub offset: u64,
+    /// Record, if the message is not in the log.
+    #[prost(bytes = "vec", optional, tag = "7")]
+    pub qos0_record: Option<Vec<u8>>,
+    /// Group time of its arrival in ms, if the message is not in the log.
+    #[prost(uint64, tag = "8")]
+    pub stamp: u64,
+    /// Term of the dispatcher.
+    #[prost(uint64, tag = "9")]
+    pub term: u64,
+    /// The message of the log. `None`: the member reads it by partition and offset.
+    #[prost(message, optional, tag = "10")]
+    pub excerpt: Option<Excerpt>,
+}
+
+/// The end of a QoS 2 message is recorded.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct ShareDoneRecorded {
+    /// The member's connection.
+    #[prost(message, required, tag = "1")]
+    pub owner: Owner,
+    /// Partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Offset.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+
+/// A message of a shared subscription for one member, in its worker.
+#[derive(Debug)]
+pub struct Assign {
+    /// The member's connection.
+    pub connection: ConnectionKey,
+    /// `$share/name/filter`.
+    pub share: Arc<str>,
+    /// Its session group.
+    pub group: GroupId,
+    /// Term of the dispatcher.
+    pub term: u64,
+    /// Subscription options byte of the member.
+    pub options: u32,
+    /// Subscription Identifier, 0: none.
+    pub id: u32,
+    /// The message.
+    pub body: AssignedMessage,
+}
+
+/// Location of an assigned message.
+#[derive(Debug)]
+pub enum AssignedMessage {
+    /// In the log.
+    Log {
+        /// Partition.
+        partition: Partition,
+        /// Offset.
+        offset: u64,
+        /// Entry that contains it; `None` until it is read.
+        entry: Option<Arc<Entry>>,
+        /// Whether the log reader was asked for the entry.
+        reading: bool,
+    },
+    /// A QoS 0 message that is not in the log.
+    Qos0 {
+        /// The record.
+        record: Vec<u8>,
+        /// Group time of its arrival, ms.
+        stamp: u64,
+    },
+}

@@ -1,0 +1,329 @@
+//! Values that the threads of a node share without messages: leaders of the partitions, terms of the session groups,
+//! interest in QoS 0 messages, and the number of their bytes in queues.
+//!
+//! A value may be slightly out of date, which does no harm: a QoS 0 message carries the term in which it was routed,
+//! and a node that has seen a higher term drops it.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use holdfast_log::GroupId;
+use holdfast_node_access::logins::Logins;
+use holdfast_node_access::{Policy, Secrets};
+use holdfast_node_base::limits::SharedLimits;
+use holdfast_node_base::metrics::NodeTotals;
+use holdfast_node_base::routing::{META, Partition, Routing};
+
+use crate::client_log::ClientLog;
+use crate::demand::SharedDemand;
+
+/// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
+const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Leader of a partition (this node, another one, or unknown) and its term.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaderView(u64);
+
+impl LeaderView {
+    /// View of a single node, which leads all partitions.
+    pub const SINGLE_NODE: Self = Self::local(0);
+
+    /// The leader is unknown.
+    pub const fn unknown(term: u64) -> Self {
+        Self(term << 2)
+    }
+
+    /// This node leads.
+    pub const fn local(term: u64) -> Self {
+        Self(term << 2 | 1)
+    }
+
+    /// Another node leads.
+    pub const fn remote(term: u64) -> Self {
+        Self(term << 2 | 2)
+    }
+
+    /// Whether this node leads.
+    pub const fn is_local(self) -> bool {
+        self.0 & 1 != 0
+    }
+
+    /// Whether another node leads.
+    pub const fn is_remote(self) -> bool {
+        self.0 & 2 != 0
+    }
+
+    /// The term.
+    pub const fn term(self) -> u64 {
+        self.0 >> 2
+    }
+}
+
+/// Terms in which no other node wants the QoS 0 messages of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unwanted {
+    /// No other node is connected.
+    Always,
+    /// All other nodes have reported for this term that they have no filters. In a later term they may have some.
+    InTerm(u64),
+    /// Another node may want them.
+    Never,
+}
+
+/// Shared values of a node.
+#[derive(Debug)]
+pub struct SharedState {
+    single_node: bool,
+    ignore_local_replicas: bool,
+    /// Whether each session group is local, and each partition.
+    local: [Box<[AtomicBool]>; 2],
+    /// [`Unwanted`] by partition: 0 is always, `u64::MAX` is never. No leader has one of these terms.
+    unwanted: Box<[AtomicU64]>,
+    leads: Box<[AtomicU64]>,
+    /// Terms of the session groups in their order, and the number of changes.
+    terms: Box<[AtomicU64]>,
+    terms_changed: AtomicU64,
+    workers: Box<[WorkerState]>,
+    /// Bytes of QoS 0 messages on their way to the hub.
+    hub_bytes: AtomicUsize,
+    totals: NodeTotals,
+    /// Users and rules; `None`: none are configured.
+    policy: RwLock<Option<Arc<Policy>>>,
+    /// The files of `access.secrets_dir`.
+    secrets: RwLock<Arc<Secrets>>,
+    /// What this node remembers about clients that authenticate.
+    pub logins: Logins,
+    /// Recent events of the clients of this node.
+    pub client_log: Arc<ClientLog>,
+    limits: SharedLimits,
+    demand: SharedDemand,
+}
+
+#[derive(Debug, Default)]
+struct WorkerState {
+    /// Whether it has a subscription.
+    subscribed: AtomicBool,
+    /// Whether it has a subscription to `$SYS` topics.
+    reads_sys_topics: AtomicBool,
+    /// Bytes of QoS 0 messages on their way to it.
+    qos0_bytes: AtomicUsize,
+}
+
+impl SharedState {
+    /// Shared values of a node with this number of workers. `single_node`: there are no other nodes.
+    pub fn new(route: Routing, workers: usize, single_node: bool) -> Self {
+        Self {
+            single_node,
+            ignore_local_replicas: false,
+            local: [route.session_groups(), route.partitions()]
+                .map(|count| (0..count).map(|_| AtomicBool::new(true)).collect()),
+            unwanted: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
+            leads: route.all_partitions().map(|_| AtomicU64::new(0)).collect(),
+            terms: route.all_session_groups().map(|_| AtomicU64::new(0)).collect(),
+            terms_changed: AtomicU64::new(0),
+            workers: (0..workers).map(|_| WorkerState::default()).collect(),
+            hub_bytes: AtomicUsize::new(0),
+            totals: NodeTotals::default(),
+            policy: RwLock::default(),
+            secrets: RwLock::default(),
+            logins: Logins::default(),
+            client_log: Arc::default(),
+            limits: SharedLimits::default(),
+            demand: SharedDemand::default(),
+        }
+    }
+
+    /// Sets the test mode in which the node serves as if it had a replica of the meta group only.
+    #[must_use]
+    pub fn ignoring_local_replicas(self, ignore_local_replicas: bool) -> Self {
+        Self { ignore_local_replicas, ..self }
+    }
+
+    /// Whether this node may serve clients and operators from its own replica of `group`. Otherwise it asks another node.
+    pub fn is_local(&self, group: GroupId) -> bool {
+        group == META || self.local_flag(group).is_some_and(|local| local.load(Ordering::Acquire))
+    }
+
+    /// Sets whether a session group or partition is local. Called by the hub. Returns whether that has changed.
+    pub fn set_local(&self, group: GroupId, is_local: bool) -> bool {
+        self.local_flag(group).is_some_and(|local| local.swap(is_local, Ordering::AcqRel) != is_local)
+    }
+
+    fn local_flag(&self, group: GroupId) -> Option<&AtomicBool> {
+        match Partition::of_group(group) {
+            _ if self.ignore_local_replicas => None,
+            Some(partition) => self.local[1].get(partition.index()),
+            None => self.local[0].get((group.get() as usize).checked_sub(1)?),
+        }
+    }
+
+    /// Users and rules. `None`: none are configured, so every client may do everything. Read once per CONNECT, not per
+    /// message: connections keep what they need.
+    pub fn policy(&self) -> Option<Arc<Policy>> {
+        self.policy.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets users and rules for clients that connect from now on.
+    pub fn set_policy(&self, policy: Arc<Policy>) {
+        *self.policy.write().unwrap_or_else(PoisonError::into_inner) = Some(policy);
+    }
+
+    /// The files of `access.secrets_dir`, as they were last read.
+    pub fn secrets(&self) -> Arc<Secrets> {
+        Arc::clone(&self.secrets.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Sets the files of `access.secrets_dir`.
+    pub fn set_secrets(&self, secrets: Secrets) {
+        *self.secrets.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(secrets);
+    }
+
+    /// The demand for names, copies and events.
+    #[inline]
+    pub fn demand(&self) -> &SharedDemand {
+        &self.demand
+    }
+
+    /// Rate limits.
+    pub fn limits(&self) -> &SharedLimits {
+        &self.limits
+    }
+
+    /// Whether there are no other nodes.
+    #[inline]
+    pub fn is_single_node(&self) -> bool {
+        self.single_node
+    }
+
+    /// Leader of a partition.
+    #[inline]
+    pub fn lead(&self, partition: Partition) -> LeaderView {
+        LeaderView(self.leads[partition.index()].load(Ordering::Acquire))
+    }
+
+    /// Sets the leader of a partition. Called by the hub.
+    pub fn set_lead(&self, partition: Partition, lead: LeaderView) {
+        self.leads[partition.index()].store(lead.0, Ordering::Release);
+    }
+
+    /// Number of changes of the terms of session groups.
+    #[inline]
+    pub fn terms_changed(&self) -> u64 {
+        self.terms_changed.load(Ordering::Acquire)
+    }
+
+    /// The terms of the session groups, by their index.
+    pub fn terms(&self) -> Arc<[u64]> {
+        self.terms.iter().map(|term| term.load(Ordering::Acquire)).collect()
+    }
+
+    /// Sets the term of a session group. Called by the hub.
+    pub fn set_term(&self, index: usize, term: u64) {
+        if self.terms[index].swap(term, Ordering::AcqRel) != term {
+            self.terms_changed.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
+    /// Whether another node may want the QoS 0 messages that this node routes as leader of a partition.
+    #[inline]
+    pub fn has_remote_interest(&self, partition: Partition, lead: LeaderView) -> bool {
+        let unwanted = self.unwanted[partition.index()].load(Ordering::Acquire);
+        unwanted != 0 && unwanted != lead.term()
+    }
+
+    /// Sets when no other node wants the QoS 0 messages of a partition. Called by the hub.
+    pub fn set_unwanted(&self, partition: Partition, unwanted: Unwanted) {
+        let term = match unwanted {
+            Unwanted::Always => 0,
+            Unwanted::InTerm(term) => term,
+            Unwanted::Never => u64::MAX,
+        };
+        self.unwanted[partition.index()].store(term, Ordering::Release);
+    }
+
+    /// Whether a worker has a subscription.
+    #[inline]
+    pub fn is_subscribed(&self, worker: u32) -> bool {
+        self.workers[worker as usize].subscribed.load(Ordering::Acquire)
+    }
+
+    /// Sets whether a worker has a subscription. Called by the worker.
+    pub fn set_subscribed(&self, worker: u32, subscribed: bool) {
+        self.workers[worker as usize].subscribed.store(subscribed, Ordering::Release);
+    }
+
+    /// Whether a worker has a subscription to `$SYS` topics.
+    pub fn reads_sys_topics(&self, worker: u32) -> bool {
+        self.workers[worker as usize].reads_sys_topics.load(Ordering::Acquire)
+    }
+
+    /// Sets whether a worker has a subscription to `$SYS` topics. Called by the worker.
+    pub fn set_reads_sys_topics(&self, worker: u32, reads: bool) {
+        self.workers[worker as usize].reads_sys_topics.store(reads, Ordering::Release);
+    }
+
+    /// Totals of the node's counters.
+    pub fn totals(&self) -> &NodeTotals {
+        &self.totals
+    }
+
+    /// Counts bytes of QoS 0 messages that are sent to a worker.
+    pub fn add_qos0_bytes(&self, worker: u32, bytes: usize) {
+        self.workers[worker as usize].qos0_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Counts bytes of QoS 0 messages that a worker has received.
+    pub fn remove_qos0_bytes(&self, worker: u32, bytes: usize) {
+        self.workers[worker as usize].qos0_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether a worker has room for more QoS 0 messages of other nodes.
+    pub fn has_room(&self, worker: u32) -> bool {
+        self.workers[worker as usize].qos0_bytes.load(Ordering::Relaxed) <= QOS0_BYTES_MAX
+    }
+
+    /// Whether more than `bytes` wait for any of the workers.
+    pub fn is_any_above(&self, bytes: usize) -> bool {
+        self.workers.iter().any(|worker| worker.qos0_bytes.load(Ordering::Relaxed) > bytes)
+    }
+
+    /// Counts bytes of QoS 0 messages that are sent to the hub. `false`: there is no room, and they must be dropped.
+    pub fn try_add_hub_bytes(&self, bytes: usize) -> bool {
+        let room = self.hub_bytes.load(Ordering::Relaxed) <= QOS0_BYTES_MAX;
+        if room {
+            self.hub_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
+        room
+    }
+
+    /// Counts bytes of QoS 0 messages that the hub has received.
+    pub fn remove_hub_bytes(&self, bytes: usize) {
+        self.hub_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_view_has_a_kind_and_a_term() {
+        for (lead, here, elsewhere) in [
+            (LeaderView::unknown(7), false, false),
+            (LeaderView::local(7), true, false),
+            (LeaderView::remote(7), false, true),
+        ] {
+            assert_eq!((lead.is_local(), lead.is_remote(), lead.term()), (here, elsewhere, 7));
+        }
+        assert!(LeaderView::SINGLE_NODE.is_local() && LeaderView::default() == LeaderView::unknown(0));
+    }
+
+    #[test]
+    fn bytes_that_wait_for_the_hub_are_limited() {
+        let shared = SharedState::new(Routing::new(1, 1), 1, false);
+        assert!(shared.try_add_hub_bytes(QOS0_BYTES_MAX + 1));
+        assert!(!shared.try_add_hub_bytes(1));
+        shared.remove_hub_bytes(QOS0_BYTES_MAX + 1);
+        assert!(shared.try_add_hub_bytes(1));
+    }
+}

@@ -1,0 +1,215 @@
+//! `holdfast user`, `role`, `block` and `access`: commands that change access control through the admin API.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use ureq::http::Method;
+
+use super::status::columns;
+use crate::client::{ApiClient, CallError};
+
+/// Rows that a list asks for at a time.
+const PAGE: usize = 1_000;
+
+/// A command that has failed. It is printed, and the process ends with 1.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessCommandError {
+    /// The node refused the request, or does not answer.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// A file cannot be read.
+    #[error("cannot read {path}: {source}")]
+    Read {
+        /// The file.
+        path: String,
+        /// Error of the system.
+        source: std::io::Error,
+    },
+    /// A file has errors, in these lines.
+    #[error("{path} cannot be imported:\n{faults}")]
+    Content {
+        /// The file.
+        path: String,
+        /// The errors.
+        faults: String,
+    },
+}
+
+/// A credential that is to be added or changed.
+#[derive(Debug, Default)]
+pub struct UserChange {
+    /// Roles; `None`: as before.
+    pub roles: Option<Vec<String>>,
+    /// Client ids that the user may use; `None`: as before.
+    pub client_ids: Option<Vec<String>>,
+    /// New password; `None`: the node generates one for a new user.
+    pub password: Option<String>,
+    /// Whether the node generates a new password.
+    pub generate: bool,
+    /// Whether the user may connect; `None`: as before.
+    pub enabled: Option<bool>,
+}
+
+/// Adds a user, or changes one. Returns the result for the operator.
+///
+/// # Errors
+/// [`AccessCommandError`] if the node refuses it or does not answer.
+pub fn change_user(
+    api: &ApiClient,
+    name: &str,
+    new: bool,
+    change: UserChange,
+) -> Result<String, AccessCommandError> {
+    let mut body = json!({});
+    let fields = [
+        ("roles", change.roles.map(|roles| json!(roles))),
+        ("client_ids", change.client_ids.map(|ids| json!(ids))),
+        ("password", change.password.map(|password| json!(password))),
+        ("generate_password", change.generate.then_some(json!(true))),
+        ("disabled", change.enabled.map(|enabled| json!(!enabled))),
+    ];
+    for (key, value) in fields {
+        if let Some(value) = value {
+            body[key] = value;
+        }
+    }
+    let method = if new { Method::PUT } else { Method::PATCH };
+    let answer = api.send(method, &format!("/api/v1/access/users/{}", encode(name)), Some(&body))?;
+    let done = pending(&answer, &format!("the user {name} is {}", if new { "stored" } else { "changed" }));
+    Ok(match answer["password"].as_str() {
+        Some(password) => format!("{done}\npassword, shown only now: {password}"),
+        None => done,
+    })
+}
+
+/// Removes a row under `/api/v1/access`. `path` is what follows, encoded.
+///
+/// # Errors
+/// [`AccessCommandError`] if the node refuses it or does not answer.
+pub fn remove_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandError> {
+    let answer = api.send(Method::DELETE, &format!("/api/v1/access/{path}"), None)?;
+    Ok(pending(&answer, "it is removed"))
+}
+
+/// One row under `/api/v1/access` as indented JSON.
+///
+/// # Errors
+/// [`AccessCommandError`] if there is no such row, or the node does not answer.
+pub fn show_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandError> {
+    let answer = api.send(Method::GET, &format!("/api/v1/access/{path}"), None)?;
+    Ok(serde_json::to_string_pretty(&answer).unwrap_or_default())
+}
+
+/// All rows under `/api/v1/access/PATH` as a table with these fields.
+///
+/// # Errors
+/// [`AccessCommandError`] if the node refuses it or does not answer.
+pub fn list_access(api: &ApiClient, path: &str, fields: &[&str]) -> Result<String, AccessCommandError> {
+    let mut rows: Vec<Vec<String>> = Vec::new();
+    let mut cursor = String::new();
+    loop {
+        let page = format!("/api/v1/access/{path}?limit={PAGE}{cursor}");
+        let page = api.send(Method::GET, &page, None)?;
+        for item in page["items"].as_array().into_iter().flatten() {
+            rows.push(fields.iter().map(|field| cell(&item[*field])).collect());
+        }
+        let Some(next) = page["next_cursor"].as_str() else { break };
+        cursor = format!("&cursor={next}");
+    }
+    Ok(columns(fields, rows))
+}
+
+fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) if items.is_empty() => "-".to_owned(),
+        Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(", "),
+        other => other.to_string(),
+    }
+}
+
+/// Saves the role in a JSON file.
+///
+/// # Errors
+/// [`AccessCommandError`] if the file cannot be read, or the node refuses the role.
+pub fn set_role(api: &ApiClient, name: &str, file: &Path) -> Result<String, AccessCommandError> {
+    let role: Value = serde_json::from_str(&read(file)?).map_err(|error| AccessCommandError::Content {
+        path: file.display().to_string(),
+        faults: error.to_string(),
+    })?;
+    save_role(api, name, &role)
+}
+
+/// Saves a role whose users may publish and subscribe to the topics of these filters.
+///
+/// # Errors
+/// [`AccessCommandError`] if the node refuses the role, or does not answer.
+pub fn allow_topics(api: &ApiClient, name: &str, filters: &[String]) -> Result<String, AccessCommandError> {
+    let rules: Vec<Value> = filters.iter().map(|topic| json!({ "allow": "both", "topic": topic })).collect();
+    save_role(api, name, &json!({ "rules": rules }))
+}
+
+fn save_role(api: &ApiClient, name: &str, role: &Value) -> Result<String, AccessCommandError> {
+    let answer = api.send(Method::PUT, &format!("/api/v1/access/roles/{}", encode(name)), Some(role))?;
+    Ok(pending(&answer, &format!("the role {name} is saved")))
+}
+
+/// Blocks clients. `kind` is one of client_id, user, address and pattern.
+///
+/// # Errors
+/// [`AccessCommandError`] if the node refuses it or does not answer.
+pub fn add_block(
+    api: &ApiClient,
+    (kind, value): (&str, &str),
+    block: &Value,
+) -> Result<String, AccessCommandError> {
+    let path = format!("/api/v1/access/blocks/{}/{}", encode(kind), encode(value));
+    let answer = api.send(Method::PUT, &path, Some(block))?;
+    Ok(pending(&answer, &format!("{kind} {value} is blocked")))
+}
+
+/// Asks whether a client may publish or subscribe.
+///
+/// # Errors
+/// [`AccessCommandError`] if the node refuses the question or does not answer.
+pub fn test_access(api: &ApiClient, question: &Value) -> Result<String, AccessCommandError> {
+    let answer = api.send(Method::POST, "/api/v1/access/test", Some(question))?;
+    let mut text = if answer["allowed"] == true { "allowed" } else { "refused" }.to_owned();
+    match (&answer["role"], &answer["rule"]) {
+        (Value::Null, _) => text.push_str(": no rule matches"),
+        (role, Value::Null) => write!(text, " by a pattern of the role {role}").expect("a string takes it"),
+        (role, rule) => write!(text, " by the role {role}: {rule}").expect("a string takes it"),
+    }
+    Ok(text)
+}
+
+/// The result, with the nodes that have not confirmed a change.
+pub(crate) fn pending(answer: &Value, done: &str) -> String {
+    match answer["pending"].as_array() {
+        Some(nodes) if !nodes.is_empty() => {
+            let nodes: Vec<String> = nodes.iter().map(Value::to_string).collect();
+            format!("{done}; not confirmed by node {}, which stops serving or follows soon", nodes.join(", "))
+        }
+        _ => done.to_owned(),
+    }
+}
+
+pub(crate) fn read(file: &Path) -> Result<String, AccessCommandError> {
+    let read = std::fs::read_to_string(file);
+    read.map_err(|source| AccessCommandError::Read { path: file.display().to_string(), source })
+}
+
+/// Encodes one part of a path. RFC 3986, 2.1.
+pub fn encode(part: &str) -> String {
+    let mut text = String::new();
+    for byte in part.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            text.push(char::from(byte));
+        } else {
+            write!(text, "%{byte:02X}").expect("a string takes it");
+        }
+    }
+    text
+}

@@ -1,0 +1,306 @@
+//! `holdfast integration`: commands that save, inspect and operate integrations through the admin API.
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use serde_json::{Map, Value, json};
+use ureq::http::Method;
+
+use super::access::{encode, pending};
+use super::status::columns;
+use crate::client::{ApiClient, CallError};
+
+/// Commands for integrations.
+#[derive(Debug, Subcommand)]
+pub enum IntegrationCommand {
+    /// Lists the integrations with their state and lag
+    List,
+    /// Creates or replaces an integration
+    Set {
+        /// Name of the integration
+        name: String,
+        /// Its settings, as TOML or JSON
+        file: PathBuf,
+    },
+    /// Prints the settings of an integration as JSON, without secrets
+    Show {
+        /// Name of the integration
+        name: String,
+    },
+    /// Shows state, lag, counts and the last errors of an integration
+    Status {
+        /// Name of the integration
+        name: String,
+    },
+    /// Connects to the target and shows each step; exit code 1 if one fails
+    Test {
+        /// Name of the integration
+        name: String,
+        /// Use the settings in this file instead of the saved ones
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// Also send a message
+        #[arg(long)]
+        send: bool,
+    },
+    /// Shows the last matching messages as they would be sent, and sends nothing
+    Preview {
+        /// Name of the integration
+        name: String,
+        /// Use the settings in this file instead of the saved ones
+        #[arg(long, value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// Stops sending; messages wait in the log
+    Pause {
+        /// Name of the integration
+        name: String,
+    },
+    /// Continues after a pause
+    Resume {
+        /// Name of the integration
+        name: String,
+    },
+    /// Continues at another position of the log
+    Seek {
+        /// Name of the integration
+        name: String,
+        /// now, earliest, -1h, 2026-12-31T12:00:00Z, or PARTITION:OFFSET,...
+        #[arg(allow_hyphen_values = true)]
+        to: String,
+    },
+    /// Gives up one unfinished message; `status` names the oldest
+    Skip {
+        /// Name of the integration
+        name: String,
+        /// The message
+        #[arg(value_name = "PARTITION:OFFSET", value_parser = position)]
+        message: (u16, u64),
+    },
+    /// Lists the messages that the target has refused
+    DeadLetters {
+        /// Name of the integration
+        name: String,
+        /// First time: -1h, 2026-12-31T12:00:00Z, `first`, or the position of the dead letter before
+        #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true)]
+        from: String,
+    },
+    /// Sends dead letters again
+    Retry {
+        /// Name of the integration
+        name: String,
+        /// Time or position of the first [default: the oldest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        from: Option<String>,
+        /// Time or position of the last [default: the newest]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        to: Option<String>,
+    },
+    /// Removes an integration; messages that it has not sent are not sent any more
+    Remove {
+        /// Name of the integration
+        name: String,
+    },
+}
+
+/// A command that has failed. It is printed, and the process ends with 1.
+#[derive(Debug, thiserror::Error)]
+pub enum IntegrationCommandError {
+    /// A file cannot be used, or the node refused the request or does not answer.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// A step of `test` failed. The text is the table of all steps.
+    #[error("the test failed\n{0}")]
+    Test(String),
+}
+
+impl IntegrationCommand {
+    /// Runs the command, and returns the text to print.
+    ///
+    /// # Errors
+    /// [`IntegrationCommandError`]. The caller prints it and ends.
+    pub fn run(&self, api: &ApiClient) -> Result<String, IntegrationCommandError> {
+        let path = |name: &str| format!("/api/v1/integrations/{}", encode(name));
+        let post = |name: &str, action: &str, mut body: Value| {
+            body.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
+            api.send_text(&format!("{}/{action}", path(name)), body.to_string())
+        };
+        let done = |name: &str, answer: Value, what: &str| {
+            pending(&answer, &format!("the integration {name} {what}"))
+        };
+        let unsaved = |file: &Option<PathBuf>| file.as_deref().map(read_settings).transpose();
+        Ok(match self {
+            Self::List => list_text(&api.get("/api/v1/integrations")?),
+            Self::Set { name, file } => {
+                done(name, api.send(Method::PUT, &path(name), Some(&read_settings(file)?))?, "is saved")
+            }
+            Self::Show { name } => format!("{:#}", api.get::<Value>(&path(name))?),
+            Self::Status { name } => status_text(&api.get(&format!("{}/status", path(name)))?),
+            Self::Test { name, file, send } => {
+                test_text(&post(name, "test", json!({ "settings": unsaved(file)?, "send": send }))?)?
+            }
+            Self::Preview { name, file } => {
+                preview_text(&post(name, "preview", json!({ "settings": unsaved(file)? }))?)
+            }
+            Self::Pause { name } => done(name, post(name, "pause", json!({}))?, "is paused"),
+            Self::Resume { name } => done(name, post(name, "resume", json!({}))?, "continues"),
+            Self::Seek { name, to } => {
+                done(name, post(name, "seek", json!({ "to": seek_target(to) }))?, "has its new position")
+            }
+            Self::Skip { name, message: (partition, offset) } => {
+                let answer = post(name, "skip", json!({ "partition": partition, "offset": offset }))?;
+                done(name, answer, "has skipped the message")
+            }
+            Self::DeadLetters { name, from } => list_dead_letters(api, name, from)?,
+            Self::Retry { name, from, to } => {
+                let answer = post(name, "dead_letters/retry", json!({ "from": from, "to": to }))?;
+                format!("{} sent again", answer["retried"])
+            }
+            Self::Remove { name } => done(name, api.send(Method::DELETE, &path(name), None)?, "is removed"),
+        })
+    }
+}
+
+fn position(text: &str) -> Result<(u16, u64), &'static str> {
+    let numbers =
+        text.split_once(':').and_then(|(partition, offset)| partition.parse().ok().zip(offset.parse().ok()));
+    numbers.ok_or("expected two numbers such as 3:1200")
+}
+
+fn seek_target(text: &str) -> Value {
+    let entry = |text| position(text).map(|(partition, offset)| (partition.to_string(), offset.into()));
+    text.split(',').map(entry).collect::<Result<Map<_, _>, _>>().map_or_else(|_| text.into(), Value::Object)
+}
+
+fn read_settings(path: &Path) -> Result<Value, CallError> {
+    let parsed = std::fs::read_to_string(path).and_then(|text| {
+        if text.trim_start().starts_with('{') {
+            return Ok(serde_json::from_str(&text)?);
+        }
+        toml::from_str(&text).map_err(|error| {
+            // The whole error would repeat the line, which may have a secret.
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            let line = 1 + before.filter(|byte| *byte == b'\n').count();
+            std::io::Error::other(format!("line {line}: {}", error.message()))
+        })
+    });
+    parsed.map_err(|source| CallError::File { path: path.to_owned(), source })
+}
+
+/// A value as text. Control characters are escaped, because they could change the terminal.
+fn cell(value: &Value) -> String {
+    let shown = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.to_string() };
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.chars().map(shown).collect(),
+        _ if value.is_f64() => format!("{:.1}", value.as_f64().unwrap_or_default()),
+        _ => value.to_string(),
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// A table of these fields after an empty line; nothing for an empty list.
+fn table(list: &Value, fields: &[&str]) -> String {
+    let rows: Vec<_> =
+        items(list).map(|item| fields.iter().map(|field| cell(&item[field])).collect()).collect();
+    if rows.is_empty() { String::new() } else { format!("\n{}", columns(fields, rows)) }
+}
+
+/// These fields as `3 messages, 40 bytes`.
+fn counts(object: &Value, fields: &[&str]) -> String {
+    fields.iter().map(|field| format!("{} {field}", cell(&object[field]))).collect::<Vec<_>>().join(", ")
+}
+
+fn list_text(page: &Value) -> String {
+    let fields = [
+        "/name",
+        "/kind",
+        "/status/state",
+        "/status/node",
+        "/status/rate",
+        "/status/lag/messages",
+        "/status/reason",
+    ];
+    let row = |item: &Value| fields.map(|field| cell(item.pointer(field).unwrap_or(&Value::Null))).into();
+    columns(
+        &["name", "kind", "state", "node", "messages/s", "lag", "reason"],
+        items(&page["items"]).map(row).collect(),
+    )
+}
+
+fn status_text(status: &Value) -> String {
+    let present = ["state", "reason", "next_attempt", "node", "epoch"]
+        .into_iter()
+        .filter(|name| !status[name].is_null());
+    let mut lines: Vec<_> = present.map(|name| (name, cell(&status[name]))).collect();
+    lines.push(("rate", format!("{} messages/s", cell(&status["rate"]))));
+    lines.push(("lag", counts(&status["lag"], &["messages", "bytes", "seconds"])));
+    lines.push((
+        "messages",
+        counts(&status["messages"], &["delivered", "dead_letter", "skipped", "expired", "lost"]),
+    ));
+    if let oldest @ Value::Object(_) = &status["oldest"] {
+        lines.push(("oldest", format!("{}:{}", oldest["partition"], oldest["offset"])));
+    }
+    let text: String = lines.iter().map(|(name, value)| format!("{name:<13} {value}\n")).collect();
+    text + &table(&status["errors"], &["last", "count", "error", "body"])
+        + &table(&status["gaps"], &["time", "partition", "from", "to"])
+}
+
+fn test_text(answer: &Value) -> Result<String, IntegrationCommandError> {
+    let rows = items(&answer["steps"]).map(|step| {
+        let result = if step["error"].is_null() { "ok".to_owned() } else { cell(&step["error"]) };
+        vec![
+            cell(&step["step"]),
+            format!("{:.1}", step["seconds"].as_f64().unwrap_or_default() * 1e3),
+            result,
+        ]
+    });
+    let text = columns(&["step", "ms", "result"], rows.collect());
+    if answer["ok"] == true { Ok(text) } else { Err(IntegrationCommandError::Test(text)) }
+}
+
+fn preview_text(answer: &Value) -> String {
+    let mut text = String::new();
+    for request in items(&answer["requests"]) {
+        let line = |label: &str, field: &str| match &request[field] {
+            Value::Null => String::new(),
+            value => format!("{label}{}\n", cell(value)),
+        };
+        text.extend([
+            line("# ", "topic"),
+            line("dead letter: ", "error"),
+            line("", "destination"),
+            line("key: ", "key"),
+        ]);
+        text.extend(
+            items(&request["headers"]).map(|header| format!("{}: {}\n", cell(&header[0]), cell(&header[1]))),
+        );
+        text.extend([line("\n", "body"), line("\nBase64: ", "body_base64"), "\n".to_owned()]);
+    }
+    format!("{text}matching messages a second: {}", counts(&answer["matching"], &["qos0", "qos1", "qos2"]))
+}
+
+fn list_dead_letters(api: &ApiClient, name: &str, from: &str) -> Result<String, CallError> {
+    let filter = encode(&format!("$dead_letter/{name}"));
+    let page: Value = api.get(&format!("/api/v1/messages?limit=50&filter={filter}&from={}", encode(from)))?;
+    let rows = items(&page["items"]).map(|item| {
+        // The list has no properties.
+        let whole: Value = api.get(&format!("/api/v1/messages/{}/{}", item["partition"], item["offset"]))?;
+        let property = |name: &str| {
+            let found =
+                items(&whole["properties"]["user_properties"]).filter(|one| one["name"] == name).last();
+            cell(found.map_or(&Value::Null, |one| &one["value"]))
+        };
+        Ok(vec![cell(&item["time"]), cell(&item["position"]), property("topic"), property("error")])
+    });
+    let mut text = columns(&["time", "position", "topic", "error"], rows.collect::<Result<_, CallError>>()?);
+    if !page["next_cursor"].is_null() {
+        let next = items(&page["items"]).last().map_or(&page["looked_until"], |last| &last["position"]);
+        text += &format!("there may be more: --from {}\n", cell(next));
+    }
+    Ok(text)
+}

@@ -1,0 +1,197 @@
+//! Commands that change nodes and their replicas. `drain` and `remove` wait until the action is complete.
+
+use std::time::{Duration, Instant};
+
+use holdfast_node_api::answer::{Cluster, Node, NodeState, Partition, ReplicaState};
+use ureq::http::Method;
+
+use crate::client::{ApiClient, CallError};
+
+/// Interval between two requests for the state of the node.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// An action that is not complete. The command prints it and ends.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeActionError {
+    /// The action was refused, or the node does not answer.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// The action has begun, and takes longer than the time limit.
+    #[error("not complete after {} s, and continues in the background; see `holdfast status`. Last state: {state}", wait.as_secs())]
+    Late {
+        /// The time limit.
+        wait: Duration,
+        /// Last state of the node.
+        state: String,
+    },
+}
+
+/// Drains `node` through the node of `api`, and waits until that is complete, for at most `wait`. `report` gets a
+/// line for each change. Returns the result for the operator.
+///
+/// # Errors
+/// [`NodeActionError`] if the drain is refused, the node does not answer, or it takes too long.
+pub fn drain(
+    api: &ApiClient,
+    node: u64,
+    wait: Duration,
+    report: &mut dyn FnMut(&str),
+) -> Result<String, NodeActionError> {
+    api.call(Method::POST, &format!("/api/v1/cluster/nodes/{node}/drain"))?;
+    watch(api, node, wait, report, |node, others, replicas| {
+        let node = node?;
+        // The other nodes are too few to take its votes.
+        let kept = node.votes > 0 && others < replicas;
+        (node.state == NodeState::Draining && node.leads == 0 && (node.votes == 0 || kept)).then(|| {
+            if kept {
+                format!(
+                    "node {} is drained: it leads nothing and serves nobody; its {} votes stay, as {others} other \
+                     nodes cannot hold {replicas} replicas. It may be stopped for a while; before it is removed \
+                     another node should join",
+                    node.id, node.votes
+                )
+            } else {
+                format!("node {} is drained: it may be stopped, and removed", node.id)
+            }
+        })
+    })
+}
+
+/// Lets the node of `api` give up its leaders, and waits until that is complete, for at most `wait`. `report` gets a line
+/// for each change. Returns the result for the operator.
+///
+/// # Errors
+/// [`NodeActionError`] if the node does not answer, or it takes too long.
+pub fn hand_over(
+    api: &ApiClient,
+    wait: Duration,
+    report: &mut dyn FnMut(&str),
+) -> Result<String, NodeActionError> {
+    let Cluster { node_id, .. } = api.get("/api/v1/cluster")?;
+    api.call(Method::POST, "/api/v1/cluster/hand-over")?;
+    let result = watch(api, node_id, wait, report, |node, others, _| match node {
+        Some(node) if node.leads > 0 && others > 0 => None,
+        _ => Some(format!("node {node_id} may be stopped")),
+    })?;
+    let stopped = stopped_without(&api.get("/api/v1/cluster")?, node_id);
+    if stopped == 0 {
+        return Ok(result);
+    }
+    Ok(format!(
+        "node {node_id} has given up its leaders, but without it {stopped} partitions stop, because other nodes are not there"
+    ))
+}
+
+/// Number of partitions that have no majority without a node.
+fn stopped_without(cluster: &Cluster, node: u64) -> usize {
+    let is_there =
+        |id: u64| id != node && cluster.nodes.iter().any(|one| one.id == id && one.state == NodeState::Alive);
+    let stops = |partition: &&Partition| {
+        let voters = partition.replicas.iter().filter(|replica| replica.state != ReplicaState::Learner);
+        let (voters, there) = voters
+            .fold((0, 0), |(all, there), replica| (all + 1, there + usize::from(is_there(replica.node))));
+        there <= voters / 2
+    };
+    cluster.partitions.iter().filter(stops).count()
+}
+
+/// Makes a drained node a full member again. Returns the result for the operator.
+///
+/// # Errors
+/// [`NodeActionError`] if it is refused, or the node does not answer.
+pub fn undrain(api: &ApiClient, node: u64) -> Result<String, NodeActionError> {
+    api.call(Method::DELETE, &format!("/api/v1/cluster/nodes/{node}/drain"))?;
+    Ok(format!("node {node} is a full member again"))
+}
+
+/// Lets other nodes take the replicas of the dead `node`. Returns the result for the operator.
+///
+/// # Errors
+/// [`NodeActionError`] if it is refused, or the node of `api` does not answer. The same for the next two functions.
+pub fn replace(api: &ApiClient, node: u64) -> Result<String, NodeActionError> {
+    api.call(Method::POST, &format!("/api/v1/cluster/nodes/{node}/replace"))?;
+    Ok(format!("other nodes take the replicas of node {node}, as far as they can; see `holdfast status`"))
+}
+
+/// Begins the maintenance of `node`, or ends it without `length`. Returns the result for the operator.
+pub fn maintain(api: &ApiClient, node: u64, length: Option<Duration>) -> Result<String, NodeActionError> {
+    let path = format!("/api/v1/cluster/nodes/{node}/maintenance");
+    let Some(seconds) = length.map(|length| length.as_secs()) else {
+        api.call(Method::DELETE, &path)?;
+        return Ok(format!("the maintenance of node {node} has ended"));
+    };
+    api.call(Method::POST, &format!("{path}?seconds={seconds}"))?;
+    Ok(format!(
+        "node {node} may be stopped for {}: it is not replaced meanwhile",
+        holdfast_node_api::format::duration(seconds)
+    ))
+}
+
+/// Pauses the moves of replicas, or resumes them. Returns the result for the operator.
+pub fn pause_moves(api: &ApiClient, paused: bool) -> Result<String, NodeActionError> {
+    api.call(
+        Method::POST,
+        if paused { "/api/v1/cluster/moves/pause" } else { "/api/v1/cluster/moves/resume" },
+    )?;
+    Ok(if paused { "moves are paused: those that run end, and no other begins" } else { "moves are resumed" }
+        .to_owned())
+}
+
+/// Removes `node`, and waits until no group has a replica on it. Parameters and result are as for [`drain`]. `force`:
+/// also if the node is alive or still votes.
+///
+/// # Errors
+/// [`NodeActionError`] if the removal is refused, the node does not answer, or it takes too long.
+pub fn remove(
+    api: &ApiClient,
+    node: u64,
+    force: bool,
+    wait: Duration,
+    report: &mut dyn FnMut(&str),
+) -> Result<String, NodeActionError> {
+    api.call(Method::DELETE, &format!("/api/v1/cluster/nodes/{node}?force={force}"))?;
+    watch(api, node, wait, report, |seen, _, _| {
+        let gone = || format!("node {node} is removed; its number and its directory are never used again");
+        seen.is_none().then(gone)
+    })
+}
+
+/// Waits until `done` returns a result. It gets the node, the number of other full members, and the requested
+/// replicas of each group.
+fn watch(
+    api: &ApiClient,
+    number: u64,
+    wait: Duration,
+    report: &mut dyn FnMut(&str),
+    done: impl Fn(Option<&Node>, usize, usize) -> Option<String>,
+) -> Result<String, NodeActionError> {
+    let end = Instant::now() + wait;
+    let mut state = String::new();
+    loop {
+        let seen: Cluster = api.get("/api/v1/cluster")?;
+        let full =
+            |node: &&Node| matches!(node.state, NodeState::Alive | NodeState::Dead | NodeState::Joining);
+        let others = seen.nodes.iter().filter(full).filter(|node| node.id != number).count();
+        let node = seen.nodes.iter().find(|node| node.id == number);
+        if let Some(result) = done(node, others, seen.replicas as usize) {
+            return Ok(result);
+        }
+        if let Some(node) = node {
+            let now = format!(
+                "node {number} is {}: leads {}, votes in {}, keeps {} replicas",
+                super::status::name(node.state),
+                node.leads,
+                node.votes,
+                node.replicas
+            );
+            if now != state {
+                report(&now);
+                state = now;
+            }
+        }
+        if Instant::now() > end {
+            return Err(NodeActionError::Late { wait, state });
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

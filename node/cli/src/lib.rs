@@ -1,0 +1,527 @@
+//! Command line of `holdfast`: commands, flags and their help texts.
+//!
+//! clap checks only the syntax, and exits with code 2 if it is wrong. Values are passed as texts to `config`, which
+//! reports all mistakes of all sources together.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Parser, Subcommand};
+use holdfast_node_config::{self as config, Sources};
+
+use client::ApiArgs;
+use commands::accounts::{AdminCommand, TokenCommand};
+use commands::integrations::IntegrationCommand;
+use commands::messages::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
+
+pub use access::{AccessCommand, BlockCommand, RoleCommand, UserCommand};
+pub use documents::{Shell, completions, write_manual};
+pub use placement::{MovesAction, PlacementCommand};
+pub use recovery::{BackupArgs, RecoverArgs};
+
+mod access;
+mod documents;
+mod placement;
+mod recovery;
+pub mod passwd;
+pub mod commands;
+pub mod client;
+
+/// Arguments of `holdfast`.
+#[derive(Debug, Parser)]
+#[command(name = "holdfast", about = "An MQTT broker that acknowledges what is on the disk", version)]
+pub struct Cli {
+    /// The command.
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// Commands of `holdfast`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Runs a node until it is asked to stop
+    #[command(after_help = config::describe_keys())]
+    Start(Box<StartArgs>),
+    /// Checks a settings file: exit code 0, or all mistakes with file, line and key
+    CheckConfig {
+        /// The TOML file
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Says whether all is well, and shows the cluster as a table: nodes, partitions, leaders, lag
+    Status {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Exit code 0 if the node serves MQTT, else 1 and the reasons: for health checks
+    Ready {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists messages of QoS 1 and 2, and retained ones, that the log keeps
+    Messages {
+        /// Which ones
+        #[command(flatten)]
+        args: MessagesArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Prepares the stop of a node: it gives up its leaders, and reports until its restart that it is not ready
+    HandOver {
+        /// Longest time to wait until it is complete, in seconds
+        #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+        wait: u64,
+        /// The node that is going to stop
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Says what has become of the last message to a topic for one client
+    Trace {
+        /// Client and message
+        #[command(flatten)]
+        args: TraceArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists clients and sessions
+    Clients {
+        /// Which ones
+        #[command(flatten)]
+        args: ClientsArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists topics with their rates, level by level
+    Topics {
+        /// Which ones
+        #[command(flatten)]
+        args: TopicsArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Publishes a message, and returns when it is stored
+    Publish {
+        /// The message
+        #[command(flatten)]
+        args: PublishArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Drains a node: it gives up its clients, its leaders and, if other nodes can take them, its replicas
+    Drain {
+        /// Number of the node
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// Make the node a full member again
+        #[arg(long)]
+        undo: bool,
+        /// Longest time to wait until it is complete, in seconds
+        #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+        wait: u64,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Replaces a dead node, announces maintenance, or pauses the moves of replicas.
+    #[command(flatten)]
+    Placement(PlacementCommand),
+    /// Removes a node permanently; it must be drained or dead
+    Remove {
+        /// Number of the node
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// Remove it even if it is alive, still has votes, or is needed for a majority
+        #[arg(long)]
+        force: bool,
+        /// Longest time to wait until it is complete, in seconds
+        #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+        wait: u64,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Recovers from the permanent loss of a majority: prints which data the directory of a stopped node has; with --lists
+    /// the remaining nodes continue together, else with --i-accept-data-loss this one alone
+    Recover(RecoverArgs),
+    /// Copies all data of the running cluster to a directory, with which a new cluster can be started
+    Backup(BackupArgs),
+    /// Adds a user to a password file, or changes its password; prints the password if it was generated
+    Passwd {
+        /// Password file (`access.password_file`); created if it does not exist
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        /// Name of the user
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Read the password from standard input instead of generating one
+        #[arg(long, conflicts_with = "remove")]
+        password_stdin: bool,
+        /// Remove the user
+        #[arg(long)]
+        remove: bool,
+    },
+    /// Creates, lists and removes administrators of the cluster
+    Admin {
+        /// The command.
+        #[command(subcommand)]
+        command: AdminCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Creates, lists and removes API tokens, with which programs use the admin API
+    Token {
+        /// The command.
+        #[command(subcommand)]
+        command: TokenCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Creates certificates for the cluster link, and for MQTT over TLS
+    Cert {
+        /// The command.
+        #[command(subcommand)]
+        command: CertCommand,
+    },
+    /// Users that the cluster stores
+    User {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The command.
+        #[command(subcommand)]
+        command: UserCommand,
+    },
+    /// Roles: what their users may publish and receive
+    Role {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The command.
+        #[command(subcommand)]
+        command: RoleCommand,
+    },
+    /// Clients that may not connect
+    Block {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The command.
+        #[command(subcommand)]
+        command: BlockCommand,
+    },
+    /// Questions about access control, and imports from other brokers
+    Access {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The command.
+        #[command(subcommand)]
+        command: AccessCommand,
+    },
+    /// Integrations: they send messages to HTTP servers, Kafka and other brokers
+    Integration {
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+        /// The command.
+        #[command(subcommand)]
+        command: IntegrationCommand,
+    },
+    /// Prints the script with which a shell completes the commands
+    Completions {
+        /// The shell
+        #[arg(value_name = "SHELL")]
+        shell: Shell,
+    },
+    /// Writes the manual pages
+    Man {
+        /// Directory for the files
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+    },
+    /// Prints version, compiler and storage format
+    Version,
+}
+
+/// Commands for certificates.
+#[derive(Debug, Subcommand)]
+pub enum CertCommand {
+    /// Creates a private authority and certificates for the nodes 1 to N; overwrites nothing
+    New {
+        /// Directory for the files
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+        /// Number of nodes; spare certificates are useful for nodes that join later
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+        nodes: u16,
+        /// Succeed without a change if the directory has them
+        #[arg(long)]
+        if_missing: bool,
+    },
+    /// Creates the certificate of one node, and its authority if there is none; overwrites nothing
+    Node {
+        /// Number of the node
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+        number: u32,
+        /// Directory of the authority: ca.pem and ca.key
+        #[arg(long, value_name = "DIR")]
+        authority: PathBuf,
+        /// Directory for the files of the node
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+        /// Succeed without a change if the directory has them
+        #[arg(long)]
+        if_missing: bool,
+    },
+    /// Creates a server certificate for MQTT over TLS, and its authority if the directory has none; overwrites nothing
+    Server {
+        /// Directory for the files
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+        /// Names and addresses under which clients reach the node
+        #[arg(
+            long,
+            value_name = "HOST,...",
+            value_delimiter = ',',
+            default_value = "localhost,127.0.0.1,::1"
+        )]
+        hosts: Vec<String>,
+        /// Succeed without a change if the directory has one
+        #[arg(long)]
+        if_missing: bool,
+    },
+    /// Creates a certificate for an MQTT client, by the same authority; overwrites nothing
+    Client {
+        /// Directory for the files
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+        /// Name of the client, in the certificate and in the names of the files
+        #[arg(long, value_name = "NAME", value_parser = client_name)]
+        name: String,
+    },
+}
+
+/// Checks that a name can be part of a file name.
+fn client_name(text: &str) -> Result<String, &'static str> {
+    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    let fits =
+        !text.is_empty() && text.len() <= 64 && !text.starts_with(['.', '-']) && text.chars().all(good);
+    // These are files of the authority and of the server.
+    if fits && !["ca", "server"].contains(&text) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected letters, digits, `.`, `-` and `_`, at most 64, and neither `ca` nor `server`")
+    }
+}
+
+/// Flags of `start`. Each overrides the same setting in the environment and in the settings file.
+#[derive(Debug, Default, Args)]
+pub struct StartArgs {
+    /// TOML file with settings
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// Number of this node [default: chosen at founding]
+    #[arg(long, value_name = "N")]
+    pub node_id: Option<String>,
+    /// Data directory [default: holdfast-data]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<String>,
+    /// Cluster addresses of the founding nodes [default: none, a single node]
+    #[arg(long, value_name = "HOST:PORT,...")]
+    pub seeds: Option<String>,
+    /// MQTT over TCP [default: 127.0.0.1:1883]
+    #[arg(long, value_name = "ADDR,...")]
+    pub mqtt: Option<String>,
+    /// MQTT over TLS [default: off]
+    #[arg(long, value_name = "ADDR,...")]
+    pub mqtts: Option<String>,
+    /// MQTT over WebSocket [default: off]
+    #[arg(long, value_name = "ADDR,...")]
+    pub ws: Option<String>,
+    /// MQTT over secure WebSocket [default: off]
+    #[arg(long, value_name = "ADDR,...")]
+    pub wss: Option<String>,
+    /// Certificate files for TLS, in PEM format [default: none]
+    #[arg(long, value_name = "FILE,...")]
+    pub tls_cert: Option<String>,
+    /// Private keys of the certificates, in the same order [default: none]
+    #[arg(long, value_name = "FILE,...")]
+    pub tls_key: Option<String>,
+    /// Admin API, metrics and health [default: 127.0.0.1:8083]
+    #[arg(long, value_name = "ADDR")]
+    pub http: Option<String>,
+    /// Connections between the nodes, UDP [default: 127.0.0.1:7883]
+    #[arg(long, value_name = "ADDR")]
+    pub cluster: Option<String>,
+    /// Partitions of the message log, fixed at founding [default: 16]
+    #[arg(long, value_name = "N")]
+    pub partitions: Option<String>,
+    /// Replicas of all data, at most one per node, fixed at founding [default: 3]
+    #[arg(long, value_name = "N")]
+    pub replicas: Option<String>,
+    /// Accept clients without credentials, also from other machines [default: only from this machine]
+    #[arg(long)]
+    pub allow_anonymous: bool,
+}
+
+impl StartArgs {
+    /// Flags, environment and file as sources of a `Config`.
+    pub fn sources(&self) -> Sources {
+        let given = [
+            ("--node-id", &self.node_id),
+            ("--data-dir", &self.data_dir),
+            ("--seeds", &self.seeds),
+            ("--mqtt", &self.mqtt),
+            ("--mqtts", &self.mqtts),
+            ("--ws", &self.ws),
+            ("--wss", &self.wss),
+            ("--tls-cert", &self.tls_cert),
+            ("--tls-key", &self.tls_key),
+            ("--http", &self.http),
+            ("--cluster", &self.cluster),
+            ("--partitions", &self.partitions),
+            ("--replicas", &self.replicas),
+        ];
+        let mut flags: Vec<(&'static str, String)> =
+            given.into_iter().filter_map(|(flag, text)| Some((flag, text.clone()?))).collect();
+        if self.allow_anonymous {
+            flags.push(("--allow-anonymous", "true".into()));
+        }
+        Sources { flags, environment: Vec::new(), file: self.config.clone() }.with_environment()
+    }
+}
+
+/// Output of `holdfast cert new`: which files each node needs, and the settings that name them.
+pub fn cert_text(out: &Path, nodes: u16) -> String {
+    let dir = out.display();
+    let mut text = format!(
+        "Created certificates for {nodes} nodes. Copy to each node its files, e.g. to /etc/holdfast:\n\n"
+    );
+    for node in 1..=nodes {
+        text += &format!("  node {node:<5} {dir}/ca.pem  {dir}/node-{node}.pem  {dir}/node-{node}.key\n");
+    }
+    text +=
+        "\nName them in the settings file of the node, here of node 1:\n\n  node_id = 1\n\n  [cluster.tls]\n";
+    for (key, file) in [("ca", "ca.pem"), ("cert", "node-1.pem"), ("key", "node-1.key")] {
+        text += &format!("  {key} = \"/etc/holdfast/{file}\"\n");
+    }
+    text += &format!(
+        "\nNo node needs {dir}/ca.key. Keep it in a safe place: with it, anybody can add nodes to the cluster."
+    );
+    text
+}
+
+/// Output of `holdfast cert server`: how a node and its clients use the files.
+pub fn server_cert_text(out: &Path) -> String {
+    let dir = out.display();
+    format!(
+        "The node uses {dir}/server.pem and {dir}/server.key:\n\n  \
+         holdfast start --mqtts 127.0.0.1:8883 --tls-cert {dir}/server.pem --tls-key {dir}/server.key\n\n\
+         Its clients use {dir}/ca.pem to verify the node:\n\n  \
+         mosquitto_sub --cafile {dir}/ca.pem -p 8883 -t '#' -v\n\n\
+         Neither needs {dir}/ca.key. Keep it in a safe place: with it, anybody can create certificates that clients trust."
+    )
+}
+
+/// Output of `holdfast cert client`: how the client uses the files.
+pub fn client_cert_text(out: &Path, name: &str) -> String {
+    let dir = out.display();
+    format!(
+        "The client uses {dir}/{name}.pem and {dir}/{name}.key:\n\n  \
+         mosquitto_sub --cafile {dir}/ca.pem --cert {dir}/{name}.pem --key {dir}/{name}.key -p 8883 -t '#' -v\n\n\
+         A listener requires such certificates with client_certificate = \"required\" and client_ca = \"{dir}/ca.pem\"."
+    )
+}
+
+/// Output of `holdfast version`. `storage_format` is the version of the layout on disk, `feature_level` the highest
+/// level that this version knows.
+pub fn version_text(storage_format: u32, feature_level: u32) -> String {
+    let commit = option_env!("HOLDFAST_GIT_HASH").map(|hash| format!(" ({hash})")).unwrap_or_default();
+    let compiler =
+        option_env!("HOLDFAST_RUSTC").unwrap_or(concat!(env!("CARGO_PKG_RUST_VERSION"), " or newer"));
+    format!(
+        "holdfast {}{commit}\nrustc {compiler}\nstorage format {storage_format}\nfeature level {feature_level}",
+        env!("CARGO_PKG_VERSION")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+    use holdfast_node_config::{Config, KEYS};
+
+    use super::*;
+
+    fn start_help() -> String {
+        let mut command = Cli::command();
+        let start = command.find_subcommand_mut("start").expect("there is a start");
+        start.render_long_help().to_string()
+    }
+
+    #[test]
+    fn the_command_line_is_valid() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn help_of_start_shows_every_default() {
+        let help = start_help();
+        for key in KEYS {
+            assert!(help.contains(key.name) && help.contains(key.default), "{}", key.name);
+        }
+        let with_default = KEYS.iter().filter(|key| key.flag.is_some() && !key.default.is_empty());
+        for key in with_default {
+            assert!(help.contains(&format!("[default: {}]", key.default)), "{}", key.name);
+        }
+    }
+
+    #[test]
+    fn every_flag_is_a_setting_and_every_flag_of_a_setting_exists() {
+        let command = Cli::command();
+        let start = command.find_subcommand("start").expect("there is a start");
+        let flags: Vec<String> =
+            start.get_arguments().filter_map(|arg| Some(format!("--{}", arg.get_long()?))).collect();
+        for flag in flags.iter().filter(|flag| !["--config", "--help", "--version"].contains(&flag.as_str()))
+        {
+            assert!(KEYS.iter().any(|key| key.flag == Some(flag)), "{flag}");
+        }
+        for flag in KEYS.iter().filter_map(|key| key.flag) {
+            assert!(flags.iter().any(|known| known == flag), "{flag}");
+        }
+    }
+
+    #[test]
+    fn flags_reach_the_configuration() {
+        let line =
+            "holdfast start --mqtt 127.0.0.1:0 --partitions 4 --node-id 7 --data-dir /d --allow-anonymous";
+        let cli = Cli::try_parse_from(line.split(' ')).expect("a good command line");
+        let Command::Start(start) = cli.command else { panic!("the command is start") };
+        let sources = Sources { environment: Vec::new(), ..start.sources() };
+        let config = Config::load(&sources).expect("good settings");
+        assert_eq!((config.listeners.mqtt[0].address.port(), config.partitions), (0, 4));
+        assert_eq!((config.node_id.map(u64::from), config.data_dir), (Some(7), "/d".into()));
+    }
+
+    #[test]
+    fn an_unknown_flag_exits_with_code_two() {
+        let error = Cli::try_parse_from(["holdfast", "start", "--partition", "4"]).expect_err("no such flag");
+        assert_eq!(error.exit_code(), 2);
+    }
+
+    #[test]
+    fn version_names_the_storage_format() {
+        let text = version_text(3, 7);
+        assert!(
+            text.starts_with("holdfast 0.") && text.ends_with("storage format 3\nfeature level 7"),
+            "{text}"
+        );
+    }
+}

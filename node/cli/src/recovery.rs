@@ -1,0 +1,54 @@
+//! Arguments of `holdfast backup` and `holdfast recover`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::client::ApiArgs;
+
+/// Arguments of `holdfast backup`.
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    /// New directory for the copy
+    #[arg(long, value_name = "DIR")]
+    pub out: PathBuf,
+    /// HTTP addresses of further nodes, for the groups that the node of --http does not have
+    #[arg(long, value_name = "ADDR,...", value_delimiter = ',')]
+    pub other_http: Vec<String>,
+    /// The node whose data is copied
+    #[command(flatten)]
+    pub api: ApiArgs,
+}
+
+/// Arguments of `holdfast recover`.
+#[derive(Debug, Args)]
+pub struct RecoverArgs {
+    /// The data directory of the stopped node
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: PathBuf,
+    /// Write the list of the directory's replicas to this file, for --lists
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["lists", "other_dir", "i_accept_data_loss"])]
+    pub write_list: Option<PathBuf>,
+    /// The lists of all remaining nodes; only the groups that have lost their majority are recovered, in place
+    #[arg(
+        long,
+        value_name = "FILE,...",
+        value_delimiter = ',',
+        requires = "lost",
+        conflicts_with = "other_dir"
+    )]
+    pub lists: Vec<PathBuf>,
+    /// Numbers of the nodes that are lost for good
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', requires = "lists", value_parser = clap::value_parser!(u64).range(1..=u64::from(u32::MAX)))]
+    pub lost: Vec<u64>,
+    /// Directories of other stopped nodes; each group continues from its best replica among all
+    #[arg(long, value_name = "DIR,...", value_delimiter = ',')]
+    pub other_dir: Vec<PathBuf>,
+    /// New directory for the best replicas
+    #[arg(long, value_name = "DIR", requires_all = ["other_dir", "i_accept_data_loss"])]
+    pub out: Option<PathBuf>,
+    /// Continue with the nodes of --lists, with the directory of --out, or else with this one alone: all data that they do not
+    /// have is lost, and the directories of the other nodes can no longer be used
+    #[arg(long)]
+    pub i_accept_data_loss: bool,
+}

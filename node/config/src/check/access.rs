@@ -1,0 +1,78 @@
+//! Users and rules: their settings, and whether their files can be used.
+
+use std::path::PathBuf;
+
+use holdfast_node_access::{AnonymousClients, FileFault, parse_acl_file, parse_password_file};
+
+use crate::Access;
+use crate::layers::Layers;
+use crate::mistake::{Mistakes, Origin};
+
+const FILES: [&str; 2] = ["access.password_file", "access.acl_file"];
+/// Faults of one file that are reported. A file of another kind has one in each line.
+const FAULTS_MAX: usize = 20;
+
+/// The settings; `None` if one was given badly.
+pub(super) fn finish(layers: &Layers) -> Option<Access> {
+    let [password_file, acl_file] = FILES.map(|key| layers.text(key).map(PathBuf::from));
+    Some(Access {
+        password_file,
+        acl_file,
+        admin_password_file: layers.text("access.admin_password_file").map(PathBuf::from),
+        key_file: layers.text("access.key_file").map(PathBuf::from),
+        secrets_dir: layers.text("access.secrets_dir").map(PathBuf::from),
+        grant_parts: layers.text("access.partial")? == "filter",
+        anonymous: match layers.switch("allow_anonymous") {
+            Some(true) => AnonymousClients::Allowed,
+            None if !is_configured(layers) => AnonymousClients::AllowedWithoutCredentials,
+            _ => AnonymousClients::Refused,
+        },
+        close_refused_3x: layers.text("access.refused_3x")? == "close",
+    })
+}
+
+/// Whether users or rules are configured.
+pub(super) fn is_configured(layers: &Layers) -> bool {
+    FILES.iter().any(|key| layers.text(key).is_some())
+}
+
+/// Whether clients without a user name are let in.
+pub(super) fn is_anonymous_allowed(layers: &Layers) -> bool {
+    layers.switch("allow_anonymous").unwrap_or_else(|| !is_configured(layers))
+}
+
+/// Adds a warning if no client can connect, unless the cluster stores users.
+pub(super) fn warning(layers: &Layers) -> Option<String> {
+    let open = is_anonymous_allowed(layers) || layers.text("access.password_file").is_some();
+    let text = "no client can connect before the cluster stores a user (`holdfast user add NAME`): anonymous clients are not \
+                allowed, and access.password_file names no users";
+    (!open).then(|| text.to_owned())
+}
+
+/// Reads the files, and adds what is wrong with them.
+pub(super) fn check(layers: &Layers, mistakes: &mut Mistakes) {
+    check_file(layers, FILES[0], |text| parse_password_file(text).err(), mistakes);
+    check_file(layers, FILES[1], |text| parse_acl_file(text).err(), mistakes);
+}
+
+fn check_file(
+    layers: &Layers,
+    key: &str,
+    faults: impl Fn(&str) -> Option<Vec<FileFault>>,
+    mistakes: &mut Mistakes,
+) {
+    let Some(path) = layers.text(key).map(PathBuf::from) else { return };
+    let text = match std::fs::read_to_string(&path) {
+        Ok(text) => text,
+        Err(error) => {
+            return mistakes.add(layers.origin(key), key, format!("cannot read {}: {error}", path.display()));
+        }
+    };
+    let faults = faults(&text).unwrap_or_default();
+    for fault in faults.iter().take(FAULTS_MAX) {
+        mistakes.add(Origin::File(path.clone(), Some(fault.line)), "", fault.text.as_str());
+    }
+    if let Some(more) = faults.len().checked_sub(FAULTS_MAX + 1) {
+        mistakes.add(Origin::File(path, None), "", format!("{} more lines are wrong", more + 1));
+    }
+}

@@ -1,0 +1,244 @@
+//! Listeners of MQTT clients: the short form `[listeners]`, and `[listener.NAME]` for everything else.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use holdfast_node_base::networks::Networks;
+
+use super::wide;
+use crate::key::LISTENER;
+use crate::layers::Layers;
+use crate::mistake::{Mistakes, Origin};
+use crate::{ClientCertificates, Listener, ListenerKind, ListenerTls};
+
+/// Each kind with its name. Its address in the short form is `listeners.` and the name.
+const KINDS: [(&str, ListenerKind); 4] = [
+    ("mqtt", ListenerKind::Mqtt),
+    ("mqtts", ListenerKind::Mqtts),
+    ("ws", ListenerKind::Ws),
+    ("wss", ListenerKind::Wss),
+];
+const OF_TLS: [&str; 5] = ["cert", "key", "client_certificate", "client_ca", "client_crl"];
+const OF_WEBSOCKET: [&str; 2] = ["forwarded_from", "origins"];
+
+/// All listeners of MQTT clients. Adds what is wrong with them to `mistakes`.
+pub(super) fn finish(layers: &Layers, mistakes: &mut Mistakes) -> Vec<Listener> {
+    let mut listeners = Vec::new();
+    for (name, kind) in KINDS {
+        let key = format!("listeners.{name}");
+        for address in layers.addresses(&key) {
+            let tls = kind.is_secure().then(|| own_tls(layers, "tls", &key, mistakes));
+            listeners.push(Listener { tls, ..Listener::new(name, kind, address) });
+        }
+    }
+    for name in layers.listeners() {
+        listeners.extend(Table { layers, name: &name, mistakes }.finish());
+    }
+    if listeners.is_empty() && mistakes.0.is_empty() {
+        let key = "listeners.mqtt";
+        mistakes.add(layers.origin(key), key, "is off, and there is no other listener for MQTT clients");
+    }
+    for (at, listener) in listeners.iter().enumerate() {
+        let address = listener.address;
+        if address.port() != 0 && listeners[..at].iter().any(|other| other.address == address) {
+            let text = format!("{address} is the address of two listeners");
+            mistakes.add(layers.origin_of_address(listener), &listener.key(), text);
+        }
+    }
+    listeners
+}
+
+/// Certificates and keys under `prefix`, for the listener that `used_by` names.
+pub(super) fn own_tls(layers: &Layers, prefix: &str, used_by: &str, mistakes: &mut Mistakes) -> ListenerTls {
+    let [cert, key] = ["cert", "key"].map(|field| format!("{prefix}.{field}"));
+    let (certs, keys) = (layers.list(&cert).unwrap_or_default(), layers.list(&key).unwrap_or_default());
+    if certs.is_empty() && keys.is_empty() {
+        let text = "needs a certificate: name its files in tls.cert and tls.key (`holdfast cert server` creates them)";
+        mistakes.add(layers.origin(used_by), used_by, text);
+    } else if certs.len() != keys.len() {
+        let text =
+            format!("names {} files and {key} {}; each certificate needs its key", certs.len(), keys.len());
+        if !mistakes.0.iter().any(|mistake| mistake.key == cert) {
+            mistakes.add(layers.origin(&cert), &cert, text);
+        }
+    }
+    let pairs = certs.iter().zip(&keys).map(|(cert, key)| (cert.into(), key.into())).collect();
+    ListenerTls { pairs, clients: ClientCertificates::None }
+}
+
+/// One `[listener.NAME]`.
+struct Table<'a> {
+    layers: &'a Layers,
+    name: &'a str,
+    mistakes: &'a mut Mistakes,
+}
+
+impl Table<'_> {
+    fn key(&self, field: &str) -> String {
+        format!("{LISTENER}{}.{field}", self.name)
+    }
+
+    fn text(&self, field: &str) -> Option<&str> {
+        self.layers.text(&self.key(field))
+    }
+
+    fn is_set(&self, field: &str) -> bool {
+        self.layers.origin(&self.key(field)) != Origin::Default
+    }
+
+    fn wrong(&mut self, field: &str, text: impl Into<String>) {
+        let key = self.key(field);
+        let origin = match self.layers.origin(&key) {
+            Origin::Default => self.layers.origin_of_table(self.name),
+            given => given,
+        };
+        self.mistakes.add(origin, &key, text);
+    }
+
+    fn finish(mut self) -> Option<Listener> {
+        for field in ["kind", "address"] {
+            if !self.is_set(field) && !self.mistakes.0.iter().any(|mistake| mistake.key == self.key(field)) {
+                self.wrong(field, "is missing");
+            }
+        }
+        if KINDS.into_iter().any(|(name, _)| name == self.name) {
+            self.wrong(
+                "kind",
+                "belongs to a listener with the name of a kind; give the listener another name",
+            );
+        }
+        let kind = self.text("kind")?;
+        let kind = KINDS.into_iter().find(|(name, _)| *name == kind)?.1;
+        let address = self.layers.address(&self.key("address"))?;
+        if !kind.is_secure() {
+            self.refuse(&OF_TLS, "mqtts and wss");
+        }
+        if !kind.is_websocket() {
+            self.refuse(&OF_WEBSOCKET, "ws and wss");
+        }
+        let tls = kind.is_secure().then(|| self.tls());
+        Some(Listener {
+            tls,
+            proxy_from: self.networks("proxy_from"),
+            forwarded_from: self.networks("forwarded_from"),
+            origins: self.origins(),
+            connections_max: self
+                .layers
+                .number(&self.key("connections_max"))
+                .map(wide)
+                .filter(|max| *max > 0),
+            ..Listener::new(self.name, kind, address)
+        })
+    }
+
+    fn refuse(&mut self, fields: &[&str], kinds: &str) {
+        for field in fields {
+            if self.is_set(field) {
+                self.wrong(field, format!("has no meaning here; it is for the kinds {kinds}"));
+            }
+        }
+    }
+
+    fn networks(&mut self, field: &str) -> Networks {
+        let texts = self.layers.list(&self.key(field)).unwrap_or_default();
+        let networks = Networks::parse(texts.iter().map(String::as_str));
+        networks.unwrap_or_else(|text| {
+            self.wrong(field, format!("`{text}` is no network such as 10.0.0.0/8 or 10.0.0.5"));
+            Networks::default()
+        })
+    }
+
+    fn origins(&mut self) -> Vec<String> {
+        let origins = self.layers.list(&self.key("origins")).unwrap_or_default();
+        for origin in &origins {
+            let site = origin.split_once("://").filter(|(scheme, _)| ["http", "https"].contains(scheme));
+            if origin != "*" && site.is_none_or(|(_, host)| host.is_empty() || host.contains('/')) {
+                self.wrong("origins", format!("`{origin}` is no origin such as https://app.example"));
+            }
+        }
+        origins
+    }
+
+    fn tls(&mut self) -> ListenerTls {
+        let has_own = self.is_set("cert") || self.is_set("key");
+        let own = format!("{LISTENER}{}", self.name);
+        let prefix = if has_own { own.as_str() } else { "tls" };
+        let pairs = own_tls(self.layers, prefix, &self.key("kind"), self.mistakes).pairs;
+        let wanted = self.text("client_certificate").unwrap_or("none").to_owned();
+        let [ca, crl] = ["client_ca", "client_crl"].map(|field| self.text(field).map(PathBuf::from));
+        let clients = match (wanted.as_str(), ca) {
+            ("none", ca) => {
+                if ca.is_some() || crl.is_some() {
+                    let text = "must be `optional` or `required` where client_ca or client_crl is set";
+                    self.wrong("client_certificate", text);
+                }
+                ClientCertificates::None
+            }
+            (_, None) => {
+                self.wrong("client_ca", "is missing: it names who may issue certificates of clients");
+                ClientCertificates::None
+            }
+            ("optional", Some(ca)) => ClientCertificates::Optional { ca, crl },
+            (_, Some(ca)) => ClientCertificates::Required { ca, crl },
+        };
+        ListenerTls { pairs, clients }
+    }
+}
+
+impl ListenerKind {
+    /// Whether TLS protects the connection.
+    pub fn is_secure(self) -> bool {
+        matches!(self, Self::Mqtts | Self::Wss)
+    }
+
+    /// Whether MQTT is spoken over WebSocket.
+    pub fn is_websocket(self) -> bool {
+        matches!(self, Self::Ws | Self::Wss)
+    }
+
+    /// Its name in settings.
+    pub fn name(self) -> &'static str {
+        KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
+    }
+}
+
+impl Listener {
+    fn new(name: &str, kind: ListenerKind, address: SocketAddr) -> Self {
+        Self {
+            name: name.to_owned(),
+            kind,
+            address,
+            tls: None,
+            proxy_from: Networks::default(),
+            forwarded_from: Networks::default(),
+            origins: Vec::new(),
+            connections_max: None,
+        }
+    }
+
+    /// The setting of its address.
+    pub(super) fn key(&self) -> String {
+        let short = format!("listeners.{}", self.name);
+        if self.name == self.kind.name() { short } else { format!("{LISTENER}{}.address", self.name) }
+    }
+}
+
+impl Layers {
+    /// Addresses of a list. None where the key is unset or was given badly.
+    fn addresses(&self, key: &str) -> Vec<SocketAddr> {
+        self.address_list(key).unwrap_or_default()
+    }
+
+    /// Origin of the address of a listener.
+    pub(super) fn origin_of_address(&self, listener: &Listener) -> Origin {
+        self.origin(&listener.key())
+    }
+
+    /// Origin of the first setting of `[listener.NAME]`.
+    fn origin_of_table(&self, name: &str) -> Origin {
+        let prefix = format!("{LISTENER}{name}.");
+        let mut of_table: Vec<_> = self.values.iter().filter(|(key, _)| key.starts_with(&prefix)).collect();
+        of_table.sort_by(|a, b| a.0.cmp(b.0));
+        of_table.first().map_or(Origin::Default, |(_, (_, origin))| origin.clone())
+    }
+}

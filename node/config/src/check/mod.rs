@@ -1,0 +1,294 @@
+//! Creates the `Config`, and checks settings that depend on each other.
+
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use holdfast_node_base::events::{EventKind, EventKinds};
+use holdfast_node_base::fault::{Fault, Pretence};
+use holdfast_node_base::topic::RoutingRules;
+
+use crate::layers::Layers;
+use crate::memory::{StorageMemory, default_memory};
+use crate::mistake::{Mistakes, Origin};
+use crate::value::Value;
+use crate::{
+    Config, Fsync, Http, Listener, Listeners, LogFormat, Mqtt, Retention, Sources, Storage, description,
+};
+
+mod access;
+mod integrations;
+mod cluster;
+mod limits;
+mod listeners;
+
+/// Creates the configuration; `None` if a setting has an invalid value.
+pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes) -> Option<Config> {
+    let for_clients = listeners::finish(layers, mistakes);
+    check_open_addresses(layers, &for_clients, mistakes);
+    check_hosts(layers, mistakes);
+    let events = events(layers, mistakes);
+    let routing_rules = routing_rules(layers, mistakes);
+    let http = http(layers, mistakes);
+    access::check(layers, mistakes);
+    let integrations = integrations::finish(layers, mistakes);
+    cluster::check(layers, mistakes);
+    check_retention(layers, mistakes);
+    let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+    let workers = Some(wide(layers.number("workers")?)).filter(|n| *n > 0).unwrap_or_else(cores);
+    let (fault, pretence) = fault(sources, mistakes);
+    Some(Config {
+        node_id: NonZeroU64::new(layers.number_or_zero("node_id")?),
+        data_dir: PathBuf::from(layers.text("data_dir")?),
+        listeners: Listeners {
+            mqtt: for_clients,
+            http: layers.address("listeners.http")?,
+            cluster: layers.address("listeners.cluster")?,
+        },
+        http: http?,
+        cluster: cluster::finish(layers)?,
+        partitions: narrow(layers.number("partitions")?),
+        session_groups: narrow(layers.number("session_groups")?),
+        routing_rules,
+        replicas: narrow(layers.number("replicas")?),
+        allow_anonymous: access::is_anonymous_allowed(layers),
+        access: access::finish(layers)?,
+        integrations,
+        limits: limits::finish(layers)?,
+        workers,
+        log_format: if layers.text("log.format")? == "json" { LogFormat::Json } else { LogFormat::Human },
+        shutdown_grace: layers.time("shutdown.grace")?,
+        mqtt: mqtt(layers)?,
+        events,
+        retention: retention(layers)?,
+        storage: storage(layers, workers)?,
+        metrics: layers.switch("metrics.enabled")?,
+        fault,
+        pretence,
+        ignore_local_replicas: ignores_local_replicas(sources, mistakes),
+        settings: description::settings(layers),
+        warnings: layers.warnings.iter().cloned().chain(access::warning(layers)).collect(),
+    })
+}
+
+fn http(layers: &Layers, mistakes: &mut Mistakes) -> Option<Http> {
+    let tls = layers.switch("http.tls")?;
+    Some(Http {
+        hosts: layers.list("http.hosts")?,
+        tls: tls.then(|| listeners::own_tls(layers, "tls", "http.tls", mistakes)),
+        plain_login: layers.switch("http.plain_login")?,
+        ca: layers.text("tls.ca").map(PathBuf::from),
+    })
+}
+
+fn events(layers: &Layers, mistakes: &mut Mistakes) -> EventKinds {
+    let names = layers.list("events.publish").unwrap_or_default();
+    for name in names.iter().filter(|name| EventKind::named(name).is_none()) {
+        let text = format!("`{name}` is none of {}", EventKind::ALL.map(EventKind::name).join(", "));
+        mistakes.add(layers.origin("events.publish"), "events.publish", text);
+    }
+    names.iter().filter_map(|name| EventKind::named(name)).collect()
+}
+
+fn routing_rules(layers: &Layers, mistakes: &mut Mistakes) -> RoutingRules {
+    RoutingRules::new(layers.list("routing_rules").unwrap_or_default()).unwrap_or_else(|error| {
+        mistakes.add(layers.origin("routing_rules"), "routing_rules", error.to_string());
+        RoutingRules::default()
+    })
+}
+
+fn mqtt(layers: &Layers) -> Option<Mqtt> {
+    Some(Mqtt {
+        packet_bytes_max: narrow(layers.number("mqtt.packet_bytes_max")?),
+        connect_bytes_max: narrow(
+            layers.number("mqtt.connect_bytes_max")?.min(layers.number("mqtt.packet_bytes_max")?),
+        ),
+        connect_timeout: layers.time("mqtt.connect_timeout")?,
+        receive_maximum: short(layers.number("mqtt.receive_maximum")?),
+        topic_alias_max: short(layers.number("mqtt.topic_alias_max")?),
+        keep_alive_max: short(layers.time("mqtt.keep_alive_max")?.as_secs()),
+        tcp_keep_alive: Some(layers.time("mqtt.tcp_keep_alive")?).filter(|time| !time.is_zero()),
+        session_expiry_max: layers.time("mqtt.session_expiry_max")?,
+        inflight_max: short(layers.number("mqtt.inflight_max")?),
+        client_id_bytes_max: wide(layers.number("mqtt.client_id_bytes_max")?),
+        topic_levels_max: wide(layers.number("mqtt.topic_levels_max")?),
+        outgoing_bytes_max: wide(layers.number("mqtt.outgoing_bytes_max")?),
+        subscriptions_max: wide(layers.number("mqtt.subscriptions_max")?),
+        subscribe_filters_max: wide(layers.number("mqtt.subscribe_filters_max")?),
+        connections_max: Some(wide(layers.number("mqtt.connections_max")?)).filter(|max| *max > 0),
+        retained_available: layers.switch("mqtt.retained_available")?,
+        replay: layers.switch("mqtt.replay")?,
+        sys_interval: layers.time("mqtt.sys_interval")?,
+    })
+}
+
+fn retention(layers: &Layers) -> Option<Retention> {
+    Some(Retention {
+        age: layers.time("retention.age")?,
+        node_bytes: layers.number("retention.node_bytes"),
+        bytes: partition_bytes(layers)?,
+        hard_bytes: layers.number("retention.hard_bytes")?,
+    })
+}
+
+/// `retention.bytes`, or the hard limit if it is unset.
+fn partition_bytes(layers: &Layers) -> Option<u64> {
+    layers.number("retention.bytes").or_else(|| layers.number("retention.hard_bytes"))
+}
+
+fn storage(layers: &Layers, workers: usize) -> Option<Storage> {
+    let always = layers.text("storage.fsync")? == "always";
+    let given = |key| Some(Some(layers.number_or_zero(key)?).filter(|bytes| *bytes > 0));
+    let total = given("storage.memory")?.unwrap_or_else(default_memory);
+    let mut memory = StorageMemory::divide(total, workers);
+    if let Some(bytes) = given("storage.tail_cache_bytes")? {
+        memory.tail_cache = wide(bytes);
+    }
+    if let Some(bytes) = given("storage.memtable_bytes")? {
+        memory.memtable = wide(bytes);
+    }
+    Some(Storage {
+        bytes_max: Some(layers.number("storage.bytes_max")?).filter(|max| *max > 0),
+        reserve_bytes: layers.number("storage.reserve_bytes")?,
+        low_percent: layers.number("storage.low")?,
+        memory,
+        tail_cache_age: layers.time("storage.tail_cache_age")?,
+        fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },
+    })
+}
+
+/// Refuses listeners that other machines can reach without authentication, unless that is configured.
+fn check_open_addresses(layers: &Layers, mqtt: &[Listener], mistakes: &mut Mistakes) {
+    if layers.switch("allow_anonymous").is_some() || access::is_configured(layers) {
+        return;
+    }
+    let http = layers.address("listeners.http").map(|address| ("listeners.http".to_owned(), address));
+    let addresses = mqtt.iter().map(|listener| (listener.key(), listener.address)).chain(http);
+    for (key, address) in addresses {
+        if !address.ip().is_loopback() {
+            let text = format!(
+                "{address} is open to other machines, and there are no users; name a password file in \
+                 access.password_file, or let everybody in with --allow-anonymous (allow_anonymous = true)"
+            );
+            mistakes.add(layers.origin(&key), &key, text);
+        }
+    }
+}
+
+fn check_hosts(layers: &Layers, mistakes: &mut Mistakes) {
+    for host in layers.list("http.hosts").unwrap_or_default() {
+        if !cluster::is_host_and_port(&host) && !cluster::is_host_and_port(&format!("{host}:80")) {
+            let text = format!("`{host}` is neither HOST nor HOST:PORT");
+            mistakes.add(layers.origin("http.hosts"), "http.hosts", text);
+        }
+    }
+}
+
+fn check_retention(layers: &Layers, mistakes: &mut Mistakes) {
+    let (Some(soft), Some(hard)) = (partition_bytes(layers), layers.number("retention.hard_bytes")) else {
+        return;
+    };
+    if hard < soft {
+        let text = format!("{hard} bytes is less than retention.bytes ({soft})");
+        let origin = match layers.origin("retention.hard_bytes") {
+            Origin::Default => layers.origin("retention.bytes"),
+            given => given,
+        };
+        mistakes.add(origin, "retention.hard_bytes", text);
+    }
+    let (Some(packet), Some(connect)) =
+        (layers.number("mqtt.packet_bytes_max"), layers.number("mqtt.connect_bytes_max"))
+    else {
+        return;
+    };
+    if packet > soft {
+        let text = format!("{packet} bytes is more than a whole partition keeps (retention.bytes, {soft})");
+        mistakes.add(layers.origin("mqtt.packet_bytes_max"), "mqtt.packet_bytes_max", text);
+    }
+    if connect > packet && layers.origin("mqtt.connect_bytes_max") != Origin::Default {
+        let text = format!("{connect} bytes is more than mqtt.packet_bytes_max ({packet})");
+        mistakes.add(layers.origin("mqtt.connect_bytes_max"), "mqtt.connect_bytes_max", text);
+    }
+}
+
+fn ignores_local_replicas(sources: &Sources, mistakes: &mut Mistakes) -> bool {
+    let given = sources.environment.iter().find(|(name, _)| name == "HOLDFAST_IGNORE_LOCAL_REPLICAS");
+    let Some((name, text)) = given else { return false };
+    if text != "0" && text != "1" {
+        mistakes.add(Origin::Environment(name.clone()), "", format!("`{text}` is neither 0 nor 1"));
+    }
+    text == "1"
+}
+
+fn fault(sources: &Sources, mistakes: &mut Mistakes) -> (Option<Fault>, Pretence) {
+    let none = (None, Pretence::default());
+    let given = sources.environment.iter().find(|(name, _)| name == "HOLDFAST_FAULT");
+    let Some((name, text)) = given.filter(|_| cfg!(debug_assertions)) else { return none };
+    if let Some(fault) = Fault::named(text) {
+        return (Some(fault), none.1);
+    }
+    let pretence = Pretence::named(text);
+    if pretence.is_none() {
+        mistakes.add(Origin::Environment(name.clone()), "", format!("no fault is called `{text}`"));
+    }
+    (None, pretence.unwrap_or_default())
+}
+
+/// Typed access; `None` if the setting is invalid or unset. `KEYS` determines the types.
+impl Layers {
+    fn value(&self, key: &str) -> Option<&Value> {
+        self.values.get(key).map(|(value, _)| value)
+    }
+
+    fn origin(&self, key: &str) -> Origin {
+        self.values.get(key).map_or(Origin::Default, |(_, origin)| origin.clone())
+    }
+
+    fn number(&self, key: &str) -> Option<u64> {
+        if let Value::Number(number) = self.value(key)? { Some(*number) } else { None }
+    }
+
+    fn number_or_zero(&self, key: &str) -> Option<u64> {
+        if *self.value(key)? == Value::Unset { Some(0) } else { self.number(key) }
+    }
+
+    fn text(&self, key: &str) -> Option<&str> {
+        if let Value::Text(text) = self.value(key)? { Some(text) } else { None }
+    }
+
+    fn list(&self, key: &str) -> Option<Vec<String>> {
+        match self.value(key)? {
+            Value::List(list) => Some(list.clone()),
+            Value::Unset => Some(Vec::new()),
+            _ => None,
+        }
+    }
+
+    fn switch(&self, key: &str) -> Option<bool> {
+        if let Value::Switch(switch) = self.value(key)? { Some(*switch) } else { None }
+    }
+
+    fn time(&self, key: &str) -> Option<Duration> {
+        if let Value::Time(time) = self.value(key)? { Some(*time) } else { None }
+    }
+
+    fn address(&self, key: &str) -> Option<std::net::SocketAddr> {
+        if let Value::Address(address) = self.value(key)? { Some(*address) } else { None }
+    }
+
+    fn address_list(&self, key: &str) -> Option<Vec<std::net::SocketAddr>> {
+        if let Value::Addresses(addresses) = self.value(key)? { Some(addresses.clone()) } else { None }
+    }
+}
+
+fn narrow(number: u64) -> u32 {
+    u32::try_from(number).expect("KEYS keeps it below 2^32")
+}
+
+fn short(number: u64) -> u16 {
+    u16::try_from(number).expect("KEYS keeps it below 2^16")
+}
+
+fn wide(number: u64) -> usize {
+    usize::try_from(number).expect("a node has 64 bits")
+}

@@ -1,0 +1,122 @@
+//! Value and origin of each setting, from flags, environment, file and defaults.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
+
+use crate::Sources;
+use crate::file::{self, Found};
+use crate::key::{KEYS, Key, LISTENER};
+use crate::mistake::{Mistakes, Origin};
+use crate::value::{self, Kind, Value};
+
+/// Variables of this program in the environment that are no settings.
+const OTHER_NAMES: [&str; 5] =
+    ["HOLDFAST_LOG", "HOLDFAST_IGNORE_LOCAL_REPLICAS", "HOLDFAST_CONFIG", "HOLDFAST_FAULT", "HOLDFAST_TOKEN"];
+
+/// Effective value of each setting, and its origin. Settings with an invalid value are missing.
+#[derive(Debug)]
+pub(crate) struct Layers {
+    pub(crate) values: HashMap<String, (Value, Origin)>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Reads all sources, those with the lowest priority first. Invalid values are added to `mistakes`, also if another
+/// source overrides them.
+pub(crate) fn read(sources: &Sources, mistakes: &mut Mistakes) -> Layers {
+    let mut layers = Layers { values: HashMap::new(), warnings: Vec::new() };
+    for key in KEYS {
+        let value =
+            if key.default.is_empty() { Ok(Value::Unset) } else { value::read(key.kind, key.default) };
+        layers.put(key.name, value, Origin::Default, mistakes);
+    }
+    if let Some(path) = &sources.file {
+        layers.read_file(path, mistakes);
+    }
+    for (name, text) in &sources.environment {
+        match Key::of_variable(name) {
+            Some((key, dotted)) => {
+                layers.put(&dotted, value::read(key.kind, text), Origin::Environment(name.clone()), mistakes)
+            }
+            None if OTHER_NAMES.contains(&name.as_str()) => {}
+            // No mistake: container runtimes may add variables with this prefix.
+            None => layers.warnings.push(format!("{name} in the environment is no setting and does nothing")),
+        }
+    }
+    for (name, text) in &sources.flags {
+        let key =
+            KEYS.iter().find(|key| key.flag == Some(name)).expect("every flag of start has its row in KEYS");
+        layers.put(key.name, value::read(key.kind, text), Origin::Flag(name), mistakes);
+    }
+    layers
+}
+
+impl Layers {
+    fn put(&mut self, key: &str, value: Result<Value, String>, origin: Origin, mistakes: &mut Mistakes) {
+        match value {
+            Ok(value) => {
+                self.values.insert(key.to_owned(), (value, origin));
+            }
+            Err(text) => mistakes.add(origin, key, text),
+        }
+    }
+
+    /// Names of the listeners that have settings of their own, in alphabetical order.
+    pub(crate) fn listeners(&self) -> BTreeSet<String> {
+        let names = self.values.keys().filter_map(|key| key.strip_prefix(LISTENER)?.rsplit_once('.'));
+        names.map(|(name, _)| name.to_owned()).filter(|name| name != "*").collect()
+    }
+
+    fn read_file(&mut self, path: &Path, mistakes: &mut Mistakes) {
+        let text = match std::fs::read_to_string(path) {
+            Ok(text) => text,
+            Err(error) => {
+                mistakes.add(Origin::File(path.into(), None), "", format!("cannot be read: {error}"));
+                return;
+            }
+        };
+        let (entries, errors) = file::read(&text);
+        for (line, text) in errors {
+            mistakes.add(Origin::File(path.into(), Some(line)), "", text);
+        }
+        for entry in entries {
+            let origin = Origin::File(path.into(), Some(entry.line));
+            match Key::named(&entry.key) {
+                Some(key) => self.put(&entry.key, from_file(key.kind, entry.found), origin, mistakes),
+                None => mistakes.add(origin, &entry.key, unknown(&entry.key)),
+            }
+        }
+    }
+}
+
+/// Converts a value of the file, which has a type of its own: a number is no string, and a time is one.
+fn from_file(kind: Kind, found: Found) -> Result<Value, String> {
+    match (kind, found) {
+        (Kind::Count { .. } | Kind::Size { .. }, Found::Number(text)) => value::read(kind, &text),
+        (Kind::Switch, Found::Switch(switch)) => Ok(Value::Switch(switch)),
+        (Kind::List, Found::List(texts)) => Ok(Value::List(texts)),
+        (Kind::Addresses, Found::List(texts)) if texts.is_empty() => Ok(Value::Addresses(Vec::new())),
+        (Kind::Addresses | Kind::Rates, Found::List(texts)) => value::read(kind, &texts.join(",")),
+        (Kind::Count { .. } | Kind::Switch | Kind::List, Found::Text(text)) => {
+            Err(format!("is the string \"{text}\"; expected {kind}, without quotes"))
+        }
+        (Kind::Time { .. }, Found::Number(text)) => {
+            Err(format!("{text} has no unit; expected \"{text}s\" or the like"))
+        }
+        (Kind::Unavailable, Found::Other(_) | Found::Number(_) | Found::Switch(_) | Found::List(_)) => {
+            value::read(kind, "set")
+        }
+        (kind, Found::Text(text)) => value::read(kind, &text),
+        (kind, Found::Other(name)) => Err(format!("is of the type {name}; expected {kind}")),
+        (kind, Found::Number(text)) => Err(format!("is the number {text}; expected {kind}")),
+        (kind, Found::Switch(switch)) => Err(format!("is {switch}; expected {kind}")),
+        (kind, Found::List(_)) => Err(format!("is an array; expected {kind}")),
+    }
+}
+
+fn unknown(name: &str) -> String {
+    let last = name.rsplit('.').next().unwrap_or(name);
+    match KEYS.iter().find(|key| key.name.rsplit('.').next() == Some(last)) {
+        Some(near) => format!("no such setting; there is {}", near.name),
+        None => "no such setting".into(),
+    }
+}

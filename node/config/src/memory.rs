@@ -1,0 +1,106 @@
+//! Memory of the store and its caches. One setting bounds all of them together.
+
+use std::path::Path;
+
+/// Default of `storage.memory` if the machine has plenty. Unit: bytes.
+const PLENTY: u64 = 1 << 30;
+/// Smallest default. With less, most reads go to the disk.
+const LEAST: u64 = 96 << 20;
+
+/// Parts of `storage.memory`. Together they use three quarters of it; the rest is for messages on their way. Unit: bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StorageMemory {
+    /// Newest entries of all partitions.
+    pub tail_cache: usize,
+    /// Newest entries of each worker.
+    pub worker_tail: usize,
+    /// One memtable of the log. Up to four are in memory.
+    pub memtable: usize,
+    /// Blocks of tables.
+    pub block_cache: usize,
+    /// Derived state that is written at once. Up to two such parts are in memory.
+    pub state_flush: usize,
+}
+
+impl StorageMemory {
+    /// Divides a number of bytes.
+    pub(crate) fn divide(total: u64, workers: usize) -> Self {
+        let part = |divisor: u64| usize::try_from(total / divisor).unwrap_or(usize::MAX);
+        Self {
+            tail_cache: part(4),
+            worker_tail: part(16) / workers.max(1),
+            memtable: part(16),
+            block_cache: part(16),
+            state_flush: part(16),
+        }
+    }
+}
+
+/// Default of `storage.memory`: a quarter of the memory that this process may use. Unit: bytes.
+pub(crate) fn default_memory() -> u64 {
+    (memory_of_machine().min(memory_of_container()) / 4).clamp(LEAST, PLENTY)
+}
+
+fn memory_of_machine() -> u64 {
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"));
+    total.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(u64::MAX, |kib| kib * 1024)
+}
+
+/// Limit of the control group, by which containers and services are limited.
+fn memory_of_container() -> u64 {
+    let group = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    limit_of_groups(Path::new("/sys/fs/cgroup"), &group)
+}
+
+/// The lowest limit of a control group and those around it. `group`: as in `/proc/self/cgroup`, version 2 or 1.
+fn limit_of_groups(root: &Path, group: &str) -> u64 {
+    let read = |file: &Path| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok();
+    let limits = group.lines().filter_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => (root.to_owned(), "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (root.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        // In a container the path may be that of the host, and the root is the group itself.
+        let own = root.join(path.trim_start_matches('/'));
+        own.ancestors()
+            .take_while(|folder| folder.starts_with(&root))
+            .filter_map(|at| read(&at.join(file)))
+            .min()
+    });
+    limits.min().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_stay_within_the_whole() {
+        for (total, workers) in [(LEAST, 1), (PLENTY, 2), (PLENTY, 64)] {
+            let parts = StorageMemory::divide(total, workers);
+            let StorageMemory { tail_cache, worker_tail, memtable, block_cache, state_flush } = parts;
+            let sum = tail_cache + workers * worker_tail + 4 * memtable + block_cache + 2 * state_flush;
+            assert!(sum as u64 <= total / 4 * 3, "{parts:?}");
+        }
+        assert!((LEAST..=PLENTY).contains(&default_memory()));
+    }
+
+    #[test]
+    fn the_lowest_limit_of_the_control_groups_counts() {
+        let root = tempfile::tempdir().expect("a folder");
+        let inner = root.path().join("a/b");
+        std::fs::create_dir_all(&inner).expect("a folder");
+        std::fs::write(root.path().join("a/memory.max"), "1000\n").expect("written");
+        std::fs::write(inner.join("memory.max"), "max\n").expect("written");
+        assert_eq!(limit_of_groups(root.path(), "0::/a/b\n"), 1_000);
+        assert_eq!(limit_of_groups(root.path(), "0::/elsewhere\n"), u64::MAX);
+        std::fs::create_dir_all(root.path().join("memory/a")).expect("a folder");
+        std::fs::write(root.path().join("memory/a/memory.limit_in_bytes"), "500").expect("written");
+        assert_eq!(limit_of_groups(root.path(), "5:cpu:/a\n4:memory,x:/a\n"), 500);
+    }
+}

@@ -1,0 +1,445 @@
+//! Output of the log engine: committed entries and changed leaders, and what follows from them.
+
+use std::collections::BTreeSet;
+
+use holdfast_cluster::placement::MemberState;
+use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, NodeId, Role, Term};
+use holdfast_node_base::routing::{META, Partition};
+use holdfast_node_channel::query::AccessError;
+use holdfast_node_channel::query::access_answer::AccessAnswer;
+use holdfast_node_channel::{Event, MembersRequest, ShareMessageKind};
+use holdfast_node_state::access::{AccessOp, AccessOutcome};
+use holdfast_node_state::meta::{MetaKind, MetaOutcome};
+use holdfast_node_state::session::Outcome;
+use holdfast_node_state::session::op::{Kind, OutboxDone, SubscriptionOutcome};
+
+use crate::groups::error::HubError;
+use crate::groups::state_machines::Applied;
+use crate::groups::table::group_kind;
+use crate::membership::members::last_serving_member_refusal;
+use crate::peers::peer_message::{ChangeConfirmed, ConfirmChange, PeerMessageKind};
+use crate::proposals::confirmations::{ChangeAnswer, Confirmed};
+use crate::proposals::on_commit::{OnApplied, OnCommit};
+use crate::queries::subscription_changes;
+use crate::serving::Serving;
+use crate::sessions::takeover_driver as takeover;
+use crate::{Hub, access, credentials};
+
+impl Hub {
+    /// Applies a committed entry and informs those who wait for it.
+    pub(crate) fn apply(&mut self, committed: &CommittedEntry) -> Result<(), HubError> {
+        let entry = committed.entry();
+        let (group, index) = (entry.group, entry.index);
+        self.clock.applied(entry.stamp.get());
+        let (applied, changes) = self.groups.machines.apply(committed)?;
+        self.groups.engine.persist(group, index, changes)?;
+        let now = self.clock.now();
+        self.peers.results.applied(group, entry.proposer);
+        let (tag, settled_after) = match self.serving.as_mut().filter(|_| self.groups.is_local(group)) {
+            Some(serving) => serving.proposals.committed(committed, now),
+            None => (None, Vec::new()),
+        };
+        match applied {
+            Applied::Records(partition) => {
+                self.feeds.entry_applied(partition, entry, &mut self.workers);
+                self.maintenance.space.written(entry.payload.len());
+                if let (Some(OnCommit::Publishes(runs)), Some(serving)) = (tag, &mut self.serving) {
+                    serving.proposals.settle(partition, runs, &mut self.workers);
+                }
+            }
+            Applied::Settled(partition) => {
+                if let (Some(OnCommit::Publishes(runs)), Some(serving)) = (tag, &mut self.serving) {
+                    serving.proposals.settle(partition, runs, &mut self.workers);
+                }
+            }
+            Applied::Ops(outcomes) => {
+                let mut tags =
+                    if let Some(OnCommit::Ops(tags)) = tag { tags } else { Vec::new() }.into_iter();
+                for (op, outcome) in outcomes {
+                    self.observe_committed_op(group, &op, &outcome);
+                    takeover::applied(self, group, &op, &outcome);
+                    if let Some(tag) = tags.next() {
+                        self.op_applied(group, &op, outcome, tag);
+                    }
+                }
+                self.start_outbox(group);
+            }
+            Applied::Meta(MetaOutcome::Access(outcome)) => {
+                // Administrators and their logins concern no client.
+                if outcome == AccessOutcome::Applied(self.groups.meta().access().clients_version()) {
+                    self.access.load(self.groups.meta(), &mut self.workers);
+                }
+                if let Some(OnCommit::Access(reply)) = tag {
+                    self.access_changed(group, outcome, reply);
+                }
+            }
+            Applied::Meta(outcome) => self.meta_applied(outcome, tag),
+            Applied::BootClosed(node, boot) => {
+                self.boot_closed(group, node, boot);
+                self.start_outbox(group);
+            }
+            Applied::Nothing => self.command_applied(tag),
+        }
+        if let (Some(partition), Some(serving)) = (Partition::of_group(group), &mut self.serving) {
+            serving.proposals.settle(partition, settled_after, &mut self.workers);
+        }
+        Ok(())
+    }
+
+    /// Loads the state of groups that were replaced by a snapshot. If one is local, the node stops serving: its
+    /// proposals may be in the snapshot or not. Only the meta group stays local while it waits for a snapshot.
+    pub(crate) fn install_snapshots(&mut self, effects: &mut Effects) -> Result<(), HubError> {
+        for (group, _) in effects.installed.drain(..) {
+            self.groups.load_snapshot(group)?;
+            self.feeds.group_changed(group);
+            if group == META {
+                self.lease.cluster.load(self.groups.meta(), self.clock.monotonic());
+                self.access.load(self.groups.meta(), &mut self.workers);
+                self.update_peers();
+            }
+            tracing::info!(%group, "installed a snapshot");
+            if self.groups.is_local(group) {
+                self.stop_serving("a snapshot replaced its state");
+            }
+        }
+        Ok(())
+    }
+
+    /// Proposes a change of access control. The reply follows when it is in force.
+    pub(crate) fn change_access(&mut self, op: AccessOp, answer: ChangeAnswer) {
+        let group = access::queries::session_group(&op, &self.groups);
+        let is_change = op.actions.is_empty() || !op.changes.is_empty();
+        let level = access::queries::feature_level(&op);
+        let refusal = match &mut self.serving {
+            None => AccessError::NotServing,
+            Some(_) if self.groups.meta().level() < level => {
+                if self.groups.meta().common_level() >= level {
+                    // The leader of the meta group raises the level now.
+                    return self.access.wait_for_level(op, answer);
+                }
+                AccessError::FeatureLevel
+            }
+            Some(_) if access::queries::is_in_file(&op, &self.groups) => AccessError::InFile,
+            Some(_) if is_change && group.is_none() && !self.access.admit_change(self.clock.monotonic()) => {
+                AccessError::TooMany
+            }
+            Some(serving) => {
+                return match group {
+                    Some(group) => {
+                        serving.proposals.push_op(group, Kind::Access(op), OnApplied::Access(answer))
+                    }
+                    None => serving.proposals.push_meta(MetaKind::Access(op), OnCommit::Access(answer)),
+                };
+            }
+        };
+        answer.send(Err(refusal));
+    }
+
+    /// Answers an operator when a change is in force on all nodes that serve clients, or at once if it was refused.
+    fn access_changed(&mut self, group: GroupId, outcome: AccessOutcome, answer: ChangeAnswer) {
+        let AccessOutcome::Applied(version) = outcome else {
+            return answer.send(Err(AccessError::Refused(outcome)));
+        };
+        credentials::changed(self, group, version);
+        if !answer.confirm {
+            return answer.send(Ok(AccessAnswer { version, pending: Vec::new() }));
+        }
+        let (now, own) = (self.clock.monotonic(), self.groups.node);
+        let nodes: BTreeSet<NodeId> = self.lease.cluster.alive().chain([own]).collect();
+        let others: Vec<NodeId> = nodes.iter().copied().filter(|node| *node != own).collect();
+        let confirmations = &mut self.access.confirmations;
+        let request = confirmations.request(version, answer.reply, nodes, now);
+        confirmations.wait(Confirmed { node: own, request }, group, version);
+        let message = ConfirmChange { request, group: group.get(), version };
+        for node in others {
+            // A node that cannot be reached is named in the answer, unless its lease ends before.
+            let _ = self.peers.send(node, PeerMessageKind::ConfirmChange(message));
+        }
+    }
+
+    /// Answers those who wait for a change of access control that is in force here now.
+    pub(crate) fn confirm_access_changes(&mut self) {
+        let now = self.clock.monotonic();
+        // A change is known only when the actions that follow from it are done.
+        credentials::advance(self);
+        self.access.send_credentials(now, &mut self.workers);
+        let is_known = |group: GroupId, version: u64| match group {
+            META => self.groups.meta().version_at(self.groups.applied(META)) >= version,
+            _ => self.serving.as_ref().is_none_or(|serving| serving.credentials.knows(group, version)),
+        };
+        for Confirmed { node, request } in self.access.confirm(is_known) {
+            if node == self.groups.node {
+                self.access.confirmations.confirmed(node, request);
+            } else {
+                // If the answer is lost, the operator is told that this node has not confirmed.
+                let answer = PeerMessageKind::ChangeConfirmed(ChangeConfirmed { request });
+                let _ = self.peers.send(node, answer);
+            }
+        }
+        let (own, leases) = (self.groups.node, &self.lease.cluster);
+        let serves = |node: NodeId| node == own || leases.is_alive(node.get());
+        self.access.confirmations.check_deadlines(now, serves);
+    }
+
+    fn start_outbox(&mut self, group: GroupId) {
+        if let Some(serving) = &mut self.serving {
+            serving.start_outbox(group, &self.groups);
+        }
+    }
+
+    /// Handles a committed command for a partition that this node proposed.
+    pub(crate) fn command_applied(&mut self, tag: Option<OnCommit>) {
+        match tag {
+            Some(OnCommit::Outbox(group, numbers)) => {
+                for number in numbers {
+                    self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                }
+            }
+            Some(OnCommit::Fence(producer)) => takeover::partition_fenced(self, producer),
+            _ => {}
+        }
+    }
+
+    /// Handles a session operation as every node does, whichever proposed it.
+    fn observe_committed_op(&mut self, group: GroupId, op: &Kind, outcome: &Outcome) {
+        match (op, outcome) {
+            (Kind::Attach(op), _) => self.access.new_sessions.committed(&op.client_id),
+            (_, Outcome::Access(AccessOutcome::Applied(version))) if self.groups.is_local(group) => {
+                credentials::changed(self, group, *version);
+            }
+            (Kind::ShareLeave(op), Outcome::Done) => {
+                if let Some(serving) = &mut self.serving {
+                    serving.dispatchers.member_left(op, &self.groups, &mut self.workers);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a session operation that this node proposed.
+    pub(crate) fn op_applied(&mut self, group: GroupId, op: &Kind, outcome: Outcome, tag: OnApplied) {
+        match (tag, outcome) {
+            (OnApplied::Access(reply), Outcome::Access(outcome)) => {
+                self.access_changed(group, outcome, reply)
+            }
+            (OnApplied::Replay(to, replays), outcome) => {
+                crate::storage::log_bounds::hold_replays(self, &replays, move |hub| {
+                    hub.workers.reply(to, Ok(outcome))
+                });
+            }
+            (OnApplied::Reply(to), outcome) => self.workers.reply(to, Ok(outcome)),
+            (OnApplied::ShareFlush { worker, tag }, _) => {
+                // The window of an earlier term is ignored, and so is one for which the worker does not wait.
+                if let (Kind::ShareWindow(window), Some(serving)) = (op, &self.serving)
+                    && tag != 0
+                    && serving.dispatchers.accepts(window, &self.groups)
+                {
+                    self.workers.send(worker, Event::ShareWindowCommitted(tag));
+                }
+            }
+            (OnApplied::Outbox { group, number }, _) => {
+                self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+            }
+            (tag @ OnApplied::Subscription(_), Outcome::Subscription(_, Some(join))) => {
+                // If this node fails now, the client joins when it connects.
+                self.push_op(self.groups.route.session_group(&join.share), Kind::ShareJoin(*join), tag);
+            }
+            (OnApplied::Subscription(reply), Outcome::Subscription(outcome, None)) => {
+                let _ = reply.send(outcome);
+            }
+            (OnApplied::Subscription(reply), _) => drop(reply.send(SubscriptionOutcome::Done)),
+            (OnApplied::Forget(reply), Outcome::SessionRemoved(_)) => {
+                // The receiver may have given up.
+                let _ = reply.send(true);
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles an operation of the meta group. All nodes get all of them.
+    fn meta_applied(&mut self, outcome: MetaOutcome, tag: Option<OnCommit>) {
+        let (now, own) = (self.clock.monotonic(), self.node());
+        self.access.follow_level(self.groups.meta());
+        let mut answer = Ok(());
+        match outcome {
+            // After the founding this node can request its boot epoch.
+            MetaOutcome::Done => self.lease.request_again(),
+            // The caller handles it.
+            MetaOutcome::Access(_) | MetaOutcome::Placement => {}
+            MetaOutcome::MemberChanged(node) => self.member_changed(node),
+            MetaOutcome::LastServingMember(node) => answer = Err(last_serving_member_refusal(node)),
+            MetaOutcome::NoBoot { node, nonce, state } => {
+                if node == own && self.lease.is_last_request(&nonce) {
+                    tracing::info!(?state, "the cluster grants this node no boot epoch");
+                }
+            }
+            MetaOutcome::Granted { node, nonce, boot } => {
+                self.lease.cluster.granted(node, boot, now);
+                self.update_peers();
+                if node == own && self.lease.granted(&nonce) {
+                    self.serving =
+                        Some(Serving::new(boot, self.lease.length(), &self.groups, &self.nodes.watermarks));
+                }
+            }
+            MetaOutcome::OtherDirectory { node, nonce, uuid } => {
+                if node == own && self.lease.is_last_request(&nonce) {
+                    self.nodes.local.other_directory = Some(uuid);
+                }
+            }
+            MetaOutcome::LevelTooLow { node, nonce } => {
+                if node == own && self.lease.is_last_request(&nonce) {
+                    self.nodes.local.level.refused();
+                }
+            }
+            MetaOutcome::LevelRaised(level) => {
+                tracing::info!(level, "the cluster's feature level is raised");
+                for (op, answer) in self.access.take_waiting() {
+                    self.change_access(op, answer);
+                }
+            }
+            MetaOutcome::BootClosed(expired) => {
+                let (node, boot) = (expired.node, expired.boot);
+                self.lease.cluster.remove(node, boot);
+                if node == own && self.boot().is_some_and(|current| boot >= current) {
+                    self.stop_serving("the others regard it as dead");
+                }
+                tracing::warn!(node, boot, "the lease of a node has ended");
+                self.close_boots_in_led_groups();
+            }
+            MetaOutcome::Recovered => {
+                tracing::warn!("the cluster continues after a recovery: the lost nodes are removed");
+                self.lease.request_again();
+                self.lease.cluster.load(self.groups.meta(), now);
+                self.update_peers();
+                self.close_boots_in_led_groups();
+            }
+        }
+        if let Some(OnCommit::NodeAction(reply)) = tag {
+            // The receiver may have given up.
+            let _ = reply.send(answer);
+        }
+    }
+
+    /// Handles the join, drain or removal of a node.
+    fn member_changed(&mut self, number: u64) {
+        self.nodes.members_changed();
+        self.update_peers();
+        let Some(row) = self.groups.meta().node(number) else { return };
+        let (state, boot, closed) = (row.member_state(), row.boot, row.closed);
+        tracing::info!(node = number, ?state, "a node of the cluster has changed its state");
+        if closed == boot {
+            self.lease.cluster.remove(number, boot);
+            self.close_boots_in_led_groups();
+        }
+        if number == self.node() && state != MemberState::Full {
+            self.stop_serving("it was drained or removed");
+        }
+    }
+
+    /// Connects to the current nodes of the cluster.
+    pub(crate) fn update_peers(&mut self) {
+        self.nodes.update_peers(self.clock.monotonic(), &self.groups, &mut self.peers);
+    }
+
+    /// Closes the boots that the meta group has closed in all groups that this node leads.
+    fn close_boots_in_led_groups(&mut self) {
+        for group in self.groups.route.all_groups() {
+            self.close_boots_in_group(group);
+        }
+    }
+
+    fn close_boots_in_group(&mut self, group: GroupId) {
+        let Some(serving) = self.serving.as_mut().filter(|_| group != META && self.groups.leads(group))
+        else {
+            return;
+        };
+        for (node, boot) in self.lease.cluster.to_close(group, self.groups.meta()) {
+            self.nodes.watermarks.copy_before_close(group, node, &mut serving.proposals);
+            serving.proposals.push(group, Body::CloseBoot { node, boot }, OnCommit::Nothing);
+        }
+    }
+
+    /// Handles the end of a node's boots in a group.
+    fn boot_closed(&mut self, group: GroupId, node: NodeId, boot: BootEpoch) {
+        self.lease.cluster.closed_in_group(group, node, boot);
+        self.remove_share_members(node, boot.get());
+        takeover::group_changed(self, group);
+    }
+
+    /// Ends read rounds: subscriptions start or fail, and backups continue.
+    pub(crate) fn finish_reads(&mut self) {
+        let of_operators = crate::delivery::barriers::finish(self);
+        let Some(serving) = &mut self.serving else { return };
+        for (request, starts) in of_operators {
+            subscription_changes::propose(request, &starts, serving, self.groups.route);
+            self.workers.wake_hub();
+        }
+        serving.reads.finish(self.clock.monotonic(), &mut self.groups);
+    }
+
+    /// Handles the new role of a replica of this node: a new leader starts its duties.
+    pub(crate) fn role_changed(&mut self, group: GroupId, role: Role) {
+        let now = self.clock.monotonic();
+        let change = self.groups.role_changed(group, role, now);
+        if change.other_leader {
+            self.peers.traffic.leader_changed(group_kind(group));
+        }
+        if !role.leads {
+            self.peers.results.stop(group);
+            if self.serving.as_mut().is_some_and(|serving| serving.dispatchers.stop(group)) {
+                self.workers.send_to_all(|| Event::DispatcherTerm(group, 0));
+            }
+        }
+        if self.groups.is_local(group) {
+            self.leader_changed(group);
+        }
+        takeover::group_changed(self, group);
+        if change.elected {
+            tracing::debug!(%group, term = %role.term, "this node leads a group");
+            self.peers.traffic.election_won(group_kind(group));
+            if group == META {
+                self.lease.cluster.restart(now);
+            }
+            self.start_leader_duties(group);
+        }
+    }
+
+    /// Handles a change in the leader table: open proposals and queries are sent to the new leader.
+    pub(crate) fn leader_changed(&mut self, group: GroupId) {
+        self.feeds.group_changed(group);
+        if self.groups.leaders.leader(group).is_none() {
+            return;
+        }
+        self.peers.queries.sent.resend(group);
+        takeover::leader_changed(self, group);
+        if let Some(serving) = &mut self.serving {
+            serving.proposals.resend(group);
+        }
+    }
+
+    /// Starts what only a leader does. It is unknown how far the last leader came.
+    pub(crate) fn start_leader_duties(&mut self, group: GroupId) {
+        let Some(term) = self.groups.leaders.leads_in(group).filter(|_| group != META) else { return };
+        self.close_boots_in_group(group);
+        let Some(serving) = &mut self.serving else { return };
+        if Partition::of_group(group).is_none() {
+            serving.outbox.restart(group);
+            serving.start_outbox(group, &self.groups);
+            self.start_dispatching(group, term);
+        }
+    }
+
+    /// Begins to dispatch the shared subscriptions of a session group, and requests their members from all nodes.
+    fn start_dispatching(&mut self, group: GroupId, term: Term) {
+        let Some(serving) = &mut self.serving else { return };
+        let (now, term) = (self.clock.monotonic(), term.get());
+        let nodes = self.peers.connected_nodes().chain([self.groups.node]);
+        let nodes: BTreeSet<NodeId> = nodes.collect();
+        serving.dispatchers.start(group, term, nodes.clone(), now);
+        self.workers.send_to_all(|| Event::DispatcherTerm(group, term));
+        for node in nodes {
+            let request = MembersRequest { group: group.get(), term };
+            self.send_share_message(node, ShareMessageKind::RequestMembers(request));
+        }
+    }
+}

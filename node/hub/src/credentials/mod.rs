@@ -1,0 +1,86 @@
+//! Credentials of clients, which are in the session groups. A node needs no replica of these groups.
+//!
+//! From its first look-up in a group on, a node follows the group: it asks the leader for changed credentials each second,
+//! and at once when an operator waits. This file connects the pure [`CredentialView`] to leaders and workers.
+
+mod cache;
+mod queries;
+#[cfg(test)]
+mod tests;
+mod view;
+mod wills;
+
+use holdfast_log::GroupId;
+use holdfast_node_access::{CredentialId, FoundCredential};
+use holdfast_node_channel::{Event, ReplyTo};
+use holdfast_node_state::access::AccessTable;
+
+use crate::Hub;
+use crate::groups::table::Groups;
+use crate::peers::leader_queries;
+use view::{Replicas, ViewAction};
+
+pub(crate) use queries::{CredentialRow, FollowCredentials, QUERY_TIMEOUT, ReadCredential, led_table};
+pub(crate) use view::CredentialView;
+pub(crate) use wills::WillCredentials;
+
+impl Replicas for Groups {
+    fn table(&self, group: GroupId) -> Option<&AccessTable> {
+        self.is_local(group).then(|| self.machines.sessions_of(group).access())
+    }
+}
+
+/// A credential, if it exists and can be read. Only the leader of its group may call this.
+pub(crate) fn find(groups: &Groups, id: &CredentialId) -> Option<FoundCredential> {
+    CredentialRow::read(groups.sessions(id.group_name()).access(), &id.row_name()).found()
+}
+
+/// Finds the credentials of a client that connects. Its worker gets `CredentialsFound`.
+pub(crate) fn look_up(hub: &mut Hub, from: ReplyTo, user: Option<&str>, client_id: &str) {
+    let Some(serving) = &mut hub.serving else { return };
+    let key = |id: CredentialId| (hub.groups.route.session_group(id.group_name()), id.row_name());
+    let keys = CredentialId::candidates(user, client_id).into_iter().map(key).collect();
+    serving.credentials.look_up(from, keys, hub.clock.monotonic(), &hub.groups);
+}
+
+/// Notes that a change of credentials is committed, if `group` is a session group.
+pub(crate) fn changed(hub: &mut Hub, group: GroupId, version: u64) {
+    if let Some(serving) = &mut hub.serving {
+        serving.credentials.changed(group, version);
+    }
+}
+
+/// Sends the queries that are due, and passes results on to the workers.
+pub(crate) fn advance(hub: &mut Hub) {
+    wills::ask_leaders(hub);
+    let Some(serving) = &mut hub.serving else { return };
+    let boot = serving.boot;
+    // A single node makes all changes itself, so it misses none however long it stands still.
+    let may_miss_changes = !hub.peers.is_single_node();
+    for action in serving.credentials.advance(hub.clock.monotonic(), may_miss_changes) {
+        match action {
+            ViewAction::Ask(group, query) => {
+                leader_queries::ask(hub, group, &query, QUERY_TIMEOUT, move |hub, answer| {
+                    if let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == boot) {
+                        serving.credentials.answered(group, answer, hub.clock.monotonic(), &hub.groups);
+                    }
+                });
+            }
+            ViewAction::Found(ReplyTo { worker, connection, .. }, found) => {
+                hub.workers.send(worker, Event::CredentialsFound { connection, found });
+            }
+            ViewAction::Replaced(row) => {
+                if let Some(id) = CredentialId::from_row_name(&row.name) {
+                    hub.access.credential_changed(id, row.found());
+                }
+            }
+            ViewAction::Stale(groups) => {
+                tracing::warn!(
+                    ?groups,
+                    "changes of credentials may be missing: their clients are disconnected"
+                );
+                hub.access.credentials_stale(&groups, &mut hub.workers);
+            }
+        }
+    }
+}

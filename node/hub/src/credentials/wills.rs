@@ -1,0 +1,121 @@
+//! Rights of wills. They are those of the client's credential when the will is due, and another group may have it.
+//!
+//! If that group is not local, the outbox stops at the will until its leader has answered, so that entries stay in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_log::GroupId;
+use holdfast_node_access::{
+    CredentialId, FoundCredential, Principal, Proof, Rights, StoredRole, may_publish_will,
+};
+use holdfast_node_state::session::outbox::Task;
+use holdfast_node_state::session::record::Will;
+
+use super::queries::{CredentialRow, QUERY_TIMEOUT, ReadCredential};
+use crate::Hub;
+use crate::groups::table::Groups;
+use crate::peers::leader_queries;
+
+/// Entries of an outbox whose credentials are read together.
+const ENTRIES_MAX: usize = 1_024;
+
+/// Outboxes that wait for credentials.
+#[derive(Debug, Default)]
+pub(crate) struct WillCredentials {
+    /// Number of the entry at which an outbox has stopped, until the leaders are asked.
+    stopped: BTreeMap<GroupId, u64>,
+    /// Groups whose outbox waits for answers.
+    asked: BTreeSet<GroupId>,
+    /// The answers by the number of their entry, only while their outbox continues.
+    rows: BTreeMap<u64, CredentialRow>,
+}
+
+impl WillCredentials {
+    /// Whether the outbox of `group` has to stop at this entry. It is started again when the credential is known.
+    pub(crate) fn must_wait(
+        &mut self,
+        group: GroupId,
+        number: u64,
+        task: Option<&Task>,
+        groups: &Groups,
+    ) -> bool {
+        let waits = !self.rows.contains_key(&number) && query(group, task, groups).is_some();
+        if waits && !self.asked.contains(&group) {
+            self.stopped.insert(group, number);
+        }
+        waits
+    }
+
+    /// Whether the current rules allow the will of an entry that need not wait. They may have changed since its client connected.
+    pub(crate) fn allows(&self, number: u64, client_id: &str, will: &Will, groups: &Groups) -> bool {
+        let Some(policy) = groups.leaders.shared().policy() else { return true };
+        let now = CredentialId::from_subject(&will.username).and_then(|(id, created)| {
+            let own =
+                || CredentialRow::read(groups.sessions(id.group_name()).access(), &id.row_name()).found();
+            self.rows
+                .get(&number)
+                .map_or_else(own, CredentialRow::found)
+                .filter(|found| found.created == created)
+        });
+        may_publish_will(&policy, client_of_will(client_id, will, now), &will.topic)
+    }
+}
+
+/// The query that a task in the outbox of `group` needs, and the group to ask.
+fn query(group: GroupId, task: Option<&Task>, groups: &Groups) -> Option<(GroupId, ReadCredential)> {
+    let Some(Task::Will(will)) = task else { return None };
+    let (id, _) = CredentialId::from_subject(&will.username)?;
+    Some(ReadCredential::of(&id, groups.route))
+        .filter(|(other, _)| *other != group && !groups.is_local(*other))
+}
+
+/// Asks for the credentials at which outboxes have stopped, and for those of the wills behind them.
+pub(super) fn ask_leaders(hub: &mut Hub) {
+    while let Some(serving) = &mut hub.serving
+        && let Some((group, first)) = serving.outbox.wills.stopped.pop_first()
+    {
+        let (boot, groups) = (serving.boot, &hub.groups);
+        if !groups.leads(group) {
+            continue;
+        }
+        serving.outbox.wills.asked.insert(group);
+        let entries = groups.machines.sessions_of(group).outbox().entries_after(first - 1).take(ENTRIES_MAX);
+        let (numbers, queries): (Vec<u64>, Vec<_>) = entries
+            .filter_map(|(number, entry)| Some((number, query(group, entry.task.as_ref(), groups)?)))
+            .unzip();
+        leader_queries::ask_all(hub, queries, QUERY_TIMEOUT, move |hub, rows| {
+            let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == boot) else { return };
+            serving.outbox.wills.asked.remove(&group);
+            // Without answers the outbox stops at the same entry, and they are asked for again.
+            serving.outbox.wills.rows = numbers.into_iter().zip(rows.unwrap_or_default()).collect();
+            serving.start_outbox(group, &hub.groups);
+            serving.outbox.wills.rows.clear();
+        });
+    }
+}
+
+/// The client of a will. It has the roles of its credential as they are now, or those of its session if the credential is
+/// deleted.
+fn client_of_will(client_id: &str, will: &Will, now: Option<FoundCredential>) -> Principal {
+    let anonymous = Principal { proof: Proof::Session, ..Principal::anonymous(client_id.into()) };
+    let Some(client) = &will.client else {
+        let user = Some(&*will.username).filter(|user| !user.is_empty());
+        return Principal { user: user.map(Into::into), ..anonymous };
+    };
+    let roles: Vec<Box<str>> = match now {
+        Some(found) => found.credential.roles,
+        None => client.roles.iter().map(|role| role.as_str().into()).collect(),
+    };
+    let roles: Arc<[Box<str>]> = roles.into();
+    let own = client
+        .rules
+        .as_deref()
+        .map(|text| Rights::Own { rules: StoredRole::from_text(text).into(), roles: Arc::clone(&roles) });
+    Principal {
+        user: client.user.as_deref().map(Into::into),
+        common_name: client.common_name.as_deref().map(Into::into),
+        rights: own.unwrap_or(Rights::Roles(roles)),
+        ..anonymous
+    }
+}

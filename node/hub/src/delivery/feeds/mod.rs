@@ -1,0 +1,336 @@
+//! Feeds: how the messages of each partition reach the workers of this node, and those of the partitions that it leads
+//! reach other nodes.
+//!
+//! ```text
+//! local partition:   own replica -- whole entries --> workers
+//! other partition:   leader -- records that match this node's interest, with offsets --> hub --> workers
+//! QoS 0:             leader -- messages that match this node's interest --> hub --> workers
+//! ```
+//!
+//! A QoS 0 message waits for the records that its leader has fed before it, so it does not overtake a retained one.
+//! With a local replica it waits only for retained QoS 0 records, and is delivered without them if the replica lags too far.
+
+mod sink;
+mod source;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::link::Lane;
+use holdfast_log::{Entry, GroupId, NodeId, Offset};
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::records;
+use holdfast_node_base::metrics::Direction;
+use holdfast_node_base::routing::{Cover, Partition, Routing};
+use holdfast_node_channel::shared_state::{SharedState, Unwanted};
+use holdfast_node_channel::{FilterChange, Qos0Batch};
+
+use super::interest::{LocalInterest, PartitionLeader, RemoteInterest};
+use super::qos0::Qos0Exchange;
+use crate::Hub;
+use crate::groups::table::Groups;
+use crate::peers::feed_message::{FeedBatch, FeedBatches, FeedMessage, FeedMessageKind, InterestUpdate};
+use crate::peers::link::Peers;
+use crate::peers::peer_message::{self, PeerMessageKind};
+use crate::worker_queues::WorkerQueues;
+use sink::FeedSink;
+use source::{FeedSources, PartitionLogs};
+
+/// Interval between two checks of the sources of all partitions. A replica may have been added or removed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes of one read of the log.
+const READ_BYTES: u64 = 256 * 1024;
+
+/// Interest, feeds and QoS 0 messages of one node, in both directions.
+#[derive(Debug)]
+pub(crate) struct PartitionFeeds {
+    /// Filters of this node's sessions.
+    pub(crate) local: LocalInterest,
+    /// Filters that were reported to this node.
+    remote: RemoteInterest,
+    /// By partition.
+    pub(crate) sinks: Vec<FeedSink>,
+    sources: FeedSources,
+    qos0: Qos0Exchange,
+    /// Partitions whose leader or source may have to change.
+    changed: BTreeSet<Partition>,
+    /// Time at which all partitions count as changed.
+    check_at: Duration,
+}
+
+impl PartitionFeeds {
+    /// `seed` differs for each process.
+    pub(crate) fn new(route: Routing, seed: u64, shared: Arc<SharedState>) -> Self {
+        // The multiplication separates the versions of processes whose seeds are close.
+        let version = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
+        Self {
+            local: LocalInterest::new(route.partitions(), version),
+            remote: RemoteInterest::default(),
+            sinks: route.all_partitions().map(FeedSink::new).collect(),
+            sources: FeedSources::default(),
+            qos0: Qos0Exchange::new(shared),
+            changed: BTreeSet::new(),
+            check_at: Duration::ZERO,
+        }
+    }
+
+    /// The next offset of each partition for the workers.
+    pub(crate) fn next_offsets(&self) -> impl Iterator<Item = u64> {
+        self.sinks.iter().map(FeedSink::next)
+    }
+
+    /// Adds and removes filters of a worker.
+    pub(crate) fn change_filters(&mut self, changes: Vec<FilterChange>, route: Routing) {
+        for change in changes {
+            let cover = route.covers(&change.filter);
+            if !self.local.change(change, cover) {
+                continue;
+            }
+            if let Cover::One(partition) = cover {
+                self.changed.insert(partition);
+            } else {
+                self.check_at = Duration::ZERO;
+            }
+        }
+    }
+
+    /// Notes that the leader of a group or this node's replica of it has changed.
+    pub(crate) fn group_changed(&mut self, group: GroupId) {
+        self.changed.extend(Partition::of_group(group));
+        self.qos0.leaders_changed();
+    }
+
+    /// Starts again with a node whose connection has begun or ended.
+    pub(crate) fn set_connected(&mut self, node: NodeId, connected: bool, groups: &Groups) {
+        self.local.remove_peer(node);
+        self.remote.set_connected(node, connected);
+        self.sinks.iter_mut().for_each(|sink| sink.remove_node(node));
+        self.sources.remove_node(node);
+        self.check_at = Duration::ZERO;
+        self.publish_unwanted(groups.route.all_partitions(), groups);
+    }
+
+    /// Passes an entry of this node's replica to the workers and to the feeds of other nodes.
+    pub(crate) fn entry_applied(
+        &mut self,
+        partition: Partition,
+        entry: &Arc<Entry>,
+        workers: &mut WorkerQueues,
+    ) {
+        let sink = &mut self.sinks[partition.index()];
+        if sink.accept_entry(entry) {
+            workers.send_entry(partition, entry);
+            self.qos0.release(partition, |after| sink.expects_records_below(after), workers);
+        }
+        self.sources.entry_applied(partition, entry, &mut self.remote);
+    }
+
+    /// Whether a filter of a node matches a record of an entry, or its filters are not known in the term of the entry.
+    pub(crate) fn may_want(&mut self, node: NodeId, partition: Partition, entry: &Entry) -> bool {
+        !self.remote.is_complete(node, partition, entry.term.get())
+            || records(&entry.payload)
+                .any(|record| self.remote.interested_nodes(record.topic).contains(&node))
+    }
+
+    /// Lets the feed to a node report its offset in this turn: a subscription waits for it.
+    pub(crate) fn report_soon(&mut self, partition: Partition, node: NodeId) {
+        self.sources.report_soon(partition, node);
+    }
+
+    /// Forwards QoS 0 messages of a worker. Where this node leads, the worker has already served the workers here.
+    pub(crate) fn forward_qos0(&mut self, batch: Qos0Batch, groups: &Groups, peers: &mut Peers) {
+        groups.leaders.shared().remove_hub_bytes(batch.bytes.len());
+        if batch.lead.is_local() {
+            self.forward_to_interested(&batch, groups, peers);
+        } else {
+            self.qos0.forward_to_leader(batch, &groups.leaders, peers);
+        }
+    }
+
+    fn forward_to_interested(&mut self, batch: &Qos0Batch, groups: &Groups, peers: &mut Peers) {
+        let Qos0Batch { partition, lead, stamp, .. } = *batch;
+        for selected in self.remote.select(partition, lead.term(), &batch.bytes) {
+            let after = self.qos0_after(partition, selected.node, groups);
+            let terms = self.qos0.terms_for(selected.node, &batch.terms, &groups.leaders);
+            let routed = peer_message::Qos0Batch::new(partition, lead, selected.count, selected.records);
+            self.qos0.forward(
+                selected.node,
+                peer_message::Qos0Batch { stamp, terms, after, ..routed },
+                peers,
+            );
+        }
+    }
+
+    /// The offset that a node has to reach before it delivers the QoS 0 messages that are routed now.
+    fn qos0_after(&self, partition: Partition, node: NodeId, groups: &Groups) -> u64 {
+        let (end, state) = (groups.end(partition), &groups.machines.partitions[partition.index()]);
+        self.sources.matches_below(partition, node, end).or(state.retained_qos0_end()).unwrap_or(end)
+    }
+
+    fn receive_update(&mut self, from: NodeId, update: InterestUpdate, groups: &Groups) {
+        let mut changed = BTreeSet::new();
+        for change in update.changes {
+            let partition = change.partition.and_then(|number| groups.route.numbered(number));
+            let Some(kind) = change.kind.filter(|_| partition.is_some() == change.partition.is_some()) else {
+                continue;
+            };
+            if self.remote.apply(from, partition, &kind) {
+                self.sources.apply(from, partition, &kind, groups);
+                changed.insert(partition);
+            }
+        }
+        if let Some(version) = update.version {
+            self.remote.set_version(from, version);
+        }
+        if changed.contains(&None) {
+            self.publish_unwanted(groups.route.all_partitions(), groups);
+        } else {
+            self.publish_unwanted(changed.into_iter().flatten(), groups);
+        }
+    }
+
+    /// Tells the workers which QoS 0 messages they need not pass to the hub.
+    fn publish_unwanted(&self, partitions: impl Iterator<Item = Partition>, groups: &Groups) {
+        let otherwise = if self.remote.has_peers() { Unwanted::Never } else { Unwanted::Always };
+        for partition in partitions {
+            let unwanted = self.remote.unwanted_term(partition).map_or(otherwise, Unwanted::InTerm);
+            groups.leaders.shared().set_unwanted(partition, unwanted);
+        }
+    }
+
+    fn receive_batches(&mut self, from: NodeId, batches: Vec<FeedBatch>, workers: &mut WorkerQueues) {
+        for batch in batches {
+            let Some(sink) = self.sinks.get_mut(batch.partition as usize) else { continue };
+            let Some(records) = sink.accept_batch(from, batch, &self.local) else { continue };
+            let partition = records.partition;
+            workers.send_selected(records);
+            self.qos0.release(partition, |after| sink.expects_records_below(after), workers);
+        }
+    }
+
+    /// Chooses the node that gets the filters of a partition, and the source of its records.
+    fn choose_source(
+        &mut self,
+        partition: Partition,
+        groups: &Groups,
+        peers: &Peers,
+        workers: &mut WorkerQueues,
+    ) {
+        let (group, sink) = (partition.group(), &mut self.sinks[partition.index()]);
+        let is_local = groups.is_local(group);
+        // During an election the former leader keeps the filters: it may win again.
+        if let Some(node) = groups.leaders.leader(group) {
+            let leader = PartitionLeader { node, term: groups.leaders.lead(group).term() };
+            let gets_filters = if node == groups.node { !is_local } else { peers.is_up(node) };
+            self.local.set_leader(partition, gets_filters.then_some(leader));
+        }
+        if !is_local {
+            sink.follow_leader(&mut self.local);
+        } else if let Some(gap) = sink.follow_replica(groups.end(partition), &mut self.local) {
+            workers.send_selected(gap);
+        }
+        self.qos0.release(partition, |after| sink.expects_records_below(after), workers);
+    }
+}
+
+impl PartitionLogs for Groups {
+    fn end(&self, partition: Partition) -> u64 {
+        self.machines.next_offsets[partition.index()]
+    }
+
+    fn read(&self, partition: Partition, from: u64) -> Vec<Arc<Entry>> {
+        // The log reader handles truncation and damage, when the sessions read what the feed has skipped.
+        self.reader.read(partition.group(), Offset::new(from), READ_BYTES).unwrap_or_default()
+    }
+}
+
+/// Handles a message of a node, which may be this one.
+pub(crate) fn receive(hub: &mut Hub, from: NodeId, message: FeedMessage) {
+    match message.kind {
+        Some(FeedMessageKind::Update(update)) => hub.feeds.receive_update(from, update, &hub.groups),
+        Some(FeedMessageKind::Acknowledged(version)) => hub.feeds.local.acknowledged(from, version),
+        Some(FeedMessageKind::Batches(frame)) => {
+            hub.feeds.receive_batches(from, frame.batches, &mut hub.workers)
+        }
+        None => {}
+    }
+}
+
+/// Delivers QoS 0 messages of another node to the workers. Those for this node as leader also go to other nodes.
+pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos0Batches) {
+    let Hub { feeds, groups, peers, workers, clock, .. } = hub;
+    let now = clock.now();
+    for batch in frame.batches {
+        peers.traffic.forwarded(Direction::In, batch.count);
+        let Some(partition) = groups.route.numbered(batch.partition) else {
+            tracing::warn!(%from, "dropped a QoS 0 batch for unknown partition {}", batch.partition);
+            continue;
+        };
+        let mut after = batch.after;
+        let Some(batch) = feeds.qos0.accept(partition, batch, now.group, groups) else { continue };
+        if batch.lead.is_local() {
+            after = feeds.qos0_after(partition, groups.node, groups);
+            feeds.forward_to_interested(&batch, groups, peers);
+        }
+        let sink = &feeds.sinks[partition.index()];
+        if sink.follows_replica() && !feeds.qos0.may_wait_for_replica() {
+            feeds.qos0.release(partition, |_| false, workers);
+            feeds.qos0.deliver(&batch, workers);
+        } else if sink.expects_records_below(after) || feeds.qos0.is_waiting(partition) {
+            feeds.qos0.defer(batch, after, now.monotonic);
+        } else {
+            feeds.qos0.deliver(&batch, workers);
+        }
+    }
+}
+
+/// Sends QoS 0 messages and changes of interest. They do not wait for the sync of this turn.
+pub(crate) fn before_sync(hub: &mut Hub) {
+    let Hub { feeds, groups, peers, workers, clock, .. } = hub;
+    let now = clock.monotonic();
+    feeds.qos0.flush(peers);
+    if now >= feeds.check_at {
+        feeds.check_at = now + CHECK_INTERVAL;
+        feeds.qos0.expire(now, |partition| feeds.sinks[partition.index()].follows_replica(), workers);
+        feeds.changed.extend(groups.route.all_partitions());
+    }
+    feeds.local.keeps_former_leaders = Fault::AcceptFormerFeed.is_in(groups.fault);
+    while let Some(partition) = feeds.changed.pop_first() {
+        feeds.choose_source(partition, groups, peers, workers);
+    }
+    feeds
+        .remote
+        .acknowledge(|node, version| send(peers, node, Lane::Rpc, FeedMessageKind::Acknowledged(version)));
+    if feeds.local.send(|node, update| send(peers, node, Lane::Rpc, FeedMessageKind::Update(update))) {
+        workers.wake_hub();
+    }
+}
+
+/// Sends the records of this turn. The workers of this node get theirs before any publisher here is answered.
+pub(crate) fn send_batches(hub: &mut Hub) {
+    let Hub { feeds, groups, peers, workers, clock, .. } = hub;
+    let (now, mut own) = (clock.monotonic(), Vec::new());
+    if Fault::AcceptFormerFeed.is_in(groups.fault) {
+        // The fault shows when a report of a former leader overtakes the records of the present one.
+        feeds.sources.schedule_reports(0, &*groups);
+    }
+    let has_more = feeds.sources.catch_up(now, &mut feeds.remote, &*groups);
+    let got_room = feeds.sources.send(now, |node, batches| {
+        if node == groups.node {
+            own.extend(batches);
+            return true;
+        }
+        send(peers, node, Lane::Feed, FeedMessageKind::Batches(FeedBatches { batches }))
+    });
+    feeds.receive_batches(groups.node, own, workers);
+    if has_more || got_room || !feeds.changed.is_empty() {
+        workers.wake_hub();
+    }
+}
+
+fn send(peers: &mut Peers, to: NodeId, lane: Lane, kind: FeedMessageKind) -> bool {
+    peers.send_on(to, lane, PeerMessageKind::Feed(FeedMessage { kind: Some(kind) })).is_ok()
+}

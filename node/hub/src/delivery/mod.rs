@@ -1,0 +1,10 @@
+//! Messages on their way to the nodes of their subscribers: feeds, QoS 0, fetches and retained messages.
+
+pub(crate) mod commit_waiters;
+pub(crate) mod fetches;
+pub(crate) mod barriers;
+pub(crate) mod feeds;
+mod qos0;
+mod interest;
+pub(crate) mod sys_topics;
+pub(crate) mod retained;

@@ -1,0 +1,168 @@
+//! Retained messages for a subscription, in pages of limited size: from local replicas, else from the leaders.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{Event, RetainedHit, RetainedPage, RetainedPosition, RetainedScan};
+use holdfast_node_state::partition::Bounds;
+
+use crate::Hub;
+use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
+
+/// Retained messages in one page. A page of the largest messages fits the output buffer of a worker.
+pub(crate) const HITS_MAX: usize = 64;
+/// Bytes of messages after which the answer of a partition ends.
+const ANSWER_BYTES: usize = 256 * 1024;
+/// Topics that are compared for one page, about a millisecond of the hub.
+const LOOKED_MAX: usize = 2_048;
+/// Partitions whose leaders are asked at once. They share a page.
+const PARTITIONS_AHEAD: usize = 8;
+/// Time after which leaders are asked anew, if this node still serves.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks for retained messages of one partition.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct ScanQuery {
+    /// Topic Filter.
+    #[prost(string, tag = "1")]
+    filter: String,
+    /// As [`RetainedPosition::topic`].
+    #[prost(string, tag = "2")]
+    from: String,
+    /// Only messages below this offset.
+    #[prost(uint64, optional, tag = "3")]
+    below: Option<u64>,
+    /// Messages of the answer, at most.
+    #[prost(uint64, tag = "4")]
+    hits_max: u64,
+}
+
+/// Retained messages of one partition.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct ScanAnswer {
+    /// In byte order of their topics.
+    #[prost(message, repeated, tag = "1")]
+    hits: Vec<ScanHit>,
+    /// Position at which the scan continues; `None` at the end of the partition.
+    #[prost(string, optional, tag = "2")]
+    next: Option<String>,
+}
+
+/// A [`RetainedHit`] between nodes.
+#[derive(Clone, PartialEq, prost::Message)]
+struct ScanHit {
+    #[prost(uint64, tag = "1")]
+    offset: u64,
+    #[prost(uint64, tag = "2")]
+    stamp: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    record: Bytes,
+}
+
+impl ScanQuery {
+    fn new(scan: &RetainedScan, partition: Partition, hits_max: usize) -> Self {
+        let from = if partition.get() == scan.after.partition { &*scan.after.topic } else { "" };
+        let (filter, below) = (scan.filter.clone(), below(scan, partition));
+        Self { filter, from: from.to_owned(), below, hits_max: hits_max as u64 }
+    }
+
+    /// Scans the replica of this node.
+    fn run(&self, partition: Partition, hub: &Hub) -> ScanAnswer {
+        let bounds = Bounds {
+            hits_max: usize::try_from(self.hits_max).unwrap_or(HITS_MAX).clamp(1, HITS_MAX),
+            looked_max: LOOKED_MAX,
+            below: self.below.unwrap_or(u64::MAX),
+            now: hub.clock.now().group,
+        };
+        let page = hub.groups.machines.partitions[partition.index()].scan(&self.filter, &self.from, bounds);
+        let (mut hits, mut bytes) = (Vec::new(), 0);
+        for hit in page.hits {
+            if bytes >= ANSWER_BYTES {
+                return ScanAnswer { hits, next: Some(hit.topic.to_owned()) };
+            }
+            bytes += hit.retained.record.len();
+            let record = Bytes::copy_from_slice(&hit.retained.record);
+            hits.push(ScanHit { offset: hit.retained.offset, stamp: hit.retained.stamp, record });
+        }
+        ScanAnswer { hits, next: page.next }
+    }
+}
+
+impl LeaderQuery for ScanQuery {
+    const KIND: u32 = 81;
+    type Answer = ScanAnswer;
+
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> ScanAnswer {
+        Partition::of_group(origin.group).map(|partition| self.run(partition, hub)).unwrap_or_default()
+    }
+}
+
+fn below(scan: &RetainedScan, partition: Partition) -> Option<u64> {
+    scan.below.get(partition.index()).copied()
+}
+
+/// Sends the next page of the retained messages that a filter matches to the worker, now or when leaders have answered.
+pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
+    let (route, mut page) = (&hub.groups.route, empty_page(&scan));
+    let covers = route.covers(&scan.filter);
+    let rest = (scan.after.partition..route.partitions()).map(Partition::new);
+    let mut rest = rest.filter(|partition| covers.contains(*partition)).peekable();
+    let is_here = |partition: &Partition| {
+        hub.groups.is_local(partition.group())
+            && below(&scan, *partition) <= Some(hub.groups.machines.next_offsets[partition.index()])
+    };
+    while page.next.is_none()
+        && let Some(partition) = rest.next_if(is_here)
+    {
+        let answer = ScanQuery::new(&scan, partition, HITS_MAX - page.hits.len()).run(partition, hub);
+        append(&mut page, partition, answer);
+    }
+    if page.next.is_none() && page.hits.is_empty() && rest.peek().is_some() {
+        // A partition that did not fit its share of the last page gets a whole one.
+        let count = if scan.after.topic.is_empty() { PARTITIONS_AHEAD } else { 1 };
+        let asked = rest.by_ref().take(count).collect();
+        return ask_leaders(hub, scan, asked, rest.next());
+    }
+    finish(hub, &scan, page, rest.next());
+}
+
+/// Makes a page from the answers of the leaders of `asked`. The scan continues with the partition `following`.
+fn ask_leaders(hub: &mut Hub, scan: RetainedScan, asked: Vec<Partition>, following: Option<Partition>) {
+    let query = |one: &Partition| (one.group(), ScanQuery::new(&scan, *one, HITS_MAX / asked.len()));
+    let (queries, boot): (Vec<_>, _) = (asked.iter().map(query).collect(), hub.boot());
+    leader_queries::ask_all(hub, queries, TIMEOUT, move |hub: &mut Hub, answers: Option<Vec<ScanAnswer>>| {
+        if hub.boot() != boot {
+            return;
+        }
+        let is_sound =
+            |answer: &ScanAnswer| answer.hits.iter().all(|hit| Record::decode(&hit.record).is_some());
+        let Some(answers) = answers.filter(|answers| answers.iter().all(is_sound)) else {
+            return send_page(hub, scan);
+        };
+        let mut page = empty_page(&scan);
+        for (partition, answer) in asked.into_iter().zip(answers) {
+            if page.next.is_none() {
+                append(&mut page, partition, answer);
+            }
+        }
+        finish(hub, &scan, page, following);
+    });
+}
+
+fn empty_page(scan: &RetainedScan) -> RetainedPage {
+    RetainedPage { connection: scan.from.connection, tag: scan.from.tag, hits: Vec::new(), next: None }
+}
+
+fn append(page: &mut RetainedPage, partition: Partition, answer: ScanAnswer) {
+    let hit = |ScanHit { offset, stamp, record }| RetainedHit { partition, offset, stamp, record };
+    page.hits.extend(answer.hits.into_iter().map(hit));
+    page.next = answer.next.map(|topic| RetainedPosition { partition: partition.get(), topic });
+}
+
+fn finish(hub: &mut Hub, scan: &RetainedScan, mut page: RetainedPage, following: Option<Partition>) {
+    let start = following.map(|next| RetainedPosition { partition: next.get(), topic: String::new() });
+    page.next = page.next.or(start);
+    hub.workers.send(scan.from.worker, Event::Retained(Box::new(page)));
+}

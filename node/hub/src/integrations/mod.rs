@@ -1,0 +1,214 @@
+//! Integrations on this node: their rows in force, their runs, and their status.
+
+mod supervisor;
+mod backlog;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use holdfast_log::GroupId;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::META;
+use holdfast_node_channel::demand::IntegrationDemand;
+use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery};
+use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_integration::assignment::StartRun;
+use holdfast_node_integration::row::client_id;
+use holdfast_node_integration::status::Status;
+use holdfast_node_state::access::{AccessKind, AccessTable};
+use holdfast_node_state::session::op::{Forget, Kind};
+use tokio::sync::mpsc::UnboundedSender;
+
+use crate::Hub;
+use crate::groups::group_time::{Now, millis};
+use crate::groups::table::Groups;
+use crate::peers::leader_queries::ask_all;
+use crate::proposals::on_commit::OnApplied;
+use crate::proposals::queue::ProposalQueue;
+use crate::sessions::session_questions::{SessionQuestion, ask_one};
+use backlog::{Backlog, EndSamples, LogSizes, sessions, size_queries};
+use supervisor::{Supervisor, SupervisorContext, knows_version};
+
+pub(crate) use backlog::{LimitedFloor, MeasureLog};
+
+/// Bytes of dead letters and replies that are stored although a disk is full. The backlog that fills it waits for them.
+const RESERVE_BYTES: usize = 16 << 20;
+/// Interval between two updates of rates and gauges.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that the leaders have to measure a backlog. Then their last answers count.
+const MEASURE_MAX: Duration = Duration::from_millis(500);
+
+/// All integrations, as this node knows them.
+#[derive(Debug, Default)]
+pub(crate) struct Integrations {
+    supervisors: BTreeMap<String, Supervisor>,
+    /// Channel to the integration thread; `None` before its start.
+    thread: Option<UnboundedSender<StartRun>>,
+    /// End of the lease of this node by the monotonic clock, ms.
+    lease_end: Arc<AtomicU64>,
+    samples: EndSamples,
+    sampled_at: Duration,
+    /// The used part of [`RESERVE_BYTES`].
+    reserve_used: usize,
+}
+
+impl Integrations {
+    /// Follows the rows of the meta group. Runs of changed integrations start no request from now on.
+    pub(crate) fn load(&mut self, table: &AccessTable, shared: &SharedState) {
+        for (name, _) in table.rows_of(AccessKind::Integration, Bound::Unbounded) {
+            self.supervisors.entry(name.to_owned()).or_insert_with(|| Supervisor::new(name));
+        }
+        self.supervisors.values_mut().for_each(|one| one.load(table));
+        let mut demand = IntegrationDemand::default();
+        for settings in self.supervisors.values().filter_map(Supervisor::settings) {
+            let filters = || settings.filters.iter().map(|(filter, _)| filter.clone());
+            demand.names.extend(filters().filter(|_| settings.needs_names()));
+            demand.copies.extend(filters().filter(|_| settings.forwards_qos0));
+            demand.events = demand.events.or(settings.events.unwrap_or_default());
+        }
+        shared.demand().set_integrations(demand);
+    }
+
+    /// Whether a change of an integration is not in force on this node yet.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.supervisors.values().any(Supervisor::is_changing)
+    }
+
+    /// The offsets that the integrations of a session group keep from retention. This node leads the group. `now` is group
+    /// time, ms.
+    pub(crate) fn floors(&self, group: GroupId, now: u64, groups: &Groups) -> Vec<LimitedFloor> {
+        let known = self.supervisors.values().filter(|one| one.group(groups) == group);
+        let mut floors: Vec<_> = known.flat_map(|one| one.floors(now, groups)).collect();
+        // The row of a session may not have reached this node yet.
+        for (_, record) in sessions(groups, group).filter(|(name, _)| !self.supervisors.contains_key(*name)) {
+            floors.extend(Backlog::of(&record.core.client_id, &LogSizes::new(), groups).floors(None, now));
+        }
+        floors
+    }
+
+    /// Whether a record of this length may be stored.
+    fn admit(&mut self, bytes: usize, is_disk_full: bool) -> bool {
+        self.reserve_used = if is_disk_full { self.reserve_used.saturating_add(bytes) } else { 0 };
+        self.reserve_used <= RESERVE_BYTES
+    }
+
+    fn sample(&mut self, now: Now, groups: &Groups) {
+        let passed = now.monotonic - std::mem::replace(&mut self.sampled_at, now.monotonic);
+        self.samples.add(now.group, &groups.ends());
+        self.supervisors.values_mut().for_each(|one| one.sample(now, passed, groups, &self.samples));
+    }
+
+    fn statuses(&self, only: Option<&str>, now: Now, groups: &Groups) -> BTreeMap<String, Status> {
+        let wanted = self.supervisors.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
+        let statuses = wanted.map(|(name, one)| {
+            let mut status = one.status.lock().clone();
+            status.progress = one.progress(now, groups, &self.samples);
+            (name.clone(), status)
+        });
+        statuses.collect()
+    }
+}
+
+/// Starts and stops runs, once in each turn of the hub.
+pub(crate) fn advance(hub: &mut Hub) {
+    let Hub { access, groups, peers, serving, lease, clock, workers, .. } = hub;
+    let (own, now) = (&mut access.integrations, clock.now());
+    let lease_end = lease.remaining(now.monotonic).map_or(u64::MAX, |left| millis(now.monotonic + left));
+    own.lease_end.store(lease_end, Ordering::Release);
+    let mut serving = serving.as_mut().filter(|_| lease.serving());
+    let is_sample_due = now.monotonic >= own.sampled_at + SAMPLE_INTERVAL;
+    if is_sample_due {
+        own.sample(now, groups);
+        if let Some(serving) = &mut serving {
+            forget_deleted(groups, &mut serving.proposals);
+        }
+    }
+    let (thread, lease_end) = (own.thread.as_ref(), &own.lease_end);
+    let mut context = SupervisorContext { now: now.monotonic, groups, peers, serving, thread, lease_end };
+    own.supervisors.retain(|_, one| {
+        if one.advance(&mut context) {
+            // The next turn sends the proposal.
+            workers.wake_hub();
+        }
+        one.configuration.is_some() || one.is_changing()
+    });
+    if is_sample_due {
+        measure_backlogs(hub, |_| {});
+    }
+}
+
+/// Asks the leaders of partitions about the backlogs of the integrations that this node runs, and then calls `then`.
+fn measure_backlogs(hub: &mut Hub, then: impl FnOnce(&mut Hub) + Send + 'static) {
+    let (groups, mut keys, mut queries) = (&hub.groups, Vec::new(), Vec::new());
+    for (name, one) in &mut hub.access.integrations.supervisors {
+        let own =
+            if groups.leads(one.group(groups)) { size_queries(&client_id(name), groups) } else { Vec::new() };
+        if own.is_empty() {
+            one.sizes.clear();
+        }
+        keys.extend(own.iter().map(|(group, _)| (name.clone(), *group)));
+        queries.extend(own);
+    }
+    if queries.is_empty() {
+        return then(hub);
+    }
+    ask_all(hub, queries, MEASURE_MAX, |hub, sizes| {
+        for ((name, group), size) in keys.into_iter().zip(sizes.unwrap_or_default()) {
+            if let Some(one) = hub.access.integrations.supervisors.get_mut(&name) {
+                one.sizes.insert(group, size);
+            }
+        }
+        then(hub);
+    });
+}
+
+/// Removes the sessions of deleted integrations from the groups that this node leads.
+fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
+    for group in groups.led_session_groups() {
+        for (name, record) in sessions(groups, group) {
+            let exists = groups.meta().access().get(AccessKind::Integration, name).is_some();
+            if !exists && knows_version(groups, record.core.configured) {
+                let client_id = record.core.client_id.clone();
+                proposals.push_op(group, Kind::Forget(Forget { client_id }), OnApplied::Nothing);
+            }
+        }
+    }
+}
+
+/// Answers a query. The receiver of a reply may have given up.
+pub(crate) fn answer(hub: &mut Hub, query: IntegrationQuery) {
+    let (own, groups) = (&mut hub.access.integrations, &hub.groups);
+    match query {
+        IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
+        IntegrationQuery::Publish { record, reply } => match (&mut hub.serving, Record::decode(&record)) {
+            (_, decoded)
+                if !own.admit(
+                    record.len(),
+                    decoded.is_some_and(|(record, _)| {
+                        hub.maintenance.space.refuses(groups.route.partition(record.topic).group())
+                    }),
+                ) =>
+            {
+                let _ = reply.send(PublishOutcome::Full);
+            }
+            (Some(serving), Some((record, _))) => serving.proposals.push_own_record(&record, reply, groups),
+            _ => drop(reply.send(PublishOutcome::NotServing)),
+        },
+        IntegrationQuery::Status { name, reply } => measure_backlogs(hub, move |hub| {
+            drop(reply.send(hub.access.integrations.statuses(name.as_deref(), hub.clock.now(), &hub.groups)));
+        }),
+        IntegrationQuery::Facts { reply } => {
+            let policy = groups.leaders.shared().policy();
+            drop(reply.send(IntegrationFacts { leads_meta: groups.leads(META), policy }));
+        }
+        IntegrationQuery::Session { name, reply } => {
+            ask_one(hub, client_id(&name), SessionQuestion::Integration, |_, session| {
+                drop(reply.send(session))
+            });
+        }
+    }
+}

@@ -1,0 +1,385 @@
+//! The hub: the thread that owns the log engine and the replicated state machines.
+//!
+//! A turn handles the requests of the workers and the messages of other nodes, packs the requests into one proposal per
+//! group, lets the engine write and sync once for all groups, applies committed entries, and sends the results to the
+//! workers in batches. The hub uses no sockets, and waits only for requests and for the disk.
+//!
+//! Invariant: a `Settled`, `Attached` or `OpCommitted` is sent only after its entry is committed, which the engine
+//! reports only after a majority has synced it.
+
+mod open;
+mod requests;
+mod committed;
+mod query_kinds;
+mod queries;
+mod storage;
+mod access;
+mod integrations;
+mod membership;
+mod serving;
+mod shared;
+mod sessions;
+mod credentials;
+mod delivery;
+mod proposals;
+mod peers;
+mod groups;
+mod worker_queues;
+mod stop_phase;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use holdfast_log::{GroupId, Refusal};
+use holdfast_node_base::metrics::Latencies;
+use holdfast_node_base::routing::META;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::{Event, Request};
+use holdfast_node_state::meta::{HIBERNATION_LEVEL, MetaKind};
+use holdfast_node_state::session::op::Kind;
+use holdfast_node_state::session::record::Owner;
+
+use access::control::AccessControl;
+use delivery::feeds::{self, PartitionFeeds};
+use delivery::sys_topics::SysTopicsPublisher;
+use delivery::{barriers, commit_waiters, fetches};
+use groups::group_time::HubClock;
+use groups::table::Groups;
+use membership::lease::BootLease;
+use membership::members::ClusterNodes;
+use membership::{leadership, lease_renewal, replicas};
+use peers::link::Peers;
+use proposals::on_commit::{OnApplied, OnCommit};
+use proposals::results;
+use queries::cluster_view::ClusterView;
+use queries::node_questions::NodeQuestions;
+use queries::{gauges, list};
+use serving::Serving;
+use sessions::session_limit::{self, NewSessions};
+use sessions::{takeover_driver, watermarks};
+use shared::exchange::ShareExchange;
+use shared::orphans;
+use stop_phase::StopPhase;
+use storage::maintenance::{Maintenance, MaintenanceAction, propose_expired};
+use storage::retention;
+use worker_queues::WorkerQueues;
+
+pub use groups::error::HubError;
+pub use membership::placement::PlacementSettings;
+pub use open::{HubConfig, OpenError, OpenedHub, open};
+pub use peers::link::NonMemberAnswer;
+pub use peers::peer_message::is_node_heartbeat;
+pub use storage::disk_space::StorageLimits;
+
+/// Time after which an idle hub begins a turn.
+pub(crate) const TICK: Duration = Duration::from_millis(50);
+/// Rounds of proposing and applying in one turn. The progress of one group may lead to proposals for others.
+const ROUNDS_MAX: usize = 64;
+
+/// The hub of one node.
+pub struct Hub {
+    groups: Groups,
+    peers: Peers,
+    workers: WorkerQueues,
+    clock: HubClock,
+    lease: BootLease,
+    /// State under the current boot epoch; `None` without one.
+    serving: Option<Serving>,
+    nodes: ClusterNodes,
+    feeds: PartitionFeeds,
+    shares: ShareExchange,
+    maintenance: Maintenance,
+    sys_topics: SysTopicsPublisher,
+    access: AccessControl,
+    /// Queries for lists, of which each turn answers one.
+    lists: VecDeque<Query>,
+    stop: StopPhase,
+    node_questions: NodeQuestions,
+}
+
+impl Hub {
+    /// Number of this node.
+    pub fn node(&self) -> u64 {
+        self.groups.node.get()
+    }
+
+    /// Whether this node serves clients.
+    pub fn serving(&self) -> bool {
+        self.lease.serving()
+    }
+
+    /// The current boot epoch.
+    fn boot(&self) -> Option<u64> {
+        self.serving.as_ref().map(|serving| serving.boot)
+    }
+
+    /// Whether the owner is a connection of this node and boot.
+    fn is_of_this_boot(&self, owner: Owner) -> bool {
+        owner.node == self.node() && self.boot() == Some(owner.boot)
+    }
+
+    fn view(&self) -> ClusterView<'_> {
+        ClusterView {
+            groups: &self.groups,
+            peers: &self.peers,
+            nodes: &self.nodes,
+            lease: &self.lease,
+            serving: self.serving.as_ref(),
+            stopping: self.stop.is_leaving(),
+            maintenance: &self.maintenance,
+            now: self.clock.now(),
+        }
+    }
+
+    /// Proposes an operation for a session group. It is dropped if this node has no boot epoch.
+    fn push_op(&mut self, group: GroupId, op: Kind, on_applied: OnApplied) {
+        if let Some(serving) = &mut self.serving {
+            serving.proposals.push_op(group, op, on_applied);
+        }
+    }
+
+    /// Runs until [`Request::Stop`].
+    ///
+    /// # Errors
+    /// [`HubError`] if the disk failed, an entry cannot be applied, or this node was removed. The caller ends the
+    /// process.
+    pub fn run(mut self) -> Result<(), HubError> {
+        let mut requests = Vec::new();
+        while self.stop != StopPhase::Stopping {
+            let due = self.serving.as_ref().and_then(|serving| serving.outbox.events_due_at());
+            self.workers
+                .wait(due.map_or(TICK, |due| due.saturating_sub(self.clock.monotonic())), &mut requests);
+            self.turn(&mut requests)?;
+        }
+        leadership::hand_over_leaders(&mut self)?;
+        self.flush_before_exit()
+    }
+
+    /// Handles a batch of requests completely. Without requests it does what is due by the clock.
+    ///
+    /// # Errors
+    /// As [`Hub::run`].
+    pub fn turn(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
+        let start = self.clock.monotonic();
+        let any = !requests.is_empty();
+        self.clock.update(self.groups.node, self.groups.meta().count());
+        self.receive_from_peers()?;
+        for request in requests.drain(..) {
+            self.handle_request(request)?;
+        }
+        feeds::before_sync(self);
+        barriers::start_requested(self);
+        if let Some(serving) = &mut self.serving {
+            serving.outbox.start_events(start, &self.groups, &mut serving.proposals);
+        }
+        fetches::advance(self);
+        if self.groups.meta().level() >= HIBERNATION_LEVEL {
+            self.groups.engine.allow_hibernation();
+        }
+        self.groups.engine.tick(self.clock.monotonic());
+        lease_renewal::advance_lease(self);
+        self.run_maintenance()?;
+        if self.peers.is_status_due(self.clock.monotonic()) {
+            self.send_status();
+            leadership::forget_absent_leaders(self);
+        }
+        self.sys_topics.publish_if_due(self.clock.now(), &self.groups, &mut self.workers);
+        replicas::advance(self)?;
+        self.propose_feature_level();
+        for (group, role) in self.groups.resolved_leaders() {
+            self.role_changed(group, role);
+        }
+        leadership::balance_leaders(self);
+        takeover_driver::tick(self);
+        credentials::advance(self);
+        query_kinds::before_sync(self);
+        self.run_until_idle()?;
+        leadership::announce_changes(self);
+        feeds::send_batches(self);
+        results::send(self);
+        let answered = query_kinds::answer_ready(self);
+        if any {
+            self.groups.latencies.commit.record(self.clock.monotonic() - start);
+        }
+        self.finish_reads();
+        watermarks::advance(self);
+        integrations::advance(self);
+        self.confirm_access_changes();
+        takeover_driver::flush(self);
+        if let Some(serving) = &mut self.serving {
+            serving.dispatchers.check_deadlines(self.clock.monotonic(), &mut self.workers);
+        }
+        self.shares.flush(&mut self.peers, &mut self.workers);
+        self.workers.flush();
+        self.lease.publish_serving();
+        list::answer_next(self);
+        self.node_questions.check_deadlines(self.clock.monotonic());
+        session_limit::advance(self);
+        query_kinds::send_queries(self);
+        // An answer may have made proposals.
+        if answered || self.peers.has_local_input() {
+            self.workers.wake_hub();
+        }
+        self.nodes.check_local_node(self.groups.meta(), self.serving.is_some())
+    }
+
+    /// Proposes, writes and applies until nothing is left that needs no other node.
+    fn run_until_idle(&mut self) -> Result<(), HubError> {
+        for round in 0..ROUNDS_MAX {
+            let new = match self.propose() {
+                Err(Refusal::Closed) => {
+                    self.stop_serving("its boot is closed");
+                    false
+                }
+                other => other.map_err(HubError::Refused)?,
+            };
+            if round > 0 && !new && !self.groups.engine.is_busy() {
+                return Ok(());
+            }
+            self.commit_and_apply()?;
+        }
+        // The next turn begins at once and does the rest.
+        self.workers.wake_hub();
+        Ok(())
+    }
+
+    /// Sends the proposals of this turn to the leaders. Returns whether there were new ones.
+    fn propose(&mut self) -> Result<bool, Refusal> {
+        takeover_driver::flush(self);
+        watermarks::copy_before_takeovers(self);
+        let Some(serving) = &mut self.serving else { return Ok(false) };
+        serving.proposals.send(self.clock.now(), serving.takeovers.gate(), &mut self.groups, &mut self.peers)
+    }
+
+    /// Writes the log and applies committed entries. They may lead to new proposals.
+    fn commit_and_apply(&mut self) -> Result<(), HubError> {
+        let mut effects = std::mem::take(&mut self.groups.effects);
+        let start = self.clock.monotonic();
+        self.groups.engine.collect(&mut effects)?;
+        commit_waiters::send_raft_messages(self, &mut effects.send_now);
+        self.peers.send_heartbeats(&mut effects.heartbeats);
+        self.peers.send_bulk(&mut effects.bulk);
+        let collected = self.clock.monotonic();
+        let syncs = self.groups.engine.figures().syncs;
+        self.groups.engine.commit(&mut effects)?;
+        let synced = self.clock.monotonic();
+        if self.groups.engine.figures().syncs > syncs {
+            let Latencies { append, fsync, .. } = &self.groups.latencies;
+            append.record(collected - start);
+            fsync.record(synced - collected);
+            self.maintenance.syncs.record(synced - collected);
+        }
+        commit_waiters::send_raft_messages(self, &mut effects.send_after);
+        if let Some((group, fault)) = effects.stopped.first() {
+            return Err(HubError::Stopped { group: *group, fault: fault.to_string() });
+        }
+        effects.lost.drain(..).for_each(|lost| self.groups.entry_lost(lost));
+        self.install_snapshots(&mut effects)?;
+        let any = !effects.committed.is_empty();
+        for committed in effects.committed.drain(..) {
+            self.apply(&committed)?;
+        }
+        for (group, role) in effects.roles.drain(..) {
+            self.role_changed(group, role);
+            replicas::update_local(self, group);
+        }
+        for (group, _) in effects.members.drain(..) {
+            replicas::update_local(self, group);
+            if self.groups.leads(group) {
+                // Other nodes open and retire their replicas by the report of the leader.
+                self.peers.send_status_soon();
+            }
+        }
+        for ready in effects.reads.drain(..) {
+            self.peers.queries.received.confirmed(&ready);
+            if let Some(serving) = &mut self.serving {
+                serving.barriers.confirmed(&ready);
+                serving.reads.ready(ready);
+            }
+        }
+        if any {
+            self.groups.latencies.apply.record(self.clock.monotonic() - synced);
+        }
+        effects.clear();
+        self.groups.effects = effects;
+        Ok(())
+    }
+
+    /// Begins to serve: all earlier boots of this node are closed.
+    fn start_serving(&mut self) {
+        let Some(serving) = &mut self.serving else { return };
+        tracing::debug!(boot = serving.boot, "this node serves");
+        for group in self.groups.route.all_groups() {
+            self.start_leader_duties(group);
+        }
+        self.groups.machines.index_publishers();
+        self.access.load(self.groups.meta(), &mut self.workers);
+        self.workers.boot_changed(self.boot());
+        self.send_status();
+    }
+
+    /// Ends the boot epoch: all clients are disconnected, and a new epoch is requested.
+    fn stop_serving(&mut self, reason: &str) {
+        if !self.lease.end() {
+            return;
+        }
+        if let Some(ended) = self.serving.take() {
+            tracing::warn!(boot = ended.boot, "this node stops serving: {reason}");
+            for group in ended.dispatchers.groups() {
+                self.workers.send_to_all(|| Event::DispatcherTerm(group, 0));
+            }
+        }
+        self.access.new_sessions = NewSessions::default();
+        self.workers.boot_changed(None);
+    }
+
+    /// Does what is due by the clock: deadlines, disk space, retention, flushes.
+    fn run_maintenance(&mut self) -> Result<(), HubError> {
+        let now = self.clock.now();
+        let mut actions = Vec::new();
+        self.maintenance.run(now, &self.groups, &self.peers, &mut actions)?;
+        for action in actions {
+            match (action, &mut self.serving) {
+                (MaintenanceAction::ProposeExpired, Some(serving)) => {
+                    propose_expired(now.group, &self.groups, &mut serving.proposals);
+                    serving.proposals.push_delayed();
+                }
+                (MaintenanceAction::ProposeExpired, None) => {}
+                (MaintenanceAction::WakeHub, _) => self.workers.wake_hub(),
+                (MaintenanceAction::CleanUp, _) => {
+                    orphans::check(self);
+                    self.maintenance.cut_logs(&mut self.groups)?;
+                }
+                (MaintenanceAction::UpdateGauges, serving) => {
+                    let resent = serving.as_mut().map_or(0, |serving| serving.proposals.take_resent());
+                    self.peers.traffic.resent(resent);
+                    gauges::update_gauges(&self.view(), &self.maintenance)?;
+                }
+            }
+        }
+        retention::advance(self, now.monotonic);
+        self.maintenance.flush_if_due(&mut self.groups, &self.workers)
+    }
+
+    /// Proposes a higher feature level when all nodes know it, if this node leads the meta group.
+    fn propose_feature_level(&mut self) {
+        let Some(serving) = self.serving.as_mut().filter(|_| self.groups.leads(META)) else { return };
+        let level = self.nodes.local.level.proposal(self.clock.monotonic(), self.groups.meta());
+        if let Some(level) = level {
+            serving.proposals.push_meta(MetaKind::RaiseLevel(level), OnCommit::Nothing);
+        }
+    }
+
+    /// Syncs and flushes everything before the process ends.
+    fn flush_before_exit(mut self) -> Result<(), HubError> {
+        let mut requests = Vec::new();
+        self.workers.inbox().take(&mut requests);
+        self.turn(&mut requests)?;
+        // The store must not close while another thread uses it.
+        while self.maintenance.is_flushing() {
+            self.workers.wait(TICK, &mut requests);
+            self.turn(&mut requests)?;
+        }
+        Ok(self.groups.engine.flush_state()?)
+    }
+}

@@ -1,0 +1,89 @@
+//! Renewal of leases. A renewal is a query to the leader of the meta group; the log has only grants and ends.
+//!
+//! The leader answers after ReadIndex, and each later leader counts all leases from its election. So no leader counts a
+//! lease from a time before its last answered renewal was sent.
+
+use holdfast_cluster::placement::MemberState;
+use holdfast_log::{Index, Term};
+use holdfast_node_base::routing::META;
+use holdfast_node_state::meta::MetaKind;
+
+use super::lease::{LeaseAction, LeaseView};
+use crate::Hub;
+use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
+use crate::proposals::on_commit::OnCommit;
+use crate::serving::Serving;
+
+/// Request to renew the lease of the asking node.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct RenewLease {
+    /// Boot epoch of the node.
+    #[prost(uint64, tag = "1")]
+    boot: u64,
+}
+
+/// Answer to [`RenewLease`].
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct LeaseAnswer {
+    /// Index up to which the node has to apply the meta group before the renewal counts. `None`: the lease has ended.
+    #[prost(uint64, optional, tag = "1")]
+    index: Option<u64>,
+}
+
+impl LeaderQuery for RenewLease {
+    const KIND: u32 = 40;
+    type Answer = LeaseAnswer;
+
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> LeaseAnswer {
+        let renewed = origin.group == META
+            && hub.lease.cluster.renew(origin.from.get(), self.boot, hub.clock.monotonic());
+        LeaseAnswer { index: renewed.then(|| hub.groups.applied(META).get()) }
+    }
+}
+
+/// Requests, renews and checks leases.
+pub(crate) fn advance_lease(hub: &mut Hub) {
+    hub.lease.count_renewals(|| hub.groups.applied(META));
+    if hub.lease.is_undraining() {
+        hub.lease.answer_undrain(hub.groups.meta().member_state(hub.node()));
+    }
+    let view = LeaseView {
+        may_request: hub.lease.is_requesting()
+            && (hub.groups.meta().member_state(hub.node()) == MemberState::Full
+                || hub.lease.is_undraining()
+                || hub.nodes.is_recovering(hub.groups.meta()))
+            && hub.nodes.watermarks.is_loaded()
+            && hub.groups.has_meta(),
+        earlier_closed: !hub.lease.serving()
+            && hub.serving.as_ref().is_some_and(Serving::earlier_boots_closed),
+        leads_meta: hub.groups.leads(META),
+    };
+    for action in hub.lease.advance(hub.clock.monotonic(), &view) {
+        match action {
+            LeaseAction::Request => {
+                hub.lease.request_boot(hub.clock.now(), &hub.nodes, &mut hub.groups, &mut hub.peers);
+            }
+            LeaseAction::StartServing => hub.start_serving(),
+            LeaseAction::StopServing(reason) => hub.stop_serving(reason),
+            LeaseAction::Renew => request_renewal(hub),
+            LeaseAction::Expire(mut expired) => {
+                expired.term = hub.groups.leaders.leads_in(META).map(Term::get);
+                if let Some(serving) = &mut hub.serving {
+                    serving.proposals.push_meta(MetaKind::ExpireBoot(expired), OnCommit::Nothing);
+                }
+            }
+        }
+    }
+}
+
+fn request_renewal(hub: &mut Hub) {
+    let Some(boot) = hub.boot() else { return };
+    let (sent, timeout) = (hub.clock.monotonic(), hub.lease.length());
+    leader_queries::ask(hub, META, &RenewLease { boot }, timeout, move |hub, answer| {
+        let Some(answer) = answer.filter(|_| hub.boot() == Some(boot)) else { return };
+        match answer.index {
+            Some(index) => hub.lease.renewed(sent, Index::new(index)),
+            None => hub.stop_serving("its lease has ended for the others"),
+        }
+    });
+}

@@ -1,0 +1,101 @@
+//! Messages between a node with subscribers and the leaders of partitions: interest in one direction, feeds in the other.
+
+use holdfast_node_base::message::Excerpt;
+
+/// A message about interest or feeds.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct FeedMessage {
+    /// `None` is a kind of a later version, which is ignored.
+    #[prost(oneof = "FeedMessageKind", tags = "1, 2, 3")]
+    pub(crate) kind: Option<FeedMessageKind>,
+}
+
+/// Kinds of [`FeedMessage`].
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum FeedMessageKind {
+    /// Changes of the sender's interest.
+    #[prost(message, tag = "1")]
+    Update(InterestUpdate),
+    /// Version of the receiver's interest that the sender has applied.
+    #[prost(uint64, tag = "2")]
+    Acknowledged(u64),
+    /// Records for the receiver.
+    #[prost(message, tag = "3")]
+    Batches(FeedBatches),
+}
+
+/// Changes of a node's interest, in order.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct InterestUpdate {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) changes: Vec<InterestChange>,
+    /// Highest version that is complete with these changes; `None`: they complete none.
+    #[prost(uint64, optional, tag = "2")]
+    pub(crate) version: Option<u64>,
+}
+
+/// One change of a node's interest.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct InterestChange {
+    /// Number of the partition; `None`: the change concerns all partitions.
+    #[prost(uint32, optional, tag = "1")]
+    pub(crate) partition: Option<u32>,
+    #[prost(oneof = "ChangeKind", tags = "2, 3, 4, 5, 6, 7, 8")]
+    pub(crate) kind: Option<ChangeKind>,
+}
+
+/// Kinds of [`InterestChange`].
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum ChangeKind {
+    /// Removes filters and feeds.
+    #[prost(message, tag = "2")]
+    Clear(()),
+    /// Adds a Topic Filter.
+    #[prost(string, tag = "3")]
+    Add(String),
+    /// Removes a Topic Filter.
+    #[prost(string, tag = "4")]
+    Remove(String),
+    /// The receiver has all filters of the partition, and gets their changes while it leads in this term.
+    #[prost(uint64, tag = "5")]
+    Complete(u64),
+    /// Opens the feed at the end of the partition.
+    #[prost(message, tag = "6")]
+    OpenFeed(()),
+    /// Opens the feed at this offset.
+    #[prost(uint64, tag = "7")]
+    ResumeFeed(u64),
+    /// Closes the feed.
+    #[prost(message, tag = "8")]
+    CloseFeed(()),
+}
+
+/// Batches of several feeds.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct FeedBatches {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) batches: Vec<FeedBatch>,
+}
+
+/// The records in a range of offsets that match the interest of a node.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct FeedBatch {
+    /// Number of the partition.
+    #[prost(uint32, tag = "1")]
+    pub(crate) partition: u32,
+    /// First offset of the range.
+    #[prost(uint64, tag = "2")]
+    pub(crate) from: u64,
+    /// First offset after the range.
+    #[prost(uint64, tag = "3")]
+    pub(crate) through: u64,
+    /// Version of the node's interest at the sender.
+    #[prost(uint64, tag = "4")]
+    pub(crate) version: u64,
+    /// Offset from which the feed is matched with all filters of that version.
+    #[prost(uint64, tag = "5")]
+    pub(crate) complete_from: u64,
+    /// The records, in the order of their offsets.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) excerpts: Vec<Excerpt>,
+}

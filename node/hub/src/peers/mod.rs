@@ -1,0 +1,10 @@
+//! Messages and queries between the hubs of two nodes.
+
+pub(crate) mod link;
+pub(crate) mod producer_gate;
+pub(crate) mod peer_message;
+pub(crate) mod takeover_message;
+pub(crate) mod fetch_message;
+pub(crate) mod feed_message;
+pub(crate) mod leader_queries;
+pub(crate) mod result_queue;

@@ -1,0 +1,376 @@
+//! Proposals of one boot epoch. The requests of a turn are packed into one entry per partition and per session group.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_cluster::{PendingProposal, Proposals};
+use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Sequence, Stamp};
+use holdfast_node_base::message::{ENTRY_BYTES_MAX, PackedRecords, Record};
+use holdfast_node_base::routing::{META, Partition, Routing};
+use holdfast_node_channel::query::PublishedMessage;
+use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
+use holdfast_node_channel::{Event, PublishBatch, Refused};
+use holdfast_node_state::meta::{MetaKind, MetaOp};
+use holdfast_node_state::partition::{Command, CommandKind};
+use holdfast_node_state::producer::{HighestEpochs, ProducerEpoch};
+use holdfast_node_state::session::op::{Kind, Op, Ops, OutboxDone};
+use prost::Message;
+
+use super::on_commit::{OnApplied, OnCommit, RecordRun, runs};
+use crate::groups::group_time::Now;
+use crate::groups::table::Groups;
+use crate::peers::link::Peers;
+use crate::peers::producer_gate::ProducerGate;
+use crate::worker_queues::WorkerQueues;
+
+/// Proposals of one boot epoch: those that are packed in this turn, and those that are not committed yet.
+#[derive(Debug)]
+pub(crate) struct ProposalQueue {
+    pending: Proposals<OnCommit>,
+    partitions: Vec<Vec<EntryBuilder>>,
+    /// Partitions with an entry that is packed in this turn.
+    touched: Vec<Partition>,
+    /// Operations of this turn by session group.
+    ops: BTreeMap<GroupId, (Vec<Op>, Vec<OnApplied>)>,
+    /// Partitions whose leader is asked for the tokens of a refused batch, with the batches that wait behind it.
+    pub(crate) deferred: BTreeMap<Partition, Vec<PublishBatch>>,
+    /// Boots of other nodes whose end was proposed to all partitions.
+    closed_boots: HighestEpochs,
+    /// Batches that an injected fault has acknowledged and not proposed.
+    delayed_by_fault: Vec<PublishBatch>,
+}
+
+/// An entry that is packed in this turn.
+#[derive(Debug)]
+struct EntryBuilder {
+    records: PackedRecords,
+    parts: Vec<RecordRun>,
+}
+
+impl ProposalQueue {
+    /// Starts without proposals, for `boot` of `node`.
+    pub(crate) fn new(node: NodeId, boot: u64, route: Routing) -> Self {
+        Self {
+            pending: Proposals::new(node, BootEpoch::new(boot)),
+            partitions: route.all_partitions().map(|_| Vec::new()).collect(),
+            touched: Vec::new(),
+            ops: BTreeMap::new(),
+            deferred: BTreeMap::new(),
+            closed_boots: HighestEpochs::default(),
+            delayed_by_fault: Vec::new(),
+        }
+    }
+
+    /// Proposes an entry of its own.
+    pub(crate) fn push(&mut self, group: GroupId, body: Body, on_commit: OnCommit) {
+        self.pending.push(group, body, on_commit);
+    }
+
+    /// Proposes an operation for the meta group.
+    pub(crate) fn push_meta(&mut self, kind: MetaKind, on_commit: OnCommit) {
+        self.push(META, meta_command(kind), on_commit);
+    }
+
+    /// Proposes the end of boots to all partitions, so that their records cannot follow later proposals of this node. A
+    /// session group may close a boot before the partitions do.
+    pub(crate) fn push_closed_boots(&mut self, boots: impl Iterator<Item = ProducerEpoch>, groups: &Groups) {
+        // The earlier boots of this node were closed by its first proposals.
+        for closed in boots.filter(|closed| closed.node != groups.node.get()) {
+            if self.closed_boots.raise(closed) {
+                let (node, boot) = (NodeId::new(closed.node), BootEpoch::new(closed.boot));
+                for partition in groups.route.all_partitions() {
+                    self.push(partition.group(), Body::CloseBoot { node, boot }, OnCommit::Nothing);
+                }
+            }
+        }
+    }
+
+    /// Proposes a command for a partition.
+    pub(crate) fn push_command(&mut self, partition: Partition, kind: CommandKind, on_commit: OnCommit) {
+        let body = Body::Command(Bytes::from(Command { kind: Some(kind) }.encode_to_vec()));
+        self.push(partition.group(), body, on_commit);
+    }
+
+    /// Adds an operation to the next entry of a session group.
+    pub(crate) fn push_op(&mut self, group: GroupId, op: Kind, on_applied: OnApplied) {
+        let (ops, tags) = self.ops.entry(group).or_default();
+        ops.push(op.into());
+        tags.push(on_applied);
+    }
+
+    /// Proposes an operation in an entry of its own, before the other operations of this turn.
+    pub(crate) fn push_op_first(&mut self, group: GroupId, op: Kind) {
+        let ops = Ops { ops: vec![op.into()], received: self.completed_entries(group) };
+        self.push(group, Body::Command(ops.encode_to_vec().into()), OnCommit::Ops(vec![OnApplied::Nothing]));
+    }
+
+    /// The operations of this turn.
+    pub(crate) fn queued_ops(&self) -> impl Iterator<Item = &Kind> {
+        self.ops.values().flat_map(|(ops, _)| ops).filter_map(|op| op.kind.as_ref())
+    }
+
+    /// Number of proposals of `group` that are committed.
+    pub(crate) fn completed_entries(&self, group: GroupId) -> u64 {
+        self.pending.completed(group).get()
+    }
+
+    /// Adds a will or an event from the outbox of a session group to the next entry of its partition.
+    pub(crate) fn push_from_outbox(
+        &mut self,
+        partition: Partition,
+        record: &Record<'_>,
+        origin: (GroupId, u64),
+    ) {
+        let (group, number) = origin;
+        self.push_record(partition, record, RecordRun::Outbox { group, number });
+    }
+
+    /// Adds a message of an operator to the next entry of its partition.
+    pub(crate) fn push_published(
+        &mut self,
+        message: &PublishedMessage,
+        reply: PublishReply,
+        groups: &Groups,
+    ) {
+        // No client has an empty client id, so No Local concerns nobody.
+        self.push_own_record(&message.record(groups.meta().publisher("")), reply, groups);
+    }
+
+    /// Adds a record that no client has sent. The reply follows when it is committed.
+    pub(crate) fn push_own_record(&mut self, record: &Record<'_>, reply: PublishReply, groups: &Groups) {
+        let record = Record { slot: groups.route.topic_slot(record.topic), ..*record };
+        let partition = groups.route.partition_of_slot(record.slot);
+        self.push_record(partition, &record, RecordRun::Published(reply));
+    }
+
+    fn push_record(&mut self, partition: Partition, record: &Record<'_>, run: RecordRun) {
+        self.add_records(partition, [*record].into_iter().collect(), Some(run));
+    }
+
+    /// Adds publishes of a worker to the next entries of their partition.
+    pub(crate) fn push_publishes(&mut self, PublishBatch { worker, partition, records, .. }: PublishBatch) {
+        let run = RecordRun::Worker { worker, count: records.count() };
+        self.add_records(partition, records, Some(run));
+    }
+
+    fn add_records(&mut self, partition: Partition, records: PackedRecords, run: Option<RecordRun>) {
+        let entries = &mut self.partitions[partition.index()];
+        if entries.is_empty() {
+            self.touched.push(partition);
+        }
+        if !entries.last_mut().is_some_and(|last| last.records.try_append(&records)) {
+            entries.push(EntryBuilder { records, parts: Vec::new() });
+        }
+        entries.last_mut().expect("pushed when empty").parts.extend(run);
+    }
+
+    /// Refuses the new records of a batch. Records that the log already holds are settled: their client would send them
+    /// again as new messages, and they would be delivered twice. `stored` has a value for each record with a token.
+    pub(crate) fn refuse_publishes(
+        &mut self,
+        batch: &PublishBatch,
+        stored: &[bool],
+        workers: &mut WorkerQueues,
+    ) {
+        let (worker, partition) = (batch.worker, batch.partition);
+        let mut stored = stored.iter();
+        let stored = |record: Record<'_>| record.token.is_some() && stored.next() == Some(&true);
+        let runs = if batch.records.flags().stateful() {
+            runs(batch.records.records().map(stored))
+        } else {
+            vec![(batch.records.count(), false)]
+        };
+        for (count, stored) in runs {
+            let refused = (!stored).then_some(Refused::Full);
+            if refused.is_some() {
+                workers.add_refusal(worker, partition);
+            }
+            self.settle_without_entry(partition, RecordRun::WithoutEntry { worker, count, refused }, workers);
+        }
+    }
+
+    /// Settles records that are in no entry, after all pending records of their partition: a worker settles the oldest
+    /// records that it has outstanding.
+    fn settle_without_entry(&mut self, partition: Partition, run: RecordRun, workers: &mut WorkerQueues) {
+        if let Some(packed) = self.partitions[partition.index()].last_mut() {
+            packed.parts.push(run);
+            return;
+        }
+        match self.pending.last_tag(partition.group()) {
+            Some(OnCommit::Publishes(runs) | OnCommit::WithSettled(_, runs)) => runs.push(run),
+            Some(tag) => {
+                let inner = std::mem::replace(tag, OnCommit::Nothing);
+                *tag = OnCommit::WithSettled(Box::new(inner), vec![run]);
+            }
+            None => self.settle(partition, vec![run], workers),
+        }
+    }
+
+    /// Settles the records of a committed entry.
+    pub(crate) fn settle(&mut self, partition: Partition, parts: Vec<RecordRun>, workers: &mut WorkerQueues) {
+        for part in parts {
+            match part {
+                RecordRun::Worker { worker, count } => workers.settle(worker, partition, count, None),
+                RecordRun::WithoutEntry { worker, count, refused } => {
+                    workers.settle(worker, partition, count, refused);
+                }
+                RecordRun::Published(reply) => {
+                    // The receiver may have given up.
+                    let _ = reply.send(PublishOutcome::Stored);
+                }
+                RecordRun::Outbox { group, number } => {
+                    self.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                }
+            }
+        }
+    }
+
+    /// Injected fault: settles a batch at once. [`ProposalQueue::push_delayed`] proposes it later.
+    pub(crate) fn settle_early(&mut self, batch: PublishBatch, workers: &WorkerQueues) {
+        let (partition, count) = (batch.partition, batch.records.count());
+        workers.send_now(batch.worker, Event::Settled { partition, count, refused: None });
+        self.delayed_by_fault.push(batch);
+    }
+
+    /// Proposes the batches that an injected fault has delayed.
+    pub(crate) fn push_delayed(&mut self) {
+        for batch in std::mem::take(&mut self.delayed_by_fault) {
+            self.add_records(batch.partition, batch.records, None);
+        }
+    }
+
+    /// Sends the entries of this turn, and older ones that have to be sent again, to their leaders. Returns whether
+    /// there were new ones.
+    ///
+    /// # Errors
+    /// A permanent [`Refusal`]. The caller gives up this boot if it is [`Refusal::Closed`], and ends the process
+    /// otherwise.
+    pub(crate) fn send(
+        &mut self,
+        now: Now,
+        gate: ProducerGate<'_>,
+        groups: &mut Groups,
+        peers: &mut Peers,
+    ) -> Result<bool, Refusal> {
+        let new = !self.touched.is_empty() || !self.ops.is_empty();
+        for partition in std::mem::take(&mut self.touched) {
+            for EntryBuilder { records, parts } in std::mem::take(&mut self.partitions[partition.index()]) {
+                let body = Body::Records { count: records.count(), bytes: records.into_payload().into() };
+                self.pending.push(partition.group(), body, OnCommit::Publishes(parts));
+            }
+        }
+        for (group, (ops, tags)) in std::mem::take(&mut self.ops) {
+            let (mut tags, received) = (tags.into_iter(), self.pending.completed(group).get());
+            for ops in chunks(ops) {
+                let tags = tags.by_ref().take(ops.ops.len()).collect();
+                let body = Body::Command(Bytes::from(Ops { received, ..ops }.encode_to_vec()));
+                self.pending.push(group, body, OnCommit::Ops(tags));
+            }
+        }
+        let stamp = Stamp::new(now.group);
+        self.pending.send(stamp, now.monotonic, |proposal| peers.route(groups, gate.pass(proposal)?))?;
+        Ok(new)
+    }
+
+    /// Removes the proposal that an entry commits and returns its tag, and the records that are settled after it.
+    /// Nothing if the entry belongs to another proposer.
+    pub(crate) fn committed(
+        &mut self,
+        entry: &CommittedEntry,
+        now: Now,
+    ) -> (Option<OnCommit>, Vec<RecordRun>) {
+        match self.pending.committed(entry, now.monotonic) {
+            Some(OnCommit::WithSettled(tag, runs)) => (Some(*tag), runs),
+            tag => (tag, Vec::new()),
+        }
+    }
+
+    /// Removes the oldest proposal of `group`, if it is among those up to `through` that a leader reports as committed.
+    pub(crate) fn take_committed(
+        &mut self,
+        group: GroupId,
+        through: Sequence,
+        now: Now,
+    ) -> Option<PendingProposal<OnCommit>> {
+        self.pending.take_committed(group, through, now.monotonic)
+    }
+
+    /// Handles the refusal of a leader on another node. Returns whether this boot is closed.
+    pub(crate) fn refused(&mut self, group: GroupId, refusal: Refusal, now: Now) -> bool {
+        self.pending.refused(group, refusal, now.monotonic)
+    }
+
+    /// Sends all pending proposals of `group` again, because its leader has changed or is connected again.
+    pub(crate) fn resend(&mut self, group: GroupId) {
+        self.pending.resend(group);
+    }
+
+    /// Whether the proposals are those of this node and boot.
+    pub(crate) fn belong_to(&self, node: NodeId, boot: BootEpoch) -> bool {
+        self.pending.belong_to(node, boot)
+    }
+
+    /// Number of proposals of `group` that are not committed yet.
+    pub(crate) fn pending(&self, group: GroupId) -> usize {
+        self.pending.pending(group)
+    }
+
+    /// Number of proposals of all groups that are not committed yet.
+    pub(crate) fn pending_total(&self) -> usize {
+        self.pending.pending_total()
+    }
+
+    /// Number of proposals that were sent again since the last call.
+    pub(crate) fn take_resent(&mut self) -> u64 {
+        self.pending.take_resent()
+    }
+}
+
+/// The body of an entry of the meta group.
+pub(crate) fn meta_command(kind: MetaKind) -> Body {
+    Body::Command(Bytes::from(MetaOp { kind: Some(kind) }.encode_to_vec()))
+}
+
+/// Injected fault: reverses the records of a batch, if none has a token.
+pub(crate) fn reversed(batch: PublishBatch) -> PublishBatch {
+    if batch.records.flags().stateful() {
+        return batch;
+    }
+    let records: Vec<Record<'_>> = batch.records.records().collect();
+    PublishBatch { records: records.into_iter().rev().collect(), ..batch }
+}
+
+/// Divides operations into groups that fit an entry.
+fn chunks(ops: Vec<Op>) -> Vec<Ops> {
+    let (mut chunks, mut bytes) = (Vec::new(), 0);
+    for op in ops {
+        let length = op.encoded_len();
+        match chunks.last_mut() {
+            Some(Ops { ops, .. }) if bytes + length <= ENTRY_BYTES_MAX => ops.push(op),
+            _ => {
+                chunks.push(Ops { ops: vec![op], received: 0 });
+                bytes = 0;
+            }
+        }
+        bytes += length;
+    }
+    chunks
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_node_state::session::op::{Forget, OutboxDone};
+
+    use super::*;
+
+    #[test]
+    fn operations_go_in_entries_that_fit_a_frame_and_in_order() {
+        let forget = |number: usize| Kind::Forget(Forget { client_id: "x".repeat(number % 5_000) });
+        let ops: Vec<Op> = (0..2_000).map(|number| forget(number).into()).collect();
+        let chunks = chunks(ops.clone());
+        assert!(chunks.len() > 1 && chunks.iter().all(|ops| ops.encoded_len() < 2 * ENTRY_BYTES_MAX));
+        assert_eq!(chunks.into_iter().flat_map(|ops| ops.ops).collect::<Vec<_>>(), ops);
+        let one: Op = Kind::OutboxDone(OutboxDone { number: 1 }).into();
+        assert_eq!(super::chunks(vec![one.clone()]), vec![Ops { ops: vec![one], received: 0 }]);
+    }
+}

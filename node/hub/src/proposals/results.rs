@@ -1,0 +1,89 @@
+//! Proposals between nodes: the leader appends them, and answers with a refusal or, after the commit, with a result.
+
+use std::collections::BTreeMap;
+
+use holdfast_cluster::link::{Frame, Proposed};
+use holdfast_log::{Body, BootEpoch, GroupId, NodeId, Proposal, Proposer, Sequence, Stamp};
+use holdfast_node_base::routing::Partition;
+use holdfast_node_state::session::op::Ops;
+use holdfast_node_state::session::{EntryOutcomes, Outcome};
+use prost::Message;
+
+use super::on_commit::OnCommit;
+use crate::Hub;
+use crate::peers::peer_message::PeerMessageKind;
+use crate::peers::producer_gate::producer_of;
+use crate::peers::result_queue::{GroupResult, ProposalResults};
+
+/// Appends a proposal of another node. It gets the group time of this node.
+pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Proposal, wants_result: bool) {
+    proposal.stamp = Stamp::new(hub.clock.now().group);
+    let Proposal { group, node, seq, .. } = proposal;
+    let boot = BootEpoch::new(producer_of(&proposal).boot);
+    if let Err(refusal) = hub.peers.admit(&mut hub.groups, proposal, wants_result) {
+        let answer = Frame::Proposed(Proposed { group, node, boot, seq, result: Err(refusal) });
+        // If the answer is lost, the proposer sends its proposal again.
+        let _ = hub.peers.send_frame(from, &answer);
+    }
+}
+
+/// Sends the results of this turn, one frame to each node.
+pub(crate) fn send(hub: &mut Hub) {
+    let mut frames: BTreeMap<NodeId, ProposalResults> = BTreeMap::new();
+    for (group, last) in hub.peers.results.take_due() {
+        frames.entry(last.node).or_default().groups.push(result_through(hub, group, last));
+    }
+    for (node, results) in frames {
+        // If the frame is lost, the proposer sends its proposals again.
+        let _ = hub.peers.send(node, PeerMessageKind::ProposalResults(results));
+    }
+}
+
+/// The result of the proposals up to `last`, from this node's replica.
+fn result_through(hub: &Hub, group: GroupId, last: Proposer) -> GroupResult {
+    let outcomes = hub.groups.machines.kept_outcomes(group, last);
+    GroupResult { group: group.get(), boot: last.boot.get(), through: last.sequence.get(), outcomes }
+}
+
+/// Completes the proposals up to `last`, which this node's replica has applied.
+pub(crate) fn complete_applied(hub: &mut Hub, group: GroupId, last: Proposer) {
+    receive(hub, ProposalResults { groups: vec![result_through(hub, group, last)] });
+}
+
+/// Completes the proposals that a leader reports as committed.
+pub(crate) fn receive(hub: &mut Hub, results: ProposalResults) {
+    let now = hub.clock.now();
+    for result in results.groups {
+        let (group, through) = (GroupId::new(result.group), Sequence::new(result.through));
+        while let Some(serving) = &mut hub.serving
+            && serving.proposals.belong_to(hub.groups.node, BootEpoch::new(result.boot))
+            && let Some(proposal) = serving.proposals.take_committed(group, through, now)
+        {
+            let outcomes = result.outcomes.iter().find(|entry| entry.sequence == proposal.sequence.get());
+            complete(hub, group, proposal.tag, &proposal.body, outcomes);
+        }
+    }
+}
+
+/// Carries out the tag of a committed proposal.
+fn complete(hub: &mut Hub, group: GroupId, tag: OnCommit, body: &Body, outcomes: Option<&EntryOutcomes>) {
+    match (tag, body) {
+        (OnCommit::WithSettled(tag, runs), _) => {
+            complete(hub, group, *tag, body, outcomes);
+            complete(hub, group, OnCommit::Publishes(runs), body, outcomes);
+        }
+        (OnCommit::Publishes(runs), _) => {
+            if let (Some(partition), Some(serving)) = (Partition::of_group(group), &mut hub.serving) {
+                serving.proposals.settle(partition, runs, &mut hub.workers);
+            }
+        }
+        (OnCommit::Ops(tags), Body::Command(bytes)) => {
+            let ops = Ops::decode(&**bytes).expect("this node has encoded them").ops;
+            for (ordinal, (op, tag)) in ops.into_iter().filter_map(|op| op.kind).zip(tags).enumerate() {
+                let outcome = outcomes.map_or(Outcome::Done, |entry| entry.outcome(ordinal));
+                hub.op_applied(group, &op, outcome, tag);
+            }
+        }
+        (tag, _) => hub.command_applied(Some(tag)),
+    }
+}

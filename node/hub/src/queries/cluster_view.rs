@@ -1,0 +1,320 @@
+//! The cluster as this node sees it, for the admin API and the gauges.
+
+use holdfast_cluster::placement::{MemberState, MemberView, is_majority};
+use holdfast_log::{GroupId, NodeId};
+use holdfast_node_api::answer::{
+    Client, Cluster, Group, Moves, NO_LEASE, Node, NodeLoad, NodePlacement, NodeState,
+    Partition as PartitionView, Reason, Replica, ReplicaState, SessionCounts, Time,
+};
+use holdfast_node_base::routing::{META, Partition};
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
+use holdfast_node_state::meta::Node as Row;
+use holdfast_node_state::session::SLOW_BEHIND;
+
+use crate::groups::group_reports::GroupReport;
+use crate::groups::group_time::{Now, millis};
+use crate::groups::table::{Groups, ReplicaCounts};
+use crate::membership::lease::BootLease;
+use crate::membership::members::{ClusterNodes, NodeUsage};
+use crate::peers::link::Peers;
+use crate::peers::peer_message::NodeFigures;
+use crate::serving::Serving;
+use crate::sessions::session_questions::client;
+use crate::storage::maintenance::Maintenance;
+use crate::storage::retention::own_partition_bytes_max;
+
+/// Age in ms up to which a sample has the changes of leaders.
+const CHANGE_AGE_MAX: u64 = 60_000;
+/// Slow consumers of a sample.
+const SLOW_MAX: usize = 64;
+/// Moves of empty groups that end in a second, about.
+const MOVES_PER_SECOND: usize = 4;
+
+/// A read-only view of the hub.
+pub(crate) struct ClusterView<'a> {
+    pub(crate) groups: &'a Groups,
+    pub(crate) peers: &'a Peers,
+    pub(crate) nodes: &'a ClusterNodes,
+    pub(crate) lease: &'a BootLease,
+    pub(crate) serving: Option<&'a Serving>,
+    pub(crate) maintenance: &'a Maintenance,
+    pub(crate) stopping: bool,
+    pub(crate) now: Now,
+}
+
+impl ClusterView<'_> {
+    /// Answers a query at once.
+    pub(crate) fn answer(&self, query: Query) {
+        // The receiver of a reply may have given up, so errors are ignored.
+        match query {
+            Query::Ready { reply } => drop(reply.send(self.not_ready_reasons())),
+            Query::Cluster { reply } => drop(reply.send(self.cluster())),
+            Query::Policy { reply } => drop(reply.send(self.groups.leaders.shared().policy())),
+            // The hash needs the key of the cluster.
+            Query::PublisherHash { .. } if self.groups.meta().founding().is_none() => {}
+            Query::PublisherHash { client_id, reply } => {
+                let _ = reply.send(self.groups.meta().publisher(&client_id));
+            }
+            other => unreachable!("the hub answers {other:?} elsewhere"),
+        }
+    }
+
+    /// The state of this node and of the cluster for the monitor.
+    pub(crate) fn sample(&self) -> NodeSample {
+        let (time, started) = (self.now.group, self.started());
+        let changes = self.groups.leaders.changes();
+        let changes =
+            changes.map(|one| LeaderChange { from: started + one.from, to: started + one.to, ..*one });
+        let others = self.peers.connected_nodes().filter_map(|node| self.peers.node_figures(node));
+        let reported = others
+            .flat_map(|figures| &figures.slow_consumers)
+            .filter_map(|json| serde_json::from_str(json).ok());
+        let mut slow: Vec<Client> = self.slow_consumers().chain(reported).take(SLOW_MAX).collect();
+        // The last and the new leader of a group may both report a client.
+        slow.sort_by(|one, other| one.client_id.cmp(&other.client_id));
+        slow.dedup_by(|one, other| one.client_id == other.client_id);
+        NodeSample {
+            time,
+            is_serving: self.lease.serving(),
+            cluster: self.cluster(),
+            activity: self.groups.leaders.shared().totals().activity(),
+            leader_changes: changes.take_while(|change| change.to + CHANGE_AGE_MAX > time).collect(),
+            slow,
+        }
+    }
+
+    /// Slow consumers in the session groups that this node leads.
+    fn slow_consumers(&self) -> impl Iterator<Item = Client> {
+        let (groups, ends) = (self.groups, self.groups.ends());
+        let led = self.maintenance.slow_consumers().filter(|id| groups.leads(groups.route.session_group(id)));
+        let clients = led
+            .take(SLOW_MAX)
+            .filter_map(move |id| Some(client(groups.sessions(id).get(id)?, groups, &ends)));
+        clients.filter(|client| client.node.is_some() && client.backlog > SLOW_BEHIND)
+    }
+
+    /// State of a node that an operator wants to drain or remove.
+    pub(crate) fn usage(&self, number: u64) -> NodeUsage {
+        let node = NodeId::new(number);
+        // A connection outlasts a killed node by more than a lease, so only a recent status counts.
+        let runs = |other: NodeId| other == self.groups.node || self.peers.node_figures(other).is_some();
+        let needs_vote = |group: GroupId| {
+            let voters = self.voters(group);
+            let others = voters.iter().filter(|voter| **voter != node && runs(**voter)).count();
+            voters.contains(&node) && !is_majority(others, voters.len())
+        };
+        NodeUsage {
+            is_needed: self.groups.route.all_groups().any(needs_vote),
+            alive: self.lease.cluster.is_alive(number),
+            up: self.peers.is_up(node),
+            votes: self.groups.replica_counts().get(&node).map_or(0, |counts| counts.votes),
+        }
+    }
+
+    /// The nodes that vote in a group. Its target replicas stand for them if no leader has reported its members.
+    fn voters(&self, group: GroupId) -> Vec<NodeId> {
+        let members = self.groups.members(group);
+        match self.groups.meta().placement().row(group) {
+            Some(row) if members.is_empty() => row.nodes().collect(),
+            _ => members.iter().filter(|member| member.votes).map(|member| member.node).collect(),
+        }
+    }
+
+    /// Reasons why this node is not ready for clients. Empty if it is.
+    pub(crate) fn not_ready_reasons(&self) -> Vec<Reason> {
+        let mut reasons = Vec::new();
+        if self.stopping {
+            reasons.push(Reason { code: "stopping".into(), detail: "the node is stopping".into() });
+        }
+        if let Some(detail) = self.not_serving_reason() {
+            reasons.push(Reason { code: NO_LEASE.into(), detail });
+        }
+        for group in
+            self.groups.route.all_groups().filter(|group| self.groups.leaders.leader(*group).is_none())
+        {
+            let detail = format!("group {group} has no leader");
+            reasons.push(Reason { code: "no_leader".into(), detail });
+        }
+        reasons
+    }
+
+    fn not_serving_reason(&self) -> Option<String> {
+        if self.lease.serving() {
+            return None;
+        }
+        let Some(requested_ago) = self.lease.requested_ago(self.now.monotonic) else {
+            return Some("earlier boots of this node are being closed".to_owned());
+        };
+        Some(if self.groups.meta().is_draining(self.groups.node.get()) {
+            "this node is drained".to_owned()
+        } else if !self.groups.has_meta() {
+            "this node still copies data from the others".to_owned()
+        } else {
+            format!("no boot epoch was granted yet (asked {requested_ago} ms ago)")
+        })
+    }
+
+    /// Figures of this node for the others.
+    pub(crate) fn figures(&self) -> NodeFigures {
+        let usage = self.maintenance.space.usage();
+        NodeFigures {
+            retention_bytes: self.maintenance.space.retention_bytes(),
+            clients: self.groups.leaders.shared().totals().clients(),
+            disk_bytes: usage.total,
+            disk_free_bytes: usage.free,
+            stored_bytes: usage.used,
+            started: self.started(),
+            partition_bytes_max: own_partition_bytes_max(
+                self.groups,
+                self.maintenance.space.retention_bytes(),
+            ),
+            // A replica that has moved counts as gone, also while a backup delays its deletion.
+            low_bytes: self.maintenance.space.low_bytes().map(|low| low + self.groups.removed_bytes()),
+            sync_micros: self.maintenance.syncs.median().and_then(|time| time.as_micros().try_into().ok()),
+            zone: self.nodes.planner.settings.zone.clone(),
+            slow_consumers: self
+                .slow_consumers()
+                .filter_map(|client| serde_json::to_string(&client).ok())
+                .collect(),
+        }
+    }
+
+    /// Group time at which this process started, ms since 1970.
+    fn started(&self) -> u64 {
+        self.now.group.saturating_sub(millis(self.now.monotonic))
+    }
+
+    /// Nodes and partitions of the cluster.
+    pub(crate) fn cluster(&self) -> Cluster {
+        let meta = self.groups.meta();
+        let (members, counts) = (meta.member_view(), self.groups.replica_counts());
+        let counts_of = |id| counts.get(&NodeId::new(id)).copied().unwrap_or_default();
+        let (route, stored) = (self.groups.route, self.groups.stored());
+        let group =
+            |(id, group)| self.group(id, group, &self.groups.figures(group).unwrap_or_default(), &members);
+        Cluster {
+            integration_files_differ: Vec::new(),
+            cluster_id: self.nodes.local.identity.cluster_id.clone(),
+            node_id: self.groups.node.get(),
+            feature_level: meta.level(),
+            fsync: self.nodes.local.fsync.clone(),
+            routing_rules: self.nodes.local.identity.routing_rules.clone(),
+            slot_table_version: meta.founding().map_or(0, |founding| founding.slot_table.version),
+            replicas: self.nodes.replicas(meta),
+            nodes: meta.nodes().filter_map(|(id, row)| self.node(id, row, counts_of(id))).collect(),
+            partitions: route.all_partitions().map(|partition| self.partition(partition, &members)).collect(),
+            moves: self.moves(),
+            session_groups: (0..).zip(route.all_session_groups()).map(group).collect(),
+            meta_group: Some(group((0, META))),
+            sessions: SessionCounts { connected: stored.connected, disconnected: stored.disconnected },
+        }
+    }
+
+    /// Leader and replicas of a group. `id` is its number among the groups of its kind.
+    fn group(&self, id: u32, group: GroupId, figures: &GroupReport, members: &MemberView) -> Group {
+        let leaders = &self.groups.leaders;
+        let (leader, term) = (leaders.leader(group).map(NodeId::get), leaders.lead(group).term());
+        // Only the leader knows the progress of all replicas.
+        let reported =
+            self.groups.reports.get(group).filter(|report| report.term == term && !leaders.leads(group));
+        let replicas = figures.replicas.iter().map(|replica| Replica {
+            node: replica.node,
+            state: match replica.votes {
+                _ if leader == Some(replica.node) => ReplicaState::Leader,
+                true => ReplicaState::Follower,
+                false => ReplicaState::Learner,
+            },
+            behind: reported.unwrap_or(figures).behind(replica.node).unwrap_or(0),
+            r#match: replica.matched,
+        });
+        let preferred_leader =
+            self.nodes.target_nodes(group, self.groups, members).first().map(|node| node.get());
+        Group { id, leader, preferred_leader, term, replicas: replicas.collect() }
+    }
+
+    /// The moves of replicas.
+    pub(crate) fn moves(&self) -> Moves {
+        let (planner, totals) = (&self.nodes.planner, self.nodes.planner.moves());
+        Moves {
+            running: totals.running,
+            waiting: totals.waiting,
+            unplaceable: totals.unplaceable,
+            bytes: totals.bytes,
+            seconds: totals.bytes / planner.settings.bytes_per_second
+                + (totals.running + totals.waiting).div_ceil(MOVES_PER_SECOND) as u64,
+            paused: self.groups.meta().placement().is_paused(),
+            replacement_blocked: planner.is_replacement_blocked(),
+        }
+    }
+
+    fn partition(&self, partition: Partition, members: &MemberView) -> PartitionView {
+        let group = partition.group();
+        let figures = self.groups.figures(group).unwrap_or_default();
+        let Group { id, leader, preferred_leader, term, replicas } =
+            self.group(partition.get().into(), group, &figures, members);
+        PartitionView {
+            id,
+            leader,
+            preferred_leader,
+            refuses_messages: self.maintenance.space.refuses(group),
+            term,
+            replicas,
+            first_offset: figures.first_offset,
+            next_offset: figures.next_offset,
+            committed: figures.committed,
+            committed_term: figures.replica_term.unwrap_or(figures.term),
+            lost_entries: figures.lost_entries.max(self.groups.lost_entries(group)),
+        }
+    }
+
+    /// A node as the API shows it. A removed node is shown while it has a replica.
+    fn node(&self, id: u64, row: &Row, ReplicaCounts { replicas, votes }: ReplicaCounts) -> Option<Node> {
+        let node = NodeId::new(id);
+        let state = match row.member_state() {
+            MemberState::Removed if replicas == 0 => return None,
+            MemberState::Removed => NodeState::Removed,
+            MemberState::Draining => NodeState::Draining,
+            MemberState::Full if self.lease.cluster.is_alive(id) => NodeState::Alive,
+            MemberState::Full if row.boot == 0 => NodeState::Joining,
+            MemberState::Full => NodeState::Dead,
+        };
+        let (address, version) = (row.address.clone(), row.version.clone());
+        let leads = self.groups.leaders.led_by(node).len();
+        let own = (node == self.groups.node).then(|| self.figures());
+        let (disk_full, disk_slow) = match own {
+            Some(_) => (self.maintenance.space.is_full(), self.maintenance.syncs.is_slow()),
+            None => (self.peers.is_full(node), self.peers.is_slow(node)),
+        };
+        let (feature_level, figures) = (row.level, own.as_ref().or(self.peers.node_figures(node)));
+        let table = self.groups.meta().placement();
+        let placement = NodePlacement {
+            zone: table.zone(id).map(str::to_owned),
+            disk_low: figures
+                .is_some_and(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low)),
+            disk_slow,
+            maintenance_until: table.maintenance_until(id, self.now.group).map(Time),
+            replaced: self.groups.meta().is_replaced(id),
+        };
+        let load = figures.map_or_else(NodeLoad::default, |figures| NodeLoad {
+            clients: Some(figures.clients),
+            disk_bytes: Some(figures.disk_bytes),
+            disk_free_bytes: Some(figures.disk_free_bytes),
+            stored_bytes: Some(figures.stored_bytes),
+            since: Some(Time(figures.started)),
+        });
+        Some(Node {
+            id,
+            address,
+            state,
+            version,
+            feature_level,
+            replicas,
+            votes,
+            leads,
+            disk_full,
+            load,
+            placement,
+        })
+    }
+}

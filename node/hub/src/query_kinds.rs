@@ -1,0 +1,144 @@
+//! All kinds of leader queries, and their exchange in a turn of the hub.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_cluster::link::Lane;
+use holdfast_log::{GroupId, NodeId};
+use prost::Message;
+
+use crate::Hub;
+use crate::peers::leader_queries::{LeaderQuery, QueryOrigin, QueryPart, QueryParts};
+use crate::peers::link::{FRAME_BYTES, Peers};
+use crate::peers::peer_message::PeerMessageKind;
+
+/// Bytes from which a query or answer uses the feed lane, so that proposals do not wait behind it.
+const LARGE_BYTES: usize = 16 * 1024;
+
+/// Decodes a query and encodes its answer. `None`: the query is damaged.
+type Handler = fn(Bytes, QueryOrigin, &mut Hub) -> Option<Bytes>;
+
+/// Number and handler of each kind.
+const KINDS: &[(u32, Handler)] = &[
+    // Leases and publishes.
+    kind::<crate::membership::lease_renewal::RenewLease>(),
+    kind::<crate::proposals::publishes::FindTokens>(),
+    // Session owners.
+    kind::<crate::sessions::takeover_driver::FindOwner>(),
+    // Feeds.
+    kind::<crate::delivery::barriers::EndOffset>(),
+    // Positions.
+    kind::<crate::sessions::watermarks::ReadWatermark>(),
+    // Reads.
+    kind::<crate::delivery::fetches::EndQuery>(),
+    kind::<crate::delivery::retained::ScanQuery>(),
+    // Floors and lists.
+    kind::<crate::storage::retention::ReadFloors>(),
+    kind::<crate::storage::log_bounds::ReadBounds>(),
+    kind::<crate::sessions::session_questions::SessionDocuments>(),
+    kind::<crate::queries::list::ListRetained>(),
+    kind::<crate::integrations::MeasureLog>(),
+    // Access control.
+    kind::<crate::credentials::ReadCredential>(),
+    kind::<crate::credentials::FollowCredentials>(),
+    kind::<crate::access::queries::ListCredentials>(),
+    kind::<crate::access::queries::ListAudit>(),
+    kind::<crate::sessions::session_limit::CountSessions>(),
+];
+
+const fn kind<Q: LeaderQuery>() -> (u32, Handler) {
+    (Q::KIND, |body, origin, hub| Some(Q::decode(body).ok()?.answer(origin, hub).encode_to_vec().into()))
+}
+
+/// Takes the queries of a node, which may be this one.
+pub(crate) fn receive_queries(hub: &mut Hub, from: NodeId, queries: QueryParts) {
+    let now = hub.clock.monotonic();
+    queries.parts.into_iter().for_each(|part| hub.peers.queries.received.add(from, part, now));
+}
+
+/// Continues the work that has waited for these answers.
+pub(crate) fn receive_answers(hub: &mut Hub, answers: QueryParts) {
+    answers.parts.into_iter().for_each(|part| hub.peers.queries.sent.answered(part));
+    continue_finished(hub);
+}
+
+fn continue_finished(hub: &mut Hub) {
+    for (then, answers) in hub.peers.queries.sent.take_finished(hub.clock.monotonic()) {
+        then(hub, answers);
+    }
+}
+
+/// Does everything that need not wait for the sync of this turn.
+pub(crate) fn before_sync(hub: &mut Hub) {
+    continue_finished(hub);
+    answer_ready(hub);
+    send_queries(hub);
+    let groups = &mut hub.groups;
+    let read_index = |group| groups.leads(group).then(|| groups.read_index(&[group]));
+    hub.peers.queries.received.start_reads(hub.clock.monotonic(), read_index);
+}
+
+/// Answers the queries whose read is complete. Returns whether there were any.
+pub(crate) fn answer_ready(hub: &mut Hub) -> bool {
+    let groups = &hub.groups;
+    let applied = |group| groups.leads(group).then(|| groups.applied(group));
+    let mut answers: BTreeMap<NodeId, Vec<QueryPart>> = BTreeMap::new();
+    for (from, QueryPart { number, group, kind, body, .. }) in hub.peers.queries.received.take_ready(applied)
+    {
+        let origin = QueryOrigin { group: GroupId::new(group), from };
+        match KINDS.iter().find(|(known, _)| *known == kind).and_then(|(_, answer)| answer(body, origin, hub))
+        {
+            Some(body) => {
+                answers.entry(from).or_default().push(QueryPart { number, body, ..QueryPart::default() })
+            }
+            None => tracing::warn!(%from, kind, "dropped a query that cannot be decoded"),
+        }
+    }
+    let any = !answers.is_empty();
+    send(answers, PeerMessageKind::LeaderAnswers, &mut hub.peers);
+    any
+}
+
+/// Sends the queries that are due.
+pub(crate) fn send_queries(hub: &mut Hub) {
+    let due =
+        hub.peers.queries.sent.take_due(hub.clock.monotonic(), |group| hub.groups.leaders.leader(group));
+    send(due, PeerMessageKind::LeaderQueries, &mut hub.peers);
+}
+
+fn send(
+    all: BTreeMap<NodeId, Vec<QueryPart>>,
+    message: fn(QueryParts) -> PeerMessageKind,
+    peers: &mut Peers,
+) {
+    for (node, parts) in all {
+        // If a frame is lost, the asking node repeats its queries.
+        let mut send = |lane, parts| peers.send_on(node, lane, message(QueryParts { parts })).unwrap_or(());
+        let (mut frame, mut bytes) = (Vec::new(), 0);
+        for part in parts {
+            if part.body.len() >= LARGE_BYTES {
+                send(Lane::Feed, vec![part]);
+                continue;
+            }
+            bytes += part.encoded_len();
+            frame.push(part);
+            if bytes >= FRAME_BYTES {
+                bytes = 0;
+                send(Lane::Rpc, std::mem::take(&mut frame));
+            }
+        }
+        if !frame.is_empty() {
+            send(Lane::Rpc, frame);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_query_has_a_number_of_its_own() {
+        assert_eq!(KINDS.iter().copied().collect::<BTreeMap<_, _>>().len(), KINDS.len());
+    }
+}

@@ -1,0 +1,84 @@
+//! Everything that exists only under one boot epoch. The hub drops it when the epoch ends.
+
+use std::time::Duration;
+
+use holdfast_log::{Body, BootEpoch, GroupId};
+use holdfast_node_base::routing::META;
+use holdfast_node_channel::ShareFlush;
+use holdfast_node_state::session::op::Kind;
+
+use crate::credentials::CredentialView;
+use crate::delivery::barriers::Barriers;
+use crate::groups::reads::Reads;
+use crate::groups::table::Groups;
+use crate::proposals::on_commit::{OnApplied, OnCommit};
+use crate::proposals::queue::ProposalQueue;
+use crate::sessions::outbox::OutboxProgress;
+use crate::sessions::takeover::Takeovers;
+use crate::sessions::watermarks::{KnownWatermarks, WatermarkCommits};
+use crate::shared::dispatcher_terms::DispatcherTerms;
+
+/// State of one boot epoch, from its grant on.
+#[derive(Debug)]
+pub(crate) struct Serving {
+    /// The boot epoch, from 1.
+    pub(crate) boot: u64,
+    pub(crate) credentials: CredentialView,
+    pub(crate) proposals: ProposalQueue,
+    pub(crate) watermarks: WatermarkCommits,
+    pub(crate) barriers: Barriers,
+    pub(crate) reads: Reads,
+    pub(crate) outbox: OutboxProgress,
+    pub(crate) dispatchers: DispatcherTerms,
+    pub(crate) takeovers: Takeovers,
+    /// Sequence of the proposal that closes the earlier boots in each group.
+    closing: Vec<(GroupId, u64)>,
+}
+
+impl Serving {
+    /// Begins the boot epoch, and proposes to close the earlier ones in every group.
+    pub(crate) fn new(boot: u64, lease: Duration, groups: &Groups, known: &KnownWatermarks) -> Self {
+        let (node, route) = (groups.node, groups.route);
+        let mut proposals = ProposalQueue::new(node, boot, route);
+        let mut closing = Vec::new();
+        for group in route.all_groups().filter(|group| *group != META) {
+            known.copy_before_close(group, node, &mut proposals);
+            let body = Body::CloseBoot { node, boot: BootEpoch::new(boot - 1) };
+            proposals.push(group, body, OnCommit::Nothing);
+            closing.push((group, proposals.pending(group) as u64));
+        }
+        Self {
+            boot,
+            credentials: CredentialView::new(lease),
+            proposals,
+            watermarks: WatermarkCommits::default(),
+            barriers: Barriers::default(),
+            reads: Reads::default(),
+            outbox: OutboxProgress::new(route),
+            dispatchers: DispatcherTerms::default(),
+            takeovers: Takeovers::new(node.get(), boot, route, lease),
+            closing,
+        }
+    }
+
+    /// Whether the earlier boots of this node are closed in all groups. Later proposals do not count: a leader may
+    /// always have CONNECTs of other nodes pending.
+    pub(crate) fn earlier_boots_closed(&self) -> bool {
+        self.closing.iter().all(|&(group, sequence)| self.proposals.completed_entries(group) >= sequence)
+    }
+
+    /// Proposes the window of a shared subscription that this node dispatches.
+    pub(crate) fn propose_share_window(&mut self, flush: ShareFlush, groups: &Groups) {
+        let ShareFlush { worker, boot, tag, window } = flush;
+        if self.boot == boot && self.dispatchers.accepts(&window, groups) {
+            let group = groups.route.session_group(&window.share);
+            let on_applied = OnApplied::ShareFlush { worker, tag };
+            self.proposals.push_op(group, Kind::ShareWindow(window), on_applied);
+        }
+    }
+
+    /// Starts the new entries in the outbox of a session group, if this node leads it.
+    pub(crate) fn start_outbox(&mut self, group: GroupId, groups: &Groups) {
+        self.outbox.start_new(group, groups, &mut self.proposals);
+    }
+}

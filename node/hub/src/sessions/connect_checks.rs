@@ -1,0 +1,59 @@
+//! Checks of a CONNECT that need its session: whose session it is, and whether the cluster has room for a new one.
+//!
+//! They read the client's session group, and ask the leaders of all other groups.
+
+use holdfast_codec::ReasonCode;
+use holdfast_node_access::CredentialId;
+use holdfast_node_state::session::op::Attach;
+
+use super::session_limit;
+use crate::Hub;
+use crate::credentials::{QUERY_TIMEOUT, ReadCredential};
+use crate::peers::leader_queries;
+
+/// Checks a CONNECT. `then` gets the operation to propose, or the refusal: at once unless another leader is asked, and
+/// never after the end of this boot epoch.
+pub(crate) fn check(
+    hub: &mut Hub,
+    attach: Attach,
+    then: impl FnOnce(&mut Hub, Result<Attach, ReasonCode>) + Send + 'static,
+) {
+    session_limit::admit(hub, attach, |hub, admitted| match admitted {
+        Some(attach) => check_subject(hub, attach, then),
+        None => then(hub, Err(ReasonCode::QuotaExceeded)),
+    });
+}
+
+/// Refuses the session of another user to a CONNECT, if there are users. The session of a removed user ends, so that its
+/// client id can be used and nobody gets its messages.
+fn check_subject(
+    hub: &mut Hub,
+    mut attach: Attach,
+    then: impl FnOnce(&mut Hub, Result<Attach, ReasonCode>) + Send + 'static,
+) {
+    let Some(policy) = hub.groups.leaders.shared().policy().filter(|policy| policy.has_users()) else {
+        return then(hub, Ok(attach));
+    };
+    attach.checks_user = true;
+    let record = hub.groups.sessions(&attach.client_id).get(&attach.client_id);
+    let subject = record.map(|record| &record.core.username);
+    let Some(subject) = subject.filter(|subject| !attach.may_have_session_of(subject)).cloned() else {
+        return then(hub, Ok(attach));
+    };
+    let Some((id, created)) = CredentialId::from_subject(&subject) else {
+        let exists = subject.starts_with("provider:") || policy.is_user(&subject);
+        return then(hub, Ok(if exists { attach } else { replacing(attach, subject) }));
+    };
+    let (boot, (group, query)) = (hub.boot(), ReadCredential::of(&id, hub.groups.route));
+    leader_queries::ask(hub, group, &query, QUERY_TIMEOUT, move |hub, row| {
+        // A deleted subject never returns. Without an answer the session stays with it.
+        let exists = row.is_none_or(|row| row.document.is_some() && row.created == created);
+        if hub.boot() == boot {
+            then(hub, Ok(if exists { attach } else { replacing(attach, subject) }));
+        }
+    });
+}
+
+fn replacing(attach: Attach, subject: String) -> Attach {
+    Attach { replaced_user: subject, clean_start: true, ..attach }
+}

@@ -1,0 +1,233 @@
+//! Tasks that session groups have for other groups: publish wills and events, leave shared subscriptions, remove the tokens of
+//! ended sessions. The leader of a session group carries out the entries of its outbox.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_codec::Qos;
+use holdfast_log::GroupId;
+use holdfast_node_api::answer::Time;
+use holdfast_node_base::events::EventKind;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::{Extension, ExtensionFields, Record, Token};
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::routing::{Partition, Routing};
+use holdfast_node_channel::event_message::EventMessage;
+use holdfast_node_state::partition::{CommandKind, Forget};
+use holdfast_node_state::session::event::{Connected, ConnectionEvent, TAKEN_OVER};
+use holdfast_node_state::session::op::{Kind, OutboxDone, ShareLeave};
+use holdfast_node_state::session::outbox::Task;
+use holdfast_node_state::session::record::Will;
+
+use crate::credentials::WillCredentials;
+use crate::groups::state_machines::StateMachines;
+use crate::groups::table::Groups;
+use crate::proposals::on_commit::{OnApplied, OnCommit};
+use crate::proposals::queue::ProposalQueue;
+
+/// Sessions in one command to a partition, at most.
+const FORGOTTEN_MAX: usize = 2_048;
+/// Shortest time between two starts of lifecycle events. Each start costs two syncs, and an entry in each group that it concerns.
+const EVENTS_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Outbox entries that this node has started as leader.
+#[derive(Debug)]
+pub(crate) struct OutboxProgress {
+    /// Highest started number of each session group; 0 if there is none.
+    started: Vec<u64>,
+    /// Session groups whose new entries are all lifecycle events, with the number of the last one.
+    deferred: BTreeMap<GroupId, u64>,
+    /// Monotonic time from which they may be started.
+    not_before: Duration,
+    pub(crate) wills: WillCredentials,
+}
+
+impl OutboxProgress {
+    pub(crate) fn new(route: Routing) -> Self {
+        Self {
+            started: vec![0; usize::from(route.session_groups())],
+            deferred: BTreeMap::new(),
+            not_before: Duration::ZERO,
+            wills: WillCredentials::default(),
+        }
+    }
+
+    /// Starts all entries of a group again: it is unknown how many the last leader completed.
+    pub(crate) fn restart(&mut self, group: GroupId) {
+        self.started[StateMachines::session_index(group)] = 0;
+        self.deferred.remove(&group);
+    }
+
+    /// Starts the new entries in the outbox of `group`, if it is a session group that this node leads. Lifecycle events alone
+    /// wait for [`OutboxProgress::start_events`], so that no CONNACK waits for their sync.
+    pub(crate) fn start_new(&mut self, group: GroupId, groups: &Groups, proposals: &mut ProposalQueue) {
+        if !groups.leads(group) || Partition::of_group(group).is_some() {
+            return;
+        }
+        let at = StateMachines::session_index(group);
+        let seen = self.deferred.remove(&group).unwrap_or(self.started[at]);
+        let mut new = groups.machines.sessions[at].outbox().entries_after(seen);
+        match new
+            .try_fold(seen, |_, (number, entry)| matches!(entry.task, Some(Task::Event(_))).then_some(number))
+        {
+            Some(last) if last > self.started[at] => drop(self.deferred.insert(group, last)),
+            Some(_) => {}
+            None => self.start_all(group, groups, proposals),
+        }
+    }
+
+    /// Monotonic time at which [`OutboxProgress::start_events`] is due; `None`: no event waits.
+    pub(crate) fn events_due_at(&self) -> Option<Duration> {
+        (!self.deferred.is_empty()).then_some(self.not_before)
+    }
+
+    /// Starts the lifecycle events that wait, if they are due.
+    pub(crate) fn start_events(&mut self, now: Duration, groups: &Groups, proposals: &mut ProposalQueue) {
+        if self.events_due_at().is_some_and(|due| due <= now) {
+            self.not_before = now + EVENTS_INTERVAL;
+            for group in std::mem::take(&mut self.deferred).into_keys().filter(|group| groups.leads(*group)) {
+                self.start_all(group, groups, proposals);
+            }
+        }
+    }
+
+    /// Starts all new entries of a session group, in the order of their numbers.
+    fn start_all(&mut self, group: GroupId, groups: &Groups, proposals: &mut ProposalQueue) {
+        let at = StateMachines::session_index(group);
+        let outbox = groups.machines.sessions[at].outbox();
+        let Some(lowest_open) = outbox.lowest_open() else { return };
+        let mut forgets: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
+        for (number, entry) in outbox.entries_after(self.started[at]) {
+            if self.wills.must_wait(group, number, entry.task.as_ref(), groups) {
+                break;
+            }
+            self.started[at] = number;
+            match &entry.task {
+                Some(Task::Will(_)) if Fault::DropWill.is_in(groups.fault) && number % 3 == 0 => {
+                    proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                }
+                Some(Task::Will(will)) if !self.wills.allows(number, &entry.client_id, will, groups) => {
+                    Dropped::NotAuthorized.add(1);
+                    proposals.push_op(group, Kind::OutboxDone(OutboxDone { number }), OnApplied::Nothing);
+                }
+                Some(Task::Will(will)) => {
+                    let token =
+                        Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open };
+                    let record =
+                        will_record(will, groups.meta().publisher(&entry.client_id), token, groups.route);
+                    let mut block = Vec::new();
+                    let record = Record {
+                        extension: will_names(&entry.client_id, will, groups, &mut block),
+                        ..record
+                    };
+                    let partition = groups.route.partition_of_slot(record.slot);
+                    proposals.push_from_outbox(partition, &record, (group, number));
+                    if Fault::WillTwice.is_in(groups.fault) {
+                        let repeated = Record { token: None, ..record };
+                        proposals.push_from_outbox(partition, &repeated, (group, number));
+                    }
+                }
+                Some(Task::Event(event)) => event_message(&entry.client_id, event).write(|record| {
+                    // Every leader proposes the open entries in order, so the partition has all lower ones before this one.
+                    let token = Token {
+                        incarnation: u64::from(group.get()) << 48,
+                        token: number,
+                        lowest_open: number,
+                    };
+                    let partition = groups.route.partition_of_slot(record.slot);
+                    proposals.push_from_outbox(
+                        partition,
+                        &Record { token: Some(token), ..record },
+                        (group, number),
+                    );
+                }),
+                Some(Task::LeaveShare(leave)) => {
+                    let to = groups.route.session_group(&leave.share);
+                    let op = ShareLeave {
+                        share: leave.share.clone(),
+                        client_id: entry.client_id.clone(),
+                        at: leave.at,
+                    };
+                    proposals.push_op(to, Kind::ShareLeave(op), OnApplied::Outbox { group, number });
+                }
+                Some(Task::ForgetTokens(task)) => {
+                    forgets.entry(task.partition).or_default().push((number, task.incarnation));
+                }
+                None => unreachable!("an entry of a future version stops the replica at decode"),
+            }
+        }
+        for (partition, ended) in forgets {
+            proposals.push_closed_boots(groups.machines.sessions[at].owners().unfenced_boots(), groups);
+            push_forgets(group, numbered(partition, groups.route), &ended, proposals);
+        }
+    }
+}
+
+/// Proposes that a partition forgets the tokens of ended sessions, given by outbox number and incarnation.
+fn push_forgets(group: GroupId, partition: Partition, ended: &[(u64, u64)], proposals: &mut ProposalQueue) {
+    for ended in ended.chunks(FORGOTTEN_MAX) {
+        let (numbers, incarnations) = ended.iter().copied().unzip();
+        let forget = CommandKind::Forget(Forget { incarnations });
+        proposals.push_command(partition, forget, OnCommit::Outbox(group, numbers));
+    }
+}
+
+fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Record<'_> {
+    Record {
+        qos: u8::try_from(will.qos).ok().and_then(Qos::from_u8).unwrap_or(Qos::AtMostOnce),
+        retain: will.retain,
+        slot: route.topic_slot(&will.topic),
+        publisher,
+        epoch: 0,
+        expiry: will.expiry,
+        token: Some(token),
+        extension: Default::default(),
+        topic: &will.topic,
+        properties: &will.properties,
+        payload: &will.payload,
+    }
+}
+
+/// The names of the client of a will, if an integration reads its topic.
+fn will_names<'a>(client_id: &str, will: &Will, groups: &Groups, block: &'a mut Vec<u8>) -> Extension<'a> {
+    if !groups.leaders.shared().demand().index().of_topic(&will.topic, &mut Vec::new()).names {
+        return Extension::default();
+    }
+    let (user, common_name) = match &will.client {
+        Some(client) => (client.user.as_deref(), client.common_name.as_deref()),
+        None => (Some(&*will.username).filter(|user| !user.is_empty()), None),
+    };
+    ExtensionFields { client_id: Some(client_id), user, common_name, copy: false }.encode(block)
+}
+
+/// Fields that only `connected` or only `disconnected` has.
+#[derive(serde::Serialize)]
+#[serde(untagged)]
+enum EventDetails<'a> {
+    Connected(Connected),
+    Disconnected { reason: &'a str, taken_over: bool },
+}
+
+fn event_message<'a>(client_id: &'a str, event: &'a ConnectionEvent) -> EventMessage<'a, EventDetails<'a>> {
+    let reason = event.reason.as_str();
+    let (kind, details) = match event.connected {
+        Some(connected) => (EventKind::Connected, EventDetails::Connected(connected)),
+        None => {
+            (EventKind::Disconnected, EventDetails::Disconnected { reason, taken_over: reason == TAKEN_OVER })
+        }
+    };
+    EventMessage {
+        event: kind,
+        client_id: Some(client_id),
+        user: event.user.as_deref(),
+        address: Some(&event.peer),
+        node: event.node,
+        time: Time(event.stamp),
+        epoch: Some(event.epoch),
+        details,
+    }
+}
+
+fn numbered(partition: u32, route: Routing) -> Partition {
+    route.numbered(partition).expect("a worker wrote the number of a partition")
+}

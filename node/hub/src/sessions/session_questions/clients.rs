@@ -1,0 +1,87 @@
+//! Sessions of one group, as the admin API shows them.
+
+use std::ops::Bound;
+
+use holdfast_node_access::CredentialId;
+use holdfast_node_api::answer::{Client, ClientFilter, SessionState, Time};
+use holdfast_node_api::page::{Page, PageQuery};
+use holdfast_node_state::session::Sessions;
+use holdfast_node_state::session::record::{NEVER, SessionRecord};
+
+use crate::groups::table::Groups;
+
+/// A session as the API shows it. `ends` are the next offsets of the partitions.
+pub(crate) fn client(record: &SessionRecord, groups: &Groups, ends: &[u64]) -> Client {
+    let core = &record.core;
+    let connected = core.owner.is_some();
+    let backlog = record.lag(groups.route, ends).iter().map(|(_, messages)| messages).sum();
+    Client {
+        client_id: core.client_id.clone(),
+        state: if connected { SessionState::Connected } else { SessionState::Disconnected },
+        node: core.owner.map(|owner| owner.node),
+        protocol: match core.level {
+            3 => "3.1",
+            4 => "3.1.1",
+            _ => "5.0",
+        }
+        .to_owned(),
+        address: connected.then(|| core.peer.clone()),
+        since: Time(core.since),
+        keep_alive_seconds: core.keep_alive,
+        session_expiry_seconds: (core.expiry != NEVER).then_some(core.expiry),
+        user: user(record),
+        subscriptions: record.subscriptions.len() as u64,
+        inflight: record.window.flights.len() as u64,
+        backlog,
+    }
+}
+
+/// Sessions in the order of their client ids.
+pub(super) fn page(
+    sessions: &Sessions,
+    filter: &ClientFilter,
+    page: &PageQuery,
+    looked_max: usize,
+    groups: &Groups,
+) -> Page<Client> {
+    let prefix = filter.prefix.as_str();
+    let from = match page.after.as_deref() {
+        Some(after) if after >= prefix => Bound::Excluded(after),
+        _ => Bound::Included(prefix),
+    };
+    let ends = groups.ends();
+    let (mut items, mut last) = (Vec::new(), None::<&str>);
+    let sessions = sessions.sessions_from(from);
+    let sessions = sessions.take_while(|record| record.core.client_id.starts_with(prefix));
+    for (looked, record) in sessions.enumerate() {
+        let fits = fits(filter, record);
+        if looked == looked_max || fits && items.len() == page.limit {
+            return Page { items, next: last.map(str::to_owned) };
+        }
+        if fits {
+            items.push(client(record, groups, &ends));
+        }
+        last = Some(&record.core.client_id);
+    }
+    Page { items, next: None }
+}
+
+/// Whether a list includes a session.
+fn fits(filter: &ClientFilter, record: &SessionRecord) -> bool {
+    let ClientFilter { state, user: wanted, address, node, .. } = filter;
+    let owner = record.core.owner;
+    let is_at = |address: &String| owner.is_some() && record.core.peer.starts_with(address.as_str());
+    state.is_none_or(|state| (state == SessionState::Connected) == owner.is_some())
+        && node.is_none_or(|node| owner.is_some_and(|owner| owner.node == node))
+        && address.as_ref().is_none_or(is_at)
+        && wanted.as_ref().is_none_or(|wanted| user(record).as_ref() == Some(wanted))
+}
+
+/// User name of the last connection.
+fn user(record: &SessionRecord) -> Option<String> {
+    let subject = &record.core.username;
+    match CredentialId::from_subject(subject) {
+        Some((id, _)) => id.user.map(String::from),
+        None => Some(subject.clone()).filter(|subject| !subject.is_empty()),
+    }
+}

@@ -1,0 +1,184 @@
+//! Questions about sessions to the leaders of their groups. Most answers are values of the admin API, so questions and
+//! answers travel as JSON.
+
+mod trace;
+mod shares;
+mod subscriptions;
+mod clients;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use holdfast_log::GroupId;
+use holdfast_node_api::answer::ClientFilter;
+use holdfast_node_api::page::PageQuery;
+use holdfast_node_base::logged_message::HistoryPosition;
+use holdfast_node_channel::query::integration::IntegrationSession;
+use holdfast_node_channel::query::subscription::SubscriptionSearch;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::Hub;
+use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
+
+pub(crate) use clients::client;
+pub(crate) use shares::MemberSession;
+pub(crate) use trace::{RecordedSession, is_allowed};
+
+/// Time that the leaders have to answer. It covers an election, and is shorter than the admin thread waits.
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// Sessions, subscriptions or retained topics that a node reads for one answer of a list, about a millisecond.
+const LOOKED_MAX: usize = 1_024;
+
+/// A question to a session group. Each variant names the type of its answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum SessionQuestion {
+    /// `Option<Client>`: the session of a client id.
+    Client(String),
+    /// `Option<Owner>`: the connection of a client id.
+    Owner(String),
+    /// `Option<RecordedSession>`: a session with its cursor. With a topic it has only the subscriptions that match.
+    Session { client_id: String, topic: Option<String> },
+    /// `Option<Vec<Box<str>>>`: the roles of the credential that this subject of a session names.
+    Roles(String),
+    /// `IntegrationSession`: the session of the integration with this client id.
+    Integration(String),
+    /// `Page<Client>`.
+    Clients(ClientFilter, PageQuery),
+    /// `Vec<(u64, String)>`: backlog and client id of so many sessions that are furthest behind.
+    FurthestBehind(usize),
+    /// `Vec<(u64, String)>`: hash and client id of those publishers that have a session in the group.
+    Publishers(BTreeSet<u64>),
+    /// `Option<RecordedSubscriptions>`; `None` if the search names a client without a session.
+    Subscriptions(SubscriptionSearch, PageQuery),
+    /// `Page<(String, SharedSubscription)>`, with the whole names. Of the members it has only the client ids.
+    Shares(PageQuery),
+    /// `bool`: whether a shared subscription exists.
+    HasShare(String),
+    /// `Option<(DeliveryState, u64)>`: the state of a message in a shared subscription, and its next offset there.
+    ShareDelivery(String, HistoryPosition),
+    /// `MemberSession`: the session of a member of a shared subscription.
+    Member { share: String, client_id: String },
+}
+
+/// A JSON list of questions to one group, or of their answers.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct SessionDocuments {
+    #[prost(string, tag = "1")]
+    json: String,
+}
+
+impl LeaderQuery for SessionDocuments {
+    const KIND: u32 = 92;
+    type Answer = Self;
+
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> Self {
+        if !hub.groups.is_session_group(origin.group) {
+            return Self::default();
+        }
+        let questions: Vec<SessionQuestion> = serde_json::from_str(&self.json).unwrap_or_default();
+        let answers: Vec<String> = questions.into_iter().map(|one| answer(one, origin.group, hub)).collect();
+        Self { json: format!("[{}]", answers.join(",")) }
+    }
+}
+
+fn answer(question: SessionQuestion, group: GroupId, hub: &Hub) -> String {
+    let (groups, sessions) = (&hub.groups, hub.groups.machines.sessions_of(group));
+    let looks = || looks_per_group(groups.led_session_groups().count());
+    match question {
+        SessionQuestion::Client(id) => {
+            json(&sessions.get(&id).map(|record| client(record, groups, &groups.ends())))
+        }
+        SessionQuestion::Owner(id) => json(&sessions.get(&id).and_then(|record| record.core.owner)),
+        SessionQuestion::Session { client_id, topic } => {
+            json(&sessions.get(&client_id).map(|record| trace::session(groups, record, topic.as_deref())))
+        }
+        SessionQuestion::Roles(subject) => json(&trace::roles(groups, &subject)),
+        SessionQuestion::Integration(id) => {
+            json(&sessions.get(&id).map(IntegrationSession::from).unwrap_or_default())
+        }
+        SessionQuestion::Clients(filter, page) => {
+            json(&clients::page(sessions, &filter, &page, looks(), groups))
+        }
+        SessionQuestion::FurthestBehind(count) => {
+            json(&hub.maintenance.furthest_behind(group).take(count).collect::<Vec<_>>())
+        }
+        SessionQuestion::Publishers(hashes) => json(&sessions.client_ids_of(&hashes).collect::<Vec<_>>()),
+        SessionQuestion::Subscriptions(search, page) => {
+            json(&subscriptions::page(sessions, &search, &page, looks(), groups))
+        }
+        SessionQuestion::Shares(page) => json(&shares::page(sessions, &page, looks(), groups)),
+        SessionQuestion::HasShare(name) => json(&sessions.share(&name).is_some()),
+        SessionQuestion::ShareDelivery(name, message) => {
+            json(&sessions.share(&name).and_then(|share| trace::share(share, message)))
+        }
+        SessionQuestion::Member { share, client_id } => {
+            json(&sessions.get(&client_id).map(|record| shares::member(record, &share)).unwrap_or_default())
+        }
+    }
+}
+
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("questions and answers are plain data")
+}
+
+/// Items that a leader reads in each group for one answer of a list, if it answers for so many groups.
+pub(crate) fn looks_per_group(groups: usize) -> usize {
+    (LOOKED_MAX / groups.max(1)).max(4)
+}
+
+/// Asks the leaders of session groups. `then` gets the answers in the order of the questions.
+///
+/// If a leader does not answer, `then` is dropped with its channels, so a request of the admin API gets status 503.
+pub(crate) fn ask_each<T: DeserializeOwned>(
+    hub: &mut Hub,
+    questions: Vec<(GroupId, SessionQuestion)>,
+    then: impl FnOnce(&mut Hub, Vec<T>) + Send + 'static,
+) {
+    let order: Vec<GroupId> = questions.iter().map(|(group, _)| *group).collect();
+    let mut by_group: BTreeMap<GroupId, Vec<SessionQuestion>> = BTreeMap::new();
+    questions.into_iter().for_each(|(group, question)| by_group.entry(group).or_default().push(question));
+    let queries =
+        by_group.iter().map(|(group, all)| (*group, SessionDocuments { json: json(all) })).collect();
+    leader_queries::ask_all::<SessionDocuments>(hub, queries, ANSWER_MAX, move |hub, answers| {
+        let decode =
+            |one: SessionDocuments| serde_json::from_str::<Vec<T>>(&one.json).unwrap_or_default().into_iter();
+        let mut lists: BTreeMap<_, _> =
+            by_group.into_keys().zip(answers.into_iter().flatten().map(decode)).collect();
+        if let Some(answers) = order.iter().map(|group| lists.get_mut(group)?.next()).collect() {
+            then(hub, answers);
+        }
+    });
+}
+
+/// Like [`ask_each`], with one question for each client id.
+pub(crate) fn ask_about<T: DeserializeOwned>(
+    hub: &mut Hub,
+    client_ids: impl IntoIterator<Item = String>,
+    question: impl Fn(String) -> SessionQuestion,
+    then: impl FnOnce(&mut Hub, Vec<T>) + Send + 'static,
+) {
+    let questions =
+        client_ids.into_iter().map(|id| (hub.groups.route.session_group(&id), question(id))).collect();
+    ask_each(hub, questions, then);
+}
+
+/// Like [`ask_each`], with one question about a client id or a shared subscription.
+pub(crate) fn ask_one<T: DeserializeOwned>(
+    hub: &mut Hub,
+    name: String,
+    question: impl Fn(String) -> SessionQuestion,
+    then: impl FnOnce(&mut Hub, T) + Send + 'static,
+) {
+    ask_about(hub, [name], question, |hub, mut answers| then(hub, answers.remove(0)));
+}
+
+/// Like [`ask_each`], with the same question for all session groups.
+pub(crate) fn ask_all_groups<T: DeserializeOwned>(
+    hub: &mut Hub,
+    question: &SessionQuestion,
+    then: impl FnOnce(&mut Hub, Vec<T>) + Send + 'static,
+) {
+    let questions = hub.groups.route.all_session_groups().map(|group| (group, question.clone())).collect();
+    ask_each(hub, questions, then);
+}

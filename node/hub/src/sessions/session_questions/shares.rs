@@ -1,0 +1,70 @@
+//! Shared subscriptions of one session group, and the sessions of members.
+
+use holdfast_node_api::answer::{ShareMemberView, SharedSubscription};
+use holdfast_node_api::page::{Page, PageQuery};
+use holdfast_node_state::session::Sessions;
+use holdfast_node_state::session::record::SessionRecord;
+use serde::{Deserialize, Serialize};
+
+use crate::groups::table::Groups;
+
+/// Members that are shown of each shared subscription.
+const MEMBERS_MAX: usize = 100;
+
+/// The session of a member. All fields are `None` if there is no session.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct MemberSession {
+    /// Incarnation of the session, if it has the subscription.
+    pub(crate) subscribed: Option<u64>,
+    /// The node to which it is connected.
+    pub(crate) node: Option<u64>,
+    /// Its unfinished messages of the shared subscription, if it is durable.
+    pub(crate) unacknowledged: Option<u64>,
+}
+
+/// Describes the session of a member of `share`.
+pub(super) fn member(record: &SessionRecord, share: &str) -> MemberSession {
+    let flights = record.window.flights.iter().filter(|flight| flight.share.as_deref() == Some(share));
+    MemberSession {
+        subscribed: record
+            .subscriptions
+            .iter()
+            .any(|one| one.filter == share)
+            .then_some(record.core.incarnation),
+        node: record.core.owner.map(|owner| owner.node),
+        unacknowledged: record.core.durable().then(|| flights.count() as u64),
+    }
+}
+
+/// Shared subscriptions in the order of their names.
+pub(super) fn page(
+    sessions: &Sessions,
+    page: &PageQuery,
+    looked_max: usize,
+    groups: &Groups,
+) -> Page<(String, SharedSubscription)> {
+    let (mut items, mut looked, mut last, ends) = (Vec::new(), 0, None, groups.ends());
+    for (name, share) in sessions.shares_after(page.after.as_deref().unwrap_or_default()) {
+        if items.len() == page.limit || looked > looked_max {
+            return Page { items, next: last };
+        }
+        let members = share.members.keys().take(MEMBERS_MAX).cloned();
+        looked += members.len();
+        let (share_name, filter) =
+            name.strip_prefix("$share/").and_then(|rest| rest.split_once('/')).unwrap_or(("", name));
+        let view = SharedSubscription {
+            share: share_name.to_owned(),
+            filter: filter.to_owned(),
+            node: Some(groups.node.get()),
+            members: members
+                .map(|client_id| ShareMemberView { client_id, node: None, unacknowledged: None })
+                .collect(),
+            member_count: share.members.len() as u64,
+            unacknowledged: share.window.assignments.len() as u64,
+            behind: share.lag(&ends),
+        };
+        items.push((name.to_owned(), view));
+        last = Some(name.to_owned());
+    }
+    Page { items, next: None }
+}

@@ -1,0 +1,90 @@
+//! The cursors of sessions and shared subscriptions, as the session groups know them.
+
+use holdfast_node_access::{Action, CredentialId, Principal, Proof, Rights, SecurityContext};
+use holdfast_node_api::answer::{Client, DeliveryState};
+use holdfast_node_base::logged_message::HistoryPosition;
+use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor};
+use holdfast_node_state::session::record::SessionRecord;
+use holdfast_node_state::session::{Share, position};
+use serde::{Deserialize, Serialize};
+
+use super::clients::client;
+use crate::credentials;
+use crate::groups::table::Groups;
+
+/// A session as its group knows it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RecordedSession {
+    pub(crate) client: Client,
+    pub(crate) will_topic: Option<String>,
+    /// The cursor, without the rights.
+    pub(crate) cursor: SessionCursor,
+    /// Lasting name of the client that the session belongs to.
+    pub(crate) subject: String,
+}
+
+/// A session with its committed cursor. With a topic it has only the subscriptions that match.
+pub(super) fn session(groups: &Groups, record: &SessionRecord, topic: Option<&str>) -> RecordedSession {
+    let (window, partitions) = (&record.window, groups.route.partitions());
+    let wanted = record.subscriptions.iter().filter(|one| SessionCursor::includes(&one.filter, topic));
+    let subscriptions = wanted.take(SessionCursor::SUBSCRIPTIONS_MAX).map(|one| {
+        let mut replays = window.retained_replays.iter().filter(|replay| replay.filter == one.filter);
+        CursorSubscription {
+            filter: one.filter.clone(),
+            options: u8::try_from(one.options).unwrap_or_default(),
+            starts: one.starts.to_dense(partitions),
+            replayed_from: Some(one.replayed_from.clone()).filter(|from| !from.is_empty()),
+            replayed_to: replays.find_map(|replay| replay.log.parse().ok()),
+        }
+    });
+    let flights = topic.iter().flat_map(|_| &window.flights);
+    let cursor = SessionCursor {
+        subscriptions: subscriptions.collect(),
+        next: groups.sessions(&record.core.client_id).positions(record).to_dense(partitions),
+        flights: flights.filter_map(|one| Some((u16::try_from(one.partition).ok()?, one.offset))).collect(),
+        allowed: None,
+    };
+    let will_topic = record.core.will.as_ref().map(|will| will.topic.clone());
+    RecordedSession {
+        client: client(record, groups, &groups.ends()),
+        will_topic,
+        cursor,
+        subject: record.core.username.clone(),
+    }
+}
+
+/// State of a message in a shared subscription, and the next offset that it dispatches in that partition.
+pub(super) fn share(share: &Share, message: HistoryPosition) -> Option<(DeliveryState, u64)> {
+    let (window, partition) = (&share.window, u32::from(message.partition));
+    let next = position(&window.next, partition)?;
+    let is_assigned =
+        window.assignments.iter().any(|one| (one.partition, one.offset) == (partition, message.offset));
+    Some((DeliveryState::of(is_assigned, message.offset, next), next))
+}
+
+/// The roles of the credential that a subject names, if it still exists. This node leads the group of the credential.
+pub(super) fn roles(groups: &Groups, subject: &str) -> Option<Vec<Box<str>>> {
+    let (id, created) = CredentialId::from_subject(subject)?;
+    Some(credentials::find(groups, &id).filter(|found| found.created == created)?.credential.roles)
+}
+
+/// Whether the client of a session may read a topic by the rules of now; `None` if only its authentication provider knows.
+/// `roles` are those of its credential.
+pub(crate) fn is_allowed(
+    groups: &Groups,
+    session: &RecordedSession,
+    roles: Option<Vec<Box<str>>>,
+    topic: &str,
+) -> Option<bool> {
+    let Some(policy) = groups.leaders.shared().policy() else { return Some(true) };
+    let subject = &session.subject;
+    let client =
+        Principal { proof: Proof::Session, ..Principal::anonymous(session.client.client_id.as_str().into()) };
+    let client = match CredentialId::from_subject(subject) {
+        Some((id, _)) => Principal { user: id.user, rights: Rights::Roles(roles?.into()), ..client },
+        None if subject.starts_with("provider:") => return None,
+        None if subject.is_empty() => client,
+        None => Principal { user: Some(subject.as_str().into()), ..client },
+    };
+    SecurityContext::new(&policy, client).ok().map(|context| context.decide(Action::Subscribe, topic))
+}

@@ -1,0 +1,255 @@
+//! Maintenance by the clock: deadlines of sessions and retained messages, disk space, retention, and flushes of derived
+//! state.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_log::GroupId;
+use holdfast_node_base::routing::{META, Partition};
+use holdfast_node_channel::{FlushResult, Request};
+use holdfast_node_state::meta::{MetaKind, PLACEMENT_LEVEL};
+use holdfast_node_state::partition::{CommandKind, Purge};
+use holdfast_node_state::session::op::{Expire, Kind};
+use holdfast_node_state::session::{Backlog, BacklogCount};
+
+use super::backup::Backups;
+use super::disk_space::{DiskSpace, DiskUsage, StorageLimits, lacks_room};
+use super::retention::Retention;
+use super::sync_times::{FirstSlow, OtherDisks, SyncTimes};
+use crate::access::queries::delete_ended_blocks;
+use crate::groups::error::HubError;
+use crate::groups::group_time::Now;
+use crate::groups::table::Groups;
+use crate::peers::link::Peers;
+use crate::proposals::on_commit::{OnApplied, OnCommit};
+use crate::proposals::queue::ProposalQueue;
+use crate::worker_queues::WorkerQueues;
+
+/// Interval between two counts of the backlog of a session group.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
+/// Sessions whose backlog is counted in one turn, so that the count delays nothing else.
+const COUNTED_MAX: usize = 128;
+/// Turns in a row that count. Then the count pauses for a tick, so that it takes a small part of the time.
+const COUNTING_TURNS: u32 = 4;
+
+/// Maintenance of one node.
+#[derive(Debug)]
+pub(crate) struct Maintenance {
+    pub(crate) limits: StorageLimits,
+    pub(crate) space: DiskSpace,
+    pub(crate) syncs: SyncTimes,
+    pub(crate) retention: Retention,
+    pub(crate) backups: Backups,
+    /// Backlog of each session group that this node leads. Counting looks at each session, so it is done in steps.
+    backlogs: BTreeMap<GroupId, BacklogCount>,
+    /// Groups that have still to be counted in this pass. The last one is counted now.
+    uncounted: Vec<GroupId>,
+    backlog_at: Duration,
+    /// Turns that have counted since the last pause.
+    counting_turns: u32,
+    deadlines_at: Duration,
+    /// A flush is running.
+    flushing: bool,
+    flush_on_thread: bool,
+}
+
+/// Action that the hub carries out.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum MaintenanceAction {
+    /// Propose the end of sessions and retained messages whose deadline has passed.
+    ProposeExpired,
+    /// Update the gauges.
+    UpdateGauges,
+    /// Compact the logs, and check the members of shared subscriptions.
+    CleanUp,
+    /// Begin the next turn at once.
+    WakeHub,
+}
+
+impl Maintenance {
+    /// `subscribe_time_max`: longest time from a SUBSCRIBE to its SUBACK. `flush_on_thread`: derived state is flushed
+    /// on a thread of its own, and not within the turn.
+    pub(crate) fn new(limits: StorageLimits, flush_on_thread: bool, subscribe_time_max: Duration) -> Self {
+        Self {
+            limits,
+            space: DiskSpace::default(),
+            syncs: SyncTimes::default(),
+            retention: Retention::new(subscribe_time_max),
+            backups: Backups::default(),
+            backlogs: BTreeMap::new(),
+            uncounted: Vec::new(),
+            backlog_at: Duration::ZERO,
+            counting_turns: 0,
+            deadlines_at: Duration::ZERO,
+            flushing: false,
+            flush_on_thread,
+        }
+    }
+
+    /// Messages that the sessions have still to get, in the groups that this node leads.
+    pub(crate) fn backlog(&self) -> Backlog {
+        self.backlogs.values().map(BacklogCount::total).fold(Backlog::default(), Backlog::plus)
+    }
+
+    /// Backlog and client id of the sessions of a group that are furthest behind, in this order.
+    pub(crate) fn furthest_behind(&self, group: GroupId) -> impl Iterator<Item = &(u64, String)> {
+        self.backlogs.get(&group).into_iter().flat_map(BacklogCount::furthest)
+    }
+
+    /// Client ids of connected clients that were far behind at the last count.
+    pub(crate) fn slow_consumers(&self) -> impl Iterator<Item = &String> {
+        self.backlogs.values().flat_map(BacklogCount::slow)
+    }
+
+    /// Does what is due by the clock and appends actions for the rest.
+    ///
+    /// # Errors
+    /// [`HubError`] if the disk cannot be read. The caller ends the process.
+    pub(crate) fn run(
+        &mut self,
+        now: Now,
+        groups: &Groups,
+        peers: &Peers,
+        actions: &mut Vec<MaintenanceAction>,
+    ) -> Result<(), HubError> {
+        if now.monotonic >= self.deadlines_at {
+            self.deadlines_at = now.monotonic + crate::TICK;
+            actions.push(MaintenanceAction::ProposeExpired);
+            self.backlogs.retain(|group, _| groups.leads(*group));
+            if self.retention.tick(now.monotonic, groups) {
+                actions.push(MaintenanceAction::CleanUp);
+            }
+        }
+        self.count_backlog(now.monotonic, groups);
+        if self.backlog_at <= now.monotonic {
+            actions.push(MaintenanceAction::WakeHub);
+        }
+        if self.space.is_check_due(now.monotonic, &self.limits) {
+            let usage = groups.reader.usage()?;
+            let usage = DiskUsage {
+                used: usage.log_bytes + usage.state_bytes,
+                free: usage.free_bytes,
+                total: usage.total_bytes,
+            };
+            if self.space.update(usage, &self.limits, peers.any_full()) {
+                self.retention.check_soon();
+            }
+            self.find_refusing(groups, peers);
+            let first_slow = match peers.first_slow() {
+                None => FirstSlow::None,
+                Some(node) if node < groups.node => FirstSlow::Lower,
+                Some(_) => FirstSlow::Higher,
+            };
+            self.syncs.check(now.monotonic, OtherDisks { medians: peers.sync_times(), first_slow });
+            actions.push(MaintenanceAction::UpdateGauges);
+        }
+        Ok(())
+    }
+
+    /// Finds the groups that have no majority with room.
+    fn find_refusing(&mut self, groups: &Groups, peers: &Peers) {
+        let is_full = |node| {
+            if node == groups.node {
+                Some(self.space.is_full())
+            } else {
+                peers.is_up(node).then(|| peers.is_full(node))
+            }
+        };
+        let checked = groups.route.all_groups().filter(|group| self.space.is_any_full() && *group != META);
+        // Below this level a full node gets all messages.
+        let all_refuse = groups.meta().level() < PLACEMENT_LEVEL;
+        let refusing =
+            checked.filter(|group| all_refuse || lacks_room(&groups.members(*group), is_full)).collect();
+        self.space.set_refusing(refusing);
+    }
+
+    /// Counts the backlog of one session group after the other, in steps.
+    fn count_backlog(&mut self, now: Duration, groups: &Groups) {
+        if now < self.backlog_at {
+            return;
+        }
+        self.backlog_at = now + BACKLOG_INTERVAL;
+        self.uncounted.retain(|group| groups.leads(*group));
+        if self.uncounted.is_empty() {
+            self.uncounted.extend(groups.led_session_groups());
+        }
+        let Some(group) = self.uncounted.pop() else { return };
+        let count = self.backlogs.entry(group).or_default();
+        if !count.step(groups.machines.sessions_of(group), groups.route, &groups.ends(), COUNTED_MAX) {
+            self.uncounted.push(group);
+            self.counting_turns = (self.counting_turns + 1) % COUNTING_TURNS;
+            self.backlog_at = if self.counting_turns == 0 { now + crate::TICK } else { now };
+        }
+    }
+
+    /// Removes the parts of the logs that are no longer needed, unless a backup reads the store.
+    ///
+    /// # Errors
+    /// [`HubError`] if the disk failed. The caller ends the process.
+    pub(crate) fn cut_logs(&mut self, groups: &mut Groups) -> Result<(), HubError> {
+        if self.backups.any_reading() {
+            return Ok(());
+        }
+        groups.engine.cut_logs()?;
+        if self.space.is_full() {
+            groups.engine.request_compaction();
+        }
+        Ok(())
+    }
+
+    /// Starts a flush of derived state if one is due.
+    ///
+    /// # Errors
+    /// [`HubError`] if the flush fails or its thread cannot be started. The caller ends the process.
+    pub(crate) fn flush_if_due(
+        &mut self,
+        groups: &mut Groups,
+        workers: &WorkerQueues,
+    ) -> Result<(), HubError> {
+        let frees_memory = groups.engine.wants_idle_flush() && !self.space.is_full();
+        if self.flushing || !(groups.engine.wants_flush() || frees_memory) {
+            return Ok(());
+        }
+        if !self.flush_on_thread {
+            return Ok(groups.engine.flush_state()?);
+        }
+        let flush = groups.engine.flush_begin()?;
+        let inbox = workers.inbox();
+        self.flushing = true;
+        let spawned = std::thread::Builder::new().name("flush".to_owned()).spawn(move || {
+            inbox.send_one(Request::Flushed(FlushResult(flush.run())));
+        });
+        spawned.map_err(HubError::Thread)?;
+        Ok(())
+    }
+
+    /// Whether a flush is running on its thread.
+    pub(crate) fn is_flushing(&self) -> bool {
+        self.flushing
+    }
+
+    /// The flush on its thread has ended.
+    pub(crate) fn flush_ended(&mut self) {
+        self.flushing = false;
+    }
+}
+
+/// Proposes the end of sessions, retained messages and blocks whose time is over, in the groups that this node leads.
+/// `now` is group time in milliseconds.
+pub(crate) fn propose_expired(now: u64, groups: &Groups, proposals: &mut ProposalQueue) {
+    for (group, _) in groups.led() {
+        if let Some(partition) = Partition::of_group(group) {
+            if groups.machines.partitions[partition.index()].due(now) {
+                proposals.push_command(partition, CommandKind::Purge(Purge {}), OnCommit::Nothing);
+            }
+        } else if group != META && groups.machines.sessions_of(group).is_deadline_due(now) {
+            proposals.push_op(group, Kind::Expire(Expire {}), OnApplied::Nothing);
+        }
+    }
+    if groups.leads(META)
+        && proposals.pending(META) == 0
+        && let Some(op) = delete_ended_blocks(now, groups)
+    {
+        proposals.push_meta(MetaKind::Access(op), OnCommit::Nothing);
+    }
+}

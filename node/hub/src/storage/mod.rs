@@ -1,0 +1,8 @@
+//! The disk of this node: retention, flushes, free space, sync times and backups.
+
+pub(crate) mod log_bounds;
+pub(crate) mod maintenance;
+mod backup;
+pub(crate) mod retention;
+pub(crate) mod disk_space;
+mod sync_times;

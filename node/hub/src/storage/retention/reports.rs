@@ -1,0 +1,132 @@
+//! Floors at the leader of a session group. It searches its sessions in steps, when a leader of partitions asks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_log::{GroupId, Term};
+use holdfast_node_base::fault::Fault;
+use holdfast_node_state::session::FloorSearch;
+
+use crate::Hub;
+use crate::groups::group_time::{Now, millis};
+use crate::groups::table::Groups;
+use crate::integrations::LimitedFloor;
+use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
+
+/// Positions that are searched in one turn, so that the search delays nothing else. A filter with wildcards has one in
+/// every partition.
+const SEARCHED_MAX: usize = 2_048;
+/// Time for which the result of a search answers all nodes.
+const REUSE_MAX: Duration = Duration::from_secs(5);
+/// Time from an election to the first search. Proposals that have waited for a leader are committed meanwhile.
+const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(2);
+
+/// Asks a session group for the lowest offsets that it needs.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct ReadFloors {
+    /// Numbers of the partitions that the sender leads.
+    #[prost(uint32, repeated, tag = "1")]
+    pub(super) partitions: Vec<u32>,
+}
+
+/// Answer to [`ReadFloors`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct FloorReport {
+    /// Time since the search began, ms. `None`: it is not finished, and the sender asks again.
+    #[prost(uint64, optional, tag = "1")]
+    pub(super) age: Option<u64>,
+    /// Floor of sessions and shared subscriptions, by the number of the partition.
+    #[prost(btree_map = "uint32, uint64", tag = "2")]
+    pub(super) floors: BTreeMap<u32, u64>,
+    /// Floors of integrations.
+    #[prost(message, repeated, tag = "3")]
+    pub(super) integrations: Vec<LimitedFloor>,
+}
+
+impl LeaderQuery for ReadFloors {
+    const KIND: u32 = 90;
+    type Answer = FloorReport;
+
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> FloorReport {
+        let (now, groups) = (hub.clock.now(), &hub.groups);
+        let Some((began_at, all)) = hub.maintenance.retention.searches.result(origin.group, now, groups)
+        else {
+            return FloorReport::default();
+        };
+        let floors: BTreeMap<_, _> = self
+            .partitions
+            .iter()
+            .filter_map(|number| Some((*number, *all.get(*number as usize)?)))
+            .collect();
+        let mut integrations = hub.access.integrations.floors(origin.group, now.group, groups);
+        integrations.retain(|one| floors.contains_key(&one.partition));
+        FloorReport { age: Some(millis(now.monotonic.saturating_sub(began_at)) + 1), floors, integrations }
+    }
+}
+
+/// The searches of the session groups that this node leads.
+#[derive(Debug, Default)]
+pub(super) struct FloorSearches {
+    groups: BTreeMap<GroupId, GroupSearch>,
+}
+
+/// A search counts only in its term. The ReadIndex of a later query then proves that it has seen the current state.
+#[derive(Debug)]
+struct GroupSearch {
+    term: Term,
+    stage: SearchStage,
+}
+
+#[derive(Debug)]
+enum SearchStage {
+    Elected { at: Duration },
+    Running { began_at: Duration, search: FloorSearch },
+    Done { began_at: Duration, ended_at: Duration, floors: Vec<u64> },
+}
+
+impl FloorSearches {
+    /// Notes which session groups this node leads.
+    pub(super) fn follow_leaders(&mut self, now: Duration, groups: &Groups) {
+        self.groups.retain(|group, one| groups.leaders.leads_in(*group) == Some(one.term));
+        for (group, term) in groups.led().filter(|(group, _)| groups.is_session_group(*group)) {
+            self.groups.entry(group).or_insert(GroupSearch { term, stage: SearchStage::Elected { at: now } });
+        }
+    }
+
+    /// Start time and floors of a recent search. Without one it begins a search.
+    fn result(&mut self, group: GroupId, now: Now, groups: &Groups) -> Option<(Duration, &[u64])> {
+        let one =
+            self.groups.get_mut(&group).filter(|one| groups.leaders.leads_in(group) == Some(one.term))?;
+        let due_at = match one.stage {
+            SearchStage::Elected { at } => at + FIRST_SEARCH_DELAY,
+            SearchStage::Running { .. } => return None,
+            SearchStage::Done { ended_at, .. } => ended_at + REUSE_MAX,
+        };
+        if now.monotonic >= due_at {
+            let mut search = FloorSearch::new(vec![u64::MAX; usize::from(groups.route.partitions())]);
+            if Fault::FloorIgnoresSession.is_in(groups.fault) {
+                search.ignore_sessions_since(now.group.saturating_sub(60_000));
+            }
+            one.stage = SearchStage::Running { began_at: now.monotonic, search };
+        }
+        let SearchStage::Done { began_at, floors, .. } = &one.stage else { return None };
+        Some((*began_at, floors))
+    }
+
+    /// Continues the oldest search, so that none waits for ever. Returns whether there was one.
+    pub(super) fn step(&mut self, now: Duration, groups: &Groups) -> bool {
+        let running = self.groups.iter_mut().filter_map(|(group, one)| match one.stage {
+            SearchStage::Running { began_at, .. } if groups.leads(*group) => Some((began_at, *group, one)),
+            _ => None,
+        });
+        let Some((began_at, group, one)) = running.min_by_key(|(began_at, ..)| *began_at) else {
+            return false;
+        };
+        if let SearchStage::Running { search, .. } = &mut one.stage
+            && let Some(floors) = search.step(groups.machines.sessions_of(group), groups.route, SEARCHED_MAX)
+        {
+            one.stage = SearchStage::Done { began_at, ended_at: now, floors: floors.to_vec() };
+        }
+        true
+    }
+}

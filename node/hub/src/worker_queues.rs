@@ -1,0 +1,214 @@
+//! Queues between the hub and the workers: the requests of the workers, and the events of the current turn for them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_log::Entry;
+use holdfast_node_base::routing::{Partition, dispatcher};
+use holdfast_node_channel::history::Watch;
+use holdfast_node_channel::{
+    CountSubscribers, Event, Mailbox, Refused, ReplyTo, Request, SelectedRecords, Tally,
+};
+use holdfast_node_state::session::Outcome;
+use smallvec::SmallVec;
+use tokio::sync::oneshot;
+
+/// All queues of one hub.
+#[derive(Debug)]
+pub(crate) struct WorkerQueues {
+    inbox: Arc<Mailbox<Request>>,
+    queues: Vec<WorkerQueue>,
+}
+
+/// Events for one worker, which it gets at the end of the turn.
+#[derive(Debug)]
+struct WorkerQueue {
+    mailbox: Arc<Mailbox<Event>>,
+    events: Vec<Event>,
+    /// Sent after the events of all workers, so that the next request of a publisher cannot overtake them.
+    settled: Vec<Event>,
+    /// Whether the worker gets the feeds of the partitions.
+    receives_entries: bool,
+    /// Number of refused batches that the worker was informed of, by partition.
+    refusals: BTreeMap<Partition, u64>,
+}
+
+impl WorkerQueue {
+    fn new(mailbox: Arc<Mailbox<Event>>) -> Self {
+        Self {
+            mailbox,
+            events: Vec::new(),
+            settled: Vec::new(),
+            receives_entries: false,
+            refusals: BTreeMap::new(),
+        }
+    }
+}
+
+impl WorkerQueues {
+    pub(crate) fn new(inbox: Arc<Mailbox<Request>>, workers: Vec<Arc<Mailbox<Event>>>) -> Self {
+        Self { inbox, queues: workers.into_iter().map(WorkerQueue::new).collect() }
+    }
+
+    /// The mailbox of the hub.
+    pub(crate) fn inbox(&self) -> Arc<Mailbox<Request>> {
+        Arc::clone(&self.inbox)
+    }
+
+    /// Lets the next turn of the hub begin at once.
+    pub(crate) fn wake_hub(&self) {
+        self.inbox.wake_reader();
+    }
+
+    /// Waits for requests, for at most `timeout`.
+    pub(crate) fn wait(&self, timeout: Duration, requests: &mut Vec<Request>) {
+        self.inbox.wait(timeout, requests);
+    }
+
+    /// Number of workers.
+    pub(crate) fn len(&self) -> usize {
+        self.queues.len()
+    }
+
+    /// The number of each worker.
+    pub(crate) fn numbers(&self) -> std::ops::Range<u32> {
+        0..u32::try_from(self.queues.len()).expect("few workers")
+    }
+
+    /// Queues an event for a worker.
+    pub(crate) fn send(&mut self, worker: u32, event: Event) {
+        self.queues[worker as usize].events.push(event);
+    }
+
+    /// Queues an event for every worker.
+    pub(crate) fn send_to_all(&mut self, event: impl Fn() -> Event) {
+        for queue in &mut self.queues {
+            queue.events.push(event());
+        }
+    }
+
+    /// Queues the answer to a session operation.
+    pub(crate) fn reply(&mut self, to: ReplyTo, outcome: Result<Outcome, Refused>) {
+        let ReplyTo { worker, connection, tag } = to;
+        self.send(worker, Event::OpCommitted { connection, tag, outcome });
+    }
+
+    /// Queues a committed entry for the workers that get all of them.
+    pub(crate) fn send_entry(&mut self, partition: Partition, entry: &Arc<Entry>) {
+        for queue in self.queues.iter_mut().filter(|queue| queue.receives_entries) {
+            queue.events.push(Event::Entry(partition, Arc::clone(entry)));
+        }
+    }
+
+    /// Queues records of a feed for the workers that get the feeds.
+    pub(crate) fn send_selected(&mut self, records: SelectedRecords) {
+        let records = Arc::new(records);
+        for queue in self.queues.iter_mut().filter(|queue| queue.receives_entries) {
+            queue.events.push(Event::Selected(Arc::clone(&records)));
+        }
+    }
+
+    /// Begins to send the feeds to a worker. `next` are the next offsets of the partitions.
+    pub(crate) fn start_entries(&mut self, worker: u32, next: impl IntoIterator<Item = u64>) {
+        let queue = &mut self.queues[worker as usize];
+        if !queue.receives_entries {
+            queue.receives_entries = true;
+            queue.events.push(Event::FeedStarted(next.into_iter().collect()));
+        }
+    }
+
+    /// Shows messages to a reader as they come.
+    pub(crate) fn watch(&mut self, watch: Watch) {
+        let worker = dispatcher(&watch.filter.topics, self.len());
+        self.send(worker, Event::Watch(Box::new(watch)));
+    }
+
+    /// Asks all workers how many of their sessions get the messages of each topic.
+    pub(crate) fn count_subscribers(&mut self, topics: Vec<String>, reply: oneshot::Sender<Vec<u64>>) {
+        // The receiver may have given up.
+        let tally = Arc::new(Tally::new(self.len(), topics.len(), |sums| drop(reply.send(sums))));
+        let question = CountSubscribers { topics: topics.into(), tally };
+        self.send_to_all(|| Event::CountSubscribers(question.clone()));
+    }
+
+    /// Settles the oldest `count` records that the worker has outstanding for the partition.
+    pub(crate) fn settle(&mut self, worker: u32, partition: Partition, count: u32, refused: Option<Refused>) {
+        self.queues[worker as usize].settled.push(Event::Settled { partition, count, refused });
+    }
+
+    /// Sends an event to a worker before the end of the turn.
+    pub(crate) fn send_now(&self, worker: u32, event: Event) {
+        self.queues[worker as usize].mailbox.send_one(event);
+    }
+
+    /// Number of refused batches of a partition that the worker was informed of.
+    pub(crate) fn refusals(&self, worker: u32, partition: Partition) -> u64 {
+        self.queues[worker as usize].refusals.get(&partition).copied().unwrap_or(0)
+    }
+
+    /// Counts a refused batch.
+    pub(crate) fn add_refusal(&mut self, worker: u32, partition: Partition) {
+        *self.queues[worker as usize].refusals.entry(partition).or_default() += 1;
+    }
+
+    /// Informs the workers of the boot epoch that they serve under. `None`: the node does not serve, and they close
+    /// their connections.
+    pub(crate) fn boot_changed(&mut self, boot: Option<u64>) {
+        for queue in &mut self.queues {
+            queue.settled.clear();
+            queue.refusals.clear();
+            // Its next connection begins at the next offsets of that time.
+            queue.receives_entries = false;
+            queue.events.push(Event::Boot(boot.unwrap_or(0)));
+        }
+    }
+
+    /// Sends the events of this turn, and wakes each worker at most once.
+    pub(crate) fn flush(&mut self) {
+        let were_empty: SmallVec<[bool; 64]> =
+            self.queues.iter_mut().map(|queue| queue.mailbox.append(&mut queue.events)).collect();
+        for (queue, was_empty) in self.queues.iter_mut().zip(were_empty) {
+            if queue.mailbox.append(&mut queue.settled) || was_empty {
+                queue.mailbox.notify();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settled_events_of_all_workers_follow_their_other_events() {
+        let mailboxes = [(); 2].map(|()| Arc::new(Mailbox::blocking()));
+        let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), mailboxes.to_vec());
+        workers.settle(1, Partition::new(0), 3, None);
+        workers.start_entries(1, [5]);
+        workers.start_entries(1, [6]);
+        workers.flush();
+        let events = mailboxes.map(|mailbox| {
+            let mut events = Vec::new();
+            mailbox.take(&mut events);
+            events
+        });
+        assert!(events[0].is_empty());
+        assert!(
+            matches!(&events[1][..], [Event::FeedStarted(next), Event::Settled { count: 3, .. }] if **next == [5])
+        );
+    }
+
+    #[test]
+    fn nothing_is_settled_after_the_end_of_a_boot() {
+        let mailbox = Arc::new(Mailbox::blocking());
+        let mut workers = WorkerQueues::new(Arc::new(Mailbox::blocking()), vec![Arc::clone(&mailbox)]);
+        workers.settle(0, Partition::new(0), 1, None);
+        workers.add_refusal(0, Partition::new(0));
+        workers.boot_changed(None);
+        workers.flush();
+        let mut events = Vec::new();
+        mailbox.take(&mut events);
+        assert!(matches!(events[..], [Event::Boot(0)]) && workers.refusals(0, Partition::new(0)) == 0);
+    }
+}

@@ -1,0 +1,272 @@
+//! Settings of a bridge. docs/integration-mqtt.md describes the fields.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use holdfast_codec::{Limits, Qos, TopicFilter, Version, topic_name_valid};
+use holdfast_node_base::topic::{matches_filter, overlaps};
+use holdfast_node_base::units::duration;
+use serde::Deserialize;
+
+use crate::connection::secret::SecretName;
+use crate::connection::server::Server;
+use crate::connection::tls::TlsSettings;
+use crate::failure::InvalidSetting;
+
+/// Mappings of one direction, at most.
+const MAPPINGS_MAX: usize = 64;
+
+/// Default of `inflight_max` in 3.1.1, which has no Receive Maximum. Mosquitto drops QoS 2 messages beyond it.
+const INFLIGHT_3_1_1: u16 = 20;
+
+/// Checked settings of a bridge.
+#[derive(Clone, Debug)]
+pub struct BridgeSettings {
+    /// The target.
+    pub server: Server,
+    /// `None`: plain TCP.
+    pub tls: Option<TlsSettings>,
+    /// 3.1.1 or 5.0.
+    pub version: Version,
+    /// Client Identifier at the target.
+    pub client_id: String,
+    /// Credentials at the target.
+    pub auth: Option<BridgeAuth>,
+    /// Messages to the target. The first mapping that matches applies.
+    pub outgoing: Vec<Mapping>,
+    /// Messages from the target. The first mapping that matches applies.
+    pub incoming: Vec<Mapping>,
+    /// Whether messages keep their RETAIN flag.
+    pub keeps_retain: bool,
+    /// Keep Alive. Unit: seconds.
+    pub keep_alive: u16,
+    /// Session Expiry Interval at the target. Unit: seconds.
+    pub session_expiry: u32,
+    /// Unacknowledged messages to the target, at most.
+    pub inflight_max: u16,
+    /// Time limit of each step of a connection.
+    pub timeout: Duration,
+}
+
+/// The table `auth`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
+pub enum BridgeAuth {
+    /// User Name and Password of the CONNECT.
+    Basic {
+        /// User Name.
+        user: String,
+        /// File with the Password.
+        password_file: Option<SecretName>,
+    },
+}
+
+/// Topics that cross the bridge in one direction, and their names on the other side.
+#[derive(Clone, Debug)]
+pub struct Mapping {
+    /// Topic Filter on the side that the messages come from.
+    pub filter: String,
+    /// Highest QoS.
+    pub qos_max: Qos,
+    /// Length of `$share/name/` in the filter.
+    share_len: usize,
+    /// Each prefix is empty or ends with a slash.
+    remove_prefix: String,
+    add_prefix: String,
+}
+
+impl Mapping {
+    /// Whether the filter is that of a shared subscription.
+    pub fn is_shared(&self) -> bool {
+        self.share_len > 0
+    }
+
+    fn plain(&self) -> &str {
+        &self.filter[self.share_len..]
+    }
+
+    /// Whether the filter matches a topic.
+    pub fn matches(&self, topic: &str) -> bool {
+        matches_filter(self.plain(), topic)
+    }
+
+    /// Replaces the content of `out` by the name that a matching topic has on the other side. It may be invalid.
+    pub fn rename(&self, topic: &str, out: &mut String) {
+        out.clone_from(&self.add_prefix);
+        match topic.strip_prefix(&self.remove_prefix) {
+            Some(rest) => out.push_str(rest),
+            // `a/#` also matches `a`, which is the prefix without its slash.
+            None => drop(out.pop()),
+        }
+    }
+
+    /// The filter that matches the topics after their renaming.
+    pub fn renamed_filter(&self) -> String {
+        let mut filter = String::new();
+        self.rename(self.plain(), &mut filter);
+        filter
+    }
+}
+
+/// The fields of a bridge as they are written.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BridgeDocument {
+    server: String,
+    /// The API uses `version` for that of the row.
+    mqtt_version: Option<u8>,
+    client_id: String,
+    auth: Option<BridgeAuth>,
+    tls: Option<TlsSettings>,
+    #[serde(default)]
+    out: Vec<MappingDocument>,
+    #[serde(default, rename = "in")]
+    incoming: Vec<MappingDocument>,
+    retain: Option<Retain>,
+    keep_alive: Option<String>,
+    session_expiry: Option<String>,
+    inflight_max: Option<NonZeroU16>,
+    timeout: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MappingDocument {
+    filter: String,
+    #[serde(default)]
+    remove_prefix: String,
+    remote_prefix: Option<String>,
+    local_prefix: Option<String>,
+    qos_max: Option<u8>,
+}
+
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Retain {
+    Keep,
+    Drop,
+}
+
+impl BridgeDocument {
+    /// Checks the fields without reading a file.
+    ///
+    /// # Errors
+    /// The first [`InvalidSetting`]. The document must not be saved.
+    pub fn check(self) -> Result<BridgeSettings, InvalidSetting> {
+        let (server, tls) = match (self.server.split_once("://"), self.tls) {
+            (Some(("mqtt", _)), Some(_)) => {
+                return Err(InvalidSetting::new("tls", "needs a `server` with mqtts://"));
+            }
+            (Some(("mqtt", rest)), None) => (Server::parse(rest, 1883), None),
+            (Some(("mqtts", rest)), tls) => (Server::parse(rest, 8883), Some(tls.unwrap_or_default())),
+            _ => (None, None),
+        };
+        let expected = "expected mqtt://HOST:PORT or mqtts://HOST:PORT, without a user part";
+        let server = server.ok_or_else(|| InvalidSetting::new("server", expected))?;
+        tls.iter().try_for_each(TlsSettings::check)?;
+        let (version, inflight_max) = match self.mqtt_version {
+            Some(4) => (Version::V4, INFLIGHT_3_1_1),
+            Some(5) | None => (Version::V5, u16::MAX),
+            Some(_) => return Err(InvalidSetting::new("mqtt_version", "expected 5, or 4 for MQTT 3.1.1")),
+        };
+        if version == Version::V4 && self.session_expiry.is_some() {
+            return Err(InvalidSetting::new("session_expiry", "needs `mqtt_version` 5"));
+        }
+        check_name("client_id", &self.client_id)?;
+        self.auth.iter().try_for_each(|BridgeAuth::Basic { user, .. }| check_name("auth.user", user))?;
+        let keep_alive = time("keep_alive", self.keep_alive.as_deref().unwrap_or("30s"), ["1s", "18h"])?;
+        let expiry = time("session_expiry", self.session_expiry.as_deref().unwrap_or("7d"), ["1s", "3650d"])?;
+        let settings = BridgeSettings {
+            server,
+            tls,
+            version,
+            client_id: self.client_id,
+            auth: self.auth,
+            outgoing: mappings("out", self.out)?,
+            incoming: mappings("in", self.incoming)?,
+            keeps_retain: self.retain != Some(Retain::Drop),
+            keep_alive: u16::try_from(keep_alive.as_secs()).unwrap_or(u16::MAX),
+            session_expiry: u32::try_from(expiry.as_secs()).unwrap_or(u32::MAX),
+            inflight_max: self.inflight_max.map_or(inflight_max, NonZeroU16::get),
+            timeout: time("timeout", self.timeout.as_deref().unwrap_or("10s"), ["1ms", "10m"])?,
+        };
+        settings.check_directions().map(|()| settings)
+    }
+}
+
+impl BridgeSettings {
+    /// The mapping of a local topic; `None`: it does not go to the target.
+    pub fn outgoing_mapping(&self, topic: &str) -> Option<&Mapping> {
+        self.outgoing.iter().find(|mapping| mapping.matches(topic))
+    }
+
+    fn check_directions(&self) -> Result<(), InvalidSetting> {
+        if self.outgoing.is_empty() && self.incoming.is_empty() {
+            return Err(InvalidSetting::new("out", "name at least one filter in `out` or `in`"));
+        }
+        for incoming in &self.incoming {
+            let filter = &incoming.filter;
+            if incoming.renamed_filter().starts_with('$') {
+                let reason =
+                    format!("the local topics of {filter:?} would begin with `$`: set `local_prefix`");
+                return Err(InvalidSetting::new("in", reason));
+            }
+            let returns = |out: &Mapping| overlaps(&out.renamed_filter(), incoming.plain());
+            if self.version == Version::V4 && self.outgoing.iter().any(returns) {
+                let advice = "MQTT 3.1.1 cannot prevent the loop, so use prefixes or `mqtt_version` 5";
+                return Err(InvalidSetting::new(
+                    "in",
+                    format!("{filter:?} matches topics of `out`: {advice}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_name(field: &str, name: &str) -> Result<(), InvalidSetting> {
+    if !(1..=4_096).contains(&name.len()) || name.contains(char::is_control) {
+        return Err(InvalidSetting::new(field, "expected 1 to 4096 bytes without control characters"));
+    }
+    Ok(())
+}
+
+fn time(field: &str, text: &str, [min, max]: [&str; 2]) -> Result<Duration, InvalidSetting> {
+    let found = duration(text).filter(|found| (duration(min)..=duration(max)).contains(&Some(*found)));
+    found.ok_or_else(|| InvalidSetting::new(field, format!("expected a duration from {min} to {max}")))
+}
+
+fn mappings(field: &str, documents: Vec<MappingDocument>) -> Result<Vec<Mapping>, InvalidSetting> {
+    if documents.len() > MAPPINGS_MAX {
+        return Err(InvalidSetting::new(field, format!("at most {MAPPINGS_MAX} filters")));
+    }
+    let mut all: Vec<Mapping> = Vec::new();
+    for MappingDocument { filter, remove_prefix, remote_prefix, local_prefix, qos_max } in documents {
+        let invalid = |reason: &str| InvalidSetting::new(field, format!("{filter:?}: {reason}"));
+        let (("out", add_prefix, None) | ("in", None, add_prefix)) = (field, remote_prefix, local_prefix)
+        else {
+            return Err(invalid("`remote_prefix` belongs to `out`, and `local_prefix` to `in`"));
+        };
+        let (add_prefix, limits) = (add_prefix.unwrap_or_default(), Limits::default());
+        let parsed = TopicFilter::parse(&filter, &limits).filter(|_| !filter.contains(char::is_control));
+        let plain = parsed.ok_or_else(|| invalid("this is no Topic Filter"))?.filter();
+        for prefix in [&remove_prefix, &add_prefix].into_iter().filter(|prefix| !prefix.is_empty()) {
+            if !prefix.ends_with('/')
+                || prefix.contains(char::is_control)
+                || !topic_name_valid(prefix, &limits)
+            {
+                return Err(invalid("a prefix ends with a slash and has no wildcard"));
+            }
+        }
+        if !plain.starts_with(&remove_prefix) {
+            return Err(invalid("the filter does not begin with `remove_prefix`"));
+        }
+        if all.iter().any(|earlier| earlier.filter == filter) {
+            return Err(invalid("the filter is named twice"));
+        }
+        let qos_max = Qos::from_u8(qos_max.unwrap_or(2)).ok_or_else(|| invalid("`qos_max` is 0, 1 or 2"))?;
+        let share_len = filter.len() - plain.len();
+        all.push(Mapping { filter, qos_max, share_len, remove_prefix, add_prefix });
+    }
+    Ok(all)
+}

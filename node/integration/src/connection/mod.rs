@@ -1,0 +1,6 @@
+//! Settings that all targets have: server, TLS, secrets and timeout.
+
+pub mod timeout;
+pub mod tls;
+pub mod server;
+pub mod secret;

@@ -1,0 +1,102 @@
+//! TLS towards a target: its settings, and the reasons for a failed handshake. Verification cannot be turned off.
+
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
+use serde::{Deserialize, Serialize};
+
+use super::secret::{SecretName, SecretValue};
+use crate::failure::{Failure, InvalidSetting};
+
+/// The table `tls` of an integration. All files are in PEM format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TlsSettings {
+    /// The authorities that may have signed the target's certificate; unset: those of the system.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<SecretName>,
+    /// The client certificate, followed by its chain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cert_file: Option<SecretName>,
+    /// The private key of the client certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_file: Option<SecretName>,
+}
+
+impl TlsSettings {
+    /// Checks the settings without reading a file.
+    ///
+    /// # Errors
+    /// [`InvalidSetting`] if only one of certificate and key is set.
+    pub fn check(&self) -> Result<(), InvalidSetting> {
+        if self.cert_file.is_some() != self.key_file.is_some() {
+            return Err(InvalidSetting::new("tls", "set both `cert_file` and `key_file`, or neither"));
+        }
+        Ok(())
+    }
+}
+
+/// The contents of the files of [`TlsSettings`].
+#[derive(Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// Content of `ca_file`.
+    pub ca: Option<SecretValue>,
+    /// Content of `cert_file`.
+    pub cert: Option<SecretValue>,
+    /// Content of `key_file`.
+    pub key: Option<SecretValue>,
+}
+
+impl TlsFiles {
+    /// The configuration of a client with these files.
+    pub fn config(&self) -> Result<ClientConfig, Failure> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match &self.ca {
+            Some(pem) => certificates(pem, "ca_file")?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        if roots.is_empty() {
+            return Err(Failure::misconfigured("no certificate authority is known: check `tls.ca_file`"));
+        }
+        let unusable = |error| Failure::misconfigured(format!("the files of `tls` cannot be used: {error}"));
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let builder = builder.map_err(unusable)?.with_root_certificates(roots);
+        let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let key = PrivateKeyDer::from_pem_slice(key.expose())
+            .map_err(|_| Failure::misconfigured("`tls.key_file` has no private key in PEM format"))?;
+        builder.with_client_auth_cert(certificates(cert, "cert_file")?, key).map_err(unusable)
+    }
+}
+
+fn certificates(pem: &SecretValue, field: &str) -> Result<Vec<CertificateDer<'static>>, Failure> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.expose()).collect();
+    let invalid = || Failure::misconfigured(format!("`tls.{field}` has no certificate in PEM format"));
+    all.ok().filter(|all| !all.is_empty()).ok_or_else(invalid)
+}
+
+/// The failure for an error of a connection to `server`. An error of TLS needs an operator, any other may pass.
+///
+/// With TLS 1.3 a server refuses a client certificate after the handshake, so any read may return such an error.
+pub fn connection_failure(server: &impl std::fmt::Display, error: &std::io::Error) -> Failure {
+    use CertificateError as Fault;
+    let fault = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        None => return Failure::unavailable(format!("the connection to {server} failed: {error}")),
+        Some(rustls::Error::InvalidCertificate(fault)) => fault,
+        Some(other) => return Failure::misconfigured(format!("TLS with {server} failed: {other}")),
+    };
+    let reason = match fault {
+        Fault::UnknownIssuer | Fault::BadSignature => "is signed by an unknown authority".to_owned(),
+        Fault::Expired | Fault::ExpiredContext { .. } => "has expired".to_owned(),
+        Fault::NotValidYet | Fault::NotValidYetContext { .. } => "is not valid yet".to_owned(),
+        Fault::NotValidForName | Fault::NotValidForNameContext { .. } => {
+            "is for another host name".to_owned()
+        }
+        other => format!("is invalid: {other}"),
+    };
+    Failure::misconfigured(format!("the certificate of {server} {reason}"))
+}

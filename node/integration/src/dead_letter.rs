@@ -1,0 +1,105 @@
+//! Dead letters: messages that a target never takes, as records of `$dead_letter/NAME`.
+//!
+//! A dead letter has the payload and the properties of its message. Further User Properties follow them and describe
+//! message and failure. They are always the last ones, so a publisher cannot forge them.
+
+use holdfast_codec::{Property, Qos, RawProperties};
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::message::{ExtensionFields, Record};
+use holdfast_node_base::routing::{Partition, Routing};
+
+use crate::batch::MessageId;
+use crate::failure::Failure;
+use crate::row::{CLIENT_ID_PREFIX, client_id};
+
+/// Start of the topics of dead letters.
+pub const TOPIC_PREFIX: &str = "$dead_letter/";
+/// Names of the added User Properties, in their order.
+const PROPERTIES: [&str; 9] =
+    ["topic", "id", "qos", "retain", "timestamp", "error", "status", "attempts", "time"];
+/// Characters of the property `error`, at most.
+const ERROR_MAX: usize = 500;
+
+/// A message that is given up.
+#[derive(Clone, Debug)]
+pub struct DeadLetter {
+    /// The message.
+    pub message: LoggedMessage,
+    /// Its last failure.
+    pub failure: Failure,
+    /// Requests that had only this message, and failed because of it.
+    pub attempts: u32,
+}
+
+impl DeadLetter {
+    /// The encoded record for the topic of the integration `name`. `time` is the present time as in RFC 3339.
+    pub fn encode(&self, name: &str, cluster: &str, time: String) -> Vec<u8> {
+        let Self { message, failure, attempts } = self;
+        let record = message.record();
+        let values = [
+            record.topic.to_owned(),
+            MessageId { partition: message.partition.get(), offset: message.offset }.text(cluster),
+            record.qos.get().to_string(),
+            record.retain.to_string(),
+            message.stamp.to_string(),
+            failure.reason.chars().filter(|one| !one.is_control()).take(ERROR_MAX).collect(),
+            failure.status.map(|status| status.to_string()).unwrap_or_default(),
+            attempts.to_string(),
+            time,
+        ];
+        let mut properties = record.properties.to_vec();
+        for (name, value) in PROPERTIES.iter().zip(&values) {
+            Property::UserProperty(name, value).encode(&mut properties);
+        }
+        encode_for(&format!("{TOPIC_PREFIX}{name}"), Record { properties: &properties, ..record })
+    }
+}
+
+/// The encoded record that makes the integration `name` send a dead letter again.
+pub fn encode_retry(name: &str, dead_letter: Record<'_>) -> Vec<u8> {
+    encode_for(&client_id(name), dead_letter)
+}
+
+/// Encodes the content of a record as a message of the broker to another topic.
+fn encode_for(topic: &str, record: Record<'_>) -> Vec<u8> {
+    let (mut bytes, mut buffer, old) = (Vec::new(), Vec::new(), record.extension);
+    let names = ExtensionFields {
+        client_id: old.client_id(),
+        user: old.user(),
+        common_name: old.common_name(),
+        copy: false,
+    };
+    let moved = Record {
+        qos: Qos::AtLeastOnce,
+        retain: false,
+        slot: Routing::slot(topic),
+        publisher: 0,
+        epoch: 0,
+        expiry: None,
+        token: None,
+        topic,
+        extension: names.encode(&mut buffer),
+        ..record
+    };
+    moved.encode(&mut bytes);
+    bytes
+}
+
+/// The message inside a dead letter that is sent again, with its first topic and position. `None` for other records.
+pub fn original(record: &Record<'_>) -> Option<LoggedMessage> {
+    record.topic.strip_prefix(CLIENT_ID_PREFIX)?;
+    let all = RawProperties::new(record.properties);
+    let all: Vec<Property<'_>> = all.iter().collect();
+    let (own, added) = all.split_last_chunk::<{ PROPERTIES.len() }>()?;
+    let [topic, id, qos, retain, stamp, ..] = added.each_ref().map(|property| match property {
+        Property::UserProperty(_, value) => *value,
+        _ => "",
+    });
+    let mut id = id.rsplit('-');
+    let (offset, partition) = (id.next()?.parse().ok()?, Partition::new(id.next()?.parse().ok()?));
+    let (qos, retain) = (Qos::from_u8(qos.parse().ok()?)?, retain.parse().ok()?);
+    let (mut properties, mut bytes) = (Vec::new(), Vec::new());
+    own.iter().for_each(|property| property.encode(&mut properties));
+    Record { topic, qos, retain, properties: &properties, ..*record }.encode(&mut bytes);
+    Some(LoggedMessage { partition, offset, stamp: stamp.parse().ok()?, record: bytes.into() })
+}

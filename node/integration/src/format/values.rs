@@ -1,0 +1,201 @@
+//! Placeholders, and their values for one message.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use holdfast_codec::{Property, RawProperties};
+use serde_json::value::RawValue;
+
+use crate::batch::{Message, TargetContext};
+
+/// A part of a message, by its name in `${...}`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Placeholder {
+    Id,
+    Topic,
+    /// Index of the level: `topic.1` has index 0.
+    TopicLevel(usize),
+    ClientId,
+    User,
+    CommonName,
+    Qos,
+    Retain,
+    Timestamp,
+    ContentType,
+    ResponseTopic,
+    CorrelationData,
+    Payload,
+    PayloadBase64,
+    /// Names of fields and indexes of arrays, separated by dots.
+    PayloadPath(String),
+    Property(String),
+    Event,
+    Integration,
+}
+
+impl Placeholder {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Some(match name {
+            "id" => Self::Id,
+            "topic" => Self::Topic,
+            "client_id" => Self::ClientId,
+            "user" => Self::User,
+            "cn" => Self::CommonName,
+            "qos" => Self::Qos,
+            "retain" => Self::Retain,
+            "timestamp" => Self::Timestamp,
+            "content_type" => Self::ContentType,
+            "response_topic" => Self::ResponseTopic,
+            "correlation_data" => Self::CorrelationData,
+            "payload" => Self::Payload,
+            "payload_base64" => Self::PayloadBase64,
+            "event" => Self::Event,
+            "integration" => Self::Integration,
+            _ => match name.split_once('.').filter(|(_, rest)| !rest.is_empty())? {
+                ("topic", level) => Self::TopicLevel(level.parse::<usize>().ok()?.checked_sub(1)?),
+                ("payload", path) => Self::PayloadPath(path.to_owned()),
+                ("property", name) => Self::Property(name.to_owned()),
+                _ => return None,
+            },
+        })
+    }
+
+    /// Whether it is a name of the publisher. The log has those only on demand.
+    pub(crate) fn is_name(&self) -> bool {
+        matches!(self, Self::ClientId | Self::User | Self::CommonName)
+    }
+}
+
+/// The value of a placeholder.
+#[derive(Debug)]
+pub(crate) enum Value<'a> {
+    Text(Cow<'a, str>),
+    Number(u64),
+    /// Valid JSON that is no string, as the publisher wrote it.
+    Json(&'a str),
+}
+
+impl<'a> Value<'a> {
+    pub(crate) fn into_text(self) -> Cow<'a, str> {
+        match self {
+            Self::Text(text) => text,
+            Self::Number(number) => number.to_string().into(),
+            Self::Json(json) => json.into(),
+        }
+    }
+
+    pub(crate) fn write_json(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Text(text) => write_json(text, out),
+            Self::Number(number) => write_json(number, out),
+            Self::Json(json) => out.extend_from_slice(json.as_bytes()),
+        }
+    }
+}
+
+/// Appends a value as JSON.
+pub(crate) fn write_json(value: &(impl serde::Serialize + ?Sized), out: &mut Vec<u8>) {
+    serde_json::to_writer(out, value).expect("texts, numbers and their collections are JSON");
+}
+
+/// The values of one message.
+pub struct Values<'a> {
+    pub(crate) message: &'a Message<'a>,
+    pub(crate) context: &'a TargetContext,
+    properties: RawProperties<'a>,
+}
+
+impl<'a> Values<'a> {
+    /// The values of one message.
+    pub fn new(message: &'a Message<'a>, context: &'a TargetContext) -> Self {
+        Self { message, context, properties: RawProperties::new(message.properties) }
+    }
+
+    /// `None`: the message has no such value.
+    pub(crate) fn get(&self, placeholder: &Placeholder) -> Option<Value<'_>> {
+        let message = self.message;
+        let owned = |text: String| Some(Value::Text(text.into()));
+        let text = match placeholder {
+            Placeholder::Id => return owned(message.id.text(&self.context.cluster)),
+            Placeholder::Qos => return Some(Value::Number(message.qos.get().into())),
+            Placeholder::Retain => return Some(Value::Json(if message.retain { "true" } else { "false" })),
+            Placeholder::Timestamp => return Some(Value::Number(message.timestamp)),
+            Placeholder::CorrelationData => return owned(BASE64_STANDARD.encode(self.correlation_data()?)),
+            Placeholder::PayloadBase64 => return owned(BASE64_STANDARD.encode(message.payload)),
+            Placeholder::PayloadPath(path) => return json_at(message.payload, path),
+            Placeholder::Topic => message.topic,
+            Placeholder::TopicLevel(index) => message.topic.split('/').nth(*index)?,
+            Placeholder::ClientId => message.client_id?,
+            Placeholder::User => message.user?,
+            Placeholder::CommonName => message.common_name?,
+            Placeholder::ContentType => self.properties.iter().find_map(|property| match property {
+                Property::ContentType(text) => Some(text),
+                _ => None,
+            })?,
+            Placeholder::ResponseTopic => self.properties.iter().find_map(|property| match property {
+                Property::ResponseTopic(text) => Some(text),
+                _ => None,
+            })?,
+            Placeholder::Payload => std::str::from_utf8(message.payload).ok()?,
+            Placeholder::Property(name) => self.user_property(name)?,
+            // Any client can set the property, but none can publish to these topics.
+            Placeholder::Event => {
+                self.user_property("event").filter(|_| message.topic.starts_with("$events/"))?
+            }
+            Placeholder::Integration => &self.context.integration,
+        };
+        Some(Value::Text(text.into()))
+    }
+
+    /// The value as a text.
+    pub(crate) fn text(&self, placeholder: &Placeholder) -> Option<Cow<'_, str>> {
+        self.get(placeholder).map(Value::into_text)
+    }
+
+    /// The payload, if it is JSON.
+    pub(crate) fn json_payload(&self) -> Option<&str> {
+        serde_json::from_slice::<&RawValue>(self.message.payload).ok().map(RawValue::get)
+    }
+
+    pub(crate) fn correlation_data(&self) -> Option<&[u8]> {
+        self.properties.iter().find_map(|property| match property {
+            Property::CorrelationData(data) => Some(data),
+            _ => None,
+        })
+    }
+
+    /// Names and values, in their order.
+    pub(crate) fn user_properties(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.properties.iter().filter_map(|property| match property {
+            Property::UserProperty(name, value) => Some((name, value)),
+            _ => None,
+        })
+    }
+
+    fn user_property(&self, name: &str) -> Option<&str> {
+        self.user_properties().find(|(own, _)| *own == name).map(|(_, value)| value)
+    }
+}
+
+/// The part of a JSON payload at a path. Numbers are not parsed, so they keep all their digits.
+fn json_at<'a>(payload: &'a [u8], path: &str) -> Option<Value<'a>> {
+    let mut json = std::str::from_utf8(payload).ok()?;
+    for name in path.split('.') {
+        json = if json.trim_start().starts_with('[') {
+            serde_json::from_str::<Vec<&RawValue>>(json)
+                .ok()?
+                .get(name.parse::<usize>().ok()?)
+                .copied()?
+                .get()
+        } else {
+            serde_json::from_str::<BTreeMap<String, &RawValue>>(json).ok()?.remove(name)?.get()
+        };
+    }
+    if json.starts_with('"') {
+        serde_json::from_str(json).ok().map(Value::Text)
+    } else {
+        Some(Value::Json(json))
+    }
+}

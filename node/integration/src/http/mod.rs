@@ -1,0 +1,8 @@
+//! Settings of an HTTP target, and the formats of its requests and replies.
+
+pub mod settings;
+pub mod auth;
+pub mod reply;
+pub mod request;
+pub mod answer;
+pub mod url;

@@ -1,0 +1,163 @@
+//! The settings of the kind `http`, and their checks.
+
+use std::collections::BTreeMap;
+
+use holdfast_codec::Qos;
+use hyper::Method;
+use hyper::header::HeaderName;
+use serde::Deserialize;
+
+use super::auth::AuthSettings;
+use super::reply::ReplyFormat;
+use super::request::RequestFormat;
+use super::url::UrlTemplate;
+use crate::connection::timeout::Timeout;
+use crate::connection::tls::TlsSettings;
+use crate::failure::InvalidSetting;
+use crate::format::body::{BodyFormat, BodySettings, Format, PayloadForm};
+use crate::format::template::TextTemplate;
+
+const HEADERS_MAX: usize = 64;
+/// Headers that only the connection or the runner may set.
+const RESERVED_HEADERS: [&str; 8] = [
+    "host",
+    "content-length",
+    "transfer-encoding",
+    "connection",
+    "upgrade",
+    "te",
+    "expect",
+    "holdfast-epoch",
+];
+
+/// The settings of an HTTP target. docs/integration-http.md describes each.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HttpSettings {
+    url: String,
+    method: Option<String>,
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
+    format: Option<Format>,
+    payload: Option<PayloadForm>,
+    fields: Option<Vec<String>>,
+    template: Option<serde_json::Value>,
+    reply: Option<ReplySettings>,
+    /// The table `auth`.
+    #[doc(hidden)]
+    pub auth: Option<AuthSettings>,
+    /// The table `tls`.
+    #[doc(hidden)]
+    pub tls: Option<TlsSettings>,
+    /// Limit of each request.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub timeout: Timeout,
+}
+
+/// The table `reply`.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReplySettings {
+    topic: String,
+    qos: Option<u8>,
+}
+
+impl HttpSettings {
+    /// Checks the settings together with `batch.messages_max`.
+    ///
+    /// # Errors
+    /// The first [`InvalidSetting`].
+    pub fn check(&self, messages_max: usize) -> Result<(), InvalidSetting> {
+        let format = self.request_format()?;
+        self.reply_format()?;
+        self.auth.as_ref().map(AuthSettings::check).transpose()?;
+        self.tls.as_ref().map(TlsSettings::check).transpose()?;
+        if self.tls.is_some() && !format.url.is_https {
+            return Err(InvalidSetting::new("tls", "it needs a URL with https://"));
+        }
+        if messages_max > 1 && (format.body.as_ref().is_none_or(BodyFormat::is_raw) || self.reply.is_some()) {
+            let reason = "it must be 1 with the format `raw`, with `reply`, and with the method GET";
+            return Err(InvalidSetting::new("batch.messages_max", reason));
+        }
+        Ok(())
+    }
+
+    /// Checks the settings for an integration without a role, which may publish to every topic.
+    ///
+    /// # Errors
+    /// [`InvalidSetting`] if a publisher could have its reply sent to a topic that it has no right to.
+    pub fn check_without_role(&self) -> Result<(), InvalidSetting> {
+        let first_level = self.reply.as_ref().and_then(|reply| reply.topic.split('/').next());
+        if first_level.is_some_and(|level| level.contains("${")) {
+            let reason =
+                "publishers could choose any topic: limit it with a `role`, or begin it with a fixed level";
+            return Err(InvalidSetting::new("reply.topic", reason));
+        }
+        Ok(())
+    }
+
+    /// Whether requests or replies contain a name of the publisher.
+    pub fn needs_names(&self) -> bool {
+        self.request_format().is_ok_and(|format| format.needs_names())
+            || self.reply_format().ok().flatten().is_some_and(|reply| reply.topic.needs_names())
+    }
+
+    /// The checked format of requests.
+    #[doc(hidden)]
+    pub fn request_format(&self) -> Result<RequestFormat, InvalidSetting> {
+        let name = self.method.as_deref().unwrap_or("POST");
+        let methods = [Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::GET];
+        let method = methods.into_iter().find(|method| method == name);
+        let method = method
+            .ok_or_else(|| InvalidSetting::new("method", "expected POST, PUT, PATCH, DELETE or GET"))?;
+        let body = BodySettings {
+            format: self.format.unwrap_or(Format::Json),
+            payload: self.payload,
+            fields: self.fields.as_deref(),
+            template: self.template.as_ref(),
+        };
+        let sets_body = self.format.is_some() || body.payload.is_some() || body.fields.is_some();
+        if method == Method::GET && (sets_body || body.template.is_some()) {
+            return Err(InvalidSetting::new("method", "GET has no body: put the values into `url`"));
+        }
+        if self.headers.len() > HEADERS_MAX {
+            return Err(InvalidSetting::new("headers", format!("there are more than {HEADERS_MAX}")));
+        }
+        Ok(RequestFormat {
+            url: UrlTemplate::parse("url", &self.url)?,
+            headers: self
+                .headers
+                .iter()
+                .map(|(name, value)| self.header(name, value))
+                .collect::<Result<_, _>>()?,
+            body: (method != Method::GET).then(|| BodyFormat::new(&body)).transpose()?,
+            method,
+        })
+    }
+
+    fn header(&self, name: &str, value: &str) -> Result<(HeaderName, TextTemplate), InvalidSetting> {
+        let field = format!("headers.{}", name.escape_debug());
+        let invalid = |reason| Err(InvalidSetting::new(&field, reason));
+        let Ok(name) = HeaderName::try_from(name) else { return invalid("this is no name of a header") };
+        let template = TextTemplate::parse_with_secrets(&field, value)?;
+        if RESERVED_HEADERS.contains(&name.as_str()) || name == "authorization" && self.auth.is_some() {
+            invalid("the integration sets this header itself")
+        } else if name == "authorization" && !value.contains("${") {
+            invalid("this secret would be stored as it is: use `auth` or ${secret:FILE}")
+        } else if value.contains(char::is_control) {
+            invalid("it contains a control character")
+        } else {
+            Ok((name, template))
+        }
+    }
+
+    /// The checked format of replies. `None`: answers are not published.
+    #[doc(hidden)]
+    pub fn reply_format(&self) -> Result<Option<ReplyFormat>, InvalidSetting> {
+        let Some(reply) = &self.reply else { return Ok(None) };
+        let qos = Qos::from_u8(reply.qos.unwrap_or(1)).filter(|qos| qos.get() < 2);
+        let qos = qos.ok_or_else(|| InvalidSetting::new("reply.qos", "expected 0 or 1"))?;
+        ReplyFormat::new(&reply.topic, qos).map(Some)
+    }
+}

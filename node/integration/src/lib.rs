@@ -1,0 +1,18 @@
+//! Integrations: they send messages from the log to other systems.
+
+pub mod assignment;
+pub mod status;
+pub mod dead_letter;
+pub mod logged;
+pub mod settings;
+pub mod row;
+pub mod bridge;
+pub mod target_settings;
+pub mod http;
+pub mod kafka;
+pub mod format;
+pub mod outcome;
+pub mod batch;
+pub mod connection;
+pub mod sealing;
+pub mod failure;

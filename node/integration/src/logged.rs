@@ -1,0 +1,35 @@
+//! Messages of the log as integrations see them.
+
+use holdfast_codec::Qos;
+use holdfast_node_base::events::EventKind;
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::message::Record;
+
+use crate::batch::{Message, MessageId};
+use crate::settings::IntegrationSettings;
+
+/// Whether an integration wants a record that one of its filters matches.
+#[inline]
+pub fn is_wanted(settings: &IntegrationSettings, record: &Record<'_>) -> bool {
+    (settings.forwards_qos0 || record.qos > Qos::AtMostOnce)
+        && settings
+            .events
+            .is_none_or(|kinds| EventKind::of_record(record).is_none_or(|kind| kinds.contains(kind)))
+}
+
+/// A message of the log as the input of a target.
+pub fn for_target(message: &LoggedMessage) -> Message<'_> {
+    let Record { topic, payload, properties, qos, retain, extension, .. } = message.record();
+    Message {
+        id: MessageId { partition: message.partition.get(), offset: message.offset },
+        timestamp: message.stamp,
+        topic,
+        payload,
+        properties,
+        qos,
+        retain,
+        client_id: extension.client_id(),
+        user: extension.user(),
+        common_name: extension.common_name(),
+    }
+}

@@ -1,0 +1,174 @@
+//! Status of an integration on one node: counts, errors and gaps. Runner, worker and hub write it, the admin API reads it.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use holdfast_node_base::metrics::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
+use serde::{Deserialize, Serialize};
+
+use crate::failure::{Failure, FailureKind};
+use crate::row::MessagePosition;
+
+/// Different errors that a status keeps.
+pub const ERRORS_MAX: usize = 20;
+/// Gaps that a status keeps.
+pub const GAPS_MAX: usize = 64;
+/// Time between two log lines about failures of one integration, at least. Unit: ms.
+const LOG_INTERVAL: u64 = 10_000;
+
+/// Status of an integration on one node. Times are in ms since 1970.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Status {
+    /// The reason why messages wait.
+    pub waiting: Option<Waiting>,
+    /// Messages that this node has finished since its start.
+    pub messages: BTreeMap<MessageResult, u64>,
+    /// The last different errors, the newest last.
+    pub errors: Vec<RecentError>,
+    /// The last gaps, the newest last.
+    pub gaps: Vec<Gap>,
+    /// `None`: this node does not lead the session group.
+    pub progress: Option<Progress>,
+    #[serde(skip)]
+    logged_at: u64,
+}
+
+/// A failure that holds messages back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// Whether an operator has to act.
+    pub is_misconfigured: bool,
+    /// A sentence for the operator.
+    pub reason: String,
+    /// Time of the next attempt; `None`: there is none.
+    pub next_attempt: Option<u64>,
+}
+
+/// Figures that the leader of the session group knows.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Progress {
+    /// The state.
+    pub state: IntegrationState,
+    /// Epoch of the runner; `None`: it does not run.
+    pub epoch: Option<u64>,
+    /// Distance of the cursor from the end of the log.
+    pub lag: IntegrationLag,
+    /// Delivered messages a second.
+    pub rate: u64,
+    /// The oldest unfinished message.
+    pub oldest: Option<MessagePosition>,
+}
+
+/// Distance of a committed cursor from the end of the log.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct IntegrationLag {
+    /// Unfinished messages, and all behind the cursor, whether they match or not.
+    pub messages: u64,
+    /// Bytes of the log from the oldest of them on, about.
+    pub bytes: u64,
+    /// Age of the oldest of them, about.
+    pub seconds: u64,
+}
+
+/// An error and its repetitions.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RecentError {
+    /// A sentence for the operator.
+    pub error: String,
+    /// The status or error code of the target.
+    pub status: Option<u16>,
+    /// The beginning of the last answer. It may repeat a payload.
+    pub body: Option<String>,
+    /// Number of repetitions.
+    pub count: u64,
+    /// Time of the first one.
+    pub first: u64,
+    /// Time of the last one.
+    pub last: u64,
+}
+
+/// Offsets that retention has removed before the integration read them.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Gap {
+    /// Number of the partition.
+    pub partition: u16,
+    /// The first offset.
+    pub from: u64,
+    /// The offset behind the last one.
+    pub to: u64,
+    /// Time at which the gap was noticed.
+    pub time: u64,
+}
+
+/// Records the status and the metrics of one integration on this node. It outlives the runs.
+#[derive(Debug)]
+pub struct StatusRecorder {
+    name: String,
+    status: Mutex<Status>,
+    /// Its series.
+    pub metrics: IntegrationMetrics,
+}
+
+impl StatusRecorder {
+    /// An empty status.
+    pub fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), status: Mutex::default(), metrics: IntegrationMetrics::new(name) }
+    }
+
+    /// The status. The caller must not wait while it holds the guard.
+    pub fn lock(&self) -> MutexGuard<'_, Status> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts finished messages.
+    pub fn count(&self, result: MessageResult, messages: u64) {
+        *self.lock().messages.entry(result).or_default() += messages;
+        self.metrics.messages(result, messages);
+    }
+
+    /// Counts a request that has ended after `time`.
+    pub fn request(&self, failure: Option<FailureKind>, time: Duration) {
+        let outcome = match failure {
+            None => RequestOutcome::Success,
+            Some(FailureKind::Unavailable) => RequestOutcome::Unavailable,
+            Some(FailureKind::Misconfigured) => RequestOutcome::Misconfigured,
+            Some(FailureKind::Refused) => RequestOutcome::Refused,
+            Some(FailureKind::Unclear) => RequestOutcome::Unclear,
+        };
+        self.metrics.request(outcome, time);
+    }
+
+    /// Adds a failure to the last errors, and logs at most one in ten seconds. `now` is in ms since 1970.
+    pub fn failure(&self, failure: &Failure, now: u64) {
+        let mut own = self.lock();
+        let Failure { reason: error, status, body, .. } = failure.clone();
+        let same = own.errors.iter().position(|old| old.error == error && old.status == status);
+        let old = same.map(|at| own.errors.remove(at));
+        let (count, first) = old.map_or((1, now), |old| (old.count + 1, old.first));
+        if own.errors.len() == ERRORS_MAX {
+            own.errors.remove(0);
+        }
+        own.errors.push(RecentError { error, status, body, count, first, last: now });
+        if now.abs_diff(own.logged_at) >= LOG_INTERVAL {
+            own.logged_at = now;
+            drop(own);
+            tracing::warn!(integration = self.name, status, count, "{failure}");
+        }
+    }
+
+    /// Counts messages that retention has removed. A gap right behind another one extends it.
+    pub fn gap(&self, gap: Gap) {
+        self.count(MessageResult::Lost, gap.to - gap.from);
+        let gaps = &mut self.lock().gaps;
+        let touches = |old: &&mut Gap| old.partition == gap.partition && old.to == gap.from;
+        if let Some(old) = gaps.iter_mut().find(touches) {
+            old.to = gap.to;
+            return;
+        }
+        if gaps.len() == GAPS_MAX {
+            gaps.remove(0);
+        }
+        gaps.push(gap);
+    }
+}

@@ -1,0 +1,183 @@
+//! Answers questions about the history, on a thread of its own: neither the hub nor a worker waits for it.
+//!
+//! Each request is a future, so that the thread answers others while one waits for another node.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, try_join_all};
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::routing::{Partition, Routing};
+use holdfast_node_channel::history::{
+    HistoryDensity, HistoryError, HistoryPage, HistoryQuery, HistoryRequest, MatchCount, MatchRange,
+};
+use holdfast_node_channel::topic_rates::TopicRates;
+use holdfast_node_channel::{FetchKind, LogAccess, Mailbox};
+
+use crate::fetch_channel::{FetchChannel, WakeReader};
+use crate::merge::Merge;
+use crate::partition_reader::PartitionReader;
+use crate::partitions::{PARALLEL_READS, Partitions};
+use crate::pauses::Pauses;
+use crate::questions::{FindMatches, FindOldest, FirstAfter, LastMessage, MessageAt, OffsetsAt, Question};
+
+/// Interval between two checks whether the node stops.
+const IDLE: Duration = Duration::from_millis(200);
+/// Priority of the thread, as `nice` counts it: deliveries come first.
+const NICE: i32 = 10;
+const HOUR: u64 = 3_600_000;
+/// Lengths of the steps of a density, ms. The shortest one is taken that gives at most [`FITTING_MAX`] steps.
+const STEPS: [u64; 8] = [1_000, 10_000, 30_000, 60_000, HOUR / 12, HOUR / 4, HOUR, 6 * HOUR];
+const FITTING_MAX: u64 = 200;
+/// Bytes of the log after which a count ends.
+const COUNT_BYTES: u64 = 8 << 20;
+/// Time after which a count ends that has read [`COUNT_BYTES_MIN`]. So a short count does not depend on the load.
+const COUNT_TIME: Duration = Duration::from_millis(10);
+const COUNT_BYTES_MIN: u64 = 2 << 20;
+/// Bytes of the log after which a density is only estimated.
+const DENSITY_BYTES: u64 = 2 << 20;
+/// Steps of a density, at most.
+const STEPS_MAX: u64 = 24 * 366;
+
+/// The thread that reads the history.
+pub struct HistoryReader {
+    partitions: Partitions,
+    route: Routing,
+    inbox: Arc<Mailbox<HistoryRequest>>,
+    clock: Arc<dyn Clock>,
+}
+
+impl HistoryReader {
+    /// Creates a reader that answers the requests of `inbox`.
+    pub fn new(
+        access: LogAccess,
+        route: Routing,
+        inbox: Arc<Mailbox<HistoryRequest>>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let local = PartitionReader::new(access.reader.clone(), route.partitions());
+        let local = local.with_pauses(Pauses::new(Arc::clone(&clock)));
+        let partitions = Partitions::new(local, FetchChannel::open(access, FetchKind::History, &inbox));
+        Self { partitions, route, inbox, clock }
+    }
+
+    /// Runs until `stop` is set.
+    pub fn run(self, stop: &AtomicBool) {
+        // Linux applies this to the thread that calls it. Without the right to it, the thread runs as the others.
+        if let Err(error) = rustix::process::setpriority_process(None, NICE) {
+            tracing::debug!(%error, "the history is read with the priority of the other threads");
+        }
+        let (mut requests, mut topics) = (Vec::new(), TopicRates::default());
+        let mut open = FuturesUnordered::new();
+        let waker = Waker::from(Arc::new(WakeReader(Arc::clone(&self.inbox))));
+        while !stop.load(Ordering::Acquire) {
+            self.inbox.wait(if topics.apply_pending() { Duration::ZERO } else { IDLE }, &mut requests);
+            open.extend(requests.drain(..).filter_map(|request| self.start(request, &mut topics)));
+            self.partitions.handle_events();
+            while open.poll_next_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(Some(())) {}
+        }
+    }
+
+    /// Answers a request about `topics`, which clients of this node publish to. Returns the work for any other request.
+    fn start(&self, request: HistoryRequest, topics: &mut TopicRates) -> Option<LocalBoxFuture<'_, ()>> {
+        match request {
+            HistoryRequest::Counted(batch) => topics.add(batch),
+            HistoryRequest::Topics(question, reply) => reply(Ok(topics.levels(&question))),
+            HistoryRequest::Arriving(filters, reply) => reply(Ok(topics.arriving(&filters))),
+            other => return Some(Box::pin(self.read_log(other))),
+        }
+        None
+    }
+
+    async fn read_log(&self, request: HistoryRequest) {
+        match request {
+            HistoryRequest::Page(query, reply) => reply(self.page(*query).await),
+            HistoryRequest::Message(partition, _, reply) if partition.get() >= self.route.partitions() => {
+                reply(Ok(None))
+            }
+            HistoryRequest::Message(partition, offset, reply) => {
+                reply(self.partitions.ask(partition, &MessageAt(offset)).await);
+            }
+            HistoryRequest::Last { topic, until, reply } => {
+                reply(self.partitions.ask(self.route.partition(&topic), &LastMessage { topic, until }).await);
+            }
+            HistoryRequest::Offsets(after, reply) => reply(self.ask_all(&FirstAfter(after)).await),
+            HistoryRequest::Count(ranges, reply) => reply(self.count(ranges).await),
+            HistoryRequest::Density(step, reply) => reply(self.density(step).await),
+            HistoryRequest::Counted(_) | HistoryRequest::Topics(..) | HistoryRequest::Arriving(..) => {}
+        }
+    }
+
+    async fn ask_all<Q: Question>(&self, question: &Q) -> Result<Vec<Q::Answer>, HistoryError> {
+        try_join_all(self.route.all_partitions().map(|partition| self.partitions.ask(partition, question)))
+            .await
+    }
+
+    /// Reads a page. Other requests get their turn after each read.
+    async fn page(&self, query: HistoryQuery) -> Result<HistoryPage, HistoryError> {
+        let mut merge = Merge::new(query, self.route, &self.partitions, self.clock.monotonic()).await?;
+        loop {
+            if let Some(page) = merge.step(&self.partitions, self.clock.monotonic()).await? {
+                return Ok(page);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn density(&self, step: Option<u64>) -> Result<HistoryDensity, HistoryError> {
+        let logs = self.ask_all(&FindOldest).await?;
+        let complete_since = logs.iter().filter_map(|log| log.cut_at).max();
+        let now = self.clock.wall();
+        let oldest = logs.iter().filter_map(|log| log.time).min().unwrap_or(now);
+        let fitting = || STEPS.into_iter().find(|step| now.saturating_sub(oldest) / step < FITTING_MAX);
+        let step = step.or_else(fitting).unwrap_or(24 * HOUR);
+        let last = now / step;
+        let first = (oldest / step).clamp(last.saturating_sub(STEPS_MAX), last);
+        // The last step has all the rest: group time may be ahead of the clock of this node.
+        let times: Vec<u64> = (first..=last).map(|at| at * step).chain([u64::MAX]).collect();
+        let mut bounds = vec![0; times.len()];
+        let budget = DENSITY_BYTES / logs.iter().filter(|log| log.time.is_some()).count().max(1) as u64;
+        for offsets in self.ask_all(&OffsetsAt { times, step, budget }).await? {
+            bounds.iter_mut().zip(offsets).for_each(|(sum, offset)| *sum += offset);
+        }
+        let counts = bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
+        Ok(HistoryDensity { first: first * step, step, counts, complete_since })
+    }
+
+    /// Counts matching messages, until [`COUNT_BYTES`] are read or [`COUNT_TIME`] is over.
+    async fn count(&self, ranges: Vec<MatchRange>) -> Result<MatchCount, HistoryError> {
+        let (mut count, mut found, read) = (MatchCount::default(), Vec::new(), Cell::new(0));
+        let deadline = self.clock.monotonic() + COUNT_TIME;
+        let bound = || if self.clock.monotonic() < deadline { COUNT_BYTES } else { COUNT_BYTES_MIN };
+        let search = async |partition: Partition, mut question: FindMatches| {
+            let mut found = Vec::new();
+            while !question.offsets.is_empty() && read.get() < bound() {
+                let matches = self.partitions.ask(partition, &question).await?;
+                found.extend(matches.offsets.into_iter().map(|offset| (partition, offset)));
+                read.set(read.get() + matches.bytes);
+                question.offsets = matches.rest;
+            }
+            Ok::<_, HistoryError>((found, !question.offsets.is_empty()))
+        };
+        for MatchRange { filter: topics, offsets } in ranges {
+            let (covers, before) = (self.route.covers(&topics), found.len());
+            let searches = offsets.into_iter().filter_map(|(number, offsets)| {
+                let partition = self.route.numbered(number.into()).filter(|one| covers.contains(*one))?;
+                Some(search(partition, FindMatches { topics: topics.clone(), offsets }))
+            });
+            for result in stream::iter(searches).buffered(PARALLEL_READS).collect::<Vec<_>>().await {
+                let (matches, is_partial) = result?;
+                found.extend(matches);
+                count.is_partial |= is_partial;
+            }
+            count.by_filter.insert(topics, (found.len() - before) as u64);
+        }
+        found.sort();
+        found.dedup();
+        Ok(MatchCount { total: found.len() as u64, ..count })
+    }
+}

@@ -1,0 +1,492 @@
+//! Reads messages of one partition for the history.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use holdfast_log::{Entry, Offset, ReadError, Reader, Stamp};
+use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
+use holdfast_node_base::message::records;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::is_wildcard;
+use holdfast_node_channel::history::HistoryFilter;
+
+use crate::index::{Index, first_of, is_complete, segment_of};
+use crate::pauses::Pauses;
+
+/// Bytes that a look into the topic index of a segment counts for, with a wildcard and without.
+const SCAN_BYTES: u64 = 256 * 1024;
+const LOOKUP_BYTES: u64 = 16 * 1024;
+/// Results of such looks that are kept for the next reads of the same pages. Each has 128 KiB at most.
+const LOOKUPS_MAX: usize = 64;
+/// Bytes of entries that are read at once.
+const READ_BYTES: u64 = 64 * 1024;
+
+/// Reads messages of one partition.
+pub(crate) struct PartitionReader {
+    reader: Reader,
+    index: Index,
+    /// The last looks into the index, the newest one last.
+    lookups: VecDeque<Lookup>,
+}
+
+/// The messages of a segment that may match, and the end of the segment. `None`: the entries have to be read.
+type Found = Option<(Arc<[u64]>, u64)>;
+
+/// A look into the topic index of one segment.
+struct Lookup {
+    partition: Partition,
+    segment: u64,
+    topics: String,
+    found: Found,
+}
+
+/// A question for messages of one partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PartitionQuestion<'a> {
+    pub(crate) partition: Partition,
+    /// First offset that is looked at.
+    pub(crate) from: u64,
+    /// Offsets from here on are not looked at.
+    pub(crate) below: u64,
+    /// Only messages after this position.
+    pub(crate) after: HistoryPosition,
+    pub(crate) filter: &'a HistoryFilter,
+    /// Messages of the answer, at most.
+    pub(crate) messages_max: usize,
+    /// Bytes of the log after which the answer ends.
+    pub(crate) bytes_max: u64,
+}
+
+/// Messages of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct PartitionAnswer {
+    /// In the order of their offsets.
+    pub(crate) messages: Vec<LoggedMessage>,
+    /// All messages below this offset were looked at.
+    pub(crate) next: u64,
+    /// No message from `next` on is older than this time, ms since 1970.
+    pub(crate) time: u64,
+    /// Messages that retention had removed.
+    pub(crate) removed: u64,
+    /// Messages that no replica can read.
+    pub(crate) lost: u64,
+    /// Bytes that were read.
+    pub(crate) bytes: u64,
+}
+
+impl PartitionAnswer {
+    fn is_full(&self, question: &PartitionQuestion<'_>) -> bool {
+        self.next >= question.below
+            || self.bytes >= question.bytes_max
+            || self.messages.len() >= question.messages_max
+    }
+
+    /// Takes the messages of an entry that the question asks for.
+    fn take(&mut self, question: &PartitionQuestion<'_>, entry: &Entry) {
+        self.time = entry.stamp.get();
+        let base = entry.base.get();
+        let mut walk = records(&entry.payload);
+        walk.skip_records(self.next.saturating_sub(base));
+        for (offset, record) in (self.next.max(base)..).zip(walk) {
+            if self.next >= question.below || self.messages.len() >= question.messages_max {
+                return;
+            }
+            self.next = offset + 1;
+            let partition = question.partition;
+            let position = HistoryPosition { time: self.time, partition: partition.get(), offset };
+            let filter = question.filter;
+            if position > question.after
+                && (filter.selects_all || !record.is_copy() && filter.selects(&record))
+            {
+                let mut bytes = Vec::new();
+                record.encode(&mut bytes);
+                self.messages.push(LoggedMessage {
+                    partition,
+                    offset,
+                    stamp: self.time,
+                    record: bytes.into(),
+                });
+            }
+        }
+        self.next = self.next.max(entry.end().get());
+    }
+}
+
+impl PartitionReader {
+    pub(crate) fn new(reader: Reader, partitions: u16) -> Self {
+        Self { index: Index::new(reader.clone(), partitions), reader, lookups: VecDeque::new() }
+    }
+
+    /// The same reader, with pauses between its reads of the log and of the index.
+    pub(crate) fn with_pauses(mut self, pauses: Pauses) -> Self {
+        self.index.pauses = Some(pauses);
+        self
+    }
+
+    /// Looks for messages in the segment of an offset, and adds what that costs to `bytes`.
+    fn lookup(
+        &mut self,
+        partition: Partition,
+        from: u64,
+        topics: &str,
+        bytes: &mut u64,
+    ) -> Result<Found, ReadError> {
+        let segment = segment_of(from);
+        let is_same =
+            |kept: &&Lookup| (kept.partition, kept.segment) == (partition, segment) && kept.topics == topics;
+        if let Some(kept) = self.lookups.iter().rev().find(is_same) {
+            return Ok(kept.found.clone());
+        }
+        if topics == "#" || !self.index.whole(partition, segment)? {
+            return Ok(None);
+        }
+        let found = self.index.lookup(partition, first_of(segment), &[topics.to_owned()])?;
+        let found: Found = found.map(|(offsets, end)| (offsets.into(), end));
+        *bytes += if is_wildcard(topics) { SCAN_BYTES } else { LOOKUP_BYTES };
+        if self.lookups.len() >= LOOKUPS_MAX {
+            self.lookups.pop_front();
+        }
+        let topics = topics.to_owned();
+        self.lookups.push_back(Lookup { partition, segment, topics, found: found.clone() });
+        Ok(found)
+    }
+
+    /// Reads messages of a partition. This is the only function that reads them for the history.
+    ///
+    /// # Errors
+    /// [`ReadError`] if this node does not have the messages, or if they are damaged.
+    pub(crate) fn read(&mut self, question: &PartitionQuestion<'_>) -> Result<PartitionAnswer, ReadError> {
+        let topics = &*question.filter.topics;
+        let mut answer = PartitionAnswer { next: question.from, ..PartitionAnswer::default() };
+        // It counts for the page, and not for this read, which has to get on.
+        let mut scanned = 0;
+        while !answer.is_full(question) && scanned < SCAN_BYTES {
+            match self.lookup(question.partition, answer.next, topics, &mut scanned)? {
+                Some((offsets, segment_end)) => {
+                    let first = offsets.partition_point(|offset| *offset < answer.next);
+                    for offset in offsets[first..].iter().copied() {
+                        if answer.is_full(question) {
+                            break;
+                        }
+                        if offset >= answer.next {
+                            answer.next = offset;
+                            self.read_entries(question, 1, &mut answer)?;
+                        }
+                    }
+                    if !answer.is_full(question) {
+                        answer.next = answer.next.max(segment_end);
+                    }
+                }
+                None => {
+                    if !self.read_entries(question, READ_BYTES, &mut answer)? {
+                        break;
+                    }
+                }
+            }
+        }
+        answer.bytes += scanned;
+        answer.time = answer.time.max(self.time_before(question.partition, answer.next));
+        Ok(answer)
+    }
+
+    /// Reads the entry at the next offset and following ones, about `bytes_max` bytes. Returns whether there was one.
+    fn read_entries(
+        &self,
+        question: &PartitionQuestion<'_>,
+        bytes_max: u64,
+        answer: &mut PartitionAnswer,
+    ) -> Result<bool, ReadError> {
+        self.index.pauses.iter().for_each(Pauses::pause_if_due);
+        match self.reader.read(question.partition.group(), Offset::new(answer.next), bytes_max) {
+            Ok(entries) => {
+                for entry in &entries {
+                    if answer.is_full(question) {
+                        break;
+                    }
+                    answer.bytes += entry.bytes();
+                    answer.take(question, entry);
+                }
+                Ok(!entries.is_empty())
+            }
+            Err(ReadError::Truncated { first }) => {
+                answer.removed += first.get().min(question.below).saturating_sub(answer.next);
+                answer.next = first.get();
+                Ok(true)
+            }
+            Err(ReadError::Lost { next }) => {
+                answer.lost += next.get().min(question.below).saturating_sub(answer.next);
+                answer.next = next.get();
+                Ok(true)
+            }
+            Err(ReadError::Beyond { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// One message; `None` if it does not exist or is deleted.
+    ///
+    /// # Errors
+    /// As [`PartitionReader::read`].
+    pub(crate) fn message(
+        &mut self,
+        partition: Partition,
+        offset: u64,
+    ) -> Result<Option<LoggedMessage>, ReadError> {
+        let (first, next) = self.bounds(partition);
+        if !(first..next).contains(&offset) {
+            return Ok(None);
+        }
+        let question = PartitionQuestion {
+            partition,
+            from: offset,
+            below: offset + 1,
+            after: HistoryPosition::default(),
+            filter: &HistoryFilter::all(),
+            messages_max: 1,
+            bytes_max: 1,
+        };
+        Ok(self.read(&question)?.messages.pop().filter(|message| !message.record().is_copy()))
+    }
+
+    /// The first offset of a partition whose message is after this position, or the next one that will be stored.
+    ///
+    /// # Errors
+    /// As [`PartitionReader::read`].
+    pub(crate) fn first_after(
+        &mut self,
+        partition: Partition,
+        after: HistoryPosition,
+    ) -> Result<u64, ReadError> {
+        let (_, below) = self.bounds(partition);
+        let filter = HistoryFilter::all();
+        let mut question = PartitionQuestion {
+            partition,
+            from: self.start(partition, None, after.time)?,
+            below,
+            after,
+            filter: &filter,
+            messages_max: 1,
+            bytes_max: READ_BYTES,
+        };
+        while question.from < below {
+            let answer = self.read(&question)?;
+            if let Some(message) = answer.messages.first() {
+                return Ok(message.offset);
+            }
+            question.from = answer.next.max(question.from + 1);
+        }
+        Ok(below)
+    }
+
+    /// The offset at which a reader begins: `next`, or for its first page one that is close to its time.
+    ///
+    /// # Errors
+    /// [`ReadError::NotHeld`] while older messages are still copied to this node, and [`ReadError::Unknown`] if it has no
+    /// replica. Another node has them.
+    pub(crate) fn start(&self, partition: Partition, next: Option<u64>, time: u64) -> Result<u64, ReadError> {
+        let (first, end) = self.bounds(partition);
+        let begins = || Some(self.offset_before(partition, time)).filter(|found| *found > first);
+        let next = next.or_else(begins).unwrap_or(0);
+        if next >= first && end > 0 {
+            return Ok(next);
+        }
+        match self.reader.read(partition.group(), Offset::new(first.saturating_sub(1)), 1) {
+            Err(error @ (ReadError::NotHeld { .. } | ReadError::Unknown(_))) => Err(error),
+            _ => Ok(first),
+        }
+    }
+
+    /// Whether this node has a replica of the partition with its whole history.
+    pub(crate) fn is_complete(&self, partition: Partition) -> bool {
+        is_complete(&self.reader, partition)
+    }
+
+    /// The first offset of a partition and the next one that will be stored.
+    pub(crate) fn bounds(&self, partition: Partition) -> (u64, u64) {
+        self.reader.bounds(partition.group()).map_or((0, 0), |(first, next)| (first.get(), next.get()))
+    }
+
+    /// An offset below which all messages are older than this time. It is close to the first one that is not.
+    pub(crate) fn offset_before(&self, partition: Partition, time: u64) -> u64 {
+        let around = self.reader.marks_around(partition.group(), Stamp::new(time));
+        around.map_or(0, |[(offset, _), _]| offset.get())
+    }
+
+    /// An offset from which on all messages are younger than this time. It is close to the first one that is.
+    pub(crate) fn offset_after(&self, partition: Partition, time: u64) -> u64 {
+        let around = self.reader.marks_around(partition.group(), Stamp::new(time.saturating_add(1)));
+        around.map_or(0, |[_, (offset, _)]| offset.get())
+    }
+
+    /// The first offset at or after each of these rising times, which are `step` ms apart. A quiet partition has many steps
+    /// between two marks, so its entries are read, the newest first, until `budget` bytes are used. The rest is estimated.
+    pub(crate) fn offsets_at(
+        &self,
+        partition: Partition,
+        times: &[u64],
+        step: u64,
+        budget: &mut u64,
+    ) -> Vec<u64> {
+        let marks = |time: &u64| self.reader.marks_around(partition.group(), Stamp::new(*time));
+        // The first mark may be older than the first message. An estimate must not count messages before that one.
+        let ((first, _), oldest) = (self.bounds(partition), self.first_time(partition).unwrap_or(0));
+        let mut offsets = Vec::with_capacity(times.len());
+        for between in times.chunk_by(|one, other| marks(one) == marks(other)).rev() {
+            let wide =
+                marks(&between[0]).filter(|[from, to]| *budget > 0 && to.1.get() > from.1.get() + step / 4);
+            let exact = wide.and_then(|[(from, _), (to, _)]| Some((self.entries(partition, from, to)?, to)));
+            *budget = budget.saturating_sub(
+                exact.iter().flat_map(|(entries, _)| entries).map(|entry| entry.bytes()).sum(),
+            );
+            offsets.extend(between.iter().rev().map(|time| match &exact {
+                Some((entries, end)) => {
+                    let at = entries.partition_point(|entry| entry.stamp.get() < *time);
+                    entries.get(at).map_or(*end, |entry| entry.base).get()
+                }
+                None if *time <= oldest => first,
+                None => self.offset_about(partition, time - 1),
+            }));
+        }
+        offsets.reverse();
+        offsets
+    }
+
+    /// The entries between two offsets; `None` if they cannot be read.
+    fn entries(&self, partition: Partition, mut from: Offset, to: Offset) -> Option<Vec<Arc<Entry>>> {
+        let mut all = Vec::new();
+        while from < to {
+            let entries = self.reader.read(partition.group(), from, READ_BYTES).ok()?;
+            from = entries.last()?.end();
+            all.extend(entries);
+        }
+        Some(all)
+    }
+
+    /// The offset at a time, estimated between two marks.
+    fn offset_about(&self, partition: Partition, time: u64) -> u64 {
+        let around = self.reader.marks_around(partition.group(), Stamp::new(time));
+        let Some([(from, began), (to, ended)]) = around else { return 0 };
+        let (from, to, began, ended) = (from.get(), to.get(), began.get(), ended.get());
+        if time >= ended {
+            return to;
+        }
+        let passed = u128::from(time.saturating_sub(began));
+        let share = u128::from(to - from) * passed / u128::from((ended - began).max(1));
+        from + u64::try_from(share).unwrap_or(0)
+    }
+
+    /// A time before which no message from this offset on was stored.
+    pub(crate) fn time_before(&self, partition: Partition, offset: u64) -> u64 {
+        self.reader.stamp_before(partition.group(), Offset::new(offset)).map_or(0, Stamp::get)
+    }
+
+    /// Time of the first message that is kept; `None` if there is none.
+    pub(crate) fn first_time(&self, partition: Partition) -> Option<u64> {
+        let (first, next) = self.bounds(partition);
+        // The first mark may be much older than the first message.
+        let entries = self.entries(partition, Offset::new(first), Offset::new(next.min(first + 1)))?;
+        entries.first().map(|entry| entry.stamp.get())
+    }
+
+    /// Time since which the partition has all messages, if older ones are deleted.
+    pub(crate) fn cut_at(&self, partition: Partition) -> Option<u64> {
+        let (first, _) = self.bounds(partition);
+        (first > 0).then(|| self.time_before(partition, first))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_log::{
+        Body, BootEpoch, Config, Effects, GroupSpec, MemoryStore, NodeId, Proposal, ReplicaId, Sequence,
+        Startup,
+    };
+    use holdfast_node_base::message::{EntryFlags, assemble};
+    use holdfast_node_channel::sys_topics::Value;
+
+    use super::*;
+
+    /// A log with an entry for each time. Its first message goes to `a/rare`, and `count - 1` others go to `a/b`.
+    fn log(times: impl Iterator<Item = u64>, count: u32) -> PartitionReader {
+        let body = messages(count);
+        log_of(times.map(|time| (time, body.clone())))
+    }
+
+    fn messages(count: u32) -> Body {
+        let mut records = Vec::new();
+        for topic in (0..count).map(|at| if at == 0 { "a/rare" } else { "a/b" }) {
+            Value { topic: topic.to_owned(), text: String::new(), fixed: false }
+                .record()
+                .encode(&mut records);
+        }
+        Body::Records { count, bytes: assemble(EntryFlags::default(), &records).into() }
+    }
+
+    /// A log with these entries and their times.
+    fn log_of(entries: impl Iterator<Item = (u64, Body)>) -> PartitionReader {
+        let (group, replica, node) = (Partition::new(0).group(), ReplicaId::new(1), NodeId::new(1));
+        let spec = GroupSpec { id: group, history: true, replica, voters: vec![(replica, node)] };
+        let mut startup =
+            Startup::new(Arc::new(MemoryStore::new()), Config::default(), 1, vec![spec]).unwrap();
+        startup.state(group, &mut |_, _| {}).unwrap();
+        while startup.replay(group, 1_000).unwrap().is_some() {}
+        let mut engine = startup.start(std::time::Duration::ZERO).unwrap();
+        for (seq, entry) in (1..).zip(entries.map(Some).chain([None])) {
+            while engine.is_busy() {
+                let mut effects = Effects::default();
+                engine.collect(&mut effects).unwrap();
+                engine.commit(&mut effects).unwrap();
+            }
+            let Some((time, body)) = entry else { break };
+            engine
+                .propose(Proposal {
+                    group,
+                    node,
+                    boot: BootEpoch::new(1),
+                    seq: Sequence::new(seq),
+                    body,
+                    stamp: Stamp::new(time),
+                })
+                .unwrap();
+        }
+        PartitionReader::new(engine.reader(), 1)
+    }
+
+    #[test]
+    fn a_read_scans_the_index_of_one_segment_and_the_next_read_does_not_scan_it_again() {
+        let (mut reader, partition) = (log(1..=256, 512), Partition::new(0));
+        (0..2).for_each(|_| reader.index.build_next(partition).unwrap());
+        let mut read = |topics, from| {
+            let (filter, after) = (&HistoryFilter::topics(topics), HistoryPosition::default());
+            let question = PartitionQuestion {
+                partition,
+                from,
+                below: first_of(2),
+                after,
+                filter,
+                messages_max: 1,
+                bytes_max: 1,
+            };
+            let answer = reader.read(&question).unwrap();
+            (answer.next, answer.bytes / SCAN_BYTES)
+        };
+        assert_eq!([read("+/rare", 0), read("+/rare", 1)], [(1, 1), (513, 0)]);
+        assert_eq!(read("+/none", 0), (first_of(1), 1));
+        assert_eq!([read("a/rare/#", 1).0, read("a/ra/#", 1).0], [513, first_of(1)]);
+    }
+
+    #[test]
+    fn the_messages_of_a_quiet_partition_count_in_the_steps_in_which_they_came() {
+        let reader = log([1_000, 1_001, 1_002, 4_000].into_iter(), 2);
+        let times = [1_000, 2_000, 3_000, 4_000, u64::MAX];
+        assert_eq!(reader.offsets_at(Partition::new(0), &times, 1_000, &mut 9_000), [0, 6, 6, 6, 8]);
+        assert_eq!(reader.first_time(Partition::new(0)), Some(1_000));
+    }
+
+    #[test]
+    fn no_message_counts_before_the_first_one_if_the_log_begins_with_an_entry_without_messages() {
+        let boot = Body::CloseBoot { node: NodeId::new(1), boot: BootEpoch::new(0) };
+        let reader = log_of([(900, boot), (1_010, messages(5)), (1_020, messages(5))].into_iter());
+        assert_eq!(reader.offsets_at(Partition::new(0), &[1_000, u64::MAX], 1_000, &mut 9_000), [0, 10]);
+    }
+}

@@ -1,0 +1,284 @@
+//! Reads records for sessions from the replicas of this node: whole entries for its workers, excerpts for other nodes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_log::{Entry, Offset, ReadError, Reader};
+use holdfast_node_base::message::{Excerpt, Record};
+use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::Trie;
+use holdfast_node_channel::ReadRequest;
+use prost::Message;
+
+use crate::index::{Index, is_complete};
+use crate::records_message::{FetchRecords, FetchedRecords};
+
+/// Bytes of entries in one answer.
+const ANSWER_BYTES: u64 = 256 * 1024;
+/// Bytes of entries that are read at once without an index.
+const SCAN_BYTES: u64 = 256 * 1024;
+/// Reads of [`ANSWER_BYTES`] for one fetch, at most. A narrow filter needs fewer round trips with them.
+const FETCH_READS_MAX: usize = 8;
+
+/// Reads the replicas of this node.
+pub(crate) struct RecordReader {
+    reader: Reader,
+    index: Index,
+    /// Whether the index may have rows of each partition.
+    is_indexed: Vec<bool>,
+}
+
+/// Result of a read. The fields are those of [`holdfast_node_channel::ReadAnswer`].
+#[derive(Default)]
+pub(crate) struct Found {
+    pub(crate) entries: Vec<Arc<Entry>>,
+    pub(crate) through: u64,
+    pub(crate) truncated: u64,
+    pub(crate) missing: Vec<u64>,
+}
+
+/// The offset that a replica must have reached to answer a request. One that is behind would take messages for lost.
+pub(crate) fn required_end(request: &ReadRequest) -> u64 {
+    let last = if request.filters.is_empty() { request.offsets.last().copied() } else { Some(request.from) };
+    last.map_or(0, |last| last.saturating_add(1))
+}
+
+fn bytes_of(excerpts: &[Excerpt]) -> u64 {
+    excerpts.iter().map(|excerpt| excerpt.payload.len() as u64).sum()
+}
+
+impl RecordReader {
+    pub(crate) fn new(reader: Reader, partitions: u16) -> Self {
+        Self {
+            index: Index::new(reader.clone(), partitions),
+            reader,
+            is_indexed: vec![true; usize::from(partitions)],
+        }
+    }
+
+    /// Whether this node has a replica of the partition.
+    pub(crate) fn has_replica(&self, partition: Partition) -> bool {
+        self.reader.bounds(partition.group()).is_some()
+    }
+
+    /// Deletes the index of the partitions of which this node has no replica any more.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the store has failed. The caller ends the process.
+    pub(crate) fn remove_retired(&mut self) -> Result<(), ReadError> {
+        for partition in (0..).map(Partition::new).take(self.is_indexed.len()) {
+            let has_replica = self.has_replica(partition);
+            if std::mem::replace(&mut self.is_indexed[partition.index()], has_replica) && !has_replica {
+                self.index.remove(partition)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Indexes the next full segment of a partition, if there is one.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the store has failed. The caller ends the process.
+    pub(crate) fn index_next(&mut self, partition: Partition) -> Result<(), ReadError> {
+        match self.index.build_next(partition) {
+            // The segment is indexed after its entries are repaired, given up, or copied.
+            Err(ReadError::Damaged { .. } | ReadError::NotHeld { .. } | ReadError::Unknown(_)) => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Answers the request of a worker.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the records are damaged or not on this node, or the store has failed.
+    pub(crate) fn read(&mut self, request: &ReadRequest) -> Result<Found, ReadError> {
+        if request.filters.is_empty() {
+            self.exact(request)
+        } else {
+            self.matching(request.partition, request.from, &request.filters)
+        }
+    }
+
+    /// Answers the fetch of another node. `None`: it has to ask another replica.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the store has failed. The caller ends the process.
+    pub(crate) fn answer_fetch(
+        &mut self,
+        partition: Partition,
+        question: Bytes,
+    ) -> Result<Option<Bytes>, ReadError> {
+        let Ok(question) = FetchRecords::decode(question) else { return Ok(None) };
+        let answer = if question.filters.is_empty() {
+            self.select_offsets(partition, &question.offsets)
+        } else {
+            self.select_matches(partition, &question)
+        };
+        match answer {
+            Err(error @ ReadError::Store(_)) => Err(error),
+            answer => Ok(answer.ok().map(|answer| answer.encode_to_vec().into())),
+        }
+    }
+
+    /// The records at the first of these offsets, up to [`ANSWER_BYTES`].
+    fn select_offsets(&self, partition: Partition, offsets: &[u64]) -> Result<FetchedRecords, ReadError> {
+        let (mut answer, mut bytes, mut entries) = (FetchedRecords::default(), 0, Vec::new());
+        for offset in offsets.iter().copied() {
+            if offset < answer.through || bytes >= ANSWER_BYTES {
+                continue;
+            }
+            answer.through = offset.saturating_add(1);
+            if self.take(partition, offset, &mut entries)?.is_some() {
+                answer.missing.push(offset);
+            }
+            if let Some(entry) = entries.pop() {
+                let before = answer.excerpts.len();
+                Excerpt::select(&entry, |at, _| offsets.binary_search(&at).is_ok(), &mut answer.excerpts);
+                bytes += bytes_of(&answer.excerpts[before..]);
+                answer.through = entry.end().get();
+            }
+        }
+        Ok(answer)
+    }
+
+    /// The next records that match, about [`ANSWER_BYTES`] at most.
+    fn select_matches(
+        &mut self,
+        partition: Partition,
+        question: &FetchRecords,
+    ) -> Result<FetchedRecords, ReadError> {
+        let (mut trie, mut matches) = (Trie::new(), Vec::new());
+        for filter in &question.filters {
+            trie.insert(filter, 0_u8);
+        }
+        let mut answer = FetchedRecords { through: question.from, ..FetchedRecords::default() };
+        for round in 0..FETCH_READS_MAX {
+            let from = answer.through;
+            let found = match self.matching(partition, from, &question.filters) {
+                // The session has to get what comes before a gap or a damaged entry first.
+                Ok(Found { truncated: 1.., .. }) | Err(_) if round > 0 => break,
+                found => found?,
+            };
+            (answer.through, answer.truncated) = (found.through, answer.truncated.max(found.truncated));
+            let mut is_wanted = |offset: u64, record: &Record<'_>| {
+                matches.clear();
+                trie.matches(record.topic, &mut matches);
+                offset >= from && !matches.is_empty()
+            };
+            for entry in &found.entries {
+                Excerpt::select(entry, &mut is_wanted, &mut answer.excerpts);
+                // An entry may reach beyond the segment that was searched.
+                answer.through = answer.through.max(entry.end().get());
+            }
+            if answer.through == from || bytes_of(&answer.excerpts) >= ANSWER_BYTES / 2 {
+                break;
+            }
+        }
+        Ok(answer)
+    }
+
+    /// As [`RecordReader::search`]. Only a complete replica reports a gap: another one may have what this one lacks.
+    fn matching(&mut self, partition: Partition, from: u64, filters: &[String]) -> Result<Found, ReadError> {
+        let was_complete = is_complete(&self.reader, partition);
+        let found = self.search(partition, from, filters)?;
+        let is_doubtful = found.truncated > from || found.through == from;
+        if is_doubtful && !(was_complete && is_complete(&self.reader, partition)) {
+            return Err(ReadError::NotHeld { first: Offset::new(found.through) });
+        }
+        Ok(found)
+    }
+
+    /// Reads the entries that contain the requested offsets.
+    fn exact(&self, request: &ReadRequest) -> Result<Found, ReadError> {
+        let mut found = Found::default();
+        for offset in &request.offsets {
+            if self.take(request.partition, *offset, &mut found.entries)?.is_some() {
+                found.missing.push(*offset);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Reads the entry that contains `offset`, unless it is the last one of `entries`. If it is truncated or lost, returns the
+    /// first offset after it.
+    fn take(
+        &self,
+        partition: Partition,
+        offset: u64,
+        entries: &mut Vec<Arc<Entry>>,
+    ) -> Result<Option<u64>, ReadError> {
+        if entries.last().is_some_and(|entry| offset < entry.end().get()) {
+            return Ok(None);
+        }
+        match self.reader.read(partition.group(), Offset::new(offset), 1) {
+            Ok(read) => entries.extend(read.into_iter().next()),
+            Err(ReadError::Truncated { first: next } | ReadError::Lost { next }) => {
+                return Ok(Some(next.get()));
+            }
+            Err(ReadError::Beyond { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(None)
+    }
+
+    /// Reads entries that may contain a match, from `from` on, up to [`ANSWER_BYTES`].
+    fn search(&mut self, partition: Partition, from: u64, filters: &[String]) -> Result<Found, ReadError> {
+        let group = partition.group();
+        let mut found = Found { through: from, ..Found::default() };
+        let (first, end) = self.reader.bounds(group).ok_or(ReadError::Unknown(group))?;
+        if first.get() > found.through {
+            found.truncated = first.get();
+            found.through = first.get();
+        }
+        let mut bytes = 0;
+        while found.through < end.get() && bytes < ANSWER_BYTES {
+            let before = found.entries.len();
+            match self.index.lookup(partition, found.through, filters)? {
+                Some((offsets, segment_end)) => {
+                    for offset in offsets {
+                        if let Some(next) = self.take(partition, offset, &mut found.entries)? {
+                            if offset == from {
+                                (found.truncated, found.through) = (next, next);
+                            } else {
+                                // The session has to get what comes before the gap first.
+                                found.through = offset;
+                            }
+                            return Ok(found);
+                        }
+                        let taken: u64 = found.entries[before..].iter().map(|entry| entry.bytes()).sum();
+                        if bytes + taken >= ANSWER_BYTES {
+                            break;
+                        }
+                        found.through = offset + 1;
+                    }
+                    bytes += found.entries[before..].iter().map(|entry| entry.bytes()).sum::<u64>();
+                    if bytes < ANSWER_BYTES {
+                        found.through = segment_end;
+                    } else if let Some(last) = found.entries.last() {
+                        found.through = last.end().get();
+                    }
+                }
+                None => {
+                    let entries = match self.reader.read(group, Offset::new(found.through), SCAN_BYTES) {
+                        Ok(entries) => entries,
+                        // The session has to get what comes before the gap first.
+                        Err(ReadError::Lost { .. }) if found.through > from => break,
+                        Err(ReadError::Truncated { first: next } | ReadError::Lost { next }) => {
+                            found.truncated = next.get();
+                            found.through = next.get();
+                            continue;
+                        }
+                        Err(error) => return Err(error),
+                    };
+                    let Some(last) = entries.last() else { break };
+                    found.through = last.end().get();
+                    bytes += entries.iter().map(|entry| entry.bytes()).sum::<u64>();
+                    found.entries.extend(entries);
+                    // The first entry may begin in an indexed segment, where it was taken already.
+                    found.entries.dedup_by_key(|entry| entry.base);
+                }
+            }
+        }
+        Ok(found)
+    }
+}

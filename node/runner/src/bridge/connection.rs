@@ -1,0 +1,210 @@
+//! A connection to the target of a bridge, up to its CONNACK. MQTT 5.0, 3.1 and 3.2.
+
+use std::num::NonZero;
+
+use holdfast_codec::{ConnAck, Connect, Limits, Packet, Qos, ReasonCode, Side, Version, decode};
+use holdfast_node_integration::bridge::settings::{BridgeAuth, BridgeSettings};
+use holdfast_node_integration::connection::secret::SecretValue;
+use holdfast_node_integration::connection::tls::connection_failure;
+use holdfast_node_integration::failure::{Failure, FailureKind, Steps};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::outbound::{Connector, Outbound, StreamIo};
+
+/// Receive Maximum of a bridge. The session group stores each unfinished QoS 2 message.
+const RECEIVE_MAXIMUM: u16 = 1_024;
+
+/// Values of the CONNACK of a target.
+#[derive(Clone, Copy, Debug)]
+pub struct TargetLimits {
+    /// Session Present.
+    pub session_present: bool,
+    /// The lower of Receive Maximum and `inflight_max`.
+    pub inflight_max: usize,
+    /// Maximum QoS.
+    pub qos_max: Qos,
+    /// Maximum Packet Size. Unit: bytes.
+    pub packet_max: usize,
+    /// Retain Available.
+    pub retain_available: bool,
+    /// Keep Alive in force, at least 1. Unit: seconds.
+    pub keep_alive: u16,
+}
+
+impl TargetLimits {
+    /// The highest QoS up to `wanted` that the target accepts [MQTT-3.2.2-11].
+    pub fn limit_qos(&self, wanted: Qos) -> Qos {
+        wanted.min(self.qos_max)
+    }
+}
+
+/// An open connection to a target.
+pub struct TargetConnection<'a> {
+    settings: &'a BridgeSettings,
+    /// The socket.
+    pub stream: Box<dyn StreamIo>,
+    /// Bytes that were read and not handled.
+    pub input: Vec<u8>,
+}
+
+impl<'a> TargetConnection<'a> {
+    /// Connects, and sends no packet.
+    ///
+    /// # Errors
+    /// The [`Failure`] of the step that failed.
+    pub async fn open(
+        settings: &'a BridgeSettings,
+        connector: &Connector,
+        steps: &mut Steps,
+    ) -> Result<Self, Failure> {
+        let stream = connector.connect(&settings.server, steps).await?.into_io();
+        Ok(Self { settings, stream, input: Vec::new() })
+    }
+
+    /// Sends CONNECT and waits for CONNACK. A test has a clean session under another client id, so that it does not take
+    /// over the session of the bridge.
+    ///
+    /// # Errors
+    /// A [`Failure`] if the password is missing, the connection fails, or the target refuses it.
+    pub async fn login(&mut self, outbound: &Outbound, is_test: bool) -> Result<TargetLimits, Failure> {
+        let settings = self.settings;
+        let (user, password) = match &settings.auth {
+            Some(BridgeAuth::Basic { user, password_file }) => {
+                (Some(user.as_str()), password_file.as_ref().map(|name| outbound.secret(name)).transpose()?)
+            }
+            None => (None, None),
+        };
+        let password = password.as_ref().map(SecretValue::expose);
+        if password.is_some_and(|password| password.len() > usize::from(u16::MAX)) {
+            return Err(Failure::misconfigured("the password has more than 65535 bytes"));
+        }
+        let client_id = format!("{}{}", settings.client_id, if is_test { "-test" } else { "" });
+        let mut connect = Connect {
+            clean_start: is_test,
+            keep_alive: settings.keep_alive,
+            username: user,
+            password,
+            ..Connect::new(settings.version, &client_id)
+        };
+        if settings.version == Version::V5 && !is_test {
+            connect.properties.session_expiry = Some(settings.session_expiry);
+            connect.properties.receive_maximum = NonZero::new(RECEIVE_MAXIMUM);
+        }
+        let mut packet = Vec::new();
+        connect.encode(&mut packet);
+        self.send(&packet).await?;
+        self.receive(|packet| match packet {
+            Packet::ConnAck(connack) => accept(settings, connack),
+            other => Err(unexpected(other)),
+        })
+        .await
+    }
+
+    /// Writes packets.
+    ///
+    /// # Errors
+    /// A [`Failure`] if the connection fails.
+    pub async fn send(&mut self, packets: &[u8]) -> Result<(), Failure> {
+        let failed = |error| connection_failure(&self.settings.server, &error);
+        self.stream.write_all(packets).await.map_err(failed)?;
+        self.stream.flush().await.map_err(failed)
+    }
+
+    /// Passes the next packet to `handle`.
+    ///
+    /// # Errors
+    /// The [`Failure`] of `handle`, or one of the connection.
+    pub async fn receive<T>(
+        &mut self,
+        handle: impl FnOnce(&Packet<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let BridgeSettings { server, version, .. } = self.settings;
+        let invalid = |violation| {
+            Failure::misconfigured(format!("{server} does not answer in this `mqtt_version`: {violation}"))
+        };
+        loop {
+            if let Some((packet, len)) =
+                decode(&self.input, *version, Side::Client, &Limits::default()).map_err(invalid)?
+            {
+                let result = handle(&packet);
+                drop(packet);
+                self.input.drain(..len);
+                return result;
+            }
+            check_read(self.settings, self.stream.read_buf(&mut self.input).await)?;
+        }
+    }
+}
+
+fn accept(settings: &BridgeSettings, connack: &ConnAck<'_>) -> Result<TargetLimits, Failure> {
+    if connack.reason.is_error() {
+        return Err(connection_ended("the target refuses the connection", connack.reason));
+    }
+    let properties = &connack.properties;
+    let receive_maximum = properties.receive_maximum.map_or(u16::MAX, NonZero::get);
+    Ok(TargetLimits {
+        session_present: connack.session_present,
+        inflight_max: usize::from(receive_maximum.min(settings.inflight_max)),
+        qos_max: properties.maximum_qos,
+        packet_max: properties.maximum_packet_size.map_or(Limits::WIDEST.packet_bytes_max, NonZero::get)
+            as usize,
+        retain_available: properties.retain_available,
+        // [MQTT-3.2.2-21]. With 0 the bridge still pings, to notice a dead connection.
+        keep_alive: properties
+            .server_keep_alive
+            .filter(|seconds| *seconds > 0)
+            .unwrap_or(settings.keep_alive),
+    })
+}
+
+/// Checks the result of a read from a target.
+///
+/// # Errors
+/// A [`Failure`] if the connection has ended.
+pub fn check_read(settings: &BridgeSettings, read: std::io::Result<usize>) -> Result<(), Failure> {
+    match read {
+        Ok(0) => Err(Failure::unavailable(format!("{} has closed the connection", settings.server))),
+        Ok(_) => Ok(()),
+        Err(error) => Err(connection_failure(&settings.server, &error)),
+    }
+}
+
+/// The failure for a DISCONNECT, or for a packet that the target must not send now.
+pub fn unexpected(packet: &Packet<'_>) -> Failure {
+    match packet {
+        Packet::Disconnect(disconnect) => connection_ended("the target has disconnected", disconnect.reason),
+        other => Failure::unavailable(format!("the target has sent an unexpected {:?}", other.kind())),
+    }
+}
+
+fn connection_ended(text: &str, reason: ReasonCode) -> Failure {
+    let kind = match reason {
+        ReasonCode::UnsupportedProtocolVersion
+        | ReasonCode::ClientIdentifierNotValid
+        | ReasonCode::BadUserNameOrPassword
+        | ReasonCode::NotAuthorized
+        | ReasonCode::Banned
+        | ReasonCode::BadAuthenticationMethod
+        | ReasonCode::ServerMoved => FailureKind::Misconfigured,
+        _ => FailureKind::Unavailable,
+    };
+    with_reason(kind, text, reason)
+}
+
+/// The failure for the Reason Code of a PUBACK or PUBREC. MQTT 5.0, 3.4.2.1.
+pub fn message_refused(reason: ReasonCode) -> Failure {
+    let kind = match reason {
+        ReasonCode::NotAuthorized
+        | ReasonCode::TopicNameInvalid
+        | ReasonCode::PacketTooLarge
+        | ReasonCode::PayloadFormatInvalid => FailureKind::Refused,
+        ReasonCode::QuotaExceeded => FailureKind::Unavailable,
+        _ => FailureKind::Unclear,
+    };
+    with_reason(kind, "the target refuses a message", reason)
+}
+
+/// A failure whose status is a Reason Code.
+pub fn with_reason(kind: FailureKind, text: &str, reason: ReasonCode) -> Failure {
+    Failure { status: Some(u16::from(reason.get())), ..Failure::new(kind, format!("{text}: {reason}")) }
+}

@@ -1,0 +1,118 @@
+//! Messages from the target of a bridge. Each becomes a PUBLISH of the local session with the same Packet Identifier,
+//! and the target gets the acknowledgement of that session: when the message is committed.
+
+use holdfast_codec::{
+    Ack, AckKind, PacketId, Publish, PublishHead, Qos, ReasonCode, Version, encode_publish,
+};
+use holdfast_node_access::{Action, SecurityContext};
+use holdfast_node_channel::OpenedFeed;
+use holdfast_node_integration::assignment::Assignment;
+use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped, plain_head};
+use holdfast_node_integration::bridge::settings::BridgeSettings;
+use holdfast_node_integration::failure::Failure;
+
+use super::effects::Effects;
+
+/// A topic that the session refuses. It replaces that of a dropped message, whose acknowledgement so keeps its place in
+/// the order [MQTT-4.6.0-2].
+const REFUSED_TOPIC: &str = "$";
+
+/// The direction `in`.
+pub(super) struct Incoming<'a> {
+    mapper: Mapper<'a>,
+    rights: Option<SecurityContext>,
+    local: &'a OpenedFeed,
+    /// Messages that the session has not acknowledged.
+    unacknowledged: usize,
+    /// The run ends: the target sends further messages of QoS 1 and 2 again to the next one.
+    pub(super) is_draining: bool,
+}
+
+impl<'a> Incoming<'a> {
+    pub(super) fn new(assignment: &Assignment, settings: &'a BridgeSettings, local: &'a OpenedFeed) -> Self {
+        let rights = assignment.role.as_ref().map(|role| role.context());
+        Self {
+            mapper: Mapper::new(settings, &assignment.cluster),
+            rights,
+            local,
+            unacknowledged: 0,
+            is_draining: false,
+        }
+    }
+
+    /// Whether no message waits for its commit.
+    pub(super) fn is_idle(&self) -> bool {
+        self.unacknowledged == 0
+    }
+
+    /// Passes a message to the session. It never has DUP: a message that a full disk has refused is new when it returns.
+    pub(super) fn publish(&mut self, publish: &Publish<'_>, effects: &mut Effects) {
+        let Publish { qos, packet_id, .. } = *publish;
+        if self.is_draining && qos > Qos::AtMostOnce {
+            return;
+        }
+        let reason = match self.mapper.incoming(&publish.head()) {
+            Err(Unmapped::Loop) => None,
+            Err(why) => Some(why.to_string()),
+            Ok(head) if head.topic.starts_with('$') => Some("its local topic begins with `$`".to_owned()),
+            Ok(head) if self.rights.as_ref().is_some_and(|own| !own.decide(Action::Publish, head.topic)) => {
+                Some("the role may not publish to its topic".to_owned())
+            }
+            Ok(mut head) => {
+                head.retain &= self.local.retain_available;
+                let start = effects.to_session.len();
+                encode_publish(&mut effects.to_session, Version::V5, head, publish.payload);
+                // A packet beyond the limits of this node would close the session, again after each reconnect.
+                let Some(violation) = self.local.violation(&effects.to_session[start..]) else {
+                    self.unacknowledged += usize::from(qos > Qos::AtMostOnce);
+                    effects.delivered += u64::from(qos == Qos::AtMostOnce);
+                    return;
+                };
+                effects.to_session.truncate(start);
+                Some(violation.to_string())
+            }
+        };
+        self.skip(qos, packet_id, reason, effects);
+    }
+
+    /// Drops a message and acknowledges it. The status shows the reason, if there is one.
+    pub(super) fn skip(
+        &mut self,
+        qos: Qos,
+        packet_id: Option<PacketId>,
+        reason: Option<String>,
+        effects: &mut Effects,
+    ) {
+        if self.is_draining {
+            return;
+        }
+        effects.skipped += 1;
+        effects
+            .failures
+            .extend(reason.map(|why| Failure::refused(format!("dropped a message of the target: {why}"))));
+        if packet_id.is_some() {
+            self.unacknowledged += 1;
+            let head = PublishHead { packet_id, ..plain_head(REFUSED_TOPIC, qos) };
+            encode_publish(&mut effects.to_session, Version::V5, head, &[]);
+        }
+    }
+
+    /// Passes a PUBACK or PUBREC of the session to the target.
+    ///
+    /// # Errors
+    /// A [`Failure`] if the log has not taken the message. The caller closes the connection, so the target keeps it.
+    pub(super) fn acknowledge(
+        &mut self,
+        kind: AckKind,
+        ack: &Ack<'_>,
+        effects: &mut Effects,
+    ) -> Result<(), Failure> {
+        if ack.reason.is_error() && ack.reason != ReasonCode::NotAuthorized {
+            return Err(Failure::unavailable(format!("the log takes no message now: {}", ack.reason)));
+        }
+        self.unacknowledged = self.unacknowledged.saturating_sub(1);
+        effects.delivered += u64::from(!ack.reason.is_error());
+        effects.ack_to_target(kind, ack.packet_id);
+        Ok(())
+    }
+}

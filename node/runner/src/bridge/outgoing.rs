@@ -1,0 +1,319 @@
+//! Messages to the target of a bridge, over one connection. Each is a flight of the local session and keeps its Packet
+//! Identifier. The session commits a QoS 2 flight before it comes here, and its release before the PUBREL does.
+
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use foldhash::fast::RandomState;
+use holdfast_codec::{Ack, AckKind, PacketId, Qos, ReasonCode, Version, encode_publish, publish_len};
+use holdfast_node_access::{Action, SecurityContext};
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_channel::FeedMessage;
+use holdfast_node_integration::assignment::Assignment;
+use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped};
+use holdfast_node_integration::bridge::settings::BridgeSettings;
+use holdfast_node_integration::dead_letter::{DeadLetter, original};
+use holdfast_node_integration::failure::{Failure, FailureKind};
+use holdfast_node_integration::row::MessagePosition;
+use holdfast_node_integration::settings::DeadLetterAction;
+
+use super::connection::{TargetLimits, message_refused};
+use super::effects::{Effects, UnsentFlight};
+use super::retries::Retries;
+
+/// Bytes that wait for the socket, above which no further message is encoded.
+pub(super) const UNWRITTEN_MAX: usize = 128 * 1024;
+
+/// A message that the target has not acknowledged.
+#[derive(Debug)]
+struct Unacknowledged {
+    /// Place in the order of arrival.
+    number: u64,
+    packet_id: PacketId,
+    /// Position of the flight. A dead letter that is sent again has another one than its message.
+    position: MessagePosition,
+    message: LoggedMessage,
+    /// QoS of the flight; once it is sent, that of the PUBLISH.
+    qos: Qos,
+    /// An earlier connection may have sent it.
+    is_repeat: bool,
+    expires_at: Option<Duration>,
+    /// The target has refused it before.
+    was_refused: bool,
+}
+
+/// A Packet Identifier that counts for the Receive Maximum of the target.
+#[derive(Debug)]
+enum Sent {
+    Published(Unacknowledged),
+    /// PUBREC has come, and the session commits the release.
+    Releasing,
+    /// PUBREL was sent.
+    Released,
+}
+
+/// Reason why no message is sent.
+#[derive(Debug)]
+pub(super) enum Pause {
+    /// The target has refused a message, which is sent again at this time.
+    Until(Duration, Failure),
+    /// The message at this position is a dead letter, and the settings say `stop`.
+    Held(MessagePosition, Failure),
+}
+
+/// The direction `out`.
+pub(super) struct Outgoing<'a> {
+    assignment: &'a Assignment,
+    version: Version,
+    limits: TargetLimits,
+    mapper: Mapper<'a>,
+    rights: Option<SecurityContext>,
+    retries: &'a mut Retries,
+    /// In the order of their ranks and numbers.
+    queue: VecDeque<Unacknowledged>,
+    sent: HashMap<PacketId, Sent, RandomState>,
+    received: u64,
+    /// Whether the queue is in its order.
+    is_sorted: bool,
+    /// The last message must be acknowledged before another one is sent.
+    is_probing: bool,
+    pub(super) pause: Option<Pause>,
+}
+
+impl<'a> Outgoing<'a> {
+    pub(super) fn new(
+        assignment: &'a Assignment,
+        settings: &'a BridgeSettings,
+        limits: TargetLimits,
+        retries: &'a mut Retries,
+    ) -> Self {
+        Self {
+            assignment,
+            version: settings.version,
+            limits,
+            mapper: Mapper::new(settings, &assignment.cluster),
+            rights: assignment.role.as_ref().map(|role| role.context()),
+            retries,
+            queue: VecDeque::new(),
+            sent: HashMap::default(),
+            received: 0,
+            is_sorted: true,
+            is_probing: false,
+            pause: None,
+        }
+    }
+
+    /// Number of messages that wait for their PUBLISH.
+    pub(super) fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Whether no message waits for an answer of the target.
+    pub(super) fn is_idle(&self) -> bool {
+        self.sent.is_empty()
+    }
+
+    /// Whether the target knows a message by this identifier.
+    pub(super) fn uses(&self, packet_id: PacketId) -> bool {
+        self.sent.contains_key(&packet_id)
+    }
+
+    /// Queues a flight of the session.
+    pub(super) fn push(&mut self, flight: FeedMessage, now: Duration, effects: &mut Effects) {
+        let FeedMessage { packet_id, expiry, mut message, exactly_once, is_repeat } = flight;
+        let position = MessagePosition { partition: message.partition.get().into(), offset: message.offset };
+        let record = message.record();
+        // No Local does not apply to retained messages.
+        let mut is_allowed = record.publisher != self.assignment.publisher;
+        if let Some(first) = original(&record) {
+            is_allowed =
+                self.rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, first.record().topic));
+            message = first;
+        }
+        if !is_allowed {
+            effects.skipped += 1;
+            return effects.finished.push(packet_id);
+        }
+        self.received += 1;
+        self.is_sorted &= !self.retries.has_suspects();
+        self.queue.push_back(Unacknowledged {
+            number: self.received,
+            packet_id: PacketId::new(packet_id).expect("a flight has one"),
+            position,
+            message,
+            qos: if exactly_once { Qos::ExactlyOnce } else { Qos::AtLeastOnce },
+            is_repeat,
+            expires_at: expiry.map(|seconds| now + Duration::from_secs(seconds.into())),
+            was_refused: false,
+        });
+    }
+
+    /// Sends messages as far as the target has room [MQTT-3.3.4-7].
+    pub(super) fn send(&mut self, now: Duration, effects: &mut Effects) {
+        self.pause.take_if(|pause| matches!(pause, Pause::Until(at, _) if *at <= now));
+        while self.pause.is_none() && effects.to_target.len() < UNWRITTEN_MAX {
+            if !std::mem::replace(&mut self.is_sorted, true) {
+                let place =
+                    |one: &Unacknowledged| (self.retries.rank(one.message.record().topic), one.number);
+                self.queue.make_contiguous().sort_by_cached_key(place);
+            }
+            let Some(next) = self.queue.front() else { return };
+            let is_doubtful = next.was_refused || self.retries.is_suspect(next.position);
+            let is_probe = is_doubtful || next.is_repeat && self.retries.isolated > 0;
+            let room = if is_probe || self.is_probing { 1 } else { self.limits.inflight_max };
+            if self.sent.len() >= room {
+                return;
+            }
+            self.is_probing = is_probe;
+            self.retries.isolated = self.retries.isolated.saturating_sub(1);
+            let next = self.queue.pop_front().expect("just seen");
+            self.publish(next, now, effects);
+        }
+    }
+
+    fn publish(&mut self, one: Unacknowledged, now: Duration, effects: &mut Effects) {
+        if one.expires_at.is_some_and(|at| at <= now) {
+            effects.expired += 1;
+            self.retries.forget(one.position);
+            return effects.end_flight(self.unsent(&one));
+        }
+        if let Some((failure, attempts)) = self.retries.given_up(one.position) {
+            return self.dead_letter(one, failure, attempts, effects);
+        }
+        let (record, flight) = (one.message.record(), self.unsent(&one));
+        let mut head = match self.mapper.outgoing(&record) {
+            Ok(head) => head,
+            Err(why @ Unmapped::InvalidTopic) => {
+                return self.dead_letter(
+                    one,
+                    Failure::refused(format!("cannot send a message: {why}")),
+                    0,
+                    effects,
+                );
+            }
+            Err(Unmapped::NoFilter | Unmapped::Loop) => {
+                effects.skipped += 1;
+                return effects.end_flight(flight);
+            }
+        };
+        // An exchange at QoS 2 that may have begun is completed, also if `qos_max` is lower now.
+        let qos = if flight.needs_release { one.qos } else { self.limits.limit_qos(head.qos.min(one.qos)) };
+        (head.qos, head.packet_id) = (qos, Some(one.packet_id));
+        head.dup = one.is_repeat && self.limits.session_present && qos > Qos::AtMostOnce;
+        head.retain &= self.limits.retain_available;
+        head.expiry =
+            one.expires_at.and_then(|at| u32::try_from((at - now).as_millis().div_ceil(1_000)).ok());
+        if publish_len(self.version, &head, record.payload.len()) > self.limits.packet_max {
+            return self.dead_letter(one, message_refused(ReasonCode::PacketTooLarge), 0, effects);
+        }
+        encode_publish(&mut effects.to_target, self.version, head, record.payload);
+        if qos == Qos::AtMostOnce {
+            effects.delivered += 1;
+            effects.finished.push(one.packet_id.get());
+        } else {
+            self.sent.insert(one.packet_id, Sent::Published(Unacknowledged { qos, ..one }));
+        }
+    }
+
+    fn unsent(&self, one: &Unacknowledged) -> UnsentFlight {
+        let is_qos2 = self.limits.limit_qos(one.qos) == Qos::ExactlyOnce;
+        UnsentFlight { packet_id: one.packet_id, needs_release: is_qos2 && one.is_repeat }
+    }
+
+    /// Handles a PUBACK (`qos` 1) or a PUBREC (`qos` 2). A target may repeat one of an earlier connection: that is ignored.
+    pub(super) fn acknowledge(&mut self, qos: Qos, ack: &Ack<'_>, now: Duration, effects: &mut Effects) {
+        let one = match self.sent.remove(&ack.packet_id) {
+            Some(Sent::Published(one)) if one.qos == qos => one,
+            other => return self.sent.extend(other.map(|other| (ack.packet_id, other))),
+        };
+        if ack.reason.is_error() {
+            // The exchange has ended, so the next attempt is a new message [MQTT-4.4.0-2].
+            return self.refused(
+                Unacknowledged { is_repeat: false, ..one },
+                message_refused(ack.reason),
+                now,
+                effects,
+            );
+        }
+
+        self.retries.delivered(one.position);
+        effects.delivered += 1;
+        if qos == Qos::ExactlyOnce {
+            self.sent.insert(one.packet_id, Sent::Releasing);
+            effects.ack_to_session(AckKind::PubRec, one.packet_id);
+        } else {
+            effects.finished.push(one.packet_id.get());
+        }
+    }
+
+    /// The session has committed the release of a QoS 2 message.
+    pub(super) fn release(&mut self, packet_id: PacketId, effects: &mut Effects) {
+        if !self.limits.session_present && !self.uses(packet_id) {
+            // The session at the target is new, and has never had this identifier.
+            return effects.finished.push(packet_id.get());
+        }
+        self.sent.insert(packet_id, Sent::Released);
+        effects.ack_to_target(AckKind::PubRel, packet_id);
+    }
+
+    /// Handles a PUBCOMP.
+    pub(super) fn complete(&mut self, packet_id: PacketId, effects: &mut Effects) {
+        if let Some(Sent::Released) = self.sent.get(&packet_id) {
+            self.sent.remove(&packet_id);
+            effects.finished.push(packet_id.get());
+        }
+    }
+
+    fn refused(&mut self, one: Unacknowledged, failure: Failure, now: Duration, effects: &mut Effects) {
+        match failure.kind {
+            FailureKind::Refused => return self.dead_letter(one, failure, 1, effects),
+            FailureKind::Unclear => {
+                self.retries.failed(one.position, one.message.record().topic, &failure, now)
+            }
+            FailureKind::Unavailable | FailureKind::Misconfigured => {}
+        }
+        if let Some((failure, attempts)) = self.retries.given_up(one.position) {
+            return self.dead_letter(one, failure, attempts, effects);
+        }
+        effects.failures.push(failure.clone());
+        self.queue.push_front(Unacknowledged { was_refused: true, ..one });
+        self.is_sorted = false;
+        if self.pause.is_none() {
+            self.pause = Some(Pause::Until(self.retries.next_attempt(now), failure));
+        }
+    }
+
+    fn dead_letter(&mut self, one: Unacknowledged, failure: Failure, attempts: u32, effects: &mut Effects) {
+        effects.failures.push(failure.clone());
+        if self.assignment.settings.schedule.dead_letter != DeadLetterAction::Stop {
+            self.retries.forget(one.position);
+            let flight = self.unsent(&one);
+            effects.dead_letters.push((DeadLetter { message: one.message, failure, attempts }, flight));
+        } else if !matches!(self.pause, Some(Pause::Held(..))) {
+            self.pause = Some(Pause::Held(one.position, failure));
+        }
+    }
+
+    /// The identifier of the oldest PUBLISH or of a PUBREL that waits for its answer, and the number of the message.
+    pub(super) fn oldest_unanswered(&self) -> Option<(u64, PacketId)> {
+        let numbered = self.sent.iter().filter_map(|(packet_id, sent)| match sent {
+            Sent::Published(one) => Some((one.number, *packet_id)),
+            Sent::Released => Some((u64::MAX, *packet_id)),
+            Sent::Releasing => None,
+        });
+        numbered.min()
+    }
+
+    /// The target has closed the connection or left a packet unanswered. Before 5.0 it has no other way to refuse a message.
+    pub(super) fn connection_failed(&mut self, failure: &Failure, now: Duration) {
+        let published = self
+            .sent
+            .values()
+            .filter_map(|sent| if let Sent::Published(one) = sent { Some(one) } else { None });
+        let published: Vec<&Unacknowledged> = published.collect();
+        self.retries.isolated = published.iter().filter(|one| one.is_repeat).count();
+        if let [only] = published[..] {
+            self.retries.failed(only.position, only.message.record().topic, failure, now);
+        }
+    }
+}

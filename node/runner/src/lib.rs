@@ -1,0 +1,63 @@
+//! The integration thread: it runs the integrations that the hub assigns to this node, each as a task.
+//!
+//! Formats, TLS and sockets of targets are on this thread, so a slow target delays no worker.
+
+mod batches;
+pub mod bridge;
+mod schedule;
+mod run;
+pub mod target;
+mod http;
+mod kafka;
+mod arrived;
+pub mod outbound;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_node_integration::assignment::StartRun;
+use holdfast_node_integration::settings::KindSettings;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::JoinSet;
+
+use run::Run;
+
+pub use run::RunnerContext;
+
+/// Time that all runs have to end when the node stops.
+const STOP_MAX: Duration = Duration::from_secs(1);
+
+/// Runs integrations until [`RunnerContext::stopping`] is set or the hub has ended.
+///
+/// # Errors
+/// [`std::io::Error`] if the runtime cannot be created. The caller ends the process.
+pub fn run_thread(context: RunnerContext, mut starts: UnboundedReceiver<StartRun>) -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (mut stopping, context) = (context.stopping.clone(), Arc::new(context));
+    runtime.block_on(async {
+        let mut runs = JoinSet::new();
+        loop {
+            tokio::select! {
+                start = starts.recv() => match start {
+                    Some(start) => drop(runs.spawn(run(Arc::new(Run::new(start, Arc::clone(&context)))))),
+                    None => break,
+                },
+                Some(_) = runs.join_next() => {}
+                _ = stopping.changed() => break,
+            }
+        }
+        drop(starts);
+        // A run that is late is dropped. Its messages are sent again.
+        let _ = tokio::time::timeout(STOP_MAX, runs.join_all()).await;
+    });
+    // The resolution of a name cannot be cancelled, and must not delay the stop.
+    runtime.shutdown_background();
+    Ok(())
+}
+
+async fn run(run: Arc<Run>) {
+    match &run.assignment.settings.kind {
+        KindSettings::Target(target) => batches::run(&run, target).await,
+        KindSettings::Mqtt(settings) => bridge::run(&run, settings).await,
+    }
+}

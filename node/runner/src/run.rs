@@ -1,0 +1,134 @@
+//! One run of an integration on this node: its lease, its end, and the messages that it publishes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use holdfast_node_api::answer::Time;
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::metrics::MessageResult;
+use holdfast_node_base::routing::dispatcher;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::integration::IntegrationQuery;
+use holdfast_node_channel::query::publish_outcome::PublishOutcome;
+use holdfast_node_channel::{Event, Mailbox, Request};
+use holdfast_node_integration::assignment::{Assignment, StartRun};
+use holdfast_node_integration::dead_letter::{DeadLetter, TOPIC_PREFIX};
+use holdfast_node_integration::failure::{Failure, FailureKind};
+use holdfast_node_integration::settings::DeadLetterAction;
+use holdfast_node_integration::status::Waiting;
+use tokio::sync::{oneshot, watch};
+
+use crate::outbound::Outbound;
+
+/// Time that requests under way have when a run ends.
+pub(crate) const DRAIN_MAX: Duration = Duration::from_millis(500);
+/// Interval between two attempts to publish while the log takes no messages.
+const PUBLISH_RETRY: Duration = Duration::from_secs(1);
+
+/// The parts of a node that runs use.
+pub struct RunnerContext {
+    /// The hub.
+    pub hub: Arc<Mailbox<Request>>,
+    /// All workers, by number.
+    pub workers: Vec<Arc<Mailbox<Event>>>,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+    /// Opens connections to targets.
+    pub outbound: Outbound,
+    /// Becomes true when the node stops.
+    pub stopping: watch::Receiver<bool>,
+}
+
+/// A run. It has ended for the hub when it is dropped; the hub then starts another one if that is due.
+pub(crate) struct Run {
+    pub(crate) assignment: Arc<Assignment>,
+    pub(crate) context: Arc<RunnerContext>,
+    stop: watch::Receiver<bool>,
+}
+
+impl Run {
+    pub(crate) fn new(StartRun { assignment, stop }: StartRun, context: Arc<RunnerContext>) -> Self {
+        Self { assignment, context, stop }
+    }
+
+    /// The worker that has the session.
+    pub(crate) fn worker(&self) -> &Mailbox<Event> {
+        let workers = &self.context.workers;
+        &workers[dispatcher(&self.assignment.name, workers.len()) as usize]
+    }
+
+    /// The monotonic time.
+    pub(crate) fn now(&self) -> Duration {
+        self.context.clock.monotonic()
+    }
+
+    /// Whether a request may start. It reads the clock, so it is right after a freeze before the hub has run.
+    pub(crate) fn may_send(&self) -> bool {
+        let lease_end = Duration::from_millis(self.assignment.lease_end.load(Ordering::Acquire));
+        !*self.stop.borrow() && !*self.context.stopping.borrow() && self.now() < lease_end
+    }
+
+    /// Waits until the run must end.
+    pub(crate) async fn stopped(&self) {
+        let (mut own, mut node) = (self.stop.clone(), self.context.stopping.clone());
+        tokio::select! {
+            _ = own.wait_for(|stop| *stop) => {}
+            _ = node.wait_for(|stop| *stop) => {}
+        }
+    }
+
+    /// Adds a failure to the last errors of the status.
+    pub(crate) fn record_failure(&self, failure: &Failure) {
+        self.assignment.status.failure(failure, self.context.clock.wall());
+    }
+
+    /// Shows in the status that messages wait because of a failure, until the monotonic time `retry_at`.
+    pub(crate) fn set_waiting(&self, failure: &Failure, retry_at: Option<Duration>) {
+        let delay = retry_at.and_then(|at| u64::try_from(at.saturating_sub(self.now()).as_millis()).ok());
+        self.assignment.status.lock().waiting = Some(Waiting {
+            is_misconfigured: failure.kind == FailureKind::Misconfigured,
+            reason: failure.reason.clone(),
+            next_attempt: delay.map(|delay| self.context.clock.wall() + delay),
+        });
+    }
+
+    /// Shows in the status that no message waits.
+    pub(crate) fn clear_waiting(&self) {
+        self.assignment.status.lock().waiting = None;
+    }
+
+    /// Shows in the status that a dead letter holds the integration. The message has this position in the window.
+    pub(crate) fn set_held(&self, partition: u16, offset: u64, failure: &Failure) {
+        let reason =
+            format!("stopped at partition {partition}, offset {offset}: {failure}; skip it, or resume");
+        self.set_waiting(&Failure::misconfigured(reason), None);
+    }
+
+    /// Stores an encoded record in the log. It tries again until a majority has it.
+    pub(crate) async fn publish(&self, record: Vec<u8>) {
+        loop {
+            let (reply, outcome) = oneshot::channel();
+            let query = IntegrationQuery::Publish { record: record.clone(), reply };
+            self.context.hub.send_one(Request::Query(Query::Integration(query)));
+            if outcome.await == Ok(PublishOutcome::Stored) {
+                return;
+            }
+            self.record_failure(&Failure::unavailable("the log takes no dead letter or reply now"));
+            tokio::time::sleep(PUBLISH_RETRY).await;
+        }
+    }
+
+    /// Publishes a dead letter if the settings say so, and counts it. The caller finishes its message afterwards.
+    pub(crate) async fn dead_letter(&self, letter: DeadLetter) {
+        let Assignment { name, cluster, settings, status, .. } = &*self.assignment;
+        let (partition, offset) = (letter.message.partition.get(), letter.message.offset);
+        tracing::debug!(integration = name, partition, offset, "dead letter: {}", letter.failure);
+        // Dead letters of dead letters could multiply.
+        let is_first = !letter.message.record().topic.starts_with(TOPIC_PREFIX);
+        if is_first && settings.schedule.dead_letter == DeadLetterAction::Publish {
+            self.publish(letter.encode(name, cluster, Time(self.context.clock.wall()).to_string())).await;
+        }
+        status.count(MessageResult::DeadLetter, 1);
+    }
+}

@@ -1,0 +1,371 @@
+//! Start and stop of a whole node.
+
+mod foreign_cluster;
+mod descriptors;
+mod formation;
+mod listeners;
+mod integrations;
+mod access;
+mod threads;
+mod settings;
+
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use holdfast_cluster::IdentityError;
+use holdfast_cluster::founding::{DriverError, JoinError, OtherClusterError};
+use holdfast_cluster::link::LinkError;
+use holdfast_log::{ReadError, StoreError};
+use holdfast_node_access::hosts::Hosts;
+use holdfast_node_admin::{
+    self as admin, BrokerHandle, CurrentTls, HttpAccess, LiveReaders, PasswordHasher, Setup,
+};
+use holdfast_node_api::secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};
+use holdfast_node_base::clock::{Clock, SystemClock};
+use holdfast_node_base::metrics::Metrics;
+use holdfast_node_channel::history::HistoryRequest;
+use holdfast_node_channel::sockets::Sockets;
+use holdfast_node_channel::{Event, Mailbox, Request};
+use holdfast_node_config::{Config, ListenerKind};
+use holdfast_node_hub::{HubError, OpenError};
+
+use crate::listener::{AcceptRate, CertificateError};
+use access::{AccessFiles, AccessThreads};
+use foreign_cluster::ForeignClusterCheck;
+use formation::FormationContext;
+use integrations::IntegrationThread;
+use listeners::Reserved;
+use threads::{NodeChannels, Resources, Threads};
+
+pub use access::AccessFileError;
+pub use listeners::certificate_faults;
+pub use threads::Failed;
+
+/// Time that the hub has to answer a query of the admin API.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Time that the store has to close after a failure.
+const CLOSE_MAX: Duration = Duration::from_secs(2);
+/// An error that prevents the start of a node, or that ended it. The process prints it and ends.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// The data directory belongs to another node, is damaged or cannot be used.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The store cannot be opened.
+    #[error("cannot open the store")]
+    Store(#[from] StoreError),
+    /// The log or the state cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// A listener cannot be opened.
+    #[error("cannot listen on {address} ({listener})")]
+    Listen {
+        /// Name of the listener in the configuration.
+        listener: &'static str,
+        /// The address.
+        address: SocketAddr,
+        /// Error of the system.
+        source: std::io::Error,
+    },
+    /// A thread cannot be started.
+    #[error("cannot start a thread")]
+    Thread(#[source] std::io::Error),
+    /// The system gives no random numbers.
+    #[error("the system gives no random numbers")]
+    Random(#[source] std::io::Error),
+    /// The key for commands on this machine cannot be written.
+    #[error("cannot write {OPERATOR_KEY_FILE} into the data directory")]
+    OperatorKey(#[source] std::io::Error),
+    /// The limit of open files cannot be read.
+    #[error("cannot read the limit of open files")]
+    Files(#[source] std::io::Error),
+    /// The limit of open files is too low.
+    #[error(
+        "this process may open {limit} files, and a node needs at least {least}; raise the limit (ulimit -n)"
+    )]
+    FewFiles {
+        /// The limit.
+        limit: usize,
+        /// Lowest limit with which this node starts.
+        least: usize,
+    },
+    /// The hub has failed.
+    #[error(transparent)]
+    Hub(#[from] HubError),
+    /// The log cannot be read.
+    #[error("the log cannot be read")]
+    Read(#[from] ReadError),
+    /// The link to the other nodes cannot be opened.
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    /// The certificates of a listener cannot be used.
+    #[error("the listener {listener} has no usable certificates")]
+    ListenerCertificate {
+        /// Its name.
+        listener: String,
+        /// The error.
+        source: CertificateError,
+    },
+    /// The cluster cannot be founded.
+    #[error(transparent)]
+    Form(#[from] DriverError),
+    /// The data directory belongs to a cluster of one, and a seed to another cluster.
+    #[error(
+        "{path} belongs to a cluster of one, which cannot join another cluster; start the node without --seeds, or with \
+         another data directory"
+    )]
+    Alone {
+        /// The directory.
+        path: PathBuf,
+        /// The seed.
+        source: OtherClusterError,
+    },
+    /// The cluster of the seeds refuses this node.
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    /// A node that joins binds all addresses, and has no name for the others.
+    #[error("the other nodes cannot reach this one at {0}; name its address in cluster.advertise")]
+    NoAdvertise(SocketAddr),
+    /// Only nodes of another cluster can be reached.
+    #[error(
+        "this directory belongs to cluster {cluster_id}, and {through} to another one; put back the directory of that \
+         cluster, or give this node an empty one"
+    )]
+    OtherCluster {
+        /// Address of a node of the other cluster.
+        through: String,
+        /// Cluster id of the data directory.
+        cluster_id: String,
+    },
+    /// The certificate belongs to another node.
+    #[error(
+        "{path} is a certificate of the nodes [{names} ], but the number of this node is {node}; use the certificate of this node"
+    )]
+    Certificate {
+        /// Path of the certificate.
+        path: PathBuf,
+        /// Nodes that it names.
+        names: String,
+        /// Number of this node.
+        node: String,
+    },
+    /// The users or rules cannot be read.
+    #[error(transparent)]
+    Access(#[from] AccessFileError),
+    /// The node was stopped before it served.
+    #[error("stopped before the node served clients")]
+    Stopped,
+    /// The metrics recorder cannot be installed.
+    #[error("cannot install the metrics: {0}")]
+    Metrics(String),
+    /// A thread that the node needs has ended.
+    #[error("{0}")]
+    Ended(String),
+    /// A thread ended by a panic.
+    #[error("the thread {0} panicked")]
+    Panicked(&'static str),
+}
+
+/// A running node.
+pub struct Node {
+    http: SocketAddr,
+    cluster: SocketAddr,
+    /// Keeps the port in use, so that a second node cannot start with it.
+    _socket: Option<UdpSocket>,
+    hub: Arc<Mailbox<Request>>,
+    workers: Vec<Arc<Mailbox<Event>>>,
+    listeners: listeners::Open,
+    http_server: admin::HttpServer,
+    threads: Threads,
+    access: AccessThreads,
+    integrations: IntegrationThread,
+    stop: Arc<AtomicBool>,
+    grace: Duration,
+}
+
+impl Node {
+    /// Starts a node and returns when it serves. In a cluster of several nodes they first have to found the cluster
+    /// and grant a boot epoch. `failed` is called from another thread if the node fails later. Setting `stopping`
+    /// ends the wait.
+    ///
+    /// # Errors
+    /// [`NodeError`] if the data directory or an address cannot be used, or the other nodes refuse this one. Threads
+    /// may still run, so the caller ends the process.
+    pub fn start(config: &Config, failed: Failed, stopping: &AtomicBool) -> Result<Self, NodeError> {
+        let shares = descriptors::share(config.workers)?;
+        // The addresses come first, so that a port in use changes nothing on the disk.
+        let hosts = Hosts::new(&config.http.hosts, config.cluster.hosts());
+        let mut reserved = Reserved::new(config, &hosts)?;
+        let failed_at = |listener, address| move |source| NodeError::Listen { listener, address, source };
+        let (http, cluster) = (config.listeners.http, config.listeners.cluster);
+        let http = TcpListener::bind(http).map_err(failed_at("http", http))?;
+        let socket = UdpSocket::bind(cluster).map_err(failed_at("cluster", cluster))?;
+        let cluster = socket.local_addr().unwrap_or(config.listeners.cluster);
+        let metrics = config.metrics.then(Metrics::install).transpose();
+        let metrics = metrics.map_err(|error| NodeError::Metrics(error.to_string()))?;
+        let (inbox, history) = (Arc::new(Mailbox::blocking()), Arc::new(Mailbox::blocking()));
+        let broker = broker(Arc::clone(&inbox), Arc::clone(&history));
+        let (operator_key, backup) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
+        let integrations = integrations::setup(config, http.local_addr().into_iter().chain([cluster]));
+        let setup = Setup {
+            broker,
+            metrics,
+            answer_max: ANSWER_MAX,
+            node: reserved.node.clone(),
+            hosts,
+            connections_max: shares.http,
+            tls: reserved.http.clone().map(|tls| -> CurrentTls { Box::new(move || tls.server()) }),
+            access: http_access(config, &operator_key)?,
+            backup: Arc::clone(&backup),
+            monitor: admin::Monitor::new(config),
+            live: LiveReaders::default(),
+            integrations: Arc::clone(&integrations),
+        };
+        // Opened first: operators may ask why there is no cluster yet.
+        let admin = admin::open(http, setup).map_err(NodeError::Thread)?;
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::off_by(config.pretence.clock_ms));
+        let seed = seed();
+        let held = socket.try_clone().ok();
+        let formation = FormationContext { config, clock: &clock, inbox: &inbox, stopping };
+        let membership = formation.join_or_found(socket, seed)?;
+        membership.check_routing_rules(config);
+        let _socket = held.filter(|_| membership.link.is_none());
+        let mut foreign_check = ForeignClusterCheck::new(&membership, config, &clock);
+        let channels = NodeChannels::new(config, clock, (inbox, history), Arc::clone(&reserved.transports));
+        let files = AccessFiles::read(config)?;
+        let access = files.parse(config)?;
+        let resources = Resources { seed, store_files: shares.store_files, access, backup };
+        reserved.describe(config, &membership.advertised, admin.address());
+        let opened = channels.open(config, membership, resources)?;
+        // The directory is locked now, so this is not the key of another process.
+        let key = write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?;
+        operator_key.get_or_init(|| key);
+        let serving = Arc::clone(&opened.serving);
+        let rate = AcceptRate { shared: Arc::clone(&opened.shared), clock: Arc::clone(&channels.clock) };
+        let access = AccessThreads::start(config, &files, &channels, &opened.shared)?;
+        let integrations =
+            IntegrationThread::start(config, integrations, &channels, &opened.shared, &failed)?;
+        let threads = channels.spawn(config, opened, &access.verifiers, &failed)?;
+        let threads = channels.wait_until_serving(threads, &serving, stopping, &mut foreign_check)?;
+        integrations.load_files();
+        // A quarter of the sockets may have sent no CONNECT.
+        let sockets = Sockets::new(shares.mqtt, shares.mqtt / 4);
+        let listeners = reserved.open(config, &channels.workers, &sockets, &rate)?;
+        Ok(Self {
+            http: admin.address(),
+            cluster,
+            _socket,
+            hub: channels.inbox,
+            workers: channels.workers,
+            listeners,
+            http_server: admin,
+            threads,
+            integrations,
+            access,
+            stop: channels.stop,
+            grace: config.shutdown_grace,
+        })
+    }
+
+    /// Addresses of the listeners of this kind.
+    pub fn mqtt(&self, kind: ListenerKind) -> Vec<SocketAddr> {
+        self.listeners.addresses(kind)
+    }
+
+    /// Address of the HTTP server.
+    pub fn http(&self) -> SocketAddr {
+        self.http
+    }
+
+    /// Address of the cluster link.
+    pub fn cluster(&self) -> SocketAddr {
+        self.cluster
+    }
+
+    /// Checks at once whether the files of users, rules and integrations have changed.
+    pub fn check_access_files(&self) {
+        self.access.check_files();
+        self.integrations.check_files();
+    }
+
+    /// Stops the node: it accepts no more connections, disconnects its clients, and syncs everything.
+    ///
+    /// # Errors
+    /// [`NodeError`] of a thread that has failed.
+    pub fn stop(self) -> Result<(), NodeError> {
+        self.listeners.close();
+        self.integrations.finish();
+        for worker in &self.workers {
+            worker.send_one(Event::Stop);
+        }
+        let waited = std::time::Duration::from_millis(10);
+        let mut left = self.grace;
+        while self.threads.workers.iter().any(|worker| !worker.is_finished()) && !left.is_zero() {
+            std::thread::park_timeout(waited);
+            left = left.saturating_sub(waited);
+        }
+        self.hub.send_one(Request::Stop);
+        self.stop.store(true, Ordering::Release);
+        self.access.finish();
+        // All three use the store, so all end before an error is returned: see `Node::close_store`.
+        let (hub, catchup, history) =
+            (self.threads.hub.join(), self.threads.catchup.join(), self.threads.history.join());
+        hub.map_err(|_| NodeError::Panicked("hub"))??;
+        catchup.map_err(|_| NodeError::Panicked("catchup"))??;
+        history.map_err(|_| NodeError::Panicked("history"))?;
+        self.http_server.close().map_err(NodeError::Thread)
+    }
+
+    /// Ends the threads that use the store, after one of them has failed. A process that ends while the store is open may be
+    /// ended by a signal, and not with its exit code. A thread that waits for the disk is left alone.
+    pub fn close_store(self) {
+        self.stop.store(true, Ordering::Release);
+        let threads = &self.threads;
+        let is_closed =
+            || threads.hub.is_finished() && threads.catchup.is_finished() && threads.history.is_finished();
+        let end = Instant::now() + CLOSE_MAX;
+        while !is_closed() && Instant::now() < end {
+            std::thread::park_timeout(std::time::Duration::from_millis(5));
+        }
+    }
+}
+
+/// The settings about who may use the HTTP server.
+fn http_access(config: &Config, operator_key: &Arc<OnceLock<SecretDigest>>) -> Result<HttpAccess, NodeError> {
+    Ok(HttpAccess {
+        open_metrics: config.allow_anonymous,
+        plain_login: config.http.plain_login,
+        operator_key: Arc::clone(operator_key),
+        first_password: access::first_password(config)?,
+        passwords: PasswordHasher::default(),
+    })
+}
+
+/// The broker for the HTTP server: its hub, and the thread that reads the history.
+fn broker(hub: Arc<Mailbox<Request>>, history: Arc<Mailbox<HistoryRequest>>) -> BrokerHandle {
+    BrokerHandle {
+        send: Box::new(move |query| hub.send_one(Request::Query(query))),
+        read: Box::new(move |request| history.send_one(request)),
+    }
+}
+
+/// Random seed of the log engine.
+fn seed() -> u64 {
+    use std::hash::{BuildHasher, Hasher};
+    std::collections::hash_map::RandomState::new().build_hasher().finish()
+}
+
+/// Formats an error with its causes in one line.
+pub fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(cause) = source {
+        text.push_str(": ");
+        text.push_str(&cause.to_string());
+        source = cause.source();
+    }
+    text
+}

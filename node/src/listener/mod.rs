@@ -1,0 +1,184 @@
+//! MQTT listeners: accept connections, and distribute them over the workers. A connection stays with its worker.
+
+mod certificates;
+mod http;
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::metrics::{Connect, Limited};
+use holdfast_node_base::networks::Networks;
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::sockets::Sockets;
+use holdfast_node_channel::{Accepted, Event, Mailbox};
+
+use certificates::CHECK_INTERVAL;
+
+pub use certificates::CertificateError;
+pub(crate) use certificates::Certificates;
+pub(crate) use http::connect_to_worker;
+
+/// Pause after a connection could not be accepted.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// An open listener for MQTT clients.
+pub(crate) struct MqttListener {
+    address: SocketAddr,
+    stop: Arc<AtomicBool>,
+    thread: JoinHandle<()>,
+}
+
+/// Rules for accepting connections.
+pub(crate) struct Rules {
+    /// Number of the listener.
+    pub(crate) number: u16,
+    /// Load balancers. If there are any, only they may connect, and they send a PROXY header.
+    pub(crate) proxy_from: Networks,
+    /// Limit of all listeners together.
+    pub(crate) rate: AcceptRate,
+}
+
+/// The rate at which a node accepts connections.
+#[derive(Clone)]
+pub(crate) struct AcceptRate {
+    pub(crate) shared: Arc<SharedState>,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl AcceptRate {
+    /// Time until the limit allows another connection. Zero: it is allowed now, and counted.
+    fn delay(&self) -> Duration {
+        let now = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
+        Duration::from_millis(self.shared.limits().accept_wait(now))
+    }
+
+    /// Waits until the limit allows another connection. Later ones stay in the queue of the kernel.
+    fn wait(&self, stopped: &AtomicBool) {
+        let mut waited = false;
+        while !stopped.load(Ordering::Acquire) {
+            let wait = self.delay();
+            if wait.is_zero() {
+                return;
+            }
+            if !std::mem::replace(&mut waited, true) {
+                Limited::ConnectsNode.add();
+            }
+            std::thread::park_timeout(wait.min(RETRY));
+        }
+    }
+}
+
+/// Accepts connections on its own thread, as many as `sockets` admits. The workers limit the number of connected
+/// clients.
+///
+/// # Errors
+/// [`std::io::Error`] if the thread cannot be started. The caller ends the process.
+pub(crate) fn open(
+    listener: TcpListener,
+    rules: Rules,
+    workers: Vec<Arc<Mailbox<Event>>>,
+    sockets: Arc<Sockets>,
+) -> std::io::Result<MqttListener> {
+    let address = listener.local_addr()?;
+    let stop = Arc::new(AtomicBool::new(false));
+    let stopped = Arc::clone(&stop);
+    let thread = std::thread::Builder::new().name("accept".to_owned()).spawn(move || {
+        let mut turn = 0;
+        while !stopped.load(Ordering::Acquire) {
+            match listener.accept() {
+                Ok((stream, peer)) if !stopped.load(Ordering::Acquire) => {
+                    // A listener for IPv6 may get connections over IPv4.
+                    let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+                    if !rules.proxy_from.is_empty() && !rules.proxy_from.contains(peer.ip()) {
+                        tracing::debug!(%peer, "a connection is refused: its address is not in proxy_from");
+                        rules.rate.shared.totals().add_refused(Connect::Transport);
+                        continue;
+                    }
+                    rules.rate.wait(&stopped);
+                    if let Err(error) = prepare(&stream) {
+                        tracing::debug!(%peer, %error, "a connection failed before it was served");
+                        continue;
+                    }
+                    let Some(permit) = sockets.admit() else {
+                        tracing::debug!(%peer, "a connection is refused: all file descriptors for clients are in use");
+                        rules.rate.shared.totals().add_refused(Connect::Quota);
+                        continue;
+                    };
+                    let worker: &Arc<Mailbox<Event>> = &workers[turn % workers.len()];
+                    turn += 1;
+                    worker.send_one(Event::Accepted(Accepted { stream, peer, permit, listener: rules.number }));
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    // For example, there are no file descriptors left. Open connections continue.
+                    tracing::warn!(%error, "cannot accept a connection");
+                    std::thread::park_timeout(RETRY);
+                }
+            }
+        }
+    })?;
+    Ok(MqttListener { address, stop, thread })
+}
+
+fn prepare(stream: &std::net::TcpStream) -> std::io::Result<()> {
+    stream.set_nonblocking(true)?;
+    stream.set_nodelay(true)
+}
+
+impl MqttListener {
+    /// Address of the listener.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Stops accepting connections.
+    pub(crate) fn close(self) {
+        self.stop.store(true, Ordering::Release);
+        // The thread waits in `accept`. A connection from this process wakes it.
+        let _ = std::net::TcpStream::connect_timeout(&self.address, Duration::from_secs(1));
+        let _ = self.thread.join();
+    }
+}
+
+/// Thread that reloads certificates when their files change.
+pub(crate) struct Watcher {
+    stop: Arc<AtomicBool>,
+    thread: JoinHandle<()>,
+}
+
+/// Checks the certificate files of all listeners every few seconds, on its own thread.
+///
+/// # Errors
+/// [`std::io::Error`] if the thread cannot be started. The caller ends the process.
+pub(crate) fn watch(mut listeners: Vec<(String, Certificates)>) -> std::io::Result<Watcher> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let stopped = Arc::clone(&stop);
+    let thread = std::thread::Builder::new().name("certificates".to_owned()).spawn(move || {
+        while !stopped.load(Ordering::Acquire) {
+            std::thread::park_timeout(CHECK_INTERVAL);
+            for (listener, certificates) in &mut listeners {
+                match certificates.reload() {
+                    None => {}
+                    Some(Ok(())) => tracing::info!(%listener, "new connections use the changed certificates"),
+                    Some(Err(error)) => {
+                        tracing::error!(%listener, %error, "the changed certificates cannot be used; the old ones stay in use");
+                    }
+                }
+            }
+        }
+    })?;
+    Ok(Watcher { stop, thread })
+}
+
+impl Watcher {
+    /// Ends the thread.
+    pub(crate) fn close(self) {
+        self.stop.store(true, Ordering::Release);
+        self.thread.thread().unpark();
+        let _ = self.thread.join();
+    }
+}

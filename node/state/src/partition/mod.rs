@@ -1,0 +1,248 @@
+//! The state machine of a partition: retained messages by topic, tokens against repeated messages, and fenced
+//! producer epochs.
+//!
+//! Pure: an entry changes the state and returns [`Changes`]. The state depends only on the log.
+
+mod admission;
+mod scan;
+mod token;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_codec::Qos;
+use holdfast_node_base::message::{EntryFlags, Record, records};
+
+use crate::changes::Changes;
+use crate::producer::{HighestEpochs, ProducerEpoch};
+
+pub use admission::{Admission, Admitted, keep_records};
+pub use scan::{Bounds, Match, Step};
+pub use token::Tokens;
+
+const RETAINED: u8 = b'r';
+const TOKENS: u8 = b'k';
+const FENCE: u8 = b'f';
+
+/// State of one partition.
+#[derive(Debug, Default)]
+pub struct PartitionState {
+    retained: BTreeMap<Box<str>, Retained>,
+    /// Group time in milliseconds at which a retained message expires, and its topic.
+    deadlines: BTreeSet<(u64, Box<str>)>,
+    tokens: Tokens,
+    fenced: HighestEpochs,
+    retained_bytes: u64,
+    /// Not stored: see [`PartitionState::retained_qos0_end`].
+    retained_qos0_end: Option<u64>,
+}
+
+/// The retained message of a topic.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Retained {
+    /// Offset of the message.
+    pub offset: u64,
+    /// Group time of the message in milliseconds.
+    pub stamp: u64,
+    /// The encoded [`Record`]. A copy, because its entry may be truncated.
+    pub record: Box<[u8]>,
+}
+
+impl Retained {
+    /// The message.
+    pub fn record(&self) -> Record<'_> {
+        Record::decode(&self.record).expect("encoded by apply").0
+    }
+
+    fn expires_at(&self) -> Option<u64> {
+        self.record().expiry.map(|seconds| self.stamp.saturating_add(u64::from(seconds) * 1_000))
+    }
+}
+
+/// Commands of a partition's log, besides records.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Command {
+    /// Kind of the command. `None` is a command of a later version: the replica stops.
+    #[prost(oneof = "CommandKind", tags = "1, 2, 3, 4")]
+    pub kind: Option<CommandKind>,
+}
+
+/// Kinds of commands.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum CommandKind {
+    /// Remove retained messages whose expiry the entry's stamp has passed.
+    #[prost(message, tag = "1")]
+    Purge(Purge),
+    /// A proposal of which no record was admitted. It is settled like any other.
+    #[prost(message, tag = "2")]
+    Settle(Settle),
+    /// Remove the tokens of ended sessions.
+    #[prost(message, tag = "3")]
+    Forget(Forget),
+    /// Refuse records of this producer epoch, and of earlier ones of its node.
+    #[prost(message, tag = "4")]
+    Fence(ProducerEpoch),
+}
+
+/// Remove expired retained messages.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Purge {}
+
+/// Replaces a proposal of which no record was admitted. Changes no state.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Settle {}
+
+/// Sessions whose tokens are removed.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Forget {
+    /// Incarnations of the sessions.
+    #[prost(uint64, repeated, tag = "1")]
+    pub incarnations: Vec<u64>,
+}
+
+impl PartitionState {
+    /// Applies the records of an entry that starts at offset `base`.
+    pub fn apply(&mut self, base: u64, stamp: u64, payload: &[u8], changes: &mut Changes) {
+        let flags = payload.first().map(|byte| EntryFlags::from_byte(*byte)).unwrap_or_default();
+        // Any record from before the state was loaded may be a retained one of QoS 0.
+        self.retained_qos0_end.get_or_insert(base);
+        if !flags.stateful() {
+            return;
+        }
+        for (offset, record) in (base..).zip(records(payload)) {
+            if let Some(token) = record.token {
+                self.tokens.apply(token, changes);
+            }
+            if record.retain {
+                self.retain(offset, stamp, &record, changes);
+                if record.qos == Qos::AtMostOnce {
+                    self.retained_qos0_end = Some(offset + 1);
+                }
+            }
+        }
+    }
+
+    /// An offset above all retained QoS 0 records. `None`: no record was applied since the state was loaded.
+    pub fn retained_qos0_end(&self) -> Option<u64> {
+        self.retained_qos0_end
+    }
+
+    /// Applies a command.
+    pub fn command(&mut self, stamp: u64, command: CommandKind, changes: &mut Changes) {
+        match command {
+            CommandKind::Purge(_) => {
+                while let Some((at, topic)) = self.deadlines.first().filter(|(at, _)| *at <= stamp).cloned() {
+                    self.deadlines.remove(&(at, topic.clone()));
+                    self.remove(&topic, changes);
+                }
+            }
+            CommandKind::Settle(_) => {}
+            CommandKind::Forget(Forget { incarnations }) => {
+                incarnations.into_iter().for_each(|incarnation| self.tokens.forget(incarnation, changes));
+            }
+            CommandKind::Fence(producer) => self.fenced.raise_stored(FENCE, producer, changes),
+        }
+    }
+
+    /// Adds one stored row. Returns `false` if it cannot be decoded.
+    #[must_use]
+    pub fn load(&mut self, key: &[u8], value: &[u8]) -> bool {
+        match key.split_first() {
+            Some((&RETAINED, topic)) => self.load_retained(topic, value).is_some(),
+            Some((&TOKENS, incarnation)) => self.tokens.load(incarnation, value).is_some(),
+            Some((&FENCE, _)) => self.fenced.load(key, value),
+            _ => false,
+        }
+    }
+
+    fn load_retained(&mut self, topic: &[u8], value: &[u8]) -> Option<()> {
+        let topic = std::str::from_utf8(topic).ok()?;
+        let (offset, value) = value.split_first_chunk::<8>()?;
+        let (stamp, record) = value.split_first_chunk::<8>()?;
+        let (decoded, rest) = Record::decode(record)?;
+        if decoded.topic != topic || !rest.is_empty() {
+            return None;
+        }
+        let retained = Retained {
+            offset: u64::from_le_bytes(*offset),
+            stamp: u64::from_le_bytes(*stamp),
+            record: record.into(),
+        };
+        self.insert(topic, retained);
+        Some(())
+    }
+
+    /// Whether a message with this token was applied or settled.
+    pub fn is_repeated(&self, token: holdfast_node_base::message::Token) -> bool {
+        self.tokens.repeats(token)
+    }
+
+    /// Whether a retained message has expired at `now`, group time in milliseconds.
+    pub fn due(&self, now: u64) -> bool {
+        self.deadlines.first().is_some_and(|(at, _)| *at <= now)
+    }
+
+    /// Number of retained messages.
+    pub fn retained_len(&self) -> usize {
+        self.retained.len()
+    }
+
+    /// Bytes of retained records.
+    pub fn retained_bytes(&self) -> u64 {
+        self.retained_bytes
+    }
+
+    /// The retained message of `topic`.
+    pub fn retained(&self, topic: &str) -> Option<&Retained> {
+        self.retained.get(topic)
+    }
+
+    /// A PUBLISH with RETAIN replaces the topic's retained message; an empty payload removes it [MQTT-3.3.1-6].
+    fn retain(&mut self, offset: u64, stamp: u64, record: &Record<'_>, changes: &mut Changes) {
+        if record.payload.is_empty() {
+            self.remove(record.topic, changes);
+            return;
+        }
+        let mut bytes = Vec::new();
+        Record { token: None, ..*record }.encode(&mut bytes);
+        let mut row = Vec::with_capacity(16 + bytes.len());
+        row.extend_from_slice(&offset.to_le_bytes());
+        row.extend_from_slice(&stamp.to_le_bytes());
+        row.extend_from_slice(&bytes);
+        changes.put_bytes(retained_key(record.topic), row);
+        self.take(record.topic);
+        self.insert(record.topic, Retained { offset, stamp, record: bytes.into() });
+    }
+
+    fn insert(&mut self, topic: &str, retained: Retained) {
+        if let Some(at) = retained.expires_at() {
+            self.deadlines.insert((at, topic.into()));
+        }
+        self.retained_bytes += retained.record.len() as u64;
+        self.retained.insert(topic.into(), retained);
+    }
+
+    fn remove(&mut self, topic: &str, changes: &mut Changes) {
+        if self.take(topic) {
+            changes.delete(retained_key(topic));
+        }
+    }
+
+    fn take(&mut self, topic: &str) -> bool {
+        let Some(old) = self.retained.remove(topic) else { return false };
+        self.retained_bytes -= old.record.len() as u64;
+        if let Some(at) = old.expires_at() {
+            self.deadlines.remove(&(at, topic.into()));
+        }
+        true
+    }
+}
+
+fn retained_key(topic: &str) -> Vec<u8> {
+    let mut key = Vec::with_capacity(1 + topic.len());
+    key.push(RETAINED);
+    key.extend_from_slice(topic.as_bytes());
+    key
+}

@@ -1,0 +1,92 @@
+//! Scans of the retained messages that match a Topic Filter, in parts of limited size.
+
+use std::ops::Bound;
+
+use holdfast_node_base::topic::{FilterRange, matches_filter};
+
+use super::{PartitionState, Retained};
+
+/// A matching retained message.
+#[derive(Debug)]
+pub struct Match<'a> {
+    /// Topic of the message.
+    pub topic: &'a str,
+    /// The message.
+    pub retained: &'a Retained,
+}
+
+/// Result of a scan.
+#[derive(Debug)]
+pub struct Page<'a> {
+    /// Matches, in byte order of their topics.
+    pub hits: Vec<Match<'a>>,
+    /// Position at which the scan continues; `None` at the end.
+    pub next: Option<String>,
+}
+
+/// Result of one step of a scan.
+#[derive(Debug)]
+pub enum Step<'a> {
+    /// A match. The scan continues after its topic.
+    Hit(Match<'a>),
+    /// No match. The scan continues at this position, which need not be a topic.
+    Other(String),
+    /// There are no more matches.
+    End,
+}
+
+/// Limits of one scan.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// Maximum number of matches.
+    pub hits_max: usize,
+    /// Maximum number of compared topics.
+    pub looked_max: usize,
+    /// Only messages below this offset match.
+    pub below: u64,
+    /// Group time in milliseconds. Expired messages do not match.
+    pub now: u64,
+}
+
+impl PartitionState {
+    /// Scans from the position `from`, which need not be a topic; empty: from the start.
+    pub fn scan(&self, filter: &str, from: &str, bounds: Bounds) -> Page<'_> {
+        let range = FilterRange::new(filter);
+        let mut hits = Vec::new();
+        let mut from = if from.is_empty() { range.first() } else { from.to_owned() };
+        for _ in 0..bounds.looked_max {
+            match self.step((filter, &range), &from, &bounds) {
+                Step::End => return Page { hits, next: None },
+                Step::Other(next) => from = next,
+                Step::Hit(hit) => {
+                    from = after_topic(hit.topic);
+                    hits.push(hit);
+                    if hits.len() == bounds.hits_max {
+                        break;
+                    }
+                }
+            }
+        }
+        Page { hits, next: Some(from) }
+    }
+
+    /// Compares the first retained message at or after `from`. `range` belongs to `filter`.
+    pub fn step(&self, (filter, range): (&str, &FilterRange<'_>), from: &str, bounds: &Bounds) -> Step<'_> {
+        let mut rest = self.retained.range::<str, _>((Bound::Included(from), Bound::Unbounded));
+        let Some((topic, retained)) = rest.next() else { return Step::End };
+        if !matches_filter(filter, topic) {
+            return range.seek(topic).map_or(Step::End, Step::Other);
+        }
+        let expired = retained.expires_at().is_some_and(|at| at <= bounds.now);
+        if retained.offset < bounds.below && !expired {
+            Step::Hit(Match { topic, retained })
+        } else {
+            Step::Other(after_topic(topic))
+        }
+    }
+}
+
+/// The first position after a topic.
+fn after_topic(topic: &str) -> String {
+    format!("{topic}\0")
+}

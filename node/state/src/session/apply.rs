@@ -1,0 +1,489 @@
+//! The state machine of a session group: all sessions whose client id hashes to it. The state depends only on the log.
+//!
+//! Pure: an operation changes the state and returns [`Changes`] and an [`Outcome`]. Only the group's leader carries
+//! out the tasks of the outbox. Invariant: the owner of a session has its highest committed epoch; an operation of a
+//! lower epoch changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::event::{BY_OPERATOR, ConnectionEvent, NODE_LOST};
+use super::offset_vectors::{OffsetVectors, put_row};
+use super::op::{
+    Attach, ChangeSubscription, Detach, Kind, RequestNumber, Subscribe, SubscriptionOutcome, Unsubscribe,
+};
+use super::outbox::{ForgetTokens, LeaveShare, Outbox, Task};
+use super::outcome::Outcome;
+use super::previous_owners::{EndedSession, OwnerHistory};
+use super::publishers::PublisherIndex;
+use super::record::{Core, SessionRecord, Subscription, Window};
+use super::share::Shares;
+use super::subscription_change::{ClientOps, client_ops};
+use super::totals::Totals;
+use super::watermarks::Watermarks;
+use super::windows::{add_replay, put_window, replace_window};
+use super::{intents, key};
+use crate::access::{AccessTable, OperationTime};
+use crate::changes::Changes;
+
+/// Packet Identifiers that a CONNECT of a durable session reserves.
+const PACKET_IDS_RESERVED: u64 = 4_096;
+
+/// State of one session group.
+#[derive(Debug, Default)]
+pub struct Sessions {
+    /// Number of the group, in the high bits of all its incarnations.
+    pub(super) number: u64,
+    /// The records are boxed, because the nodes of the map are often half empty.
+    pub(super) sessions: BTreeMap<String, Box<SessionRecord>>,
+    /// Totals of `sessions`.
+    pub(super) totals: Totals,
+    pub(super) publishers: PublisherIndex,
+    /// Group time in milliseconds at which sessions end or wills are due, and the client id.
+    pub(super) deadlines: BTreeSet<(u64, String)>,
+    pub(super) watermarks: Watermarks,
+    pub(super) vectors: OffsetVectors,
+    pub(super) shares: Shares,
+    pub(super) outbox: Outbox,
+    pub(super) previous_owners: OwnerHistory,
+    /// Last epoch, incarnation, outbox number or version of a credential.
+    pub(super) counter: u64,
+    pub(super) access: AccessTable,
+}
+
+impl Sessions {
+    /// An empty session group.
+    pub fn new(number: u32) -> Self {
+        Self { number: u64::from(number) << 48, watermarks: Watermarks::new(number), ..Self::default() }
+    }
+
+    /// Applies one operation. `stamp`: group time of its entry in milliseconds.
+    pub fn apply(&mut self, stamp: u64, op: &Kind, changes: &mut Changes) -> Outcome {
+        match op {
+            Kind::Attach(op) => self.attach(stamp, op, changes),
+            Kind::Configure(op) => self.configure(stamp, op, changes),
+            Kind::Detach(op) => self.detach(stamp, op, changes),
+            Kind::Subscribe(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
+                this.subscribe(op, changes);
+            }),
+            Kind::ChangeSubscription(op) => self.change_subscription(op, changes),
+            Kind::Unsubscribe(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
+                this.unsubscribe(op, changes);
+            }),
+            Kind::Window(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
+                this.set_window(&op.client_id, op.window.clone(), changes);
+            }),
+            Kind::Intents(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
+                let core = &mut this.session(&op.client_id).core;
+                intents::add(core, op);
+                changes.put(key::core(&op.client_id), core);
+            }),
+            Kind::Release(op) => self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
+                let core = &mut this.session(&op.client_id).core;
+                intents::release(core, &op.packet_ids);
+                changes.put(key::core(&op.client_id), core);
+            }),
+            Kind::RecordTarget(op) => self.record_target(op, changes),
+            Kind::Expire(_) => {
+                self.expire(stamp, changes);
+                Outcome::Done
+            }
+            Kind::OutboxDone(op) => {
+                self.outbox.done(op.number, changes).map_or(Outcome::Done, Outcome::WillsPublished)
+            }
+            Kind::Forget(op) => {
+                self.add_event(&op.client_id, changes, |core| {
+                    ConnectionEvent::ended(stamp, core, BY_OPERATOR)
+                });
+                let core = self.sessions.get(&op.client_id).map(|record| &record.core);
+                let (owner, epoch) = core.map_or((None, 0), |core| (core.owner, core.epoch));
+                if let Some(owner) = owner {
+                    self.previous_owners.add(&op.client_id, owner, epoch, changes);
+                }
+                self.previous_owners.changed_by_operator(&op.client_id, changes);
+                self.end_session(&op.client_id, changes);
+                Outcome::SessionRemoved(owner)
+            }
+            Kind::Watermark(op) => {
+                self.watermarks.advance(op, changes);
+                Outcome::Done
+            }
+            Kind::ShareJoin(op) => done_or_stale(self.shares.join(op, changes)),
+            Kind::ShareLeave(op) => done_or_stale(self.shares.leave(op, changes)),
+            Kind::ShareWindow(op) => done_or_stale(self.shares.set_window(op, changes)),
+            Kind::OwnerReleased(op) => self.owner_released(&op.client_id, op.epoch, changes),
+            Kind::ProducerFenced(producer) => self.previous_owners.fence(*producer, changes),
+            Kind::RegisterProducer(producer) => self.previous_owners.register(*producer, changes),
+            Kind::Access(op) => {
+                self.counter += 1;
+                changes.put_counter(self.counter);
+                let at = OperationTime { version: self.counter, stamp };
+                Outcome::Access(self.access.apply(at, op, changes))
+            }
+        }
+    }
+
+    /// Closes the boots of `node` up to `boot`: their sessions are disconnected at `stamp`.
+    pub fn close_boot(&mut self, stamp: u64, node: u64, boot: u64, changes: &mut Changes) {
+        for (id, tokens) in self.previous_owners.close_boot(node, boot, changes) {
+            self.forget_tokens(&id, tokens, changes);
+        }
+        let closed: Vec<String> = self
+            .sessions
+            .values()
+            .filter(|record| record.core.owner.is_some_and(|owner| owner.node == node && owner.boot <= boot))
+            .map(|record| record.core.client_id.clone())
+            .collect();
+        for client_id in closed {
+            self.previous_owners.interrupt(node, boot, changes);
+            self.add_event(&client_id, changes, |core| ConnectionEvent::ended(stamp, core, NODE_LOST));
+            self.freeze_tail(&client_id, changes);
+            self.disconnect(stamp, &client_id, changes);
+        }
+        self.watermarks.close_boot(node, boot, changes);
+        self.expire(stamp, changes);
+    }
+
+    /// Advances the counter and the tokens of all sessions by `gap`, after a recovery. Partitions may know the tokens of lost
+    /// entries, and would drop new QoS 2 messages and wills with these tokens as repeats.
+    ///
+    /// Intents are removed too: their release may be lost, and an equal new message would get the old token. An intent that
+    /// was still open then causes a duplicate.
+    pub fn skip_lost_numbers(&mut self, gap: u64, changes: &mut Changes) {
+        self.counter += gap;
+        changes.put_counter(self.counter);
+        for (id, record) in &mut self.sessions {
+            record.core.next_token += gap;
+            record.core.intents.clear();
+            record.core.refused.clear();
+            changes.put(key::core(id), &record.core);
+        }
+    }
+
+    fn attach(&mut self, stamp: u64, op: &Attach, changes: &mut Changes) -> Outcome {
+        // A will whose delay has passed is published: this connection is too late to cancel it.
+        self.expire(stamp, changes);
+        let id = &op.client_id;
+        if self.sessions.get(id).is_some_and(|record| !op.may_have_session_of(&record.core.username)) {
+            return Outcome::OwnedByAnother;
+        }
+        self.counter += 1;
+        let epoch = self.counter;
+        let before = self.sessions.get(id).map(|record| (record.core.owner, record.core.epoch));
+        if let Some((Some(owner), epoch)) = before {
+            self.previous_owners.add(id, owner, epoch, changes);
+            self.freeze_tail(id, changes);
+            self.add_event(id, changes, |core| ConnectionEvent::taken_over(stamp, core, op));
+            self.take_over(stamp, id, op.clean_start, changes);
+        }
+        let ends = self.sessions.get(id).is_some_and(|record| {
+            op.clean_start || !record.core.durable() || record.core.ends_at().is_some_and(|at| at <= stamp)
+        });
+        if ends {
+            self.end_session(id, changes);
+        }
+        self.remove_deadlines(id);
+        let session_present = self.sessions.contains_key(id);
+        let incarnation = self.number | epoch;
+        self.publishers.insert(id);
+        let record = self.sessions.entry(id.clone()).or_insert_with(|| {
+            let core = Core { client_id: id.clone(), incarnation, next_token: 1, ..Core::default() };
+            Box::new(SessionRecord { core, ..SessionRecord::default() })
+        });
+        let core = &mut record.core;
+        core.previous_epoch = std::mem::replace(&mut core.epoch, epoch);
+        core.owner = Some(op.owner);
+        self.totals.connected += 1;
+        core.expiry = op.expiry;
+        core.since = stamp;
+        core.will = op.will.clone().map(Box::new);
+        core.level = op.level;
+        core.keep_alive = op.keep_alive;
+        core.peer.clone_from(&op.peer);
+        core.username.clone_from(&op.username);
+        core.events.clone_from(&op.events);
+        if core.durable() || session_present {
+            // A new block of packet identifiers: those of the last connection may still be in use.
+            record.window.reserved += PACKET_IDS_RESERVED;
+            put_window(id, &mut record.window, changes);
+        }
+        changes.put(key::core(id), &record.core);
+        changes.put_counter(self.counter);
+        if let Some(event) = ConnectionEvent::attached(&record.core, op, session_present) {
+            self.add_task(id, Task::Event(Box::new(event)), changes);
+        }
+        Outcome::Attached
+    }
+
+    /// Removes the owner of a session that another connection takes over. Its will is published, unless the session
+    /// continues and the will has a delay, in which the new connection cancels it [MQTT-3.1.3-9].
+    fn take_over(&mut self, stamp: u64, id: &str, clean_start: bool, changes: &mut Changes) {
+        self.totals.connected -= 1;
+        let core = &mut self.session(id).core;
+        let continues = core.durable() && !clean_start;
+        let will = core.will.take();
+        core.owner = None;
+        core.since = stamp;
+        if let Some(will) = will
+            && (!continues || will.delay == 0)
+        {
+            self.add_task(id, Task::Will(will), changes);
+        }
+    }
+
+    fn detach(&mut self, stamp: u64, op: &Detach, changes: &mut Changes) -> Outcome {
+        if let Some(window) = op.window.as_ref().filter(|window| !window.follows_tail)
+            && self.previous_owners.hands_over(&op.client_id, op.epoch)
+            && let Some(record) = self.sessions.get(&op.client_id)
+            && record.core.incarnation <= self.number | op.epoch
+        {
+            // The former owner has no position for a subscription whose UNSUBSCRIBE came too late to count.
+            let kept = record.window.next.iter().filter(|one| window.next.get(one.partition).is_none());
+            let next = window.next.iter().chain(kept).collect();
+            // New identifiers start after the block that the CONNECT reserved.
+            let window = Window { next, reserved: record.window.reserved, ..window.clone() };
+            self.set_window(&op.client_id, window, changes);
+        }
+        self.owner_released(&op.client_id, op.epoch, changes);
+        self.if_owner(&op.client_id, op.epoch, changes, |this, changes| {
+            match op.window.clone() {
+                Some(window) if !window.follows_tail => this.set_window(&op.client_id, window, changes),
+                _ => this.freeze_tail(&op.client_id, changes),
+            }
+            let core = &mut this.session(&op.client_id).core;
+            if op.discard_will {
+                core.will = None;
+            }
+            // A session of expiry 0 cannot be made durable at its end [MQTT-3.1.2-23, 3.14.2.2.2].
+            if let Some(expiry) = op.expiry
+                && core.expiry > 0
+            {
+                core.expiry = expiry;
+            }
+            if let Some(event) = ConnectionEvent::detached(stamp, core, op) {
+                this.add_task(&op.client_id, Task::Event(Box::new(event)), changes);
+            }
+            this.disconnect(stamp, &op.client_id, changes);
+            this.expire(stamp, changes);
+        })
+    }
+
+    pub(super) fn disconnect(&mut self, stamp: u64, id: &str, changes: &mut Changes) {
+        self.totals.connected -= 1;
+        let core = &mut self.session(id).core;
+        core.owner = None;
+        core.since = stamp;
+        let due = [core.ends_at(), core.will_due_at()];
+        changes.put(key::core(id), core);
+        for at in due.into_iter().flatten() {
+            self.deadlines.insert((at, id.to_owned()));
+        }
+    }
+
+    fn change_subscription(&mut self, op: &ChangeSubscription, changes: &mut Changes) -> Outcome {
+        self.counter += 1;
+        changes.put_counter(self.counter);
+        match client_ops(self.sessions.get(&op.change.client_id).map(Box::as_ref), op, self.counter) {
+            Ok(ClientOps::Subscribe(op, join)) => {
+                self.subscribe(&op, changes);
+                Outcome::Subscription(SubscriptionOutcome::Done, join)
+            }
+            Ok(ClientOps::Unsubscribe(op)) => {
+                self.unsubscribe(&op, changes);
+                Outcome::Subscription(SubscriptionOutcome::Done, None)
+            }
+            Err(outcome) => Outcome::Subscription(outcome, None),
+        }
+    }
+
+    fn subscribe(&mut self, op: &Subscribe, changes: &mut Changes) {
+        let record = self.sessions.get_mut(&op.client_id).expect("the caller looked it up");
+        // All are inserted at once: each single insertion would move all later subscriptions.
+        let mut added: BTreeMap<&str, Subscription> = BTreeMap::new();
+        for subscription in &op.subscriptions {
+            let mut new = subscription.clone();
+            let filter = subscription.filter.as_str();
+            let old = match record.subscriptions.binary_search_by(|old| old.filter.as_str().cmp(filter)) {
+                Ok(at) => Some(&mut record.subscriptions[at]),
+                Err(_) => added.get_mut(filter),
+            };
+            if let Some(old) = &old {
+                // A replaced subscription keeps its start, so no message is lost.
+                new.starts.clone_from(&old.starts);
+            } else {
+                self.vectors.acquire(&mut new.starts, changes);
+            }
+            put_row(key::subscription(&op.client_id, filter), &mut new, changes);
+            match old {
+                Some(old) => *old = new,
+                None => drop(added.insert(filter, new)),
+            }
+        }
+        self.totals.subscriptions += added.len() as u64;
+        record.add(added.into_values());
+        for owed in &op.owed {
+            add_replay(&op.client_id, &mut record.window, owed.clone(), &mut self.vectors, changes);
+        }
+    }
+
+    fn unsubscribe(&mut self, op: &Unsubscribe, changes: &mut Changes) {
+        let id = &op.client_id;
+        let filters: BTreeSet<&str> = op.filters.iter().map(String::as_str).collect();
+        let record = self.sessions.get_mut(id).expect("the caller looked it up");
+        let mut left = Vec::new();
+        record.subscriptions.retain(|subscription| {
+            let gone = filters.contains(subscription.filter.as_str());
+            if gone {
+                changes.delete(key::subscription(id, &subscription.filter));
+                self.vectors.release(&subscription.starts, changes);
+                left.push(subscription.filter.clone());
+            }
+            !gone
+        });
+        record.window.retained_replays.retain(|owed| {
+            let gone = filters.contains(owed.filter.as_str());
+            if gone {
+                changes.delete(key::replay(id, owed.number));
+                self.vectors.release(&owed.below, changes);
+            }
+            !gone
+        });
+        self.totals.subscriptions -= left.len() as u64;
+        let at = RequestNumber { epoch: op.epoch, number: op.number };
+        for share in left.into_iter().filter(|filter| filter.starts_with("$share/")) {
+            self.add_task(id, Task::LeaveShare(LeaveShare { share, at }), changes);
+        }
+    }
+
+    /// Replaces the window of a session.
+    pub(super) fn set_window(&mut self, id: &str, window: Window, changes: &mut Changes) {
+        let record = self.sessions.get_mut(id).expect("the caller looked it up");
+        if let Some(owner) = record.core.owner.filter(|_| window.follows_tail) {
+            self.watermarks.follow(owner, changes);
+        }
+        replace_window(id, &mut record.window, window, &mut self.vectors, changes);
+    }
+
+    /// Gives a session that follows the delivery watermark of its owner's node a cursor of its own.
+    pub(super) fn freeze_tail(&mut self, id: &str, changes: &mut Changes) {
+        let record = &self.sessions[id];
+        if record.window.follows_tail {
+            let (next, reserved) = (self.watermarks.positions(record), record.window.reserved);
+            self.set_window(id, Window { next, reserved, ..Window::default() }, changes);
+        }
+    }
+
+    /// Publishes due wills and ends due sessions.
+    fn expire(&mut self, stamp: u64, changes: &mut Changes) {
+        while let Some(first) = self.deadlines.first().filter(|(at, _)| *at <= stamp).cloned() {
+            self.deadlines.remove(&first);
+            let id = first.1;
+            let Some(record) = self.sessions.get_mut(&id) else { continue };
+            if record.core.will_due_at().is_some_and(|at| at <= stamp) {
+                let will = record.core.will.take().expect("a will is due");
+                changes.put(key::core(&id), &record.core);
+                self.add_task(&id, Task::Will(will), changes);
+            }
+            let core = &self.sessions[&id].core;
+            if core.ends_at().is_some_and(|at| at <= stamp) {
+                changes.expired += u64::from(core.durable());
+                self.end_session(&id, changes);
+            }
+        }
+    }
+
+    /// Removes a session. Its will is published, and it leaves its shared subscriptions.
+    pub(super) fn end_session(&mut self, id: &str, changes: &mut Changes) {
+        self.remove_deadlines(id);
+        let Some(record) = self.sessions.remove(id) else { return };
+        self.totals.remove(&record);
+        self.vectors.release_record(&record, changes);
+        self.publishers.remove(id);
+        if let Some(will) = record.core.will {
+            self.add_task(id, Task::Will(will), changes);
+        }
+        for subscription in &record.subscriptions {
+            changes.delete(key::subscription(id, &subscription.filter));
+            if subscription.filter.starts_with("$share/") {
+                // After all requests of the last owner.
+                let at = RequestNumber { epoch: record.core.epoch, number: u64::MAX };
+                let share = subscription.filter.clone();
+                self.add_task(id, Task::LeaveShare(LeaveShare { share, at }), changes);
+            }
+        }
+        for owed in &record.window.retained_replays {
+            changes.delete(key::replay(id, owed.number));
+        }
+        changes.delete(key::core(id));
+        changes.delete(key::window(id));
+        let Core { incarnation, epoch, token_partitions: partitions, .. } = record.core;
+        if !partitions.is_empty() {
+            let ended = EndedSession { incarnation, epoch, partitions };
+            let tokens = self.previous_owners.session_ended(id, ended, changes);
+            self.forget_tokens(id, tokens, changes);
+        }
+    }
+
+    /// Removes an owner whose messages are all settled.
+    fn owner_released(&mut self, id: &str, epoch: u64, changes: &mut Changes) -> Outcome {
+        let tokens = self.previous_owners.released(id, epoch, changes);
+        self.forget_tokens(id, tokens, changes);
+        Outcome::Done
+    }
+
+    fn forget_tokens(&mut self, id: &str, tokens: Vec<ForgetTokens>, changes: &mut Changes) {
+        for tokens in tokens {
+            self.add_task(id, Task::ForgetTokens(tokens), changes);
+        }
+    }
+
+    fn add_task(&mut self, id: &str, task: Task, changes: &mut Changes) {
+        self.counter += 1;
+        changes.put_counter(self.counter);
+        self.outbox.add(self.counter, id, task, changes);
+    }
+
+    fn add_event(
+        &mut self,
+        id: &str,
+        changes: &mut Changes,
+        event: impl FnOnce(&Core) -> Option<ConnectionEvent>,
+    ) {
+        if let Some(event) = self.sessions.get(id).and_then(|record| event(&record.core)) {
+            self.add_task(id, Task::Event(Box::new(event)), changes);
+        }
+    }
+
+    fn remove_deadlines(&mut self, id: &str) {
+        let Some(record) = self.sessions.get(id) else { return };
+        for at in [record.core.ends_at(), record.core.will_due_at()].into_iter().flatten() {
+            self.deadlines.remove(&(at, id.to_owned()));
+        }
+    }
+
+    /// Runs `act` if `epoch` owns the session.
+    pub(super) fn if_owner(
+        &mut self,
+        id: &str,
+        epoch: u64,
+        changes: &mut Changes,
+        act: impl FnOnce(&mut Self, &mut Changes),
+    ) -> Outcome {
+        if !self
+            .sessions
+            .get(id)
+            .is_some_and(|record| record.core.epoch == epoch && record.core.owner.is_some())
+        {
+            return Outcome::Stale;
+        }
+        act(self, changes);
+        Outcome::Done
+    }
+
+    pub(super) fn session(&mut self, id: &str) -> &mut SessionRecord {
+        self.sessions.get_mut(id).expect("the caller looked it up")
+    }
+}
+
+fn done_or_stale(applied: bool) -> Outcome {
+    if applied { Outcome::Done } else { Outcome::Stale }
+}

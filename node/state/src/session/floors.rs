@@ -1,0 +1,97 @@
+//! Search for the oldest message of each partition that a durable session or a shared subscription may still need.
+
+use holdfast_node_base::routing::{Partition, Routing};
+
+use super::apply::Sessions;
+use super::record::{Position, SessionRecord};
+
+/// Positions that take as long as the look at a session itself, about.
+const SESSION_POSITIONS: usize = 8;
+
+/// Searches the sessions of a group in steps.
+///
+/// The offsets that a session needs fall only with a hold, so the results of earlier steps stay valid.
+#[derive(Debug)]
+pub struct FloorSearch {
+    floors: Vec<u64>,
+    /// Injected fault: group time in ms from which sessions are left out.
+    ignored_since: u64,
+    /// Client id of the last session of the group that was read; `None` at the start.
+    after: Option<String>,
+}
+
+impl FloorSearch {
+    /// `ends`: the floor of each partition that no session reads.
+    pub fn new(ends: Vec<u64>) -> Self {
+        Self { floors: ends, ignored_since: u64::MAX, after: None }
+    }
+
+    /// Injected fault: leaves out the sessions that have connected or left since this group time, ms.
+    pub fn ignore_sessions_since(&mut self, time: u64) {
+        self.ignored_since = time;
+    }
+
+    /// Reads sessions until they have `positions_max` positions. Returns the floors, one for each partition, when it is done.
+    pub fn step(&mut self, group: &Sessions, route: Routing, positions_max: usize) -> Option<&[u64]> {
+        let mut positions = 0;
+        for record in group.sessions_after(self.after.as_deref()) {
+            // The caller has the floors of integrations, whose backlog is limited.
+            if record.core.durable() && record.core.configured == 0 && record.core.since < self.ignored_since
+            {
+                lower_for_session(group, record, route, &mut self.floors);
+            }
+            let starts: usize = record.subscriptions.iter().map(|one| one.starts.len()).sum();
+            positions += SESSION_POSITIONS + starts + record.window.flights.len();
+            if positions >= positions_max {
+                self.after = Some(record.core.client_id.clone());
+                return None;
+            }
+        }
+        for (_, share) in group.shares() {
+            lower(&mut self.floors, &share.window.next);
+            for assignment in &share.window.assignments {
+                lower_one(&mut self.floors, assignment.partition, assignment.offset);
+            }
+        }
+        Some(&self.floors)
+    }
+}
+
+fn lower_for_session(group: &Sessions, record: &SessionRecord, route: Routing, floors: &mut [u64]) {
+    let watermark = group.watermarks.followed_by(record);
+    for flight in record.window.flights.iter().filter(|flight| flight.retained.is_none()) {
+        lower_one(floors, flight.partition, flight.offset);
+    }
+    // The position of a replay is a time and no offset, so its partitions stay whole until it ends.
+    for replay in record.window.retained_replays.iter().filter(|replay| !replay.log.is_empty()) {
+        let covers = route.covers(&replay.filter);
+        for partition in route.all_partitions().filter(|partition| covers.contains(*partition)) {
+            lower_one(floors, partition.get().into(), 0);
+        }
+    }
+    // A shared subscription has a window of its own.
+    for subscription in record.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
+        let covers = route.covers(&subscription.filter);
+        for start in subscription.starts.iter() {
+            let Ok(number) = u16::try_from(start.partition) else { continue };
+            if !covers.contains(Partition::new(number)) {
+                continue;
+            }
+            let delivered = watermark.and_then(|watermark| watermark.get(start.partition));
+            let next = record.window.next.get(start.partition).max(delivered);
+            lower_one(floors, start.partition, next.unwrap_or(0).max(start.next));
+        }
+    }
+}
+
+fn lower(floors: &mut [u64], positions: &[Position]) {
+    for position in positions {
+        lower_one(floors, position.partition, position.next);
+    }
+}
+
+fn lower_one(floors: &mut [u64], partition: u32, offset: u64) {
+    if let Some(floor) = floors.get_mut(partition as usize) {
+        *floor = (*floor).min(offset);
+    }
+}

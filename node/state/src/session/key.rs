@@ -1,0 +1,88 @@
+//! Keys of a session group's derived state.
+//!
+//! | key | value |
+//! |---|---|
+//! | `V` number, big endian | offset vector; it sorts before the rows that refer to it |
+//! | `s` client id | `Core` |
+//! | `w` client id | `Window` without replays |
+//! | `r` client id, 0, number, big endian | `PendingRetained` |
+//! | `f` client id, 0, filter | `Subscription` |
+//! | `o` number, big endian | outbox `Entry` |
+//! | `t` node, big endian | `Watermark` |
+//! | `h` share | members and window |
+//! | `u` client id | `PreviousOwners`: owners that lost the session, and ended sessions whose tokens are kept |
+//! | `c` node, big endian | highest closed boot |
+//! | `O` node, boot, sequence, big endian | `EntryOutcomes` that their proposer may still ask for |
+//! | `p`, `q`, `i` node, big endian | `ProducerEpoch`: registered, fenced, closed while it had owners |
+//! | `n` | counter, big endian |
+//! | `a` kind, name; `j` version | credentials and audit records, see [`crate::access`] |
+
+/// First byte of the key of a registered producer epoch.
+pub(super) const REGISTERED: u8 = b'p';
+/// First byte of the key of a fenced producer epoch.
+pub(super) const FENCED: u8 = b'q';
+/// First byte of the key of a boot that was closed while it had owners.
+pub(super) const INTERRUPTED: u8 = b'i';
+
+/// Core of a session.
+pub(super) fn core(client_id: &str) -> Vec<u8> {
+    tagged(b's', client_id.as_bytes())
+}
+
+/// Window of a session.
+pub(super) fn window(client_id: &str) -> Vec<u8> {
+    tagged(b'w', client_id.as_bytes())
+}
+
+/// A subscription. A client id holds no U+0000 [MQTT-1.5.4-2], so the separator is unambiguous.
+pub(super) fn subscription(client_id: &str, filter: &str) -> Vec<u8> {
+    let mut key = tagged(b'f', client_id.as_bytes());
+    key.push(0);
+    key.extend_from_slice(filter.as_bytes());
+    key
+}
+
+/// Retained messages that a subscription is owed.
+pub(super) fn replay(client_id: &str, number: u64) -> Vec<u8> {
+    let mut key = tagged(b'r', client_id.as_bytes());
+    key.push(0);
+    key.extend_from_slice(&number.to_be_bytes());
+    key
+}
+
+/// A task of the outbox.
+pub(super) fn outbox(number: u64) -> Vec<u8> {
+    tagged(b'o', &number.to_be_bytes())
+}
+
+/// The delivery watermark of a node.
+pub(super) fn watermark(node: u64) -> Vec<u8> {
+    tagged(b't', &node.to_be_bytes())
+}
+
+/// An offset vector.
+pub(super) fn offset_vector(number: u64) -> Vec<u8> {
+    tagged(b'V', &number.to_be_bytes())
+}
+
+/// A shared subscription.
+pub(super) fn share(name: &str) -> Vec<u8> {
+    tagged(b'h', name.as_bytes())
+}
+
+/// Previous owners of a client id.
+pub(super) fn past(client_id: &str) -> Vec<u8> {
+    tagged(b'u', client_id.as_bytes())
+}
+
+/// The closed boots of a node.
+pub(super) fn closed(node: u64) -> Vec<u8> {
+    tagged(b'c', &node.to_be_bytes())
+}
+
+fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(1 + rest.len());
+    key.push(tag);
+    key.extend_from_slice(rest);
+    key
+}

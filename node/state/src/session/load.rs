@@ -1,0 +1,253 @@
+//! Loading the derived state of a session group, and read access to it.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use prost::Message;
+
+use super::apply::Sessions;
+use super::key;
+use super::offset_vectors::PositionRow;
+use super::op::{Kind, Watermark};
+use super::outbox::{Entry, Outbox};
+use super::outcome::Attached;
+use super::previous_owners::{OwnerHistory, PreviousOwners};
+use super::record::{Core, PendingRetained, Positions, SessionRecord, Subscription, Window};
+use super::share::{Share, ShareRow};
+use super::totals::Totals;
+use crate::access::{self, AccessTable};
+use crate::meta::ClusterKey;
+
+/// A row of derived state is damaged. The caller ends the process.
+#[derive(Debug, thiserror::Error)]
+#[error("derived state of a session group is damaged at key {key:?}")]
+pub struct Damaged {
+    key: Vec<u8>,
+    #[source]
+    source: Option<prost::DecodeError>,
+}
+
+/// The client id in the key of a replay. `None`: the key is damaged.
+fn client_of_replay(rest: &[u8], number: u64) -> Option<&str> {
+    let (client_id, of_key) = rest.split_last_chunk::<8>()?;
+    let client_id = client_id.strip_suffix(&[0]).filter(|_| u64::from_be_bytes(*of_key) == number)?;
+    std::str::from_utf8(client_id).ok()
+}
+
+impl Sessions {
+    /// Adds one stored row. Rows come in the order of their keys, so a subscription comes before the core of its
+    /// session. The first row of a session creates its record.
+    ///
+    /// # Errors
+    /// [`Damaged`] if the row cannot be decoded.
+    pub fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), Damaged> {
+        let damaged = |source| Damaged { key: key.to_vec(), source: Some(source) };
+        let invalid = || Damaged { key: key.to_vec(), source: None };
+        let (tag, rest) = key.split_first().ok_or_else(invalid)?;
+        let text = || std::str::from_utf8(rest).map_err(|_| invalid());
+        match tag {
+            b'V' => {
+                let number = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);
+                self.vectors.load(number, Positions::decode(value).map_err(damaged)?);
+            }
+            b's' => {
+                let core = Core::decode(value).map_err(damaged)?;
+                if core.client_id != text()? {
+                    return Err(invalid());
+                }
+                self.loading(text()?).core = core;
+            }
+            b'r' => {
+                let replay = self.decode_row::<PendingRetained>(key, value)?;
+                let client_id = client_of_replay(rest, replay.number).ok_or_else(invalid)?;
+                self.loading(client_id).window.retained_replays.push(replay);
+            }
+            b'w' => {
+                let mut window = self.decode_row::<Window>(key, value)?;
+                let stored = &mut self.loading(text()?).window;
+                window.retained_replays = std::mem::take(&mut stored.retained_replays);
+                *stored = window;
+            }
+            b'f' => {
+                let (client_id, filter) = text()?.split_once('\0').ok_or_else(invalid)?;
+                let subscription = self.decode_row::<Subscription>(key, value)?;
+                if subscription.filter != filter {
+                    return Err(invalid());
+                }
+                self.loading(client_id).subscriptions.push(subscription);
+            }
+            b'o' => {
+                let number = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);
+                let entry = Entry::decode(value).map_err(damaged)?;
+                if entry.task.is_none() {
+                    return Err(invalid());
+                }
+                self.outbox.insert(number, entry);
+            }
+            b't' => match Watermark::decode(value).map_err(damaged)? {
+                watermark if key::watermark(watermark.node) == key => self.watermarks.load(watermark),
+                _ => return Err(invalid()),
+            },
+            b'h' => match ShareRow::decode(value).map_err(damaged)? {
+                row if row.window.share == text()? => self.shares.load(text()?, row),
+                _ => return Err(invalid()),
+            },
+            b'u' => {
+                let owners = PreviousOwners::decode(value).map_err(damaged)?;
+                self.previous_owners.load(text()?, owners);
+            }
+            b'c' => {
+                let node = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);
+                let boot = u64::from_le_bytes(value.try_into().map_err(|_| invalid())?);
+                self.previous_owners.load_closed(node, boot);
+            }
+            b'n' if rest.is_empty() => {
+                self.counter = u64::from_be_bytes(value.try_into().map_err(|_| invalid())?)
+            }
+            &(access::ROW | access::AUDIT) if self.access.load(key, value) => {}
+            _ if self.previous_owners.load_producer(key, value) => {}
+            _ => return Err(invalid()),
+        }
+        Ok(())
+    }
+
+    /// Decodes a row that may refer to an offset vector.
+    fn decode_row<R: PositionRow + Default>(&mut self, key: &[u8], value: &[u8]) -> Result<R, Damaged> {
+        let row = R::decode(value).map_err(|source| Damaged { key: key.to_vec(), source: Some(source) })?;
+        self.vectors.resolve(row).ok_or_else(|| Damaged { key: key.to_vec(), source: None })
+    }
+
+    /// Computes the state that is not stored. Called after the last row.
+    pub fn finish_loading(&mut self) {
+        self.totals = Totals::default();
+        for (id, record) in &mut self.sessions {
+            record.subscriptions.shrink_to_fit();
+            self.totals.add(record);
+            for at in [record.core.ends_at(), record.core.will_due_at()].into_iter().flatten() {
+                self.deadlines.insert((at, id.clone()));
+            }
+        }
+    }
+
+    /// Begins to keep the index for [`Sessions::client_id_of`]. The first call looks at all sessions.
+    pub fn index_publishers(&mut self, key: &ClusterKey) {
+        self.publishers.build(key, self.sessions.keys());
+    }
+
+    /// The client id with this hash, if it has a session in this group.
+    pub fn client_id_of(&self, publisher: u64) -> Option<&str> {
+        self.publishers.get(publisher)
+    }
+
+    /// Hash and client id of those publishers that have a session in this group.
+    pub fn client_ids_of(&self, publishers: &BTreeSet<u64>) -> impl Iterator<Item = (u64, String)> {
+        publishers.iter().filter_map(|hash| Some((*hash, self.client_id_of(*hash)?.to_owned())))
+    }
+
+    fn loading(&mut self, client_id: &str) -> &mut SessionRecord {
+        self.sessions.entry(client_id.to_owned()).or_default()
+    }
+
+    /// A session by client id.
+    pub fn get(&self, client_id: &str) -> Option<&SessionRecord> {
+        self.sessions.get(client_id).map(Box::as_ref)
+    }
+
+    /// Sessions with client ids after `after`, in order.
+    pub fn sessions_after<'a>(
+        &'a self,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {
+        self.sessions_from(after.map_or(Bound::Unbounded, Bound::Excluded))
+    }
+
+    /// Sessions from a client id on, in order.
+    pub fn sessions_from<'a>(
+        &'a self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {
+        self.sessions.range::<str, _>((from, Bound::Unbounded)).map(|(_, record)| &**record)
+    }
+
+    /// Number of sessions.
+    pub fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Whether there are no sessions.
+    pub fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+    }
+
+    /// Totals of the group.
+    pub fn totals(&self) -> Totals {
+        self.totals
+    }
+
+    /// Credentials of the names that belong to this group.
+    pub fn access(&self) -> &AccessTable {
+        &self.access
+    }
+
+    /// Tasks for other groups.
+    pub fn outbox(&self) -> &Outbox {
+        &self.outbox
+    }
+
+    /// The shared subscription with this name.
+    pub fn share(&self, name: &str) -> Option<&Share> {
+        self.shares.get(name)
+    }
+
+    /// All shared subscriptions.
+    pub fn shares(&self) -> impl Iterator<Item = (&str, &Share)> {
+        self.shares.iter()
+    }
+
+    /// The shared subscriptions behind this name, in order.
+    pub fn shares_after(&self, name: &str) -> impl Iterator<Item = (&str, &Share)> {
+        self.shares.after(name)
+    }
+
+    /// Whether a deadline has passed at `now`, group time in milliseconds.
+    pub fn is_deadline_due(&self, now: u64) -> bool {
+        self.deadlines.first().is_some_and(|(at, _)| *at <= now)
+    }
+
+    /// The positions of a session, with the delivery watermark that it follows.
+    pub fn positions(&self, record: &SessionRecord) -> Positions {
+        self.watermarks.positions(record)
+    }
+
+    /// The last delivery watermark of a node that was committed in this group.
+    pub fn watermark(&self, node: u64) -> Option<&Watermark> {
+        self.watermarks.get(node)
+    }
+
+    /// Whether committing this watermark would change the group.
+    pub fn needs_watermark(&self, watermark: &Watermark) -> bool {
+        self.watermarks.needs(watermark)
+    }
+
+    /// Previous owners of the sessions, and producer epochs.
+    pub fn owners(&self) -> &OwnerHistory {
+        &self.previous_owners
+    }
+
+    /// The answer to the CONNECT of the owner of a session. Every leader gives the same one.
+    pub fn attached(&self, client_id: &str) -> Option<Box<Attached>> {
+        let record = self.get(client_id)?.clone();
+        let session_present = record.core.incarnation != self.number | record.core.epoch;
+        let unfenced_boots = self.previous_owners.unfenced_boots().collect();
+        Some(Box::new(Attached { record, session_present, publisher: 0, unfenced_boots }))
+    }
+
+    /// Whether an operation is a CONNECT that was applied before, or whose boot is closed. A leader proposes it for
+    /// another node, so the sequences of the log do not prevent that.
+    pub fn is_obsolete(&self, op: &Kind) -> bool {
+        let Kind::Attach(op) = op else { return false };
+        self.previous_owners.is_closed(op.owner.node, op.owner.boot)
+            || self.previous_owners.of(&op.client_id).iter().any(|previous| previous.owner == op.owner)
+            || self.get(&op.client_id).is_some_and(|record| record.core.owner == Some(op.owner))
+    }
+}

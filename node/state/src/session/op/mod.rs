@@ -1,0 +1,467 @@
+//! Operations of a session group's log: one [`Ops`] per entry, applied in order.
+
+mod subscription_change;
+
+pub use super::watermarks::Watermark;
+pub use subscription_change::{ChangeSubscription, SubscriptionChange, SubscriptionOutcome};
+
+use super::record::{
+    Intent, Owner, PendingRetained, Position, Subscription, TargetSession, WantedEvents, Will, Window,
+};
+use crate::access::AccessOp;
+use crate::producer::ProducerEpoch;
+
+/// All operations of one entry.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Ops {
+    /// The operations, in the order in which they are applied.
+    #[prost(message, repeated, tag = "1")]
+    pub ops: Vec<Op>,
+    /// The proposer has the outcomes of its proposals up to this sequence.
+    #[prost(uint64, tag = "2")]
+    pub received: u64,
+}
+
+/// One operation.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Op {
+    /// Kind of the operation. `None` is an operation of a later version: the replica stops.
+    #[prost(
+        oneof = "Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 50, 51"
+    )]
+    pub kind: Option<Kind>,
+}
+
+impl From<Kind> for Op {
+    fn from(kind: Kind) -> Self {
+        Self { kind: Some(kind) }
+    }
+}
+
+/// Kinds of operations.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Kind {
+    /// A CONNECT.
+    #[prost(message, tag = "1")]
+    Attach(Attach),
+    /// The end of a connection.
+    #[prost(message, tag = "2")]
+    Detach(Detach),
+    /// A SUBSCRIBE of a durable session.
+    #[prost(message, tag = "3")]
+    Subscribe(Subscribe),
+    /// An UNSUBSCRIBE of a durable session.
+    #[prost(message, tag = "4")]
+    Unsubscribe(Unsubscribe),
+    /// Cursor and window of a durable session.
+    #[prost(message, tag = "5")]
+    Window(WindowOp),
+    /// Incoming QoS 2 messages, before they are proposed to their partitions.
+    #[prost(message, tag = "6")]
+    Intents(Intents),
+    /// PUBRELs of incoming QoS 2 messages.
+    #[prost(message, tag = "7")]
+    Release(Release),
+    /// The deadlines of sessions and wills that the entry's stamp has passed.
+    #[prost(message, tag = "8")]
+    Expire(Expire),
+    /// A task of the outbox is committed in the other group.
+    #[prost(message, tag = "9")]
+    OutboxDone(OutboxDone),
+    /// The removal of a session by an operator.
+    #[prost(message, tag = "10")]
+    Forget(Forget),
+    /// Next offsets of the caught-up sessions of a node.
+    #[prost(message, tag = "11")]
+    Watermark(Watermark),
+    /// A member joins a shared subscription.
+    #[prost(message, tag = "12")]
+    ShareJoin(ShareJoin),
+    /// A member leaves a shared subscription.
+    #[prost(message, tag = "13")]
+    ShareLeave(ShareLeave),
+    /// Cursor and assignments of a shared subscription.
+    #[prost(message, tag = "14")]
+    ShareWindow(ShareWindow),
+    /// The messages of an owner that lost its session are all settled.
+    #[prost(message, tag = "15")]
+    OwnerReleased(OwnerReleased),
+    /// All partitions refuse this producer epoch.
+    #[prost(message, tag = "50")]
+    ProducerFenced(ProducerEpoch),
+    /// A node that was fenced is about to use this producer epoch.
+    #[prost(message, tag = "51")]
+    RegisterProducer(ProducerEpoch),
+    /// An operator changes a subscription of an absent client.
+    #[prost(message, tag = "20")]
+    ChangeSubscription(ChangeSubscription),
+    /// Changes of credentials.
+    #[prost(message, tag = "16")]
+    Access(AccessOp),
+    /// A version of the row of an integration.
+    #[prost(message, tag = "21")]
+    Configure(Configure),
+    /// The session of a bridge at its target.
+    #[prost(message, tag = "23")]
+    RecordTarget(RecordTarget),
+}
+
+/// The session of a bridge at its target, replaced as a whole.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RecordTarget {
+    /// Client Identifier of the local session.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// The session at the target, with the epoch of the local owner.
+    #[prost(message, required, tag = "2")]
+    pub target: TargetSession,
+}
+
+/// A CONNECT. MQTT 5.0, 3.1.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Attach {
+    /// Client Identifier, given or assigned.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// The connection.
+    #[prost(message, required, tag = "2")]
+    pub owner: Owner,
+    /// Clean Start (Clean Session of 3.x).
+    #[prost(bool, tag = "3")]
+    pub clean_start: bool,
+    /// Session Expiry Interval in seconds; of 3.x: 0 or the broker's limit.
+    #[prost(uint32, tag = "4")]
+    pub expiry: u32,
+    /// Will.
+    #[prost(message, optional, tag = "5")]
+    pub will: Option<Will>,
+    /// Protocol level: 3, 4, 5.
+    #[prost(uint32, tag = "6")]
+    pub level: u32,
+    /// Keep Alive, seconds.
+    #[prost(uint32, tag = "7")]
+    pub keep_alive: u32,
+    /// Address of the client.
+    #[prost(string, tag = "8")]
+    pub peer: String,
+    /// User Name, empty if none.
+    #[prost(string, tag = "9")]
+    pub username: String,
+    /// Sessions belong to users: the client gets a session that exists only if it has no owner, its own, or that of
+    /// `replaced_user`.
+    #[prost(bool, tag = "10")]
+    pub checks_user: bool,
+    /// A user that no longer exists, whose session the client replaces.
+    #[prost(string, tag = "11")]
+    pub replaced_user: String,
+    /// Term of the leader that was asked. The operation counts only in entries of that term.
+    #[prost(uint64, optional, tag = "12")]
+    pub term: Option<u64>,
+    /// Lifecycle events to write; `None`: none.
+    #[prost(message, optional, boxed, tag = "20")]
+    pub events: Option<Box<WantedEvents>>,
+}
+
+impl Attach {
+    /// Whether the client may have a session of this user.
+    pub fn may_have_session_of(&self, user: &str) -> bool {
+        !self.checks_user || [&*self.username, &*self.replaced_user, ""].contains(&user)
+    }
+}
+
+/// The end of a connection whose messages are all settled. An owner that lost its session hands over its window.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Detach {
+    /// Client Identifier.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Epoch of the connection.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// The client sent DISCONNECT without requesting its will.
+    #[prost(bool, tag = "3")]
+    pub discard_will: bool,
+    /// Session Expiry Interval from DISCONNECT. MQTT 5.0, 3.14.2.2.2.
+    #[prost(uint32, optional, tag = "4")]
+    pub expiry: Option<u32>,
+    /// Last cursor and window.
+    #[prost(message, optional, tag = "5")]
+    pub window: Option<Window>,
+    /// The event `disconnected`, if it is wanted.
+    #[prost(message, optional, boxed, tag = "6")]
+    pub event: Option<Box<DetachEvent>>,
+}
+
+/// Values of the event `disconnected` that only the node of the connection knows.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DetachEvent {
+    /// Reason why the connection has ended.
+    #[prost(string, tag = "1")]
+    pub reason: String,
+    /// Verified user name of the client.
+    #[prost(string, optional, tag = "2")]
+    pub user: Option<String>,
+}
+
+/// The messages of an owner that lost its session, or never had it, are all settled.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct OwnerReleased {
+    /// Client Identifier.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Epoch of the owner.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+}
+
+/// A SUBSCRIBE.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Subscribe {
+    /// Client Identifier.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Owner epoch.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// New or replaced subscriptions, with their starts.
+    #[prost(message, repeated, tag = "3")]
+    pub subscriptions: Vec<Subscription>,
+    /// Retained messages that are to be sent for them.
+    #[prost(message, repeated, tag = "4")]
+    pub owed: Vec<PendingRetained>,
+}
+
+/// An UNSUBSCRIBE.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Unsubscribe {
+    /// Client Identifier.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Owner epoch.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Topic Filters.
+    #[prost(string, repeated, tag = "3")]
+    pub filters: Vec<String>,
+    /// Number of the request in its connection. Shared subscriptions that are joined by a later request are kept.
+    #[prost(uint64, tag = "4")]
+    pub number: u64,
+}
+
+/// Applies a version of the row of an integration to its session.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Configure {
+    /// Client Identifier of the session.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Version of the row.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// Version with which the row began.
+    #[prost(uint64, tag = "3")]
+    pub created: u64,
+    /// All subscriptions, in byte order of their filters.
+    #[prost(message, repeated, tag = "4")]
+    pub subscriptions: Vec<ConfiguredFilter>,
+    /// Offset of each partition, in their order. It counts where the session has no cursor.
+    #[prost(message, repeated, tag = "5")]
+    pub starts: Vec<Position>,
+    /// Whether new filters get the retained messages.
+    #[prost(bool, tag = "6")]
+    pub retained: bool,
+    /// Commands of operators, in their order.
+    #[prost(message, repeated, tag = "7")]
+    pub cursor_changes: Vec<CursorChange>,
+    /// Version that the session must have applied last. Otherwise nothing changes.
+    #[prost(uint64, tag = "8")]
+    pub replaces: u64,
+}
+
+/// A subscription of an integration.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ConfiguredFilter {
+    /// Topic Filter.
+    #[prost(string, tag = "1")]
+    pub filter: String,
+    /// Subscription options byte. MQTT 5.0, 3.8.3.1.
+    #[prost(uint32, tag = "2")]
+    pub options: u32,
+    /// The only partition that it reads; `None`: all.
+    #[prost(uint32, optional, tag = "3")]
+    pub partition: Option<u32>,
+}
+
+/// A change of the cursor of an integration.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct CursorChange {
+    /// Version of the row before the command. A session with a later one has carried it out.
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+    /// New positions. Unfinished messages of their partitions are forgotten.
+    #[prost(message, repeated, tag = "2")]
+    pub seek: Vec<Position>,
+    /// An unfinished message that is forgotten.
+    #[prost(message, optional, tag = "3")]
+    pub skip: Option<Position>,
+}
+
+/// Cursor and window, replaced as a whole.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WindowOp {
+    /// Client Identifier.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Owner epoch.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// The window.
+    #[prost(message, required, tag = "3")]
+    pub window: Window,
+}
+
+/// Incoming QoS 2 messages.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Intents {
+    /// Client Identifier.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Owner epoch.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// The messages. Each replaces one with the same Packet Identifier.
+    #[prost(message, repeated, tag = "3")]
+    pub intents: Vec<Intent>,
+    /// Packet Identifiers of earlier messages that were refused.
+    #[prost(uint32, repeated, tag = "4")]
+    pub refused: Vec<u32>,
+}
+
+/// PUBRELs.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Release {
+    /// Client Identifier.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+    /// Owner epoch.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Packet Identifiers.
+    #[prost(uint32, repeated, tag = "3")]
+    pub packet_ids: Vec<u32>,
+}
+
+/// End due sessions and publish due wills.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Expire {}
+
+/// A task of the outbox is done.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct OutboxDone {
+    /// Number of the outbox entry.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+}
+
+/// Removal of a session.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Forget {
+    /// Client Identifier.
+    #[prost(string, tag = "1")]
+    pub client_id: String,
+}
+
+/// A member joins.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareJoin {
+    /// `$share/name/filter`.
+    #[prost(string, tag = "1")]
+    pub share: String,
+    /// Client Identifier of the member.
+    #[prost(string, tag = "2")]
+    pub client_id: String,
+    /// Incarnation of the member's session. Messages that are bound to an older one are released.
+    #[prost(uint64, tag = "4")]
+    pub incarnation: u64,
+    /// Offsets at which the shared subscription starts if this is its first member.
+    #[prost(message, repeated, tag = "3")]
+    pub starts: Vec<Position>,
+    /// The request of the client.
+    #[prost(message, required, tag = "5")]
+    pub at: RequestNumber,
+}
+
+/// A member leaves.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareLeave {
+    /// `$share/name/filter`.
+    #[prost(string, tag = "1")]
+    pub share: String,
+    /// Client Identifier of the member.
+    #[prost(string, tag = "2")]
+    pub client_id: String,
+    /// The request of the client. A member that has joined by a later request stays.
+    #[prost(message, required, tag = "3")]
+    pub at: RequestNumber,
+}
+
+/// Order of the requests of one client id, over all its sessions. It is needed because joins and leaves of one client
+/// may reach a shared subscription from two nodes, in any order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct RequestNumber {
+    /// Owner epoch.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// Number of the request in its connection; 0: from the start.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+}
+
+/// A message of a shared subscription that is not finished.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Assignment {
+    /// Partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// Offset.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    /// Client id of the member that the message is bound to, at QoS 2. Empty: any member can get it.
+    #[prost(string, tag = "3")]
+    pub client_id: String,
+    /// Incarnation of that session.
+    #[prost(uint64, tag = "4")]
+    pub incarnation: u64,
+}
+
+/// Cursor and assignments of a shared subscription.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ShareWindow {
+    /// `$share/name/filter`.
+    #[prost(string, tag = "1")]
+    pub share: String,
+    /// Next offset to dispatch, for each partition that the filter covers.
+    #[prost(message, repeated, tag = "2")]
+    pub next: Vec<Position>,
+    /// Unfinished messages, most of them below `next`.
+    #[prost(message, repeated, tag = "3")]
+    pub assignments: Vec<Assignment>,
+    /// Term in which the dispatcher's node leads the group. The window counts only in entries of that term.
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+    /// In an operation: `next` has only the positions that have changed.
+    #[prost(bool, tag = "5")]
+    pub changes_only: bool,
+}
+
+impl Kind {
+    /// Whether the operation counts in an entry of this term. The window of an earlier dispatcher, which may be
+    /// proposed late to the next leader, must not replace that of the current one.
+    pub fn counts_in(&self, term: u64) -> bool {
+        match self {
+            Self::ShareWindow(window) => window.term == term,
+            Self::Attach(attach) => attach.term.is_none_or(|asked| asked == term),
+            _ => true,
+        }
+    }
+}

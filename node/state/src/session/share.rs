@@ -1,0 +1,125 @@
+//! Shared subscriptions: members, cursor and unfinished messages of each `$share/name/filter` of a session group.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::key;
+use super::op::{Assignment, RequestNumber, ShareJoin, ShareLeave, ShareWindow};
+use crate::changes::Changes;
+
+/// One shared subscription.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Share {
+    /// Members by client id.
+    pub members: BTreeMap<String, Membership>,
+    /// Cursor and unfinished messages.
+    pub window: ShareWindow,
+}
+
+/// A member of a shared subscription.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Membership {
+    /// Incarnation of its session.
+    #[prost(uint64, tag = "1")]
+    pub incarnation: u64,
+    /// The request of its last join.
+    #[prost(message, required, tag = "2")]
+    pub at: RequestNumber,
+}
+
+/// The persistent form of [`Share`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct ShareRow {
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub(super) members: BTreeMap<String, Membership>,
+    #[prost(message, required, tag = "2")]
+    pub(super) window: ShareWindow,
+}
+
+/// All shared subscriptions of a session group, by name.
+#[derive(Debug, Default)]
+pub(super) struct Shares {
+    shares: BTreeMap<String, Share>,
+}
+
+impl Shares {
+    /// The shared subscription with this name.
+    pub(super) fn get(&self, name: &str) -> Option<&Share> {
+        self.shares.get(name)
+    }
+
+    /// All shared subscriptions, in the order of their names.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Share)> {
+        self.shares.iter().map(|(name, share)| (name.as_str(), share))
+    }
+
+    /// The shared subscriptions behind this name, in order.
+    pub(super) fn after(&self, name: &str) -> impl Iterator<Item = (&str, &Share)> {
+        let shares = self.shares.range::<str, _>((Bound::Excluded(name), Bound::Unbounded));
+        shares.map(|(name, share)| (name.as_str(), share))
+    }
+
+    /// Adds a stored row.
+    pub(super) fn load(&mut self, name: &str, row: ShareRow) {
+        self.shares.insert(name.to_owned(), Share { members: row.members, window: row.window });
+    }
+
+    /// Adds a member. The first one creates the shared subscription. Returns `false` if a later request of the client
+    /// was applied before.
+    pub(super) fn join(&mut self, op: &ShareJoin, changes: &mut Changes) -> bool {
+        let share = self.shares.entry(op.share.clone()).or_insert_with(|| Share {
+            members: BTreeMap::new(),
+            window: ShareWindow {
+                share: op.share.clone(),
+                next: op.starts.clone(),
+                ..ShareWindow::default()
+            },
+        });
+        let member = share.members.entry(op.client_id.clone()).or_default();
+        if member.at > op.at {
+            return false;
+        }
+        *member = Membership { incarnation: op.incarnation, at: op.at };
+        let own = |assignment: &Assignment| assignment.client_id == op.client_id;
+        share.window.assignments.retain(|one| !own(one) || one.incarnation >= op.incarnation);
+        put(share, &op.share, changes);
+        true
+    }
+
+    /// Removes a member. The last one removes the shared subscription. Returns `false` if the client is no member, or
+    /// has joined again by a later request.
+    pub(super) fn leave(&mut self, op: &ShareLeave, changes: &mut Changes) -> bool {
+        let Some(share) = self.shares.get_mut(&op.share) else { return true };
+        if share.members.get(&op.client_id).is_none_or(|member| member.at > op.at) {
+            return false;
+        }
+        share.members.remove(&op.client_id);
+        // A QoS 2 message bound to a session that ends is not offered to another. MQTT 5.0, 4.8.2.
+        share.window.assignments.retain(|assignment| assignment.client_id != op.client_id);
+        if share.members.is_empty() {
+            self.shares.remove(&op.share);
+            changes.delete(key::share(&op.share));
+        } else {
+            put(share, &op.share, changes);
+        }
+        true
+    }
+
+    /// Replaces cursor and unfinished messages. Returns `false` if the shared subscription has no members any more.
+    pub(super) fn set_window(&mut self, op: &ShareWindow, changes: &mut Changes) -> bool {
+        let Some(share) = self.shares.get_mut(&op.share) else { return false };
+        let old = std::mem::replace(&mut share.window, ShareWindow { changes_only: false, ..op.clone() });
+        if op.changes_only {
+            let all: BTreeMap<_, _> =
+                old.next.iter().chain(&op.next).map(|one| (one.partition, *one)).collect();
+            share.window.next = all.into_values().collect();
+        }
+        put(share, &op.share, changes);
+        true
+    }
+}
+
+fn put(share: &Share, name: &str, changes: &mut Changes) {
+    let row = ShareRow { members: share.members.clone(), window: share.window.clone() };
+    changes.put(key::share(name), &row);
+}

@@ -1,0 +1,472 @@
+//! The authentication of one client that connects: asks the providers in their order until one decides.
+//!
+//! Pure: each function returns what the worker has to do next. Whether a provider is asked at all, and in which order, does
+//! not show to the client.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use aws_lc_rs::hmac;
+use holdfast_node_access::logins::{DIGEST_BYTES, Digest, ProviderReason, RefusedClient};
+use holdfast_node_access::{
+    Admission, CredentialId, CredentialProof, FoundCredential, Method, PasswordHash, Policy, Principal,
+    Provider, ProviderAnswer, ScramExchange, Shown,
+};
+use holdfast_node_base::metrics::count_provider_answer;
+use holdfast_node_channel::{Secret, SecretResult, ServiceQuestion, TokenCheck};
+
+use super::step::{AttemptStep, Login, Recalled};
+
+/// Name of the password file among the providers, for operators.
+const PASSWORD_FILE: &str = "file";
+/// Reason why a password is refused. It does not say which part is wrong: operators may pass it on.
+const UNKNOWN: &str = "unknown name or wrong password";
+/// Reason why a secret is not looked at.
+pub(super) const HELD_UP: &str = "too many wrong secrets came from the address of the client";
+
+/// What one provider has said.
+#[derive(Clone, Debug)]
+struct Answered {
+    /// Name of the provider.
+    provider: Arc<str>,
+    /// Its answer.
+    answer: ProviderAnswer,
+}
+
+/// What a password is compared with.
+#[derive(Debug)]
+enum Candidate {
+    /// The hash of a user in the password file.
+    File(Arc<PasswordHash>),
+    /// A stored credential, and the hash of its password. `None`: SCRAM needs none.
+    Credential(Box<FoundCredential>, Option<Arc<PasswordHash>>),
+}
+
+/// The authentication of one client.
+pub struct Attempt {
+    login: Login,
+    /// Wall time of the CONNECT, ms since 1970.
+    now: u64,
+    providers: Arc<[Arc<Provider>]>,
+    /// Index of the provider that is asked.
+    current: usize,
+    /// What the pool compares the password with, in the order of its hashes.
+    candidates: Vec<Candidate>,
+    answers: Vec<Answered>,
+    /// Whether a provider has looked at the secret, and does not accept it.
+    is_wrong: bool,
+    /// Whether a provider has not looked at it, because others from the address of the client guess.
+    is_held_up: bool,
+    /// Whether the client has to answer a challenge.
+    awaits_client: bool,
+    /// The last message of SCRAM, by which the client verifies the broker.
+    proof: Option<Vec<u8>>,
+    /// Digest of the secret by which the client was accepted.
+    digest: Option<Digest>,
+}
+
+impl fmt::Debug for Attempt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Attempt").field("client_id", &self.login.client_id).finish_non_exhaustive()
+    }
+}
+
+impl Attempt {
+    /// Begins the authentication of a client.
+    pub fn begin(policy: &Policy, login: Login, now: u64) -> (Self, AttemptStep) {
+        let admission = match &login.scram {
+            Some(_) => Admission::Ask(Arc::clone(policy.providers())),
+            None => policy.admit(login.user.as_deref()),
+        };
+        let mut attempt = Self {
+            login,
+            now,
+            providers: Arc::default(),
+            current: 0,
+            candidates: Vec::new(),
+            answers: Vec::new(),
+            is_wrong: false,
+            is_held_up: false,
+            awaits_client: false,
+            proof: None,
+            digest: None,
+        };
+        let step = match admission {
+            Admission::Anonymous => attempt.accept_anonymous(),
+            Admission::Refused => AttemptStep::Refuse,
+            Admission::Verify(hash) => {
+                attempt.candidates.extend(hash.map(Candidate::File));
+                attempt.check_password()
+            }
+            Admission::Ask(providers) => {
+                attempt.providers = providers;
+                attempt.ask(policy)
+            }
+        };
+        (attempt, step)
+    }
+
+    /// What the providers have said so far, for operators.
+    pub fn reasons(&self) -> Vec<ProviderReason> {
+        let answers = self.answers.iter().map(|Answered { provider, answer }| ProviderReason {
+            provider: provider.to_string(),
+            result: answer.result(),
+            reason: answer.reason().to_owned(),
+        });
+        answers.collect()
+    }
+
+    /// The client from this address, for operators.
+    pub fn client(&self, address: IpAddr) -> RefusedClient {
+        let user = self.user().filter(|user| !self.is_token(user)).map(str::to_owned);
+        RefusedClient { client_id: self.login.client_id.to_string(), user, address }
+    }
+
+    /// Whether a provider takes the user name for a token, which must not be shown.
+    fn is_token(&self, user: &str) -> bool {
+        self.providers.iter().any(|provider| {
+            matches!(provider.method(), Method::Token(tokens) if tokens.find(Some(user), None).is_some())
+        })
+    }
+
+    /// Whether the client has shown a wrong secret. Unknown names count like known ones, so that they do not show.
+    pub fn has_guessed(&self) -> bool {
+        let has_secret = self.login.password.is_some() || self.login.scram.is_some();
+        let is_unavailable = |one: &Answered| matches!(one.answer, ProviderAnswer::Unavailable(_));
+        has_secret && (self.is_wrong || !self.answers.iter().any(is_unavailable))
+    }
+
+    /// What can be known about the secret that is to be checked, without the check. `was_verified` knows the digests of secrets
+    /// that were verified before.
+    pub fn recall(&self, policy: &Policy, was_verified: impl Fn(&Digest) -> bool) -> Recalled {
+        let known = |index: &usize| self.digest(policy, *index).is_some_and(|digest| was_verified(&digest));
+        if self.candidates.is_empty() {
+            return if known(&0) { Recalled::Client } else { Recalled::Nothing };
+        }
+        (0..self.candidates.len()).find(known).map_or(Recalled::Nothing, Recalled::Password)
+    }
+
+    /// Digest of the secret by which the client was accepted.
+    pub fn accepted_digest(&self) -> Option<Digest> {
+        self.digest
+    }
+
+    /// Digest of the password with one of the candidates, or of what the current provider verifies. `None`: the client has shown
+    /// no secret, or not the secret itself.
+    fn digest(&self, policy: &Policy, candidate: usize) -> Option<Digest> {
+        let Login { client_id, user, password, scram: None, .. } = &self.login else { return None };
+        let mut context =
+            hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, policy.secret().bytes()));
+        let mut add = |part: &[u8]| {
+            context.update(&(part.len() as u64).to_be_bytes());
+            context.update(part);
+        };
+        match self.candidates.get(candidate) {
+            Some(Candidate::File(hash)) => add(hash.to_text().as_bytes()),
+            Some(Candidate::Credential(found, _)) => {
+                add(found.id.subject(found.created).as_bytes());
+                add(&found.credential.secret_changed.to_be_bytes());
+                add(found.credential.password.as_deref().unwrap_or_default().as_bytes());
+            }
+            None => {
+                let provider = self.providers.get(self.current)?;
+                add(provider.name().as_bytes());
+                add(&provider.edition().to_be_bytes());
+                add(client_id.as_bytes());
+            }
+        }
+        add(user.as_deref().unwrap_or_default().as_bytes());
+        add(password.as_deref()?);
+        context.sign().as_ref().first_chunk::<DIGEST_BYTES>().copied()
+    }
+
+    /// User name and client id, by which credentials are found.
+    pub fn names(&self) -> (Option<Box<str>>, Box<str>) {
+        (self.user().map(Into::into), (*self.login.client_id).into())
+    }
+
+    /// The name that the client claims.
+    fn user(&self) -> Option<&str> {
+        self.login.scram.as_ref().map(|scram| scram.user()).or(self.login.user.as_deref())
+    }
+
+    /// The SCRAM exchange, if the client authenticates by one.
+    pub fn scram(&self) -> Option<&ScramExchange> {
+        self.login.scram.as_ref()
+    }
+
+    /// Whether the client has to answer a challenge.
+    pub fn awaits_client(&self) -> bool {
+        self.awaits_client
+    }
+
+    /// The last message of SCRAM for the client that was accepted.
+    pub fn take_proof(&mut self) -> Option<Vec<u8>> {
+        self.proof.take()
+    }
+
+    /// The stored credentials of the client are known. `None`: this node cannot tell now.
+    pub fn credentials_found(&mut self, policy: &Policy, found: Option<Vec<FoundCredential>>) -> AttemptStep {
+        let Some(found) = found else {
+            let reason = "this node cannot read the credentials of the client now";
+            return self.provider_answered(policy, ProviderAnswer::Unavailable(reason.into()));
+        };
+        let provider = self.providers.get(self.current).map(Arc::clone);
+        let client_id = &self.login.client_id;
+        let usable = found.into_iter().filter(|found| found.admits(client_id));
+        match provider.as_ref().map(|provider| provider.method()) {
+            Some(Method::Basic(settings)) => {
+                let asked = usable.filter(|found| settings.verifies(&found.id));
+                let candidates = asked.filter_map(|found| {
+                    let hash = Arc::new(found.password()?);
+                    Some(Candidate::Credential(Box::new(found), Some(hash)))
+                });
+                self.candidates = candidates.collect();
+                self.check_password()
+            }
+            Some(Method::Scram(_)) => {
+                let usable = usable.collect();
+                self.challenge(policy, usable)
+            }
+            _ => AttemptStep::Refuse,
+        }
+    }
+
+    /// Begins SCRAM with the first credential that has keys for it, or with none, which does not show.
+    fn challenge(&mut self, policy: &Policy, found: Vec<FoundCredential>) -> AttemptStep {
+        let Some(scram) = &mut self.login.scram else { return AttemptStep::Refuse };
+        let mut found = found.into_iter().filter_map(|found| {
+            let keys = found.credential.scram.iter().find(|keys| scram.accepts(keys)).cloned();
+            Some((found, keys?))
+        });
+        let (credential, keys) = found.next().unzip();
+        drop(found);
+        self.candidates =
+            credential.map(|found| Candidate::Credential(Box::new(found), None)).into_iter().collect();
+        match scram.challenge(keys.as_ref(), policy.secret().bytes()) {
+            Ok(message) => {
+                self.awaits_client = true;
+                AttemptStep::Challenge(message)
+            }
+            Err(_) => self.refuse(ProviderAnswer::Unavailable("the system gives no random numbers".into())),
+        }
+    }
+
+    /// The client has answered the challenge.
+    pub fn challenge_answered(&mut self, message: &[u8]) -> AttemptStep {
+        self.awaits_client = false;
+        self.is_wrong = true;
+        match self.login.scram.as_ref().map(|scram| scram.verify(message)) {
+            Some(Ok(proof)) if self.is_admitted_by(0) => {
+                self.proof = Some(proof);
+                self.accept_candidate(0)
+            }
+            Some(Err(reason)) => self.refuse(ProviderAnswer::Failure(reason)),
+            _ => self.refuse(ProviderAnswer::Failure(UNKNOWN.into())),
+        }
+    }
+
+    /// The current provider has answered.
+    pub fn provider_answered(&mut self, policy: &Policy, answer: ProviderAnswer) -> AttemptStep {
+        let digest = self.digest(policy, 0);
+        match self.answered(answer) {
+            Some(AttemptStep::Accept(principal)) => {
+                self.digest = digest;
+                AttemptStep::Accept(principal)
+            }
+            Some(step) => step,
+            None => self.ask(policy),
+        }
+    }
+
+    /// The pool has verified the secret, or not.
+    pub fn checked(&mut self, policy: &Policy, result: SecretResult) -> AttemptStep {
+        let answer = match result {
+            SecretResult::Busy => return AttemptStep::RefuseBusy,
+            SecretResult::AddressMustWait => return self.hold_up(policy),
+            SecretResult::Answered(answer) => answer,
+            SecretResult::Correct(index) if self.is_admitted_by(index) => {
+                self.digest = self.digest(policy, index);
+                return self.accept_candidate(index);
+            }
+            SecretResult::Correct(_) | SecretResult::Wrong => {
+                self.is_wrong = true;
+                ProviderAnswer::Skipped(UNKNOWN.into())
+            }
+        };
+        self.candidates.clear();
+        self.provider_answered(policy, answer)
+    }
+
+    /// The current provider does not look at the secret, because others from the address of the client guess. A later one may
+    /// know the client.
+    pub fn hold_up(&mut self, policy: &Policy) -> AttemptStep {
+        self.is_held_up = true;
+        self.candidates.clear();
+        self.provider_answered(policy, ProviderAnswer::Skipped(HELD_UP.into()))
+    }
+
+    /// Whether a provider has not looked at the secret.
+    pub fn is_held_up(&self) -> bool {
+        self.is_held_up
+    }
+
+    /// The stored credentials by which the secret of the client is being verified.
+    pub fn credentials(&self) -> impl Iterator<Item = &CredentialId> {
+        self.candidates.iter().filter_map(|candidate| match candidate {
+            Candidate::Credential(found, _) => Some(&found.id),
+            Candidate::File(_) => None,
+        })
+    }
+
+    /// Follows a changed credential while a password is verified by it. If it is withdrawn, the password no longer counts.
+    pub fn follow_credential(&mut self, id: &CredentialId, now: Option<&FoundCredential>) {
+        for candidate in &mut self.candidates {
+            if let Candidate::Credential(found, _) = candidate
+                && found.id == *id
+            {
+                match now.filter(|now| now.is_successor_of(found)) {
+                    Some(now) => **found = now.clone(),
+                    None => found.credential.disabled = true,
+                }
+            }
+        }
+    }
+
+    /// Asks the providers from the current one on, until one has to wait or decides.
+    fn ask(&mut self, policy: &Policy) -> AttemptStep {
+        while let Some(provider) = self.providers.get(self.current).map(Arc::clone) {
+            let Login { client_id, user, password, certificate, scram } = &self.login;
+            let answer = match provider.method() {
+                Method::Scram(settings) => match scram {
+                    Some(scram) if settings.offers(scram.mechanism()) => return AttemptStep::FindCredentials,
+                    _ => ProviderAnswer::Skipped("the client does not use this mechanism".into()),
+                },
+                _ if scram.is_some() => ProviderAnswer::Skipped("the client authenticates by SCRAM".into()),
+                Method::Basic(_) if password.is_none() => {
+                    ProviderAnswer::Skipped("the client has sent no password".into())
+                }
+                Method::Basic(_) => return AttemptStep::FindCredentials,
+                Method::Certificate => match certificate {
+                    Some(certificate) => policy.admit_certificate(certificate, client_id),
+                    None => ProviderAnswer::Skipped("the client has shown no certificate".into()),
+                },
+                Method::Token(tokens) => match tokens.find(user.as_deref(), password.as_deref()) {
+                    Some(token) => {
+                        let (token, user, client_id) = (token.into(), user.clone(), Arc::clone(client_id));
+                        let check = TokenCheck {
+                            provider: Arc::clone(&provider),
+                            token,
+                            user,
+                            client_id,
+                            now: self.now,
+                        };
+                        return AttemptStep::Check(Secret::Token(Box::new(check)));
+                    }
+                    None => ProviderAnswer::Skipped("the client has sent no token".into()),
+                },
+                Method::Service(service) => {
+                    let common_name = certificate.as_ref().and_then(|shown| shown.names.first()?.as_deref());
+                    let (user, password) = (user.as_deref(), password.as_deref());
+                    match service.body(Shown { client_id, user, password, common_name }) {
+                        Some(body) => {
+                            let (client_id, user) = (Arc::clone(client_id), user.map(Into::into));
+                            let provider = Arc::clone(&provider);
+                            let question = ServiceQuestion { provider, client_id, user, body };
+                            return AttemptStep::Ask(Box::new(question));
+                        }
+                        None => ProviderAnswer::Skipped("the password is no text".into()),
+                    }
+                }
+                Method::Unusable(reason) => ProviderAnswer::Unavailable(reason.clone()),
+            };
+            if let Some(step) = self.answered(answer) {
+                return step;
+            }
+        }
+        let is_nameless = self.user().is_none() && self.login.password.is_none();
+        match policy.admit_anonymous() {
+            Admission::Anonymous if is_nameless => self.accept_anonymous(),
+            _ => AttemptStep::Refuse,
+        }
+    }
+
+    /// Notes the answer of the current provider. `None`: the next one is to be asked.
+    fn answered(&mut self, mut answer: ProviderAnswer) -> Option<AttemptStep> {
+        let provider = self.providers.get(self.current).map(Arc::clone);
+        let mut step = None;
+        match (&provider, &answer) {
+            (Some(provider), ProviderAnswer::Success(identity)) => {
+                let client_id = Arc::clone(&self.login.client_id);
+                match Principal::of_provider(provider, (**identity).clone(), client_id) {
+                    Ok(principal) => step = Some(AttemptStep::Accept(Box::new(principal))),
+                    Err(fault) => {
+                        answer = ProviderAnswer::Failure(fault.into());
+                        step = Some(AttemptStep::Refuse);
+                    }
+                }
+            }
+            (Some(_), ProviderAnswer::Skipped(_)) => {}
+            (Some(provider), ProviderAnswer::Unavailable(_)) if provider.is_optional() => {}
+            // The password file is the only provider that is asked about its users.
+            _ => step = Some(AttemptStep::Refuse),
+        }
+        self.note(answer);
+        self.current += usize::from(step.is_none());
+        step
+    }
+
+    /// Notes the answer of the current provider, which ends the attempt.
+    fn refuse(&mut self, answer: ProviderAnswer) -> AttemptStep {
+        self.note(answer);
+        AttemptStep::Refuse
+    }
+
+    fn note(&mut self, answer: ProviderAnswer) {
+        let provider = self.providers.get(self.current);
+        let provider = provider.map_or_else(|| PASSWORD_FILE.into(), |provider| Arc::clone(provider.name()));
+        count_provider_answer(&provider, answer.result());
+        self.answers.push(Answered { provider, answer });
+    }
+
+    fn check_password(&self) -> AttemptStep {
+        let hashes = self.candidates.iter().filter_map(Candidate::password).map(Arc::clone).collect();
+        AttemptStep::Check(Secret::Password { hashes, password: self.login.password.clone() })
+    }
+
+    /// Whether the candidate with this index is still valid: a stored credential may have changed since the CONNECT.
+    fn is_admitted_by(&self, index: usize) -> bool {
+        match self.candidates.get(index) {
+            Some(Candidate::File(_)) => true,
+            Some(Candidate::Credential(found, _)) => found.admits(&self.login.client_id),
+            None => false,
+        }
+    }
+
+    fn accept_candidate(&mut self, index: usize) -> AttemptStep {
+        let provider = self.providers.get(self.current).map_or(PASSWORD_FILE, |provider| provider.name());
+        count_provider_answer(provider, "success");
+        let candidate = self.candidates.swap_remove(index);
+        let client_id = Arc::clone(&self.login.client_id);
+        let by = |scram: &ScramExchange| CredentialProof::Scram(scram.mechanism());
+        let by = self.login.scram.as_ref().map_or(CredentialProof::Password, by);
+        AttemptStep::Accept(Box::new(match candidate {
+            Candidate::File(hash) => Principal::of_file(self.user().unwrap_or_default(), client_id, hash),
+            Candidate::Credential(found, _) => Principal::of_credential(&found, client_id, by),
+        }))
+    }
+
+    fn accept_anonymous(&self) -> AttemptStep {
+        AttemptStep::Accept(Box::new(Principal::anonymous(Arc::clone(&self.login.client_id))))
+    }
+}
+
+impl Candidate {
+    fn password(&self) -> Option<&Arc<PasswordHash>> {
+        match self {
+            Self::File(hash) => Some(hash),
+            Self::Credential(_, hash) => hash.as_ref(),
+        }
+    }
+}

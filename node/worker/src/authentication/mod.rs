@@ -1,0 +1,32 @@
+//! Authentication of clients: the providers that are asked for one client, and the threads that verify secrets.
+
+mod attempt;
+mod pool;
+mod service;
+mod step;
+
+pub use attempt::Attempt;
+pub use pool::PasswordPool;
+pub use service::{ServiceClient, ServiceThread};
+pub use step::{AttemptStep, Login, Recalled};
+
+use std::sync::Arc;
+
+use holdfast_node_channel::{SecretCheck, ServiceCall};
+
+/// The threads that verify what clients show, for the workers.
+#[derive(Clone)]
+pub struct Verifiers {
+    /// Verifies passwords and signatures.
+    pub pool: Arc<PasswordPool>,
+    /// Asks HTTP services.
+    pub services: ServiceClient,
+}
+
+impl Verifiers {
+    /// Sends the checks and calls of a worker's turn.
+    pub fn send(&self, checks: &mut Vec<SecretCheck>, calls: &mut Vec<ServiceCall>) {
+        self.pool.send(checks);
+        self.services.send(calls);
+    }
+}

@@ -1,0 +1,50 @@
+//! What a client shows to authenticate, and what the worker does next for it.
+
+use std::sync::Arc;
+
+use holdfast_node_access::{ClientCertificate, Principal, ScramExchange};
+use holdfast_node_channel::{Secret, ServiceQuestion};
+
+/// What a client shows with its CONNECT.
+pub struct Login {
+    /// Client Identifier.
+    pub client_id: Arc<str>,
+    /// User name.
+    pub user: Option<Box<str>>,
+    /// Password.
+    pub password: Option<Arc<[u8]>>,
+    /// Its verified certificate.
+    pub certificate: Option<Arc<ClientCertificate>>,
+    /// Its first message of SCRAM, if it authenticates by that. Then nothing else counts.
+    pub scram: Option<ScramExchange>,
+}
+
+/// What the worker has to do next.
+#[derive(Debug)]
+pub enum AttemptStep {
+    /// The client is this one.
+    Accept(Box<Principal>),
+    /// Refuse the client.
+    Refuse,
+    /// Refuse the client, because too many wait for the pool.
+    RefuseBusy,
+    /// Find the stored credentials of the client.
+    FindCredentials,
+    /// Let the pool verify a secret.
+    Check(Secret),
+    /// Ask an HTTP service.
+    Ask(Box<ServiceQuestion>),
+    /// Send this to the client, and wait for its answer.
+    Challenge(Vec<u8>),
+}
+
+/// What is known about a secret without a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recalled {
+    /// Nothing.
+    Nothing,
+    /// This client has shown the same secret to the same provider before, and was accepted. It must be verified again.
+    Client,
+    /// The hash with this index has verified the same password before.
+    Password(usize),
+}

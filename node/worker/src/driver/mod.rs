@@ -1,0 +1,410 @@
+//! The thread of a worker: connects a [`Worker`], which does no I/O, to sockets, clock and mailbox.
+//!
+//! Each connection has a task that reads it; one task writes to all of them. It runs after all readable connections
+//! were read, so that the results need only one write per receiver and one batch per thread.
+
+mod connection;
+mod drain;
+mod layered;
+mod revocation;
+pub mod transport;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use holdfast_codec::ReasonCode;
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::metrics::{Latencies, listener_connections};
+use holdfast_node_channel::history::{HistoryError, HistoryPage, HistoryRequest};
+use holdfast_node_channel::{
+    Accepted, ConnectionKey, Event, Mailbox, ReadRequest, ReplayPage, ReplayRequest, Request, Wake,
+};
+use slab::Slab;
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::sync::Notify;
+
+use crate::authentication::Verifiers;
+use crate::task::{self, Name};
+use crate::worker::{Close, List, Now, Outgoing, Worker};
+use connection::{ConnectionReader, Reader};
+use layered::{Encoder, Handshakes, Layered};
+use revocation::RevocationCheck;
+use transport::{TransportConfig, TransportLayers};
+
+/// Interval between two ticks, in which a worker checks its timers.
+const TICK: Duration = Duration::from_millis(50);
+/// Bytes read from a socket at a time.
+pub(crate) const READ_BYTES: usize = 64 * 1024;
+
+/// Channels of a worker.
+pub struct Channels {
+    /// The worker's own mailbox.
+    pub inbox: Arc<Mailbox<Event>>,
+    /// Notified when the mailbox receives an event.
+    pub wakeup: Arc<Notify>,
+    /// The hub.
+    pub hub: Arc<Mailbox<Request>>,
+    /// The log reader.
+    pub reads: Arc<Mailbox<ReadRequest>>,
+    /// The thread that reads the history.
+    pub history: Arc<Mailbox<HistoryRequest>>,
+    /// The threads that verify what clients show.
+    pub verifiers: Verifiers,
+    /// All workers, by number.
+    pub peers: Vec<Arc<Mailbox<Event>>>,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+    /// Group time minus monotonic time, in milliseconds. Workers use group time as the time of day.
+    pub clock_offset: Arc<AtomicU64>,
+    /// Transport layers of each listener, by its number.
+    pub transports: Arc<[TransportConfig]>,
+}
+
+/// Wakes the thread of a worker.
+pub struct NotifyWake(pub Arc<Notify>);
+
+impl Wake for NotifyWake {
+    fn wake(&self) {
+        self.0.notify_one();
+    }
+}
+
+/// State that the tasks of a worker share. All of them run on one thread.
+pub(crate) struct Driver {
+    pub(crate) worker: RefCell<Worker>,
+    pub(crate) buffer: RefCell<Vec<u8>>,
+    /// Decoded bytes of a connection with transport layers.
+    plain: RefCell<Vec<u8>>,
+    encoder: RefCell<Encoder>,
+    handshakes: RefCell<Handshakes>,
+    revocation: RefCell<RevocationCheck>,
+    sockets: RefCell<Slab<Socket>>,
+    socket_of_slot: RefCell<Vec<Option<usize>>>,
+    end_turn: Notify,
+    turn_ending: Cell<bool>,
+    /// Connections that are not read until publishers may continue.
+    paused: RefCell<Vec<ConnectionKey>>,
+    channels: Channels,
+    deliver: metrics::Histogram,
+    /// Open connections of each listener, by its number.
+    listeners: Vec<metrics::Gauge>,
+    /// Time of the first event of this turn.
+    turn_began: Cell<Option<Duration>>,
+}
+
+struct Socket {
+    key: ConnectionKey,
+    /// Number of the listener.
+    listener: usize,
+    write: OwnedWriteHalf,
+    /// `None`: MQTT directly over TCP.
+    layers: Option<layered::Shared>,
+}
+
+impl Socket {
+    fn has_unsent(&self) -> bool {
+        self.layers.as_ref().is_some_and(|layers| layers.borrow().has_unsent())
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.layers.as_ref().is_some_and(|layers| layers.borrow().is_blocked())
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.layers.as_ref().is_some_and(|layers| layers.borrow().layers.is_revoked())
+    }
+
+    fn finish(&self) {
+        if let Some(layers) = &self.layers {
+            layers.borrow_mut().finish(&self.write);
+        }
+    }
+}
+
+/// Runs a worker until it has received [`Event::Stop`] and its connections are closed.
+///
+/// # Errors
+/// [`std::io::Error`] if the runtime cannot be created. The thread ends.
+pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+    let local = tokio::task::LocalSet::new();
+    local.block_on(&runtime, async move {
+        let listeners = channels.transports.iter().map(|transport| listener_connections(&transport.name));
+        let driver = Rc::new(Driver {
+            listeners: listeners.collect(),
+            worker: RefCell::new(worker),
+            buffer: RefCell::new(vec![0; READ_BYTES]),
+            plain: RefCell::default(),
+            encoder: RefCell::default(),
+            handshakes: RefCell::default(),
+            revocation: RefCell::default(),
+            sockets: RefCell::new(Slab::new()),
+            socket_of_slot: RefCell::new(Vec::new()),
+            end_turn: Notify::new(),
+            turn_ending: Cell::new(false),
+            paused: RefCell::new(Vec::new()),
+            channels,
+            deliver: Latencies::new().deliver,
+            turn_began: Cell::new(None),
+        });
+        task::spawn_local(Name::EndTurn, end_turns(Rc::clone(&driver)));
+        task::spawn_local(Name::Tick, tick(Rc::clone(&driver)));
+        events(driver).await;
+    });
+    Ok(())
+}
+
+async fn events(driver: Rc<Driver>) {
+    let mut events = Vec::new();
+    loop {
+        driver.channels.wakeup.notified().await;
+        driver.channels.inbox.take(&mut events);
+        driver.set_now();
+        driver.turn_began.set(driver.turn_began.get().or_else(|| Some(driver.channels.clock.monotonic())));
+        for event in events.drain(..) {
+            match event {
+                Event::Accepted(accepted) => driver.accept(accepted),
+                Event::DrainInput { connection, by } => driver.drain_input(connection, by),
+                event => driver.worker.borrow_mut().event(event),
+            }
+        }
+        driver.end_turn_soon();
+        driver.resume_paused();
+        if driver.worker.borrow().has_ended() {
+            return;
+        }
+    }
+}
+
+async fn tick(driver: Rc<Driver>) {
+    let mut interval = tokio::time::interval(TICK);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        driver.set_now();
+        driver.worker.borrow_mut().tick(|key| driver.has_unread(key));
+        driver.close_revoked();
+        driver.end_turn_soon();
+        driver.resume_paused();
+        if driver.worker.borrow().has_ended() {
+            driver.channels.wakeup.notify_one();
+        }
+    }
+}
+
+async fn end_turns(driver: Rc<Driver>) {
+    let mut outgoing = Outgoing::new(driver.channels.peers.len());
+    let mut dirty = Vec::new();
+    loop {
+        driver.end_turn.notified().await;
+        driver.turn_ending.set(false);
+        driver.worker.borrow_mut().end_turn(&mut outgoing);
+        driver.channels.hub.send(&mut outgoing.requests);
+        driver.channels.reads.send(&mut outgoing.reads);
+        if let Some(counts) = outgoing.topic_counts.take() {
+            driver.channels.history.send_one(HistoryRequest::Counted(counts));
+        }
+        for request in outgoing.replays.drain(..) {
+            driver.read_history(request);
+        }
+        driver.channels.verifiers.send(&mut outgoing.secret_checks, &mut outgoing.service_calls);
+        for (peer, events) in driver.channels.peers.iter().zip(&mut outgoing.peers) {
+            peer.send(events);
+        }
+        driver.worker.borrow_mut().take_dirty(&mut dirty);
+        for slot in dirty.drain(..) {
+            driver.write(slot);
+        }
+        if let Some(began) = driver.turn_began.take() {
+            driver.deliver.record(driver.channels.clock.monotonic() - began);
+        }
+        let handshakes_wait = driver.handshakes.borrow_mut().next_turn();
+        if driver.worker.borrow().has_more() || handshakes_wait {
+            driver.end_turn_soon();
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl Driver {
+    pub(crate) fn set_now(&self) {
+        let monotonic = u64::try_from(self.channels.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
+        let wall = monotonic + self.channels.clock_offset.load(Ordering::Relaxed);
+        self.worker.borrow_mut().now = Now { monotonic, wall };
+    }
+
+    /// Ends the turn after all events that are ready now were handled.
+    pub(crate) fn end_turn_soon(&self) {
+        if !self.turn_ending.replace(true) {
+            self.end_turn.notify_one();
+        }
+    }
+
+    /// Asks for a page of the log that is replayed to a session.
+    fn read_history(&self, ReplayRequest { from, query }: ReplayRequest) {
+        let inbox = Arc::clone(&self.channels.inbox);
+        let reply = move |page: Result<HistoryPage, HistoryError>| {
+            if let Err(error) = &page {
+                tracing::warn!(%error, "cannot replay the log to a client");
+            }
+            let (connection, tag) = (from.connection, from.tag);
+            inbox.send_one(Event::Replay(Box::new(ReplayPage { connection, tag, page: page.ok() })));
+        };
+        self.channels.history.send_one(HistoryRequest::Page(Box::new(query), Box::new(reply)));
+    }
+
+    fn resume_paused(&self) {
+        let mut worker = self.worker.borrow_mut();
+        if worker.must_pause_publishers() {
+            return;
+        }
+        for key in self.paused.borrow_mut().drain(..) {
+            let Some(conn) = worker.conn(key) else { continue };
+            conn.listed.leave(List::Paused);
+            if let Some(waker) = &conn.waker {
+                waker.wake_by_ref();
+            }
+        }
+    }
+
+    fn accept(self: &Rc<Self>, accepted: Accepted) {
+        let Accepted { stream, peer, permit, listener: number } = accepted;
+        let listener = usize::from(number);
+        let transport = &self.channels.transports[listener];
+        let layers = TransportLayers::new(transport, peer);
+        let opened = TcpStream::from_std(stream).map_err(|error| error.to_string());
+        let (stream, layers) =
+            match opened.and_then(|stream| Ok((stream, layers.map_err(|error| error.to_string())?))) {
+                Ok(opened) => opened,
+                Err(error) => {
+                    tracing::debug!(%peer, %error, "a connection failed before it was served");
+                    return;
+                }
+            };
+        let layers = layers.map(Layered::new);
+        let (read, write) = stream.into_split();
+        let mut worker = self.worker.borrow_mut();
+        let key = worker.accept(peer);
+        if let Some(conn) = worker.conn(key) {
+            conn.peer.set_listener(number, transport.clients.clone());
+        }
+        drop(worker);
+        let at = self.sockets.borrow_mut().insert(Socket { key, listener, write, layers: layers.clone() });
+        self.listeners[listener].increment(1.0);
+        let mut places = self.socket_of_slot.borrow_mut();
+        let slot = key.slot as usize;
+        if places.len() <= slot {
+            places.resize(slot + 1, None);
+        }
+        places[slot] = Some(at);
+        drop(places);
+        let socket = Reader { half: read, permit, layers };
+        task::spawn_local(Name::Connection, ConnectionReader::new(Rc::clone(self), key, socket));
+    }
+
+    /// Writes the output of a connection, as much as its socket accepts, and closes the connection if that is due.
+    fn write(&self, slot: u32) {
+        let mut worker = self.worker.borrow_mut();
+        let Some(conn) = worker.conn_at(slot) else { return };
+        conn.listed.leave(List::Output);
+        let sockets = self.sockets.borrow();
+        let at = self.socket_of_slot.borrow().get(slot as usize).copied().flatten();
+        let Some(socket) = at.and_then(|at| sockets.get(at)) else { return };
+        let key = socket.key;
+        let mut broken = false;
+        let was_paused = conn.reads_paused();
+        let was_blocked = socket.is_blocked();
+        while !conn.blocked && (conn.unwritten() > 0 || socket.has_unsent()) {
+            match self.try_write(socket, &conn.output[conn.written..]) {
+                Ok(bytes) => conn.written += bytes,
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+                    conn.blocked = true;
+                    if let Some(waker) = &conn.waker {
+                        waker.wake_by_ref();
+                    }
+                }
+                Err(_) => {
+                    broken = true;
+                    break;
+                }
+            }
+        }
+        if (was_paused && !conn.reads_paused() || was_blocked && !socket.is_blocked())
+            && let Some(waker) = &conn.waker
+        {
+            waker.wake_by_ref();
+        }
+        let done = conn.unwritten() == 0;
+        let room = conn.written > 0;
+        let closing = conn.is_closing();
+        let blocked = conn.blocked;
+        if done {
+            worker.written(slot);
+        } else if room {
+            worker.compact(slot);
+        }
+        if room {
+            worker.output_written(slot);
+        }
+        if closing && !broken && !blocked {
+            socket.finish();
+        }
+        drop(sockets);
+        if broken || closing {
+            drop(worker);
+            self.remove(key);
+        }
+    }
+
+    /// Closes connections whose client certificate has been revoked since they were opened.
+    fn close_revoked(&self) {
+        let sockets = self.sockets.borrow();
+        for key in self.revocation.borrow_mut().step(&self.channels.transports, &sockets) {
+            tracing::debug!("closing: the certificate of the client is revoked");
+            self.worker.borrow_mut().close(key, Close::ByBroker(ReasonCode::NotAuthorized));
+        }
+    }
+
+    /// Removes the transport layers of a connection: from now on, MQTT is written directly.
+    fn drop_layers(&self, key: ConnectionKey) {
+        let at = self.socket_of_slot.borrow().get(key.slot as usize).copied().flatten();
+        let mut sockets = self.sockets.borrow_mut();
+        if let Some(socket) = at.and_then(|at| sockets.get_mut(at)).filter(|socket| socket.key == key) {
+            socket.layers = None;
+        }
+    }
+
+    /// Writes the first bytes of `plain`. Returns how many were accepted.
+    fn try_write(&self, socket: &Socket, plain: &[u8]) -> std::io::Result<usize> {
+        match &socket.layers {
+            None => socket.write.try_write(plain),
+            Some(layers) => {
+                layers.borrow_mut().try_write(&socket.write, plain, &mut self.encoder.borrow_mut())
+            }
+        }
+    }
+
+    /// Closes the socket of a connection, and removes the connection.
+    pub(crate) fn remove(&self, key: ConnectionKey) {
+        let mut worker = self.worker.borrow_mut();
+        let Some(conn) = worker.conn(key) else { return };
+        let waker = conn.waker.take();
+        worker.remove(key);
+        drop(worker);
+        if let Some(at) = self.socket_of_slot.borrow_mut().get_mut(key.slot as usize).and_then(Option::take) {
+            let socket = self.sockets.borrow_mut().remove(at);
+            self.listeners[socket.listener].decrement(1.0);
+        }
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        self.end_turn_soon();
+        if self.worker.borrow().has_ended() {
+            self.channels.wakeup.notify_one();
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The client of a session, and what it may do.
+
+use std::sync::Arc;
+
+use holdfast_codec::PacketKind;
+use holdfast_node_access::{
+    AccessRefusal, AuthorizedDelivery, CredentialId, FoundCredential, Grant, Mechanism, Policy, Principal,
+    SecurityContext, authorize,
+};
+use holdfast_node_base::limits::{ClientLimiter, ClientLimits, Limits};
+use holdfast_node_base::metrics::Limited;
+
+use super::{Feed, IntegrationClient, Subscription};
+
+/// The client of a session.
+#[derive(Debug, Default)]
+pub struct SessionClient {
+    /// Whether it is another broker's bridge. It does not get its own messages back, and it sees the RETAIN flag.
+    pub bridge: bool,
+    /// Whether it gets the copies of QoS 0 messages from the log. Only integrations do.
+    pub reads_copies: bool,
+    /// Its rules. `None`: no access is configured, so it may do everything.
+    access: Option<Box<SecurityContext>>,
+    /// The mechanism by which it has authenticated and may do so again.
+    mechanism: Option<Mechanism>,
+    /// Its rate limits. `None`: it has none.
+    pub limiter: Option<Box<ClientLimiter>>,
+    /// Whether its next PUBLISH waits for the total of the cluster.
+    pub awaits_turn: bool,
+    /// Whether messages to it wait for the total of the cluster.
+    pub awaits_total: bool,
+    /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
+    pub receive_maximum: u16,
+    /// The integration that it is. Its rules are fixed for the connection, and it has no rate limits.
+    pub integration: Option<Box<IntegrationClient>>,
+}
+
+impl SessionClient {
+    /// A client that was accepted.
+    pub fn new(bridge: bool, access: Option<Box<SecurityContext>>) -> Self {
+        Self { bridge, access, ..Self::default() }
+    }
+
+    /// The same client, which has authenticated by this mechanism.
+    pub fn with_mechanism(self, mechanism: Option<Mechanism>) -> Self {
+        Self { mechanism, ..self }
+    }
+
+    /// The same client with this Receive Maximum.
+    pub fn with_receive_maximum(self, receive_maximum: u16) -> Self {
+        Self { receive_maximum, ..self }
+    }
+
+    /// The same client, which may be an integration.
+    pub fn with_integration(self, integration: Option<Box<IntegrationClient>>) -> Self {
+        let reads_copies = integration.as_ref().is_some_and(|own| own.assignment.settings.forwards_qos0);
+        Self { integration, reads_copies, ..self }
+    }
+
+    /// Its feed, if it is an integration without a socket.
+    #[inline]
+    pub fn feed(&mut self) -> Option<&mut Feed> {
+        self.integration.as_mut()?.feed.as_mut()
+    }
+
+    /// The mechanism by which it may authenticate again.
+    pub fn mechanism(&self) -> Option<Mechanism> {
+        self.mechanism
+    }
+
+    /// Its lasting name; `None`: no access is configured.
+    pub fn subject(&self) -> Option<String> {
+        self.access.as_ref().map(|access| access.principal().subject())
+    }
+
+    /// Its verified user name.
+    pub fn user(&self) -> Option<&str> {
+        self.access.as_ref()?.principal().user.as_deref()
+    }
+
+    /// The Common Name of its certificate.
+    pub fn common_name(&self) -> Option<&str> {
+        self.access.as_ref()?.principal().common_name.as_deref()
+    }
+
+    /// The stored credential by which it has authenticated.
+    pub fn credential(&self) -> Option<&CredentialId> {
+        self.access.as_ref()?.principal().credential()
+    }
+
+    /// Whether it may publish to a topic.
+    #[inline]
+    pub fn may_publish(&mut self, topic: &str) -> bool {
+        self.access.as_mut().is_none_or(|access| access.may_publish(topic))
+    }
+
+    /// Whether it may have a subscription. Of a subscription that is not shared a part may be forbidden, so each message is
+    /// checked as well, by [`SessionClient::authorize`].
+    pub fn may_subscribe(&self, subscription: &Subscription) -> bool {
+        let grant =
+            |access: &SecurityContext| access.may_subscribe(subscription.plain(), subscription.is_shared());
+        self.access.as_deref().is_none_or(|access| grant(access) != Grant::Refused)
+    }
+
+    /// Wall time at which it must authenticate again, ms since 1970; `None`: never.
+    pub fn expires_at(&self) -> Option<u64> {
+        self.access.as_ref()?.principal().expires_at
+    }
+
+    /// Decides whether it may receive a message to a topic.
+    #[inline]
+    pub fn authorize(&self, topic: &str) -> Option<AuthorizedDelivery> {
+        authorize(self.access.as_deref(), topic)
+    }
+
+    /// Its rate limits, from its roles, its `listener` and the node.
+    pub fn limits(&self, limits: &Limits, listener: Option<&str>) -> ClientLimits {
+        let roles = self.access.as_ref().map(|access| access.limits()).unwrap_or_default();
+        limits.of_client(&roles, listener)
+    }
+
+    /// The limits for which it waits now.
+    pub fn limited_by(&self) -> impl Iterator<Item = Limited> {
+        let own = self.limiter.iter().flat_map(|limiter| limiter.awaited());
+        own.chain(self.awaits_turn.then_some(Limited::ClusterIn))
+            .chain(self.awaits_total.then_some(Limited::ClusterOut))
+    }
+
+    /// Follows the rate limits of its roles, of its `listener` and of the node. Returns whether it had or has any.
+    pub fn follow_limits(&mut self, limits: &Limits, listener: Option<&str>, now: u64) -> bool {
+        if self.integration.is_some() {
+            return false;
+        }
+        let own = self.limits(limits, listener);
+        let old = self.limiter.take();
+        let had = old.is_some();
+        self.limiter = ClientLimiter::follow(old, &own, limits.action.unwrap_or_default(), now);
+        had || self.limiter.is_some()
+    }
+
+    /// Whether the packet that begins with this byte must wait for a rate limit.
+    #[inline]
+    pub fn defers(&self, first: u8) -> bool {
+        self.awaits_turn && PacketKind::from_first_byte(first) == Some(PacketKind::Publish)
+            || self.limiter.as_ref().is_some_and(|limiter| limiter.defers(first))
+    }
+
+    /// Whether a rate limit refuses the packet that begins with this byte.
+    pub fn refuses(&self, first: u8) -> bool {
+        self.limiter.as_ref().is_some_and(|limiter| limiter.refuses(first))
+    }
+
+    /// The limit that refuses the packet that is being handled.
+    #[inline]
+    pub fn refused_by(&self) -> Option<Limited> {
+        self.limiter.as_ref()?.refused_by()
+    }
+
+    /// Whether its rate limit allows another message to it now.
+    #[inline]
+    pub fn may_send(&mut self, now: u64) -> bool {
+        self.limiter.as_mut().is_none_or(|limiter| limiter.may_send(now))
+    }
+
+    /// Counts a message to it.
+    #[inline]
+    pub fn message_sent(&mut self) {
+        if let Some(limiter) = &mut self.limiter {
+            limiter.sent();
+        }
+    }
+
+    /// Follows a new policy from now on. A client that was let in before there was any is anonymous.
+    ///
+    /// # Errors
+    /// [`AccessRefusal`]: the caller closes the connection at once.
+    pub fn follow(&mut self, policy: &Arc<Policy>, client_id: &Arc<str>) -> Result<(), AccessRefusal> {
+        if let Some(access) = &mut self.access {
+            return access.update(policy);
+        }
+        let context = SecurityContext::new(policy, Principal::anonymous(Arc::clone(client_id)))?;
+        self.access = Some(Box::new(context));
+        Ok(())
+    }
+
+    /// Follows the credential by which it has authenticated, if it is this one.
+    ///
+    /// # Errors
+    /// [`AccessRefusal`]: the caller closes the connection at once.
+    pub fn follow_credential(
+        &mut self,
+        id: &CredentialId,
+        now: Option<&FoundCredential>,
+    ) -> Result<(), AccessRefusal> {
+        self.access.as_mut().map_or(Ok(()), |access| access.follow_credential(id, now))
+    }
+}

@@ -1,0 +1,303 @@
+//! Publishes from the client that are not acknowledged yet.
+//!
+//! Acknowledgements leave in the order in which the publishes came [MQTT-4.6.0-2], although partitions commit them in
+//! any order. A QoS 2 message of a durable session waits until its intent is committed, and later publishes of the
+//! client wait behind it.
+//!
+//! ```text
+//! QoS 2:   PUBLISH -> Intending -> Stored -> (PUBREC) -> PUBREL -> (PUBCOMP), forgotten
+//! ```
+
+use std::collections::{HashMap, VecDeque};
+
+use holdfast_codec::ReasonCode;
+use holdfast_node_base::message::{EntryFlags, Record, Token};
+use holdfast_node_base::routing::Partition;
+use holdfast_node_state::session::record::{Core, Intent};
+
+/// Publishes that are not acknowledged.
+#[derive(Debug, Default)]
+pub struct Inbound {
+    queue: VecDeque<Queued>,
+    /// Number of the first in `queue`.
+    base: u64,
+    /// QoS 2 messages between PUBLISH and PUBREL, by Packet Identifier.
+    qos2: HashMap<u16, InboundQos2, foldhash::fast::RandomState>,
+    /// Publishes that wait behind an intent.
+    pub deferred: VecDeque<DeferredPublish>,
+    /// Number of `deferred` publishes that continue after the commit that is under way.
+    pub committing: Option<usize>,
+    /// Packet Identifiers of QoS 2 messages whose refusal is not committed yet. Later publishes of the client wait for
+    /// it.
+    pub refusals: Vec<u32>,
+    /// Number of retained QoS 0 publishes that are proposed and not settled. Only retained ones go through the log.
+    pub logged_qos0: u32,
+    /// QoS 2 messages that an earlier connection of the session had refused: Packet Identifier and hash.
+    refused: Vec<(u16, u64)>,
+    next_token: u64,
+}
+
+#[derive(Debug)]
+struct Queued {
+    packet_id: u16,
+    ack: Ack,
+    done: Option<ReasonCode>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct InboundQos2 {
+    hash: u64,
+    token: u64,
+    stored: bool,
+    /// Whether it is proposed or waits to be, so that its PUBREC follows.
+    proposed: bool,
+    /// Number of earlier messages under way with this Packet Identifier. Their results come first.
+    superseded: u32,
+    /// Whether the PUBREL is being committed.
+    releasing: bool,
+}
+
+impl InboundQos2 {
+    fn new(hash: u64, token: u64) -> Self {
+        Self { hash, token, stored: false, proposed: false, superseded: 0, releasing: false }
+    }
+}
+
+/// The packet that acknowledges a publish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ack {
+    /// None: QoS 0 through the log.
+    None,
+    /// PUBACK.
+    PubAck,
+    /// PUBREC.
+    PubRec,
+}
+
+/// A publish that waits behind an intent.
+#[derive(Debug)]
+pub struct DeferredPublish {
+    /// Partition of a logged message; `None`: it is routed as QoS 0.
+    pub partition: Option<Partition>,
+    /// The record.
+    pub record: Vec<u8>,
+    /// Flags of the record.
+    pub flags: EntryFlags,
+    /// Its acknowledgement.
+    pub ack: Ack,
+    /// Packet Identifier, 0 at QoS 0.
+    pub packet_id: u16,
+    /// Intent that must be committed first.
+    pub intent: Option<Intent>,
+    /// Its number in the order of acknowledgements. [`Inbound::defer`] sets it, except at QoS 0.
+    pub number: Option<u64>,
+}
+
+impl DeferredPublish {
+    /// A QoS 0 message without RETAIN.
+    pub fn qos0(message: &Record<'_>) -> Self {
+        let (mut record, flags) = (Vec::new(), EntryFlags::default());
+        message.encode(&mut record);
+        Self { partition: None, record, flags, ack: Ack::None, packet_id: 0, intent: None, number: None }
+    }
+}
+
+/// Relation of a QoS 2 PUBLISH to earlier ones with its Packet Identifier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Qos2Arrival {
+    /// New, or to be proposed again, with this token.
+    Propose(u64),
+    /// A repeat of one that is stored: PUBREC at once.
+    Stored,
+    /// A repeat of one that is under way: its PUBREC follows.
+    UnderWay,
+    /// A repeat of one that was refused while the client was not told. It is refused again: later publishes of the
+    /// client may be stored already, and it must not come after them.
+    Refused,
+}
+
+/// The acknowledgement of a settled publish, which may leave now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadyAck {
+    /// The packet.
+    pub ack: Ack,
+    /// Packet Identifier.
+    pub packet_id: u16,
+    /// Result.
+    pub reason: ReasonCode,
+}
+
+impl Inbound {
+    /// Continues from the record of a resumed session. `can_refuse`: the client can be told of refusals.
+    pub fn resume(core: &Core, can_refuse: bool) -> Self {
+        let mut inbound = Self { next_token: core.next_token.max(1), ..Self::default() };
+        let short = |packet_id| u16::try_from(packet_id).expect("a packet identifier");
+        if can_refuse {
+            inbound.refused = core.refused.iter().map(|old| (short(old.packet_id), old.hash)).collect();
+        }
+        for intent in &core.intents {
+            let packet_id = short(intent.packet_id);
+            // Whether its record was appended is unknown, so a repeat proposes the same token again.
+            inbound.qos2.insert(packet_id, InboundQos2::new(intent.hash, intent.token));
+        }
+        inbound
+    }
+
+    /// Publishes that the client has outstanding, as Receive Maximum counts them. MQTT 5.0, 4.9.
+    pub fn outstanding(&self) -> usize {
+        let queued = self.queue.iter().filter(|queued| queued.ack == Ack::PubAck).count();
+        queued + self.qos2.len()
+    }
+
+    /// Whether a publish that comes now waits behind an intent or a refusal.
+    pub fn must_defer(&self) -> bool {
+        !self.deferred.is_empty() || self.committing.is_some() || !self.refusals.is_empty()
+    }
+
+    /// Defers a publish. It keeps its place in the order of acknowledgements [MQTT-4.6.0-2], [MQTT-4.6.0-3].
+    pub fn defer(&mut self, publish: DeferredPublish) {
+        let number = (publish.ack != Ack::None).then(|| self.push(publish.packet_id, publish.ack));
+        self.deferred.push_back(DeferredPublish { number, ..publish });
+    }
+
+    /// Whether a QoS 0 publish without RETAIN has to wait behind an earlier one of QoS 0.
+    #[inline]
+    pub fn must_defer_qos0(&self) -> bool {
+        self.logged_qos0 > 0 || self.deferred.iter().rev().any(|deferred| deferred.ack == Ack::None)
+    }
+
+    /// Number of deferred publishes that may continue. QoS 0 without RETAIN waits until earlier retained ones are settled.
+    pub fn ready_deferred(&self) -> usize {
+        let mut follows_logged = self.logged_qos0 > 0;
+        let is_ready = |deferred: &&DeferredPublish| {
+            let is_logged = deferred.partition.is_some();
+            follows_logged |= is_logged && deferred.ack == Ack::None;
+            is_logged || !follows_logged
+        };
+        self.deferred.iter().take_while(is_ready).count()
+    }
+
+    /// Number of publishes that were proposed, or are about to be, and are not settled. Deferred ones do not count.
+    pub fn unsettled(&self) -> usize {
+        let deferred = self.deferred.iter().filter(|deferred| deferred.number.is_some()).count();
+        self.queue.iter().filter(|queued| queued.done.is_none()).count() - deferred
+    }
+
+    /// Whether fewer than `maximum` are certainly outstanding. This is cheaper than counting.
+    pub fn is_below(&self, maximum: usize) -> bool {
+        self.queue.len() + self.qos2.len() < maximum
+    }
+
+    /// Whether this is the identifier of a QoS 2 message, which is counted already. A repeat does not count again.
+    pub fn is_counted(&self, packet_id: u16) -> bool {
+        self.qos2.contains_key(&packet_id)
+    }
+
+    /// A QoS 2 PUBLISH arrived. `hash` covers topic and payload.
+    pub fn qos2_arrives(&mut self, packet_id: u16, hash: u64, dup: bool) -> Qos2Arrival {
+        if let Some(at) = self.refused.iter().position(|(of, _)| *of == packet_id) {
+            let (_, of) = self.refused.swap_remove(at);
+            // Without DUP it is a new message under the identifier, which was free [MQTT-4.3.3-9].
+            if dup && of == hash {
+                return Qos2Arrival::Refused;
+            }
+        }
+        match self.qos2.get_mut(&packet_id) {
+            Some(once) if once.hash == hash && once.stored => Qos2Arrival::Stored,
+            Some(once) if once.hash == hash && once.proposed => Qos2Arrival::UnderWay,
+            Some(once) if once.hash == hash => {
+                once.proposed = true;
+                Qos2Arrival::Propose(once.token)
+            }
+            old => {
+                let superseded = old.map_or(0, |old| old.superseded + u32::from(old.proposed));
+                let token = self.next_token;
+                self.next_token += 1;
+                let once = InboundQos2 { proposed: true, superseded, ..InboundQos2::new(hash, token) };
+                self.qos2.insert(packet_id, once);
+                Qos2Arrival::Propose(token)
+            }
+        }
+    }
+
+    /// The token a record carries to its partition.
+    pub fn token(&self, incarnation: u64, token: u64) -> Token {
+        let lowest_open = self.qos2.values().map(|once| once.token).min().unwrap_or(token);
+        Token { incarnation, token, lowest_open }
+    }
+
+    /// Adds a publish to the order of acknowledgements. Returns its number there.
+    pub fn push(&mut self, packet_id: u16, ack: Ack) -> u64 {
+        self.logged_qos0 += u32::from(ack == Ack::None);
+        self.queue.push_back(Queued { packet_id, ack, done: None });
+        self.base + self.queue.len() as u64 - 1
+    }
+
+    /// A publish is settled. Returns the Packet Identifier of a refused QoS 2 message, whose intent is to be deleted.
+    pub fn settle(&mut self, number: u64, reason: ReasonCode) -> Option<u16> {
+        let at = usize::try_from(number - self.base).expect("a queue fits memory");
+        let queued = &mut self.queue[at];
+        queued.done = Some(reason);
+        match queued.ack {
+            Ack::PubRec => {
+                let packet_id = queued.packet_id;
+                return self.settle_qos2(packet_id, reason);
+            }
+            Ack::None => self.logged_qos0 -= 1,
+            Ack::PubAck => {}
+        }
+        None
+    }
+
+    fn settle_qos2(&mut self, packet_id: u16, reason: ReasonCode) -> Option<u16> {
+        let once = self.qos2.get_mut(&packet_id)?;
+        if once.superseded > 0 {
+            once.superseded -= 1;
+        } else if reason.is_error() {
+            self.qos2.remove(&packet_id);
+            return Some(packet_id);
+        } else {
+            once.stored = true;
+            once.proposed = false;
+        }
+        None
+    }
+
+    /// The next acknowledgement that may leave.
+    pub fn next_ack(&mut self) -> Option<ReadyAck> {
+        loop {
+            let reason = self.queue.front()?.done?;
+            let queued = self.queue.pop_front().expect("just seen");
+            self.base += 1;
+            if queued.ack != Ack::None {
+                return Some(ReadyAck { ack: queued.ack, packet_id: queued.packet_id, reason });
+            }
+        }
+    }
+
+    /// A PUBREL arrived. Returns whether the identifier is known and is not being released already.
+    pub fn release(&mut self, packet_id: u16) -> bool {
+        match self.qos2.get_mut(&packet_id) {
+            Some(once) if !once.releasing => {
+                once.releasing = true;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Forgets all QoS 2 messages of a resumed session, before its first PUBLISH. Returns their Packet Identifiers.
+    pub fn forget_qos2(&mut self) -> Vec<u32> {
+        self.qos2.drain().map(|(packet_id, _)| u32::from(packet_id)).collect()
+    }
+
+    /// Whether a PUBREL of this identifier is being committed.
+    pub fn is_releasing(&self, packet_id: u16) -> bool {
+        self.qos2.get(&packet_id).is_some_and(|once| once.releasing)
+    }
+
+    /// The PUBREL is committed, or needs no commit: the identifier is forgotten.
+    pub fn released(&mut self, packet_id: u16) {
+        self.qos2.remove(&packet_id);
+    }
+}

@@ -1,0 +1,223 @@
+//! A connected MQTT session without its socket: publishes that are not acknowledged, messages that are not finished,
+//! and subscriptions. It does no IO and reads neither clock nor random numbers.
+
+mod inbound;
+mod outbound;
+mod flights;
+mod lag;
+mod newer_retained;
+mod window_commit;
+mod delivery_window;
+mod subscriptions;
+mod open_requests;
+mod alias;
+mod client;
+mod integration;
+
+#[cfg(test)]
+mod tests;
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+
+use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
+use holdfast_log::GroupId;
+use holdfast_node_base::message::ExtensionFields;
+use holdfast_node_base::topic::matches_filter;
+use holdfast_node_state::session::record::Positions;
+
+pub use alias::{AliasesIn, AliasesOut, TopicAliases};
+pub use client::SessionClient;
+pub use delivery_window::DeliveryWindow;
+pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
+pub use integration::{Feed, IntegrationClient};
+pub use lag::Lag;
+pub use newer_retained::NewerRetained;
+pub use open_requests::{OpenRequests, RestoringSession};
+pub use outbound::{Flight, LogReplay, Outbound, RetainedReplay, Source, Step};
+pub use subscriptions::Subscriptions;
+pub use window_commit::WindowCommit;
+
+/// A session that a connection owns.
+#[derive(Debug)]
+pub struct Session {
+    /// Client Identifier.
+    pub client_id: Arc<str>,
+    /// Keyed hash of the client id, as records carry it.
+    pub publisher: u64,
+    /// Session group that keeps the session.
+    pub group: GroupId,
+    /// Owner epoch.
+    pub epoch: u64,
+    /// Incarnation of the session.
+    pub incarnation: u64,
+    /// Protocol version of the client.
+    pub version: Version,
+    /// The client, and what it may do.
+    pub client: SessionClient,
+    /// Largest packet that the client accepts, bytes.
+    pub packet_max: u32,
+    /// Lifetime of the session.
+    pub lifetime: Lifetime,
+    /// Subscriptions.
+    pub subscriptions: Subscriptions,
+    /// SUBSCRIBEs and UNSUBSCRIBEs that are not answered.
+    pub requests: OpenRequests,
+    /// Publishes from the client.
+    pub inbound: Inbound,
+    /// Messages to the client.
+    pub outbound: Outbound,
+    /// Topic aliases in both directions.
+    pub aliases: TopicAliases,
+}
+
+/// Lifetime of a session, and whether its session group has a record of it.
+#[derive(Clone, Copy, Debug)]
+pub struct Lifetime {
+    /// Session Expiry Interval, seconds; 0: the session ends with the connection.
+    pub expiry: u32,
+    /// Whether the session was resumed, so that its session group has a record of it.
+    pub resumed: bool,
+}
+
+impl Lifetime {
+    /// Whether the session group keeps subscriptions, cursor and QoS 2 states. Those of a resumed session stay
+    /// committed even if it now ends with its connection.
+    pub fn is_durable(self) -> bool {
+        self.expiry > 0 || self.resumed
+    }
+}
+
+/// One subscription.
+#[derive(Clone, Debug)]
+pub struct Subscription {
+    /// Topic Filter as the client wrote it, with `$share/name/` when shared.
+    pub filter: Arc<str>,
+    /// Index in `filter` at which the filter itself begins: behind `$share/name/`, else 0.
+    pub filter_at: usize,
+    /// Options.
+    pub options: SubscribeOptions,
+    /// Subscription Identifier.
+    pub id: Option<u32>,
+    /// Nothing below these offsets of the covered partitions is delivered. `None`: its SUBSCRIBE waits for them.
+    pub starts: Option<Positions>,
+    /// Value of `holdfast-from` for which the log was replayed last.
+    pub replayed_from: Option<Box<str>>,
+}
+
+impl Subscription {
+    /// A subscription of a SUBSCRIBE whose starts are not known yet.
+    pub fn new(filter: &TopicFilter<'_>, options: SubscribeOptions, id: Option<u32>) -> Self {
+        Self {
+            filter: filter.as_str().into(),
+            filter_at: filter.as_str().len() - filter.filter().len(),
+            options,
+            id,
+            starts: None,
+            replayed_from: None,
+        }
+    }
+
+    /// Sets the options that the bridge of another broker needs and cannot ask for. No Local is not allowed on a shared
+    /// subscription.
+    pub fn set_bridge_options(&mut self) {
+        self.options.no_local = !self.is_shared();
+        self.options.retain_as_published = true;
+    }
+
+    /// The filter without `$share/name/`.
+    pub fn plain(&self) -> &str {
+        &self.filter[self.filter_at..]
+    }
+
+    /// Whether it is a shared subscription.
+    pub fn is_shared(&self) -> bool {
+        self.filter_at > 0
+    }
+
+    /// Largest QoS at which it delivers.
+    pub fn qos(&self) -> Qos {
+        self.options.qos
+    }
+}
+
+impl Session {
+    /// Whether the session group keeps subscriptions, cursor and QoS 2 states.
+    pub fn durable(&self) -> bool {
+        self.lifetime.is_durable()
+    }
+
+    /// Whether the packet that begins with this byte must wait, because an earlier packet of the client has not taken
+    /// effect, or for a rate limit. Acknowledgements never wait.
+    #[inline]
+    pub fn defers(&self, first: u8) -> bool {
+        if self.client.defers(first) {
+            return true;
+        }
+        let requests = &self.requests;
+        if requests.unstarted == 0 && requests.restoring.is_none() {
+            return false;
+        }
+        match PacketKind::from_first_byte(first) {
+            Some(PacketKind::Publish | PacketKind::Unsubscribe) => true,
+            Some(PacketKind::Subscribe) => requests.restoring.is_some(),
+            Some(PacketKind::Disconnect) => requests.unstarted > 0,
+            _ => false,
+        }
+    }
+
+    /// Whether a logged message to this topic may be for a subscription whose start is not known.
+    pub fn may_match_unstarted(&self, topic: &str) -> bool {
+        let matches = |new: &Subscription| new.starts.is_none() && matches_filter(new.plain(), topic);
+        self.requests.unstarted > 0 && self.plain_subscriptions().any(matches)
+    }
+
+    /// Whether no subscription with a known start matches this topic, while a SUBSCRIBE waits for its start.
+    pub fn matches_only_unstarted(&self, topic: &str) -> bool {
+        let matches = |old: &Subscription| old.starts.is_some() && matches_filter(old.plain(), topic);
+        self.requests.unstarted > 0 && !self.plain_subscriptions().any(matches)
+    }
+
+    /// The names of the client, for the records of its messages.
+    pub fn names(&self) -> ExtensionFields<'_> {
+        let (user, common_name) = (self.client.user(), self.client.common_name());
+        ExtensionFields { client_id: Some(&self.client_id), user, common_name, copy: false }
+    }
+
+    /// Replays behind which newer messages wait: those of the log, and all of an integration.
+    pub fn ordered_replays(&self) -> impl Iterator<Item = &RetainedReplay> {
+        let retained = self.client.integration.iter().flat_map(|_| &self.outbound.retained_replays);
+        self.outbound.log_replays().chain(retained)
+    }
+
+    /// The index of the subscription with exactly this filter.
+    pub fn place_of(&self, filter: &str) -> Option<usize> {
+        self.subscriptions.place_of(filter)
+    }
+
+    /// The subscription with exactly this filter.
+    pub fn subscription(&self, filter: &str) -> Option<&Subscription> {
+        self.subscriptions[self.place_of(filter)?].as_ref()
+    }
+
+    /// Subscriptions that are not shared.
+    pub fn plain_subscriptions(&self) -> impl Iterator<Item = &Subscription> {
+        self.subscriptions.iter().flatten().filter(|subscription| !subscription.is_shared())
+    }
+
+    /// Whether messages to the client depend on no topic alias, no rate limit and no SUBSCRIBE that waits for its start.
+    pub fn is_direct(&self) -> bool {
+        self.requests.unstarted == 0
+            && self.client.limiter.is_none()
+            && self.client.integration.is_none()
+            && (self.version != Version::V5 || self.aliases.outgoing.is_none())
+    }
+
+    /// The alias to send with `topic`, and whether the client knows it already; `None`: send the topic alone.
+    pub fn alias_for(&mut self, topic: &str) -> Option<(NonZeroU16, bool)> {
+        if self.version != Version::V5 {
+            return None;
+        }
+        self.aliases.outgoing.as_mut()?.get(topic)
+    }
+}

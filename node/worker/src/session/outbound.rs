@@ -1,0 +1,491 @@
+//! Messages of QoS 1 and 2 to the client that are not finished, and the position of the session in each partition.
+//!
+//! A session that keeps up stores no positions: its position is the tail of its worker. Only a partition in which it
+//! lags has a [`Lag`]. The messages from there on are read when there is room, so a slow client costs no memory.
+//!
+//! ```text
+//! QoS 1:  (committed) -> Published -> PUBACK, gone
+//! QoS 2:  Committing -> Published -> PUBREC -> Releasing -> Released -> PUBCOMP, gone
+//! ```
+//! Only a durable session has Committing and Releasing. Each ends when the session group has committed it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use holdfast_codec::PacketId;
+use holdfast_log::Entry;
+use holdfast_node_base::logged_message::HistoryPosition;
+use holdfast_node_channel::history::HistoryCursor;
+use holdfast_node_channel::{Assign, RetainedHit, RetainedPosition};
+use holdfast_node_state::session::record::{self, PendingRetained, Position, Positions, Stage, Window};
+
+use super::flights::Flights;
+use super::{DeliveryWindow, Lag, WindowCommit};
+
+/// Packet Identifiers that one commit reserves at least. A crash makes them unusable for a while.
+const BLOCK: u64 = 4_096;
+/// Largest window of a durable session, whose session group stores the flights again and again.
+const DURABLE_WINDOW_MAX: u16 = 4_096;
+
+/// Unfinished messages and positions.
+#[derive(Debug, Default)]
+pub struct Outbound {
+    flights: Flights,
+    /// Messages in flight at most.
+    pub window: DeliveryWindow,
+    /// Number of identifiers that were used. The next identifier is this number modulo 65535, plus 1.
+    counter: u64,
+    /// Committed limit of `counter`. Sessions that end with their connection have none.
+    pub reserved: u64,
+    /// Partitions in which the session lags behind its worker's tail.
+    pub lags: Vec<Lag>,
+    /// Numbers of unfinished flights of a resumed session whose messages are still to be sent again.
+    pub resend: VecDeque<u64>,
+    /// Retained messages that new subscriptions have still to get.
+    pub retained_replays: VecDeque<RetainedReplay>,
+    /// The same for SUBSCRIBEs that are not answered, with their numbers. SUBACK comes first.
+    pub replays_after_suback: Vec<(u64, RetainedReplay)>,
+    /// Number of the last replay.
+    last_replay: u64,
+    /// Messages of shared subscriptions that wait for room.
+    pub assigned: VecDeque<Box<Assign>>,
+    /// Commits of all this.
+    pub commit: WindowCommit,
+}
+
+/// State of a flight.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// PUBLISH waits for this commit: that of QoS 2, or of QoS 1 behind it.
+    Committing(u64),
+    /// PUBLISH was sent.
+    Published,
+    /// QoS 2: PUBREC came; PUBREL waits for a commit.
+    Releasing {
+        /// Number of the commit.
+        commit: u64,
+        /// Place of the PUBREC among those that wait for the same commit.
+        order: u32,
+    },
+    /// PUBREL was sent.
+    Released,
+    /// PUBCOMP came; the dispatcher of the shared subscription must record it first.
+    RecordingDone,
+}
+
+/// A message of QoS 1 or 2 that is not finished.
+#[derive(Debug)]
+pub struct Flight {
+    /// Packet Identifier.
+    pub packet_id: u16,
+    /// Partition.
+    pub partition: u16,
+    /// Whether it is sent at QoS 2.
+    pub exactly_once: bool,
+    /// Offset.
+    pub offset: u64,
+    /// Length of its record, bytes; 0: it was sent by an earlier owner.
+    pub bytes: u32,
+    /// State.
+    pub step: Step,
+    /// The message itself while its PUBLISH waits for a commit.
+    pub source: Option<Source>,
+    /// Topic, when it is a retained message.
+    pub retained: Option<Box<str>>,
+    /// The shared subscription that assigned it.
+    pub share: Option<Arc<str>>,
+    /// Subscription Options with which it is sent, as one byte.
+    pub options: u8,
+    /// Whether it belongs to a replay of the log.
+    pub replayed: bool,
+}
+
+/// Source of a message that waits for its commit.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// An entry of the log; the flight's offset says which record.
+    Entry(Arc<Entry>),
+    /// A retained message.
+    Retained(Box<RetainedHit>),
+}
+
+/// Retained messages that one subscription has still to get.
+#[derive(Debug)]
+pub struct RetainedReplay {
+    /// The subscription's filter.
+    pub filter: Arc<str>,
+    /// Offsets of the covered partitions: only messages below them are sent.
+    pub below: Positions,
+    /// Messages that wait for room.
+    pub hits: VecDeque<RetainedHit>,
+    /// Start of the next page; `None`: the last page is here.
+    pub next: Option<RetainedPosition>,
+    /// Number of the request for the next page, if the hub was asked.
+    pub requested: Option<u64>,
+    /// See [`PendingRetained::number`].
+    pub number: u64,
+    /// Progress, if the log is replayed and not the retained messages.
+    pub log: Option<LogReplay>,
+    /// Retained messages that were sent since the next page was requested.
+    pub newer: super::NewerRetained,
+}
+
+/// Progress of a replay of the log.
+#[derive(Debug)]
+pub struct LogReplay {
+    /// Position of the last message that was sent; before the first one, the start.
+    pub sent: HistoryPosition,
+    /// Start of the next page.
+    pub next: HistoryCursor,
+}
+
+impl From<HistoryPosition> for LogReplay {
+    fn from(start: HistoryPosition) -> Self {
+        Self { sent: start, next: start.into() }
+    }
+}
+
+impl Outbound {
+    /// For a session that ends with its connection. `window` is the limit of messages in flight.
+    pub fn clean(window: u16) -> Self {
+        Self { window: DeliveryWindow::new(window), reserved: u64::MAX, ..Self::default() }
+    }
+
+    /// For a durable session, from its record. The CONNECT has raised `reserved` there.
+    pub fn resume(window: u16, record: &Window) -> Self {
+        let mut outbound = Self {
+            window: DeliveryWindow::new(window.min(DURABLE_WINDOW_MAX)),
+            counter: record.reserved.saturating_sub(BLOCK),
+            reserved: record.reserved,
+            ..Self::default()
+        };
+        outbound.commit.follows_tail = record.follows_tail;
+        for flight in &record.flights {
+            let number = outbound.push(Flight {
+                packet_id: u16::try_from(flight.packet_id).expect("a packet identifier"),
+                partition: u16::try_from(flight.partition).expect("a partition number"),
+                exactly_once: flight.qos == 2,
+                offset: flight.offset,
+                bytes: 0,
+                step: if flight.stage() == Stage::Released { Step::Released } else { Step::Published },
+                source: None,
+                retained: flight.retained.as_deref().map(Into::into),
+                share: flight.share.as_deref().map(Into::into),
+                options: 0,
+                replayed: flight.replayed,
+            });
+            if flight.stage() == Stage::Published {
+                outbound.resend.push_back(number);
+            }
+        }
+        for owed in &record.retained_replays {
+            outbound.last_replay = outbound.last_replay.max(owed.number);
+            outbound.retained_replays.push_back(RetainedReplay::from_record(owed));
+        }
+        outbound
+    }
+
+    /// Number of the next replay.
+    pub fn next_replay(&mut self) -> u64 {
+        self.last_replay += 1;
+        self.last_replay
+    }
+
+    /// Number of messages in flight.
+    pub fn in_flight(&self) -> usize {
+        self.flights.len()
+    }
+
+    /// Whether another message may be sent.
+    pub fn has_room(&mut self) -> bool {
+        self.window.has_room(self.flights.len(), self.flights.bytes())
+            && self.resend.is_empty()
+            && self.next_reserved()
+    }
+
+    /// Number of Packet Identifiers that one commit reserves.
+    fn block(&self) -> u64 {
+        BLOCK.max(8 * u64::from(self.window.size()))
+    }
+
+    /// Whether the next free identifier is reserved. Identifiers in flight are skipped, at most all of them.
+    fn next_reserved(&self) -> bool {
+        self.counter + (self.flights.len() as u64) < self.reserved || self.next_free().0 < self.reserved
+    }
+
+    /// The next value of `counter` whose identifier is free, and that identifier. There is one, because the window is
+    /// smaller than the number of identifiers.
+    fn next_free(&self) -> (u64, u16) {
+        let mut counter = self.counter;
+        loop {
+            let id = u16::try_from(counter % 65_535).expect("below 65535") + 1;
+            if self.flights.number(id).is_none() {
+                return (counter, id);
+            }
+            counter += 1;
+        }
+    }
+
+    /// Whether half of the reserved identifiers are used, so that more are to be reserved.
+    pub fn needs_reservation(&self) -> bool {
+        let asked = self.commit.reserving.map_or(self.reserved, |(_, reserved)| reserved);
+        self.reserved != u64::MAX && self.counter + self.block() / 2 > asked
+    }
+
+    /// Takes a free Packet Identifier. The caller has checked [`Outbound::has_room`].
+    pub fn take_id(&mut self) -> PacketId {
+        let (counter, id) = self.next_free();
+        self.counter = counter + 1;
+        PacketId::new(id).expect("1 or more")
+    }
+
+    /// Takes a message into flight. Returns its number.
+    pub fn push(&mut self, flight: Flight) -> u64 {
+        self.flights.push(flight)
+    }
+
+    /// The flight with this Packet Identifier.
+    pub fn by_id(&mut self, packet_id: u16) -> Option<&mut Flight> {
+        self.flights.get(self.flights.number(packet_id)?)
+    }
+
+    /// The flight with this number.
+    pub fn get(&mut self, number: u64) -> Option<&mut Flight> {
+        self.flights.get(number)
+    }
+
+    /// Whether the PUBLISH of the last flight waits for a commit. Later ones wait too, because messages are sent again in the
+    /// order in which they were sent first [MQTT-4.6.0-1].
+    pub fn last_flight_waits(&self) -> bool {
+        matches!(self.flights.last(), Some(Flight { step: Step::Committing(_), .. }))
+    }
+
+    /// The flight with this Packet Identifier. Its PUBLISH is not sent again from now on.
+    pub fn stop_resend(&mut self, packet_id: u16) -> Option<&mut Flight> {
+        let number = self.flights.number(packet_id)?;
+        self.forget_resend(number);
+        self.flights.get(number)
+    }
+
+    fn forget_resend(&mut self, number: u64) {
+        if let Ok(place) = self.resend.binary_search(&number) {
+            self.resend.remove(place);
+        }
+    }
+
+    /// Finishes a flight that the client has acknowledged or need not. `now` is the monotonic time, ms.
+    pub fn finish(&mut self, packet_id: u16, now: u64) -> Option<Flight> {
+        let number = self.flights.number(packet_id)?;
+        self.forget_resend(number);
+        self.window.finished(number, self.flights.next_number(), now);
+        self.flights.remove(number)
+    }
+
+    /// Sets the length of the record of a flight. Unit: bytes.
+    pub fn set_bytes(&mut self, packet_id: u16, bytes: u32) {
+        self.flights.set_bytes(packet_id, bytes);
+    }
+
+    /// Frees the memory of finished flights behind one that stays unfinished.
+    pub fn compact(&mut self) {
+        if self.resend.is_empty() {
+            self.flights.compact();
+        }
+    }
+
+    /// Frees the memory of a large window once all messages are finished. Returns whether it is still in use.
+    pub fn free_memory(&mut self) -> bool {
+        self.flights.free_memory()
+    }
+
+    /// Unfinished flights in the order they were sent.
+    pub fn flights(&self) -> impl DoubleEndedIterator<Item = &Flight> {
+        self.flights.iter()
+    }
+
+    /// As [`Outbound::flights`], to change them.
+    pub fn flights_mut(&mut self) -> impl Iterator<Item = &mut Flight> {
+        self.flights.iter_mut()
+    }
+
+    /// The lag in a partition.
+    pub fn lag(&mut self, partition: u16) -> Option<&mut Lag> {
+        self.lags.iter_mut().find(|lag| lag.partition == partition)
+    }
+
+    /// Whether the session lags in this partition.
+    pub fn is_lagging(&self, partition: u16) -> bool {
+        self.lags.iter().any(|lag| lag.partition == partition)
+    }
+
+    /// A SUBSCRIBE is answered: its retained messages may follow.
+    pub fn suback_sent(&mut self, number: u64) {
+        let jobs = self.replays_after_suback.extract_if(.., |(of, _)| *of == number);
+        self.retained_replays.extend(jobs.map(|(_, job)| job));
+        if self.replays_after_suback.is_empty() {
+            // Most clients are idle, and an empty list of these would cost more than all the rest of their session.
+            self.replays_after_suback = Vec::new();
+        }
+    }
+
+    /// All messages of the first replay are sent.
+    pub fn replay_done(&mut self) {
+        self.retained_replays.pop_front();
+        if self.retained_replays.is_empty() {
+            self.retained_replays = VecDeque::new();
+        }
+    }
+
+    /// Replays of the log that are not finished. Newer messages of their partitions come behind them.
+    pub fn log_replays(&self) -> impl Iterator<Item = &RetainedReplay> {
+        let waiting = self.replays_after_suback.iter().map(|(_, replay)| replay);
+        self.retained_replays.iter().chain(waiting).filter(|replay| replay.log.is_some())
+    }
+
+    /// Ends the replays of the log for a filter.
+    pub fn drop_log_replays(&mut self, filter: &str) {
+        let stays = |replay: &RetainedReplay| replay.log.is_none() || *replay.filter != *filter;
+        self.retained_replays.retain(stays);
+        self.replays_after_suback.retain(|(_, replay)| stays(replay));
+    }
+
+    /// These subscriptions, which are sorted, get no more retained messages.
+    pub fn drop_replays(&mut self, gone: &[String]) {
+        let stays = |job: &RetainedReplay| gone.binary_search_by(|gone| (**gone).cmp(&job.filter)).is_err();
+        self.retained_replays.retain(stays);
+        self.replays_after_suback.retain(|(_, job)| stays(job));
+    }
+
+    /// A newer retained message of the topic is sent. Older ones that wait for room are dropped, because they must not
+    /// come after it [MQTT-4.6.0-5]. So are those in a page that is under way; later pages do not have them.
+    pub fn replace_retained(&mut self, topic: &str, offset: u64) {
+        for job in self.retained_replays.iter_mut().filter(|job| job.log.is_none()) {
+            job.hits.retain(|hit| hit.offset >= offset || topic_of(hit) != topic);
+            if job.requested.is_some() {
+                job.newer.add(&job.filter, topic, offset);
+            }
+        }
+    }
+
+    /// Whether messages wait for room: behind the tail, retained, assigned, or to be sent again.
+    pub fn has_waiting(&self) -> bool {
+        !(self.lags.is_empty()
+            && self.retained_replays.is_empty()
+            && self.assigned.is_empty()
+            && self.resend.is_empty())
+    }
+
+    /// Whether the position of the session is the tail and no message is unfinished.
+    pub fn is_caught_up(&self) -> bool {
+        self.flights.is_empty()
+            && self.lags.is_empty()
+            && self.retained_replays.is_empty()
+            && self.replays_after_suback.is_empty()
+    }
+
+    /// Cursor and window for the session group. `tail` returns the next offset of a partition; `read` are the
+    /// partitions that the session reads. With `own` the window does not follow the watermark.
+    pub fn record(&self, read: impl Iterator<Item = u16>, tail: impl Fn(u16) -> u64, own: bool) -> Window {
+        let reserved = self.reserved.max(self.counter + self.block());
+        let waiting = self.replays_after_suback.iter().map(|(_, replay)| replay);
+        let owed = self.retained_replays.front().into_iter().chain(waiting).map(|replay| replay.number);
+        let replays_from = owed.min().unwrap_or(self.last_replay + 1);
+        let next = read.map(|partition| {
+            let lag = self.lags.iter().find(|lag| lag.partition == partition);
+            let next = lag.map_or_else(|| tail(partition), |lag| lag.next);
+            Position { partition: u32::from(partition), next }
+        });
+        Window {
+            follows_tail: !own && self.is_caught_up(),
+            next: next.collect(),
+            flights: self.flights().map(Flight::record).collect(),
+            // Only the first one has begun. The others are stored as they were when their SUBSCRIBE was committed.
+            retained_replays: self.retained_replays.front().map(RetainedReplay::record).into_iter().collect(),
+            reserved,
+            replays_from,
+        }
+    }
+}
+
+impl Flight {
+    fn record(&self) -> record::Flight {
+        let stage = match self.step {
+            Step::Committing(_) | Step::Published => Stage::Published,
+            Step::Releasing { .. } | Step::Released | Step::RecordingDone => Stage::Released,
+        };
+        record::Flight {
+            packet_id: u32::from(self.packet_id),
+            partition: u32::from(self.partition),
+            offset: self.offset,
+            qos: if self.exactly_once { 2 } else { 1 },
+            stage: stage.into(),
+            retained: self.retained.as_deref().map(str::to_owned),
+            share: self.share.as_deref().map(str::to_owned),
+            replayed: self.replayed,
+        }
+    }
+}
+
+impl RetainedReplay {
+    /// From the start, for a new subscription.
+    pub fn new(filter: Arc<str>, below: Positions, number: u64) -> Self {
+        Self {
+            filter,
+            below,
+            hits: VecDeque::new(),
+            next: Some(RetainedPosition::default()),
+            requested: None,
+            number,
+            log: None,
+            newer: Default::default(),
+        }
+    }
+
+    /// Replays the log after `start`.
+    pub fn of_log(filter: Arc<str>, below: Positions, number: u64, start: HistoryPosition) -> Self {
+        Self { log: Some(start.into()), ..Self::new(filter, below, number) }
+    }
+
+    fn from_record(owed: &PendingRetained) -> Self {
+        let below = owed.below.clone();
+        let next = Some(RetainedPosition::from_text(&owed.position));
+        let (filter, number) = (owed.filter.as_str().into(), owed.number);
+        let log = owed.log.parse::<HistoryPosition>().ok().map(LogReplay::from);
+        Self {
+            filter,
+            below,
+            hits: VecDeque::new(),
+            next,
+            requested: None,
+            number,
+            log,
+            newer: Default::default(),
+        }
+    }
+
+    /// Whether all messages are sent.
+    pub fn is_done(&self) -> bool {
+        self.next.is_none() && self.hits.is_empty()
+    }
+
+    /// The form in the record of the session. Messages that wait for room are read again by the next owner.
+    pub fn record(&self) -> PendingRetained {
+        let after = match (self.hits.front(), &self.next) {
+            (Some(hit), _) => RetainedPosition { partition: hit.partition.get(), topic: topic_of(hit) },
+            (None, Some(next)) => next.clone(),
+            (None, None) => RetainedPosition { partition: u16::MAX, topic: String::new() },
+        };
+        PendingRetained {
+            filter: self.filter.to_string(),
+            below: self.below.clone(),
+            position: after.to_text(),
+            number: self.number,
+            log: self.log.as_ref().map_or_else(String::new, |log| log.sent.to_string()),
+        }
+    }
+}
+
+fn topic_of(hit: &RetainedHit) -> String {
+    holdfast_node_base::message::Record::decode(&hit.record)
+        .map_or_else(String::new, |(record, _)| record.topic.to_owned())
+}

@@ -1,0 +1,378 @@
+//! Authentication of clients that connect, until they are accepted or refused.
+//!
+//! ```text
+//! CONNECT -> each provider in its order -> names and will allowed by the rules -> Attach
+//!                       \-> refused after a fixed time, so that it does not show what was wrong
+//! ```
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_codec::{Auth, Connect, ReasonCode, Version};
+use holdfast_node_access::logins::Stranger;
+use holdfast_node_access::{
+    AccessRefusal, ClientNames, FoundCredential, Mechanism, Policy, Principal, Proof, ProviderAnswer, Rights,
+    ScramExchange, SecurityContext,
+};
+use holdfast_node_base::metrics::record_authentication;
+use holdfast_node_channel::{ConnectionKey, Request, SecretCheck, SecretResult, ServiceCall};
+use holdfast_node_state::session::record::{Will, WillClient};
+
+use super::client_events::{authentication_failed, will_refused};
+use super::close::Close;
+use super::conn::{AcceptedConnect, PendingAuthentication, Phase, ScramProof};
+use super::connections::Connections;
+use super::renewals::{Renewals, send_auth};
+use crate::authentication::{Attempt, AttemptStep, Login, Recalled};
+
+/// Time from the CONNECT to the refusal, or a multiple of it if the check took longer. Unit: milliseconds.
+const REFUSAL_INTERVAL: u64 = 250;
+/// The same for a client whose address had guessed too often when its CONNECT came. What happens later must not count, because
+/// secrets that come at once are verified in an order that shows which names exist.
+const GUESSER_INTERVAL: u64 = 1_000;
+
+/// Next step for a client that connects.
+#[derive(Debug)]
+pub(super) enum ConnectStep {
+    /// Attach it to its session.
+    Attach(Box<AcceptedConnect>),
+    /// Wait for a result.
+    Wait,
+    /// Refuse it at once.
+    Refuse(Version, ReasonCode),
+    /// Close a connection that was open, because its client has failed to authenticate again.
+    End(Close),
+}
+
+/// A refusal that is sent at a fixed time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refusal {
+    pub(super) key: ConnectionKey,
+    pub(super) version: Version,
+    /// Monotonic time, ms.
+    due: u64,
+}
+
+/// Refusals that are not due yet, and connected clients that authenticate again.
+#[derive(Debug, Default)]
+pub(super) struct Authentication {
+    refusals: Vec<Refusal>,
+    pub(super) renewals: Renewals,
+}
+
+impl Authentication {
+    /// Begins the authentication of a client. If no access control is configured, every client is accepted.
+    pub(super) fn begin(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        packet: &Connect<'_>,
+        connect: AcceptedConnect,
+    ) -> ConnectStep {
+        let Some(policy) = conns.env.context.shared.policy() else {
+            return ConnectStep::Attach(Box::new(connect));
+        };
+        let now = conns.env.now;
+        let properties = &packet.properties;
+        let mechanism = properties.auth_method.and_then(Mechanism::named);
+        let first = properties.auth_data.unwrap_or_default();
+        let scram = mechanism.map(|mechanism| ScramExchange::begin(mechanism, first));
+        if let Some(None) = scram {
+            authentication_failed(conns, key, &connect.attach.client_id, packet.username, "credentials");
+            return ConnectStep::Refuse(packet.version, ReasonCode::NotAuthorized);
+        }
+        let scram = scram.flatten();
+        let user = scram.as_ref().map(|scram| scram.user()).or(packet.username);
+        if is_blocked(conns, key, &policy, &connect.attach.client_id, user) {
+            authentication_failed(conns, key, &connect.attach.client_id, user, "blocked");
+            return ConnectStep::Refuse(connect.pending.version, ReasonCode::Banned);
+        }
+        let login = Login {
+            client_id: connect.attach.client_id.as_str().into(),
+            user: packet.username.map(Into::into),
+            password: packet.password.map(Into::into),
+            certificate: conns.get(key).and_then(|conn| conn.peer.certificate().map(Arc::clone)),
+            scram,
+        };
+        let (attempt, step) = Attempt::begin(&policy, login, now.wall);
+        let is_guesser =
+            stranger(conns, key).is_some_and(|client| conns.env.context.shared.logins.must_wait(client));
+        let refusal_interval = if is_guesser { GUESSER_INTERVAL } else { REFUSAL_INTERVAL };
+        let since = now.monotonic;
+        let pending = PendingAuthentication { connect, attempt, since, refusal_interval, stranger: None };
+        self.follow(conns, key, Box::new(pending), step)
+    }
+
+    /// The stored credentials of a client are known.
+    pub(super) fn credentials_found(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        found: Option<Vec<FoundCredential>>,
+    ) -> ConnectStep {
+        if conns.session(key).is_some() {
+            let continued = self.renewals.credentials_found(conns, key, found);
+            return continued.map_or_else(ConnectStep::End, |()| ConnectStep::Wait);
+        }
+        self.advance(conns, key, |attempt, policy| attempt.credentials_found(policy, found))
+    }
+
+    /// An HTTP service has answered about a client.
+    pub(super) fn service_answered(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        answer: ProviderAnswer,
+    ) -> ConnectStep {
+        self.advance(conns, key, |attempt, policy| attempt.provider_answered(policy, answer))
+    }
+
+    /// A client that is not connected has sent AUTH. It must belong to the exchange that it has begun [MQTT-4.12.0-5].
+    pub(super) fn challenge_answered(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        packet: &Auth<'_>,
+    ) -> ConnectStep {
+        let begun = match conns.get(key).map(|conn| &conn.phase) {
+            Some(Phase::Authenticating(Some(pending))) => {
+                pending.attempt.scram().map(|scram| scram.mechanism().name())
+            }
+            _ => None,
+        };
+        if begun.is_none()
+            || packet.auth_method != begun
+            || packet.reason != ReasonCode::ContinueAuthentication
+        {
+            return ConnectStep::Refuse(Version::V5, ReasonCode::ProtocolError);
+        }
+        let message = packet.auth_data.unwrap_or_default();
+        self.advance(conns, key, |attempt, _| attempt.challenge_answered(message))
+    }
+
+    /// The pool has verified the secret of a client, or not.
+    pub(super) fn secret_checked(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        result: SecretResult,
+    ) -> ConnectStep {
+        self.advance(conns, key, |attempt, policy| attempt.checked(policy, result))
+    }
+
+    fn advance(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        advance: impl FnOnce(&mut Attempt, &Policy) -> AttemptStep,
+    ) -> ConnectStep {
+        let policy = conns.env.context.shared.policy();
+        let (Some(mut pending), Some(policy)) = (take_pending(conns, key), policy) else {
+            return ConnectStep::Wait;
+        };
+        let step = advance(&mut pending.attempt, &policy);
+        self.follow(conns, key, pending, step)
+    }
+
+    /// Does what the attempt asks for.
+    fn follow(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        mut pending: Box<PendingAuthentication>,
+        step: AttemptStep,
+    ) -> ConnectStep {
+        let worker = conns.env.context.worker;
+        match recall(conns, key, &mut pending, step) {
+            AttemptStep::Accept(principal) => return accept(conns, key, pending, *principal),
+            AttemptStep::RefuseBusy => {
+                return ConnectStep::Refuse(pending.connect.pending.version, ReasonCode::ServerBusy);
+            }
+            AttemptStep::Refuse => {
+                if !pending.attempt.is_held_up()
+                    && pending.attempt.has_guessed()
+                    && let Some(client) = stranger(conns, key)
+                {
+                    conns.env.context.shared.logins.guessed(client);
+                }
+                self.refuse_later(conns, key, &pending);
+                return ConnectStep::Wait;
+            }
+            AttemptStep::FindCredentials => {
+                let (user, client_id) = pending.attempt.names();
+                let from = conns.env.reply_to(key, 0);
+                conns.env.out.requests.push(Request::FindCredentials { from, user, client_id });
+            }
+            AttemptStep::Check(secret) => {
+                let stranger = pending.stranger;
+                conns.env.out.secret_checks.push(SecretCheck { worker, connection: key, secret, stranger });
+            }
+            AttemptStep::Ask(question) => {
+                let (stranger, asked_at) = (pending.stranger, Instant::now());
+                let call = ServiceCall { worker, connection: key, question, stranger, asked_at };
+                conns.env.out.service_calls.push(call);
+            }
+            AttemptStep::Challenge(message) => {
+                let mechanism = pending.attempt.scram().map(|scram| scram.mechanism());
+                send_auth(conns, key, ReasonCode::ContinueAuthentication, mechanism, &message);
+            }
+        }
+        if let Some(conn) = conns.get(key) {
+            conn.phase = Phase::Authenticating(Some(pending));
+            if !conn.reads_paused()
+                && let Some(waker) = conn.waker.take()
+            {
+                waker.wake();
+            }
+        }
+        ConnectStep::Wait
+    }
+
+    /// Refuses a client after a multiple of its interval.
+    fn refuse_later(&mut self, conns: &mut Connections, key: ConnectionKey, pending: &PendingAuthentication) {
+        let (now, shared) = (conns.env.now, Arc::clone(&conns.env.context.shared));
+        let intervals = (now.monotonic - pending.since) / pending.refusal_interval + 1;
+        let due = pending.since + intervals * pending.refusal_interval;
+        let Some(conn) = conns.get(key) else { return };
+        conn.phase = Phase::Authenticating(None);
+        self.refusals.push(Refusal { key, version: pending.connect.pending.version, due });
+        let (client, reasons) = (pending.attempt.client(conn.peer.address().ip()), pending.attempt.reasons());
+        record_authentication(Duration::from_millis(due - pending.since));
+        let (peer, client_id) = (conn.peer.address(), &client.client_id);
+        tracing::debug!(%peer, client_id, ?reasons, "refused: wrong user name or password, or none");
+        authentication_failed(conns, key, client_id, client.user.as_deref(), "credentials");
+        super::client_log::refused(conns, key, ReasonCode::NotAuthorized, &reasons);
+        shared.logins.refused(client, reasons, now.wall);
+    }
+
+    /// Removes and returns the refusals that are due.
+    pub(super) fn take_due(&mut self, conns: &mut Connections) -> Vec<Refusal> {
+        let now = conns.env.now.monotonic;
+        let due = self.refusals.extract_if(.., |refusal| refusal.due <= now);
+        due.filter(|refusal| conns.get(refusal.key).is_some_and(|conn| !conn.is_closing())).collect()
+    }
+}
+
+fn take_pending(conns: &mut Connections, key: ConnectionKey) -> Option<Box<PendingAuthentication>> {
+    match conns.get(key).map(|conn| &mut conn.phase) {
+        Some(Phase::Authenticating(pending)) => pending.take(),
+        _ => None,
+    }
+}
+
+/// Accepts a password that was verified before without another check, here or on another node. If the address of the client
+/// guesses secrets, unknown ones are not looked at. A client whose secret is known need not wait: one of its neighbours may guess.
+fn recall(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    pending: &mut PendingAuthentication,
+    mut step: AttemptStep,
+) -> AttemptStep {
+    let (shared, now) = (Arc::clone(&conns.env.context.shared), conns.env.now);
+    let (Some(policy), Some(client)) = (shared.policy(), stranger(conns, key)) else { return step };
+    loop {
+        let recalled = match step {
+            // The credentials say what a password is compared with.
+            AttemptStep::FindCredentials if pending.attempt.scram().is_some() => Recalled::Nothing,
+            AttemptStep::Check(_) | AttemptStep::Ask(_) => {
+                pending.attempt.recall(&policy, |digest| shared.logins.was_verified(digest, now.wall))
+            }
+            _ => return step,
+        };
+        pending.stranger = Some(client).filter(|_| recalled == Recalled::Nothing);
+        step = match recalled {
+            Recalled::Password(index) => pending.attempt.checked(&policy, SecretResult::Correct(index)),
+            Recalled::Nothing if shared.logins.must_wait(client) => pending.attempt.hold_up(&policy),
+            Recalled::Nothing | Recalled::Client => return step,
+        };
+    }
+}
+
+/// A client that connects, as one whose secret is not known yet.
+fn stranger(conns: &mut Connections, key: ConnectionKey) -> Option<Stranger> {
+    let since = conns.env.now.monotonic;
+    Some(Stranger { address: conns.get(key)?.peer.address().ip(), since })
+}
+
+/// Whether a client with these names is blocked.
+fn is_blocked(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    policy: &Policy,
+    client_id: &str,
+    user: Option<&str>,
+) -> bool {
+    let now = conns.env.now.wall;
+    let Some(address) = conns.get(key).map(|conn| conn.peer.address().ip()) else { return false };
+    policy.blocks().find(ClientNames { client_id, user, address }, now).is_some()
+}
+
+/// Accepts a client whose providers have said who it is, unless it is blocked under that name.
+fn accept(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    mut pending: Box<PendingAuthentication>,
+    mut principal: Principal,
+) -> ConnectStep {
+    let Some(policy) = conns.env.context.shared.policy() else { return ConnectStep::Wait };
+    let now = conns.env.now;
+    if let Some(digest) = pending.attempt.accepted_digest() {
+        conns.env.context.shared.logins.verified(digest, now.wall);
+    }
+    record_authentication(Duration::from_millis(now.monotonic - pending.since));
+    if is_blocked(conns, key, &policy, &principal.client_id, principal.user.as_deref()) {
+        authentication_failed(conns, key, &principal.client_id, principal.user.as_deref(), "blocked");
+        return ConnectStep::Refuse(pending.connect.pending.version, ReasonCode::Banned);
+    }
+    if let Some(certificate) = conns.get(key).and_then(|conn| conn.peer.certificate()) {
+        let own = principal.expires_at.unwrap_or(u64::MAX);
+        principal.expires_at = Some(own.min(certificate.expires_at));
+    }
+    let proof = pending.attempt.take_proof();
+    let mechanism = pending.attempt.scram().map(|scram| scram.mechanism());
+    let proof = mechanism.zip(proof).map(|(mechanism, message)| ScramProof { mechanism, message });
+    pending.connect.pending.scram = proof;
+    admit(conns, key, &policy, pending.connect, principal)
+}
+
+/// Finds the rules for a client that has authenticated.
+fn admit(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    policy: &Arc<Policy>,
+    mut connect: AcceptedConnect,
+    principal: Principal,
+) -> ConnectStep {
+    let AcceptedConnect { pending, attach } = &mut connect;
+    let refuse = |reason| ConnectStep::Refuse(pending.version, reason);
+    let mut context = match SecurityContext::new(policy, principal) {
+        Ok(context) => context,
+        Err(AccessRefusal::UnusableName(_)) => return refuse(ReasonCode::ClientIdentifierNotValid),
+        Err(AccessRefusal::Withdrawn) => return refuse(ReasonCode::NotAuthorized),
+    };
+    if let Some(will) = &mut attach.will {
+        if !context.may_publish(&will.topic) {
+            will_refused(conns, key, &attach.client_id, context.principal().user.as_deref(), &will.topic);
+            return refuse(ReasonCode::NotAuthorized);
+        }
+        set_client(will, context.principal());
+    }
+    attach.username = context.principal().subject();
+    pending.access = Some(Box::new(context));
+    ConnectStep::Attach(Box::new(connect))
+}
+
+/// Notes in a will who has left it: its rights are checked again when it is published.
+fn set_client(will: &mut Will, client: &Principal) {
+    will.username = client.subject();
+    let names = |roles: &[Box<str>]| roles.iter().map(|role| role.to_string()).collect();
+    let (roles, rules) = match &client.rights {
+        Rights::File => return,
+        Rights::Roles(roles) => (names(roles), None),
+        Rights::Own { rules, roles } => (names(roles), Some(rules.text().to_owned())),
+    };
+    let text = |part: &Option<Box<str>>| part.as_deref().map(str::to_owned);
+    let (user, common_name) = (text(&client.user), text(&client.common_name));
+    will.client = Some(Box::new(WillClient { user, common_name, roles, rules }));
+    debug_assert!(!matches!(client.proof, Proof::Nothing), "an anonymous client has the rights of the file");
+}

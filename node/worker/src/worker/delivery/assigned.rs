@@ -1,0 +1,261 @@
+//! Messages that a dispatcher assigned to sessions here. They are sent as there is room, once the entries that hold
+//! them are here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_codec::SubscribeOptions;
+use holdfast_log::Entry;
+use holdfast_node_base::message::{Records, records};
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, ReadAnswer, ReadRequest};
+
+use super::catch_up::CatchUp;
+use super::{Delivery, Offer};
+use crate::session::{Flight, Session};
+use crate::worker::connections::Connections;
+use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
+use crate::worker::shared::Finished;
+use crate::worker::subscription_index::Receiver;
+use crate::worker::tail::Tails;
+
+/// Tag of reads for assigned messages.
+pub(in crate::worker) const TAG_ASSIGNED: u64 = 2;
+/// Waiting messages of a session that keep their records in memory. Only a member at QoS 0 gets more; it reads them again.
+const IN_MEMORY_MAX: usize = 256;
+/// Messages of one partition that are read at once.
+const READ_MAX: usize = 64;
+
+/// Location of an assigned message.
+enum Availability {
+    /// In memory.
+    Here,
+    /// In the log, from which it still has to be read.
+    OnDisk,
+    /// Under way: it is being read, or its entry has not arrived here.
+    Awaited,
+}
+
+impl CatchUp {
+    /// A dispatcher assigns a message to a session here.
+    pub(in crate::worker) fn receive_assignment(
+        &mut self,
+        conns: &mut Connections,
+        delivery: &mut Delivery,
+        mut assign: Box<Assign>,
+    ) {
+        let key = assign.connection;
+        if !delivery.members.accepts(&assign) {
+            return;
+        }
+        let Some(session) = conns.session(key) else { return };
+        // Assigned again because it had not arrived. The end of one is recorded, and that of a second one is not.
+        if position(&assign.body).is_some_and(|position| has_assigned(session, position)) {
+            return;
+        }
+        if let AssignedMessage::Log { entry, .. } = &mut assign.body
+            && session.outbound.assigned.len() >= IN_MEMORY_MAX
+        {
+            *entry = None;
+        }
+        session.outbound.assigned.push_back(assign);
+        if session.outbound.assigned.len() == 1 {
+            self.send_assigned(conns, delivery, key.slot);
+        } else {
+            conns.schedule_catch_up(key.slot);
+        }
+    }
+
+    /// Entries have arrived: assigned messages that wait for them may be among them.
+    pub(in crate::worker) fn entries_arrived(&mut self, conns: &mut Connections) {
+        for slot in std::mem::take(&mut self.awaiting_entries) {
+            conns.schedule_catch_up(slot);
+        }
+    }
+
+    /// Sends assigned messages as far as there is room and they are here; in order within each partition. Returns false
+    /// if there is no room.
+    pub(super) fn send_assigned(
+        &mut self,
+        conns: &mut Connections,
+        delivery: &mut Delivery,
+        slot: u32,
+    ) -> bool {
+        let mut blocked: Vec<u16> = Vec::new();
+        let mut missing: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
+        let mut at = 0;
+        let mut room = true;
+        while room {
+            let Some(session) = conns.session_at(slot) else { break };
+            let Some(mut assign) = session.outbound.assigned.remove(at) else { break };
+            let position = position(&assign.body);
+            let available = match position {
+                Some(position) if blocked.contains(&position.partition) => {
+                    let has_room = missing.get(&position.partition).is_some_and(|read| read.len() < READ_MAX);
+                    let is_here = matches!(assign.body, AssignedMessage::Log { entry: Some(_), .. });
+                    if has_room && !is_here { Availability::OnDisk } else { Availability::Awaited }
+                }
+                Some(position) => {
+                    let is_local =
+                        conns.env.context.shared.is_local(Partition::new(position.partition).group());
+                    find_entry(&delivery.tails, position, is_local, &mut assign.body)
+                }
+                None => Availability::Here,
+            };
+            if let Availability::Here = available {
+                room = send_assignment(conns, delivery, slot, &assign) == Offer::Done;
+                if room {
+                    continue;
+                }
+            } else {
+                let LogPosition { partition, offset } = position.expect("QoS 0 messages are here");
+                blocked.push(partition);
+                if let Availability::OnDisk = available {
+                    missing.entry(partition).or_default().push(offset);
+                }
+            }
+            if let Some(session) = conns.session_at(slot) {
+                session.outbound.assigned.insert(at, assign);
+                at += 1;
+            }
+        }
+        if !blocked.is_empty() && !self.awaiting_entries.contains(&slot) {
+            self.awaiting_entries.push(slot);
+        }
+        for (partition, offsets) in missing {
+            request_assigned(conns, slot, partition, offsets);
+        }
+        room
+    }
+}
+
+/// Looks for the entry of an assigned message in memory. Only the entries of a local partition come by themselves.
+fn find_entry(
+    tails: &Tails,
+    position: LogPosition,
+    is_local: bool,
+    body: &mut AssignedMessage,
+) -> Availability {
+    let AssignedMessage::Log { entry, reading, .. } = body else { return Availability::Here };
+    let LogPosition { partition, offset } = position;
+    if entry.is_none() {
+        *entry = tails.entry(partition, offset).map(Arc::clone);
+    }
+    if entry.is_some() {
+        Availability::Here
+    } else if *reading || is_local && offset >= tails.next(partition) {
+        Availability::Awaited
+    } else {
+        *reading = true;
+        Availability::OnDisk
+    }
+}
+
+fn request_assigned(conns: &mut Connections, slot: u32, partition: u16, mut offsets: Vec<u64>) {
+    offsets.sort_unstable();
+    let connection = conns.key_at(slot);
+    let env = &mut conns.env;
+    env.out.reads.push(ReadRequest {
+        worker: env.context.worker,
+        connection: Some(connection),
+        tag: TAG_ASSIGNED,
+        partition: Partition::new(partition),
+        from: 0,
+        filters: Arc::from([]),
+        offsets,
+    });
+}
+
+/// Entries with assigned messages came from the log.
+pub(in crate::worker) fn assigned_read(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    key: ConnectionKey,
+    answer: &ReadAnswer,
+) {
+    let partition = answer.partition;
+    let session = conns.open_session(key);
+    let mut lost = Vec::new();
+    session.outbound.assigned.retain_mut(|assign| {
+        let AssignedMessage::Log { partition: of, offset, entry, reading } = &mut assign.body else {
+            return true;
+        };
+        if *of != partition || entry.is_some() {
+            return true;
+        }
+        *reading = false;
+        let holds = |entry: &&Arc<Entry>| entry.base.get() <= *offset && *offset < entry.end().get();
+        *entry = answer.entries.iter().find(holds).map(Arc::clone);
+        let gone = answer.missing.contains(offset);
+        if gone {
+            let position = LogPosition::new(partition.get(), *offset);
+            lost.push(Finished { share: Arc::clone(&assign.share), position, exactly_once: false });
+        }
+        !gone
+    });
+    for finished in lost {
+        conns.env.counters.lost_to_retention(1);
+        delivery.members.finished(conns, key, finished);
+    }
+    conns.schedule_catch_up(key.slot);
+}
+
+fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, assign: &Assign) -> Offer {
+    let Ok(options) = SubscribeOptions::from_u8(u8::try_from(assign.options).unwrap_or(0)) else {
+        return Offer::Done;
+    };
+    let mut receiver = Receiver {
+        slot,
+        shared: false,
+        qos: options.qos,
+        no_local: false,
+        retain_as_published: options.retain_as_published,
+        ids: (assign.id > 0).then_some(assign.id).into_iter().collect(),
+        share: Some(Arc::clone(&assign.share)),
+        authorized: None,
+    };
+    delivery.encoded.clear();
+    let (mut found, stamp, origin) = match &assign.body {
+        AssignedMessage::Log { partition, offset, entry: Some(entry), .. } => {
+            let mut walk = records(&entry.payload);
+            walk.skip_records(offset - entry.base.get());
+            let position = LogPosition::new(partition.get(), *offset);
+            (walk, entry.stamp.get(), Origin::Log(LogRecord { position, entry }))
+        }
+        AssignedMessage::Log { entry: None, .. } => return Offer::Done,
+        AssignedMessage::Qos0 { record, stamp } => {
+            (Records::bare(record), *stamp, Origin::Qos0 { stamp: *stamp })
+        }
+    };
+    let Some(record) = found.next() else { return Offer::Done };
+    // A client that loses the right leaves the shared subscription, and its dispatcher assigns the message again.
+    receiver.authorized = conns.session_at(slot).and_then(|session| session.client.authorize(record.topic));
+    if let Some(expiry) = conns.env.expiry_left(&record, stamp) {
+        return delivery.offer(conns, &receiver, Message { record: &record, expiry, origin });
+    }
+    conns.env.counters.dropped(Dropped::Expired);
+    if let Origin::Log(LogRecord { position, .. }) = origin {
+        let key = conns.key_at(slot);
+        let share = Arc::clone(&assign.share);
+        delivery.members.finished(conns, key, Finished { share, position, exactly_once: false });
+    }
+    Offer::Done
+}
+
+fn position(body: &AssignedMessage) -> Option<LogPosition> {
+    match body {
+        AssignedMessage::Log { partition, offset, .. } => Some(LogPosition::new(partition.get(), *offset)),
+        AssignedMessage::Qos0 { .. } => None,
+    }
+}
+
+/// Whether a session has this message of a shared subscription already, in flight or waiting for room.
+fn has_assigned(session: &Session, assigned: LogPosition) -> bool {
+    let outbound = &session.outbound;
+    let is = |flight: &Flight| {
+        flight.share.is_some() && LogPosition::new(flight.partition, flight.offset) == assigned
+    };
+    outbound.assigned.iter().any(|assign| position(&assign.body) == Some(assigned))
+        || outbound.flights().any(is)
+}

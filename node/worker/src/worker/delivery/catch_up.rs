@@ -1,0 +1,250 @@
+//! Sessions that lag. They read the log from their position on, first from the worker's tail and then from the disk, as
+//! far as they have room.
+
+use std::sync::Arc;
+
+use holdfast_codec::ReasonCode;
+use holdfast_node_base::message::records;
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{ConnectionKey, ReadAnswer, ReadRequest};
+
+use super::integration_queue::{count_expired, count_lost};
+use super::resend::send_resends;
+use super::retained_replay::replay_retained;
+use super::{Delivery, Offer};
+use crate::session::Lag;
+use crate::worker::client_events::{add_drops, message_dropped};
+use crate::worker::close::Close;
+use crate::worker::connections::Connections;
+use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
+use crate::worker::subscription_index::receiver_in_slot;
+use crate::worker::tail::TailRead;
+
+/// Messages that one session gets in one turn at most, so that the other sessions get their share.
+const TURN_MESSAGES_MAX: usize = 512;
+
+/// Sessions that catch up, and assigned messages that wait for their entries.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct CatchUp {
+    /// Slots of connections with assigned messages whose entries have not arrived here.
+    pub(super) awaiting_entries: Vec<u32>,
+}
+
+/// Reason why a session stopped reading a partition.
+enum Stop {
+    /// It has reached the tail.
+    CaughtUp,
+    /// It has no room.
+    Full,
+    /// It has used up its share of the turn.
+    TurnOver,
+    /// The next entry is not in memory.
+    NotInMemory,
+}
+
+impl CatchUp {
+    /// End of turn: every listed session reads on. Those that have more to read are listed again.
+    pub(in crate::worker) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
+        for _ in 0..conns.catching_up() {
+            let Some(slot) = conns.next_catching_up() else { return };
+            self.catch_up(conns, delivery, slot);
+        }
+    }
+
+    fn catch_up(&mut self, conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
+        if !send_resends(conns, delivery, slot) || !self.send_assigned(conns, delivery, slot) {
+            return;
+        }
+        if conns.session_at(slot).is_some_and(|session| session.ordered_replays().next().is_some()) {
+            return replay_retained(conns, delivery, slot);
+        }
+        let mut budget = TURN_MESSAGES_MAX;
+        let mut at = 0;
+        while let Some(lag) =
+            conns.session_at(slot).and_then(|session| session.outbound.lags.get(at).copied())
+        {
+            if lag.reading {
+                at += 1;
+                continue;
+            }
+            let (stop, next) = read_tail(conns, delivery, slot, lag, &mut budget);
+            let lags = &mut conns.session_at(slot).expect("it lags").outbound.lags;
+            lags[at].next = next;
+            match stop {
+                Stop::CaughtUp => {
+                    lags.swap_remove(at);
+                    conns.window_changed(slot);
+                }
+                Stop::NotInMemory => {
+                    (lags[at].reading, lags[at].requested_to) = (true, u64::MAX);
+                    request_log_read(conns, slot, lag.partition, next);
+                    at += 1;
+                }
+                Stop::Full | Stop::TurnOver => {
+                    // The next partition is first then, so that a busy one does not hold up the others.
+                    lags.rotate_left(at + usize::from(next > lag.next));
+                    conns.window_changed(slot);
+                    if matches!(stop, Stop::TurnOver) {
+                        conns.schedule_catch_up(slot);
+                    }
+                    return;
+                }
+            }
+        }
+        replay_retained(conns, delivery, slot);
+    }
+}
+
+/// Delivers messages of the worker's tail to a session that lags. Returns the next offset as well.
+fn read_tail(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    slot: u32,
+    lag: Lag,
+    budget: &mut usize,
+) -> (Stop, u64) {
+    let mut next = lag.next;
+    loop {
+        let entry = match delivery.tails.read(&Lag { next, ..lag }) {
+            TailRead::Entry(entry) => Arc::clone(entry),
+            TailRead::Missing if reads(conns, slot, Partition::new(lag.partition)) => {
+                return (Stop::NotInMemory, next);
+            }
+            TailRead::Missing | TailRead::End => return (Stop::CaughtUp, next),
+        };
+        let from = LogRecord { position: LogPosition::new(lag.partition, next), entry: &entry };
+        let (offer, reached) = deliver_entry(conns, delivery, slot, from, budget);
+        next = reached;
+        match offer {
+            Offer::Full => return (Stop::Full, next),
+            Offer::Done if *budget == 0 => return (Stop::TurnOver, next),
+            Offer::Done => {}
+        }
+    }
+}
+
+/// Whether a subscription of the session covers the partition.
+fn reads(conns: &mut Connections, slot: u32, partition: Partition) -> bool {
+    let route = conns.env.context.route;
+    let Some(session) = conns.session_at(slot) else { return false };
+    session.plain_subscriptions().any(|subscription| route.covers(subscription.plain()).contains(partition))
+}
+
+/// The feed of a partition has skipped the offsets from `next` on: the sessions that follow it read them from the log.
+pub(super) fn start_lags(conns: &mut Connections, partition: Partition, next: u64) {
+    for slot in conns.iter().map(|(key, _)| key.slot).collect::<Vec<_>>() {
+        let follows =
+            conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition.get()));
+        if follows && reads(conns, slot, partition) {
+            conns.start_lag(slot, partition.get(), next);
+            conns.schedule_catch_up(slot);
+        }
+    }
+}
+
+/// Delivers the records of one entry from a position on. Returns the next offset as well.
+fn deliver_entry(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    slot: u32,
+    from: LogRecord<'_>,
+    budget: &mut usize,
+) -> (Offer, u64) {
+    let LogRecord { position: LogPosition { partition, offset: from }, entry } = from;
+    let base = entry.base.get();
+    let mut walk = records(&entry.payload);
+    walk.skip_records(from.saturating_sub(base));
+    for (offset, record) in (from.max(base)..).zip(walk) {
+        if conns.session_at(slot).is_some_and(|session| session.may_match_unstarted(record.topic)) {
+            return (Offer::Full, offset);
+        }
+        let position = LogPosition::new(partition, offset);
+        let Some(receiver) = receiver_in_slot(conns, slot, &record, position) else { continue };
+        let Some(expiry) = conns.env.expiry_left(&record, entry.stamp.get()) else {
+            message_dropped(conns, slot, Dropped::Expired, record.topic);
+            count_expired(conns, slot);
+            continue;
+        };
+        delivery.encoded.clear();
+        let origin = Origin::Log(LogRecord { position, entry });
+        if delivery.offer(conns, &receiver, Message { record: &record, expiry, origin }) == Offer::Full {
+            return (Offer::Full, offset);
+        }
+        *budget -= 1;
+        if *budget == 0 {
+            return (Offer::Done, offset + 1);
+        }
+    }
+    (Offer::Done, entry.end().get())
+}
+
+fn request_log_read(conns: &mut Connections, slot: u32, partition: u16, from: u64) {
+    let key = conns.key_at(slot);
+    let filters = conns.open_session(key).plain_subscriptions();
+    let filters: Vec<String> = filters.map(|subscription| subscription.plain().to_owned()).collect();
+    let env = &mut conns.env;
+    env.out.reads.push(ReadRequest {
+        worker: env.context.worker,
+        connection: Some(key),
+        tag: 0,
+        partition: Partition::new(partition),
+        from,
+        filters: filters.into(),
+        offsets: Vec::new(),
+    });
+}
+
+/// Entries for a session that lags came from the log.
+///
+/// # Errors
+/// The reason to close the connection if messages were truncated that its session had not read, and the session is not
+/// durable.
+pub(in crate::worker) fn log_read(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    key: ConnectionKey,
+    answer: &ReadAnswer,
+) -> Result<(), Close> {
+    let partition = answer.partition.get();
+    let session = conns.open_session(key);
+    let durable = session.durable();
+    let Some(lag) = session.outbound.lag(partition) else { return Ok(()) };
+    lag.reading = false;
+    let (mut next, requested_to) = (lag.next, lag.requested_to);
+    if answer.truncated > next {
+        count_lost(conns, key.slot, partition, next..answer.truncated);
+        add_drops(conns, key.slot, Dropped::RetentionGap, answer.truncated - next);
+        if !durable {
+            // The hard limit of retention applies. The client notices the gap, because its session ends.
+            return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
+        }
+        tracing::warn!(missed = answer.truncated - next, %answer.partition, "a session lost messages that the log no longer has");
+        next = answer.truncated;
+    }
+    // Entries that this worker has not received yet come through its tail.
+    let tail = delivery.tails.next(partition).min(requested_to);
+    let mut budget = usize::MAX;
+    let mut full = false;
+    for entry in &answer.entries {
+        if entry.end().get() <= next || entry.base.get() >= tail {
+            continue;
+        }
+        let from = LogRecord { position: LogPosition::new(partition, next), entry };
+        let (offer, reached) = deliver_entry(conns, delivery, key.slot, from, &mut budget);
+        next = reached;
+        if offer == Offer::Full {
+            full = true;
+            break;
+        }
+    }
+    if !full {
+        next = next.max(answer.through.min(tail));
+    }
+    Lag::advance(&mut conns.open_session(key).outbound.lags, partition, next);
+    conns.window_changed(key.slot);
+    if !full {
+        conns.schedule_catch_up(key.slot);
+    }
+    Ok(())
+}

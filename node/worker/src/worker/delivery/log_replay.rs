@@ -1,0 +1,125 @@
+//! Replay of the log for subscriptions that ask for earlier messages. Pages come from the thread that reads the history, and only
+//! as the session has room. Until the replay ends, the session lags in the partitions of the subscription, so that newer
+//! messages come behind the replayed ones.
+
+use holdfast_codec::{Property, ReasonCode};
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, POSITION};
+use holdfast_node_channel::{ConnectionKey, ReplayPage, ReplayRequest, RetainedHit};
+use holdfast_node_state::session::record::Positions;
+
+use super::Delivery;
+use crate::worker::close::Close;
+use crate::worker::connections::Connections;
+
+/// Messages of one page. Many clients may replay at once and read slowly, and each has a page in memory.
+const PAGE_MESSAGES: usize = 256;
+/// Bytes of the messages of one page, about.
+const PAGE_BYTES: usize = 32 * 1024;
+/// Bytes of the log that are read for one page.
+const PAGE_READ_BYTES: u64 = 4 << 20;
+
+/// Lets a session lag in all partitions of the subscriptions for which the log is replayed.
+pub(in crate::worker) fn hold_newer_messages(conns: &mut Connections, delivery: &Delivery, slot: u32) {
+    let route = conns.env.context.route;
+    let Some(session) = conns.session_at(slot) else { return };
+    let covers: Vec<_> = session
+        .ordered_replays()
+        .filter_map(|replay| Some(route.covers(session.subscription(&replay.filter)?.plain())))
+        .collect();
+    for partition in route.all_partitions().map(Partition::get) {
+        let is_covered = covers.iter().any(|cover| cover.contains(Partition::new(partition)));
+        if is_covered && conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition))
+        {
+            conns.start_lag(slot, partition, delivery.tails.next(partition));
+        }
+    }
+}
+
+/// Asks for the next page of the first replay. If its subscription is gone, the replay ends.
+pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
+    let tag = conns.env.next_request();
+    let from = conns.env.reply_to(conns.key_at(slot), tag);
+    let partitions = conns.env.context.route.partitions();
+    let Some(session) = conns.session_at(slot) else { return };
+    if session.outbound.commit.restoring {
+        // Its subscriptions are not in place yet.
+        return;
+    }
+    let Some(replay) = session.outbound.retained_replays.front() else { return };
+    let topics = session.subscription(&replay.filter).map(|subscription| subscription.plain().to_owned());
+    let Some(replay) = session.outbound.retained_replays.front_mut() else { return };
+    let (Some(log), None) = (&replay.log, replay.requested) else { return };
+    let Some(topics) = topics else {
+        replay.next = None;
+        return conns.schedule_catch_up(slot);
+    };
+    replay.requested = Some(tag);
+    let query = HistoryQuery {
+        filter: HistoryFilter::topics(&topics),
+        from: log.next.clone(),
+        until: u64::MAX,
+        below: replay.below.to_dense(partitions),
+        messages_max: PAGE_MESSAGES,
+        bytes_max: PAGE_BYTES,
+        read_max: PAGE_READ_BYTES,
+        time_max: std::time::Duration::MAX,
+    };
+    conns.env.out.replays.push(ReplayRequest { from, query });
+}
+
+/// A page of the log has arrived.
+///
+/// # Errors
+/// The reason to close the connection if the log cannot be read here now, or retention has overtaken the replay.
+/// The client can ask again.
+pub(in crate::worker) fn log_page(conns: &mut Connections, answer: ReplayPage) -> Result<(), Close> {
+    let ReplayPage { connection, tag, page } = answer;
+    let Some(session) = conns.session(connection) else { return Ok(()) };
+    // The subscription may be gone, and its replay with it.
+    let replay = session.outbound.retained_replays.front_mut().filter(|replay| replay.requested == Some(tag));
+    let Some(replay) = replay else { return Ok(()) };
+    replay.requested = None;
+    let Some(page) = page else { return Err(Close::ByBroker(ReasonCode::ServerBusy)) };
+    replay.hits.extend(page.messages.iter().map(with_position));
+    match (page.next, &mut replay.log) {
+        (Some(next), Some(log)) => log.next = next,
+        _ => replay.next = None,
+    }
+    let is_durable = session.durable();
+    conns.env.counters.lost_to_retention(page.removed + page.lost);
+    if page.removed > 0 && !is_durable {
+        // As for a session that lags: the client notices the gap, because its session ends.
+        return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
+    }
+    conns.schedule_catch_up(connection.slot);
+    Ok(())
+}
+
+/// A message with its position as another User Property.
+pub(super) fn with_position(message: &LoggedMessage) -> RetainedHit {
+    let record = message.record();
+    let position = message.position().to_string();
+    let mut properties = record.properties.to_vec();
+    Property::UserProperty(POSITION, &position).encode(&mut properties);
+    let mut bytes = Vec::new();
+    Record { properties: &properties, ..record }.encode(&mut bytes);
+    let LoggedMessage { partition, offset, stamp, .. } = *message;
+    RetainedHit { partition, offset, stamp, record: bytes.into() }
+}
+
+/// The next offset of each partition that the session reads.
+pub(in crate::worker) fn positions(
+    conns: &mut Connections,
+    delivery: &Delivery,
+    key: ConnectionKey,
+) -> Positions {
+    let outbound = &conns.open_session(key).outbound;
+    let mut next = delivery.tails.all_next();
+    for lag in &outbound.lags {
+        next[usize::from(lag.partition)] = lag.next;
+    }
+    Positions::from_dense(&next)
+}

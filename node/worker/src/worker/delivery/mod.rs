@@ -1,0 +1,354 @@
+//! Delivery of messages to the sessions of this worker. A message is matched once, encoded once for each shape and
+//! copied to each receiver. Sessions without room leave the tail and catch up later.
+
+mod flight;
+mod resend;
+mod retained_replay;
+mod log_replay;
+mod assigned;
+mod catch_up;
+mod restore;
+mod integration_queue;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_log::Entry;
+use holdfast_node_base::message::{Record, records};
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{ConnectionKey, SelectedRecords};
+use holdfast_node_state::session::record::Positions;
+
+use super::client_events::message_dropped;
+use super::conn::Phase;
+use super::connections::Connections;
+use super::encoded::{ClientForm, EncodedPublishes, PublishForm};
+use super::environment::Environment;
+use super::origin::{LogPosition, LogRecord, Message, Origin};
+use super::shared::{Dispatcher, MemberSide};
+use super::subscription_index::Receiver;
+use super::subscriptions::LocalSubscriptions;
+use super::tail::Tails;
+use super::watchers::{self, Watchers};
+use crate::session::{Flight, Source, Step};
+
+pub(super) use assigned::{TAG_ASSIGNED, assigned_read};
+pub(super) use catch_up::{CatchUp, log_read};
+pub(super) use log_replay::{hold_newer_messages, log_page, positions};
+pub(super) use resend::{TAG_RESEND, resends_read};
+pub(super) use restore::{begin_restore, finish_restore};
+pub(super) use retained_replay::retained_page;
+
+/// Delivery to the sessions of one worker.
+pub(super) struct Delivery {
+    pub(super) subscriptions: LocalSubscriptions,
+    pub(super) tails: Tails,
+    pub(super) members: MemberSide,
+    pub(super) watchers: Watchers,
+    encoded: EncodedPublishes,
+    /// Offsets of the last barrier, in both forms.
+    last_starts: (Arc<[u64]>, Positions),
+}
+
+/// Result of offering a message to a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Offer {
+    /// The message was sent, or is not for the session.
+    Done,
+    /// The session has no room and must read the message later.
+    Full,
+}
+
+impl Delivery {
+    pub(super) fn new(env: &Environment) -> Self {
+        let route = env.context.route;
+        Self {
+            subscriptions: LocalSubscriptions::default(),
+            tails: Tails::new(usize::from(route.partitions()), env.settings.tail_bytes_max),
+            members: MemberSide::new(route.session_groups()),
+            watchers: Watchers::default(),
+            encoded: EncodedPublishes::default(),
+            last_starts: Default::default(),
+        }
+    }
+
+    /// The offsets of a barrier as positions. Subscriptions with the same starts share them.
+    pub(super) fn start_positions(&mut self, starts: &Arc<[u64]>) -> Positions {
+        if self.last_starts.0 != *starts {
+            self.last_starts = (Arc::clone(starts), Positions::from_dense(starts));
+        }
+        self.last_starts.1.clone()
+    }
+
+    /// Delivers a committed entry to every session that follows the tail, and adds it to the tail.
+    pub(super) fn receive_entry(
+        &mut self,
+        conns: &mut Connections,
+        dispatcher: &mut Dispatcher,
+        partition: Partition,
+        entry: Arc<Entry>,
+    ) {
+        if !self.subscriptions.is_empty() {
+            let stamp = entry.stamp.get();
+            for (offset, record) in (entry.base.get()..).zip(records(&entry.payload)) {
+                let Some(expiry) = conns.env.expiry_left(&record, stamp) else {
+                    conns.env.counters.dropped_some(Dropped::Expired, u32::from(!record.is_copy()));
+                    continue;
+                };
+                let position = LogPosition::new(partition.get(), offset);
+                let origin = Origin::Log(LogRecord { position, entry: &entry });
+                self.deliver(conns, dispatcher, Message { record: &record, expiry, origin });
+            }
+        }
+        self.tails.push(partition, entry);
+    }
+
+    /// Delivers the records of a feed. If it has skipped offsets, all readers of the partition lag from there.
+    pub(super) fn receive_selected(
+        &mut self,
+        conns: &mut Connections,
+        dispatcher: &mut Dispatcher,
+        records: &SelectedRecords,
+    ) {
+        let SelectedRecords { partition, is_first, from, through, ref entries } = *records;
+        let next = self.tails.next(partition.get());
+        if from > next {
+            if !is_first {
+                catch_up::start_lags(conns, partition, next);
+                dispatcher.start_lags(&conns.env, partition, next);
+            }
+            self.tails.restart(partition, from);
+        }
+        for entry in entries {
+            self.tails.skip_unmatched(partition, entry.base.get());
+            self.receive_entry(conns, dispatcher, partition, Arc::clone(entry));
+        }
+        self.tails.skip_unmatched(partition, through);
+    }
+
+    /// Delivers a message to the sessions here that match it, and to the shared subscriptions that this worker
+    /// dispatches.
+    pub(super) fn deliver(
+        &mut self,
+        conns: &mut Connections,
+        dispatcher: &mut Dispatcher,
+        message: Message<'_>,
+    ) {
+        let topic = message.record.topic;
+        let receivers: Rc<[Receiver]> = self.subscriptions.receivers(topic, conns);
+        if receivers.is_empty() {
+            return;
+        }
+        self.encoded.clear();
+        let now = conns.env.now;
+        for receiver in receivers.iter() {
+            if receiver.shared {
+                match receiver.slot.checked_sub(watchers::FIRST) {
+                    _ if message.record.is_copy() => {}
+                    Some(at) => self.watchers.receive(conns.env.second(), at, message),
+                    None => dispatcher.dispatch(&mut conns.env, receiver.slot, message),
+                }
+                continue;
+            }
+            if let Origin::Qos0 { stamp } = message.origin {
+                if conns.at(receiver.slot).is_some_and(|conn| conn.qos0_cutoff.excludes(stamp, now)) {
+                    conns.env.counters.dropped(Dropped::Disconnected);
+                    continue;
+                }
+                if self.write_direct(conns, receiver, message) {
+                    continue;
+                }
+            }
+            let is_cluster = !conns.env.context.shared.is_single_node();
+            let Some(session) = conns.session_at(receiver.slot) else { continue };
+            let Origin::Log(LogRecord { position: LogPosition { partition, offset }, .. }) = message.origin
+            else {
+                // Until the barrier of a subscription has passed, the router may be a former leader.
+                if is_cluster && session.matches_only_unstarted(topic) {
+                    conns.env.counters.dropped(Dropped::Disconnected);
+                } else {
+                    self.offer(conns, receiver, message);
+                }
+                continue;
+            };
+            if session.outbound.is_lagging(partition)
+                || message.record.is_copy() && !session.client.reads_copies
+            {
+                continue;
+            }
+            if session.may_match_unstarted(topic) || self.offer(conns, receiver, message) == Offer::Full {
+                conns.start_lag(receiver.slot, partition, offset);
+            }
+        }
+    }
+
+    /// Offers a message to one session.
+    fn offer(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) -> Offer {
+        let Message { record, expiry, origin } = message;
+        let Some(authorized) = receiver.authorized else { return Offer::Done };
+        let (out_bytes_max, now) = (conns.env.settings.out_bytes_max, conns.env.now.monotonic);
+        let total_allows = conns.total_allows_message();
+        let Some(conn) = conns.at(receiver.slot) else { return Offer::Done };
+        let unwritten = conn.unwritten();
+        let Phase::Open(session) = &mut conn.phase else { return Offer::Done };
+        if let Origin::Log(from) = origin
+            && record.retain
+        {
+            session.outbound.replace_retained(record.topic, from.position.offset);
+        }
+        if receiver.no_local && session.publisher == record.publisher {
+            return Offer::Done;
+        }
+        if session.client.feed().is_some() {
+            return integration_queue::offer(conns, receiver.slot, message);
+        }
+        let qos = receiver.qos.min(record.qos);
+        let limited = !total_allows || !session.client.may_send(now);
+        if limited || unwritten >= out_bytes_max {
+            if qos > Qos::AtMostOnce {
+                conns.wait_for_messages(receiver.slot);
+                return Offer::Full;
+            }
+            let why = if limited { Dropped::Limited } else { Dropped::OutgoingFull };
+            message_dropped(conns, receiver.slot, why, record.topic);
+            return Offer::Done;
+        }
+        if qos > Qos::AtMostOnce && !session.outbound.has_room() {
+            return Offer::Full;
+        }
+        let retain = receiver.retain_as_published && record.retain;
+        let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
+        if let (Some(packet_id), Origin::Log(from)) = (packet_id, origin) {
+            let options = SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) };
+            let flight = Flight {
+                packet_id: packet_id.get(),
+                partition: from.position.partition,
+                exactly_once: qos == Qos::ExactlyOnce,
+                offset: from.position.offset,
+                bytes: u32::try_from(record.topic.len() + record.payload.len()).unwrap_or(u32::MAX),
+                step: Step::Published,
+                source: None,
+                retained: None,
+                replayed: false,
+                share: receiver.share.clone(),
+                options: options.to_u8(),
+            };
+            if !start_flight(conns, receiver.slot, flight, || Source::Entry(Arc::clone(from.entry))) {
+                return Offer::Done;
+            }
+        }
+        let ids = &receiver.ids;
+        let form = PublishForm { qos, retain, dup: false, expiry, ids, packet_id, authorized };
+        if !self.write_publish(conns, receiver.slot, record, form)
+            && let Some(packet_id) = packet_id
+        {
+            let key = conns.key_at(receiver.slot);
+            self.finish_flight(conns, key, packet_id.get());
+        }
+        Offer::Done
+    }
+
+    /// Writes a QoS 0 message to a client that needs nothing of its session. Returns false if it needs that.
+    #[inline]
+    fn write_direct(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) -> bool {
+        let Message { record, expiry, .. } = message;
+        let (Some(authorized), false, true) =
+            (receiver.authorized, receiver.no_local, receiver.ids.is_empty())
+        else {
+            return false;
+        };
+        let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
+        if conn.unwritten() >= env.settings.out_bytes_max {
+            message_dropped(conns, receiver.slot, Dropped::OutgoingFull, record.topic);
+            return true;
+        }
+        let retain = receiver.retain_as_published && record.retain;
+        let (qos, packet_id) = (Qos::AtMostOnce, None);
+        let form = PublishForm { qos, retain, dup: false, expiry, ids: &[], packet_id, authorized };
+        let client = ClientForm { version: client.version, alias: None, packet_max: client.packet_max };
+        let before = conn.output.len();
+        if self.encoded.write(&mut conn.output, record, form, client) {
+            env.counters.message_out(qos, conn.output.len() - before);
+            conn.delivered = conn.delivered.wrapping_add(1);
+            conns.mark_output(receiver.slot);
+        } else {
+            message_dropped(conns, receiver.slot, Dropped::PacketTooLarge, record.topic);
+        }
+        true
+    }
+
+    /// Appends a PUBLISH to a connection's output. Returns false if it is larger than the client accepts.
+    fn write_publish(
+        &mut self,
+        conns: &mut Connections,
+        slot: u32,
+        record: &Record<'_>,
+        form: PublishForm<'_>,
+    ) -> bool {
+        let Some(conn) = conns.at(slot) else { return true };
+        let Phase::Open(session) = &mut conn.phase else { return true };
+        let (version, packet_max) = (session.version, session.packet_max);
+        let client = ClientForm { version, alias: session.alias_for(record.topic), packet_max };
+        let before = conn.output.len();
+        if !self.encoded.write(&mut conn.output, record, form, client) {
+            message_dropped(conns, slot, Dropped::PacketTooLarge, record.topic);
+            return false;
+        }
+        session.client.message_sent();
+        conn.delivered = conn.delivered.wrapping_add(1);
+        let bytes = conn.output.len() - before;
+        conns.env.counters.message_out(form.qos, bytes);
+        conns.message_sent(slot);
+        conns.mark_output(slot);
+        true
+    }
+
+    /// Removes readers of live messages that have gone; with `all` also the others.
+    pub(super) fn remove_watchers(&mut self, env: &Environment, all: bool) {
+        self.watchers.remove(env, &mut self.subscriptions, all);
+    }
+
+    /// Removes the subscriptions of a session whose connection ends.
+    pub(super) fn forget_subscriptions(&mut self, conns: &mut Connections, key: ConnectionKey) {
+        let session = conns.open_session(key);
+        let subscriptions = std::mem::take(&mut session.subscriptions);
+        let restoring = session.requests.restoring.take();
+        for subscription in restoring.iter().flat_map(|restoring| &restoring.subscriptions) {
+            self.subscriptions.withdraw(&conns.env, subscription);
+        }
+        for (at, subscription) in subscriptions.iter().enumerate() {
+            let Some(subscription) = subscription else { continue };
+            if subscription.is_shared() {
+                self.members.leave(conns, key, &subscription.filter);
+            } else {
+                self.subscriptions.remove_plain(conns, key.slot, at, subscription);
+            }
+        }
+        self.subscriptions.publish_flags(&conns.env);
+    }
+}
+
+/// Takes a message of QoS 1 or 2 into flight. Returns whether its PUBLISH may be sent at once: that of QoS 2 to a
+/// durable session waits until the flight is committed, and QoS 1 behind it. The message is read from `source` then.
+fn start_flight(
+    conns: &mut Connections,
+    slot: u32,
+    mut flight: Flight,
+    source: impl FnOnce() -> Source,
+) -> bool {
+    let Some(session) = conns.session_at(slot) else { return false };
+    let durable = session.durable();
+    let waits = durable && (flight.exactly_once || session.outbound.last_flight_waits());
+    if waits {
+        flight.step = Step::Committing(session.outbound.commit.next());
+        flight.source = Some(source());
+        session.outbound.commit.urgent = true;
+    }
+    session.outbound.push(flight);
+    if durable {
+        conns.window_changed(slot);
+    }
+    !waits
+}

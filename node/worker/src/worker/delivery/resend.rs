@@ -1,0 +1,151 @@
+//! Messages of a resumed session that the client did not acknowledge. They are read and sent again in order, before any
+//! new one [MQTT-4.4.0-1].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_codec::{PacketId, ReasonCode};
+use holdfast_log::Entry;
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::message::records;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{
+    ConnectionKey, ReadAnswer, ReadRequest, Request, RetainedPage, RetainedPosition, RetainedScan,
+};
+
+use super::Delivery;
+use super::flight::send_pubrel;
+use super::integration_queue::count_lost;
+use super::log_replay::with_position;
+use crate::session::{Source, Step};
+use crate::worker::conn::List;
+use crate::worker::connections::Connections;
+
+/// Tag of reads for messages that are sent again.
+pub(in crate::worker) const TAG_RESEND: u64 = 1;
+
+/// Sends PUBRELs again at once, and asks the log reader for the messages whose PUBLISH is sent again.
+pub(super) fn request_resends(conns: &mut Connections, key: ConnectionKey) {
+    let worker = conns.env.context.worker;
+    let outbound = &mut conns.open_session(key).outbound;
+    let released = outbound.flights().filter(|flight| flight.step == Step::Released);
+    let released: Vec<u16> = released.map(|flight| flight.packet_id).collect();
+    let mut wanted: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
+    for flight in outbound.flights().filter(|flight| flight.step == Step::Published) {
+        wanted.entry(flight.partition).or_default().push(flight.offset);
+    }
+    for packet_id in released {
+        let packet_id = PacketId::new(packet_id).expect("a flight has one");
+        send_pubrel(conns, key, packet_id, ReasonCode::Success);
+    }
+    for (partition, mut offsets) in wanted {
+        offsets.sort_unstable();
+        conns.env.out.reads.push(ReadRequest {
+            worker,
+            connection: Some(key),
+            tag: TAG_RESEND,
+            partition: Partition::new(partition),
+            from: 0,
+            filters: Arc::from([]),
+            offsets,
+        });
+    }
+}
+
+/// Entries with messages that are sent again came from the log.
+pub(in crate::worker) fn resends_read(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    key: ConnectionKey,
+    answer: &ReadAnswer,
+) {
+    let outbound = &mut conns.open_session(key).outbound;
+    let mut missing = Vec::new();
+    let mut retained = Vec::new();
+    for flight in outbound.flights_mut() {
+        if flight.partition != answer.partition.get() || flight.step != Step::Published {
+            continue;
+        }
+        let mut entries = answer.entries.iter();
+        match entries.find(|entry| (entry.base.get()..entry.end().get()).contains(&flight.offset)) {
+            Some(entry) if flight.replayed => {
+                flight.source = Some(replayed(entry, answer.partition, flight.offset))
+            }
+            Some(entry) => flight.source = Some(Source::Entry(Arc::clone(entry))),
+            None => match &flight.retained {
+                // Its entry was truncated, but it may still be the retained message of the topic.
+                Some(topic) => retained.push((flight.packet_id, topic.to_string(), flight.offset)),
+                None => missing.push((flight.packet_id, flight.offset)),
+            },
+        }
+    }
+    let partitions = usize::from(conns.env.context.route.partitions());
+    for (packet_id, filter, offset) in retained {
+        let from = conns.env.reply_to(key, u64::from(packet_id));
+        let below = vec![offset + 1; partitions];
+        let scan = RetainedScan { from, filter, below, after: RetainedPosition::default() };
+        conns.env.out.requests.push(Request::Retained(Box::new(scan)));
+    }
+    for (packet_id, offset) in missing {
+        // Truncated by a hard limit.
+        count_lost(conns, key.slot, answer.partition.get(), offset..offset + 1);
+        delivery.complete_without_message(conns, key, packet_id);
+    }
+    conns.schedule_catch_up(key.slot);
+    if conns.get(key).is_some_and(|conn| !conn.listed.has(List::CatchingUp)) {
+        send_resends(conns, delivery, key.slot);
+    }
+}
+
+/// A message of an entry as a replay sends it.
+fn replayed(entry: &Arc<Entry>, partition: Partition, offset: u64) -> Source {
+    let mut walk = records(&entry.payload);
+    walk.skip_records(offset - entry.base.get());
+    let Some(found) = walk.next() else { return Source::Entry(Arc::clone(entry)) };
+    let mut record = Vec::new();
+    found.encode(&mut record);
+    Source::Retained(Box::new(with_position(&LoggedMessage {
+        partition,
+        offset,
+        stamp: entry.stamp.get(),
+        record: record.into(),
+    })))
+}
+
+/// The hub has looked for a retained message that is sent again.
+pub(super) fn resend_retained(conns: &mut Connections, delivery: &mut Delivery, page: &RetainedPage) {
+    let key = page.connection;
+    let packet_id = u16::try_from(page.tag).expect("a packet identifier");
+    let Some(session) = conns.session(key) else { return };
+    let Some(flight) = session.outbound.by_id(packet_id) else { return };
+    let offset = flight.offset;
+    match page.hits.iter().find(|hit| hit.offset == offset) {
+        Some(hit) => flight.source = Some(Source::Retained(Box::new(hit.clone()))),
+        // Expired or replaced since then. A newer one comes as a message of its own.
+        None => delivery.complete_without_message(conns, key, packet_id),
+    }
+    conns.schedule_catch_up(key.slot);
+}
+
+/// Sends messages again as far as they were read and the client accepts them. Returns whether none is left.
+pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slot: u32) -> bool {
+    loop {
+        let Some(session) = conns.session_at(slot) else { return false };
+        let outbound = &mut session.outbound;
+        let Some(number) = outbound.resend.front().copied() else { return true };
+        if outbound.in_flight() - outbound.resend.len() >= usize::from(outbound.window.size()) {
+            // The client may accept fewer messages at a time than it did before [MQTT-3.3.4-9].
+            return false;
+        }
+        match outbound.get(number) {
+            Some(flight) if flight.source.is_none() => return false,
+            Some(flight) => {
+                let packet_id = flight.packet_id;
+                outbound.resend.pop_front();
+                let key = conns.key_at(slot);
+                delivery.send_flight(conns, key, packet_id, true);
+            }
+            None => drop(outbound.resend.pop_front()),
+        }
+    }
+}

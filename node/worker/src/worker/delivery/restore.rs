@@ -1,0 +1,108 @@
+//! A durable session on a new connection: its subscriptions are put in place, unfinished messages are sent again, and
+//! it reads on from the positions of its record.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_codec::{SubscribeOptions, TopicFilter};
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::routing::Cover;
+use holdfast_node_channel::{ConnectionKey, Request};
+use holdfast_node_state::session::Attached;
+use holdfast_node_state::session::record::Positions;
+
+use super::Delivery;
+use super::log_replay::hold_newer_messages;
+use super::resend::request_resends;
+use crate::session::{RestoringSession, Subscription};
+use crate::worker::connections::Connections;
+use crate::worker::environment::Environment;
+use crate::worker::{shared, tags};
+
+/// The CONNECT of a durable session is committed. Its subscriptions are announced, and the hub is asked for the next
+/// offset of each partition that it reads.
+pub(in crate::worker) fn begin_restore(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    key: ConnectionKey,
+    attached: &Attached,
+) {
+    let subscriptions = subscriptions(&conns.env, attached);
+    for subscription in &subscriptions {
+        delivery.subscriptions.announce(&conns.env, subscription);
+    }
+    let route = conns.env.context.route;
+    let session = conns.open_session(key);
+    let unfinished = !session.outbound.retained_replays.is_empty() || session.outbound.in_flight() > 0;
+    if subscriptions.is_empty() && !unfinished {
+        return;
+    }
+    let of_flights = session.outbound.flights().filter_map(|flight| route.numbered(flight.partition.into()));
+    let covers = subscriptions.iter().map(|one| route.covers(one.plain())).chain(of_flights.map(Cover::One));
+    let covers = covers.collect();
+    session.outbound.commit.restoring = true;
+    let positions = attached.record.window.next.clone();
+    session.requests.restoring = Some(Box::new(RestoringSession { subscriptions, positions }));
+    delivery.subscriptions.send_filter_changes(&mut conns.env);
+    let from = conns.env.reply_to(key, tags::RESTORE);
+    conns.env.out.requests.push(Request::Barrier(from, covers));
+}
+
+/// The subscriptions of a session's record.
+fn subscriptions(env: &Environment, attached: &Attached) -> Vec<Subscription> {
+    let recorded = attached.record.subscriptions.iter();
+    let parsed = recorded.filter_map(|recorded| {
+        let filter = TopicFilter::parse(&recorded.filter, &env.settings.limits)?;
+        let options = SubscribeOptions::from_u8(u8::try_from(recorded.options).ok()?).ok()?;
+        let id = (recorded.id > 0).then_some(recorded.id);
+        let replayed_from = Some(&*recorded.replayed_from).filter(|value| !value.is_empty()).map(Box::from);
+        let new = Subscription::new(&filter, options, id);
+        Some(Subscription { starts: Some(recorded.starts.clone()), replayed_from, ..new })
+    });
+    parsed.collect()
+}
+
+/// The next offset of each partition is known: puts the subscriptions in place and continues from the record.
+pub(in crate::worker) fn finish_restore(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    key: ConnectionKey,
+    starts: &Positions,
+) {
+    let Some(session) = conns.session(key) else { return };
+    let Some(restoring) = session.requests.restoring.take() else { return };
+    let RestoringSession { subscriptions, positions } = *restoring;
+    let route = conns.env.context.route;
+    let mut next: BTreeMap<u16, u64> = BTreeMap::new();
+    for subscription in subscriptions {
+        if subscription.is_shared() {
+            let filter = Arc::clone(&subscription.filter);
+            delivery.subscriptions.put(conns, key, subscription);
+            shared::rejoin(conns, key, &filter, starts);
+            continue;
+        }
+        let covers = route.covers(subscription.plain());
+        for start in subscription.starts.iter().flat_map(Positions::iter) {
+            if let Some(partition) = route.numbered(start.partition).filter(|one| covers.contains(*one)) {
+                let from = positions.get(start.partition).unwrap_or(0).max(start.next);
+                next.entry(partition.get()).and_modify(|next| *next = from.min(*next)).or_insert(from);
+            }
+        }
+        delivery.subscriptions.put(conns, key, subscription);
+    }
+    let forget = Fault::ForgetCursor.is_in(conns.env.settings.fault);
+    for (partition, next) in next {
+        if !forget && next < delivery.tails.next(partition) {
+            conns.start_lag(key.slot, partition, next);
+        }
+    }
+    for lag in &mut conns.open_session(key).outbound.lags {
+        lag.fed_from = delivery.tails.next(lag.partition);
+    }
+    hold_newer_messages(conns, delivery, key.slot);
+    conns.open_session(key).outbound.commit.restoring = false;
+    request_resends(conns, key);
+    conns.window_changed(key.slot);
+    conns.schedule_catch_up(key.slot);
+    conns.resume_reading(key);
+}

@@ -1,0 +1,175 @@
+//! Retained messages for new subscriptions. The hub sends them a page at a time, and only as the session has room. MQTT
+//! 5.0, 3.3.1.3.
+
+use std::sync::Arc;
+
+use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_node_base::logged_message::HistoryPosition;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::topic::matches_filter;
+use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
+
+use super::integration_queue::{self, FeedRecord};
+use super::log_replay::request_log_page;
+use super::resend::resend_retained;
+use super::{Delivery, Offer, start_flight};
+use crate::session::{Flight, Source, Step};
+use crate::worker::connections::Connections;
+use crate::worker::encoded::PublishForm;
+use crate::worker::origin::LogPosition;
+
+/// Tag of pages for new subscriptions, with a number in the low bits. Without it the page is for a message that is sent
+/// again, and the tag is its Packet Identifier.
+const TAG_REPLAY: u64 = 1 << 32;
+
+/// Sends the retained messages that are here, as far as there is room, and asks for the next page.
+pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
+    loop {
+        let Some(session) = conns.session_at(slot) else { return };
+        let Some(replay) = session.outbound.retained_replays.front_mut() else { return };
+        if session.requests.restoring.is_some() {
+            // The subscription is not in place yet, so its messages would be skipped.
+            return;
+        }
+        if let Some(hit) = replay.hits.front().cloned() {
+            let filter = Arc::clone(&replay.filter);
+            if !send_retained(conns, delivery, slot, &filter, &hit) {
+                return;
+            }
+            let session = conns.session_at(slot).expect("it was there before");
+            if let Some(replay) = session.outbound.retained_replays.front_mut() {
+                replay.hits.pop_front();
+                if let Some(log) = &mut replay.log {
+                    let (partition, offset) = (hit.partition.get(), hit.offset);
+                    log.sent = HistoryPosition { time: hit.stamp, partition, offset };
+                }
+            }
+            conns.window_changed(slot);
+        } else if replay.is_done() {
+            session.outbound.replay_done();
+            conns.window_changed(slot);
+            // Newer messages may have waited for the end of a replay of the log.
+            conns.schedule_catch_up(slot);
+        } else if replay.log.is_some() {
+            return request_log_page(conns, slot);
+        } else {
+            return request_page(conns, slot);
+        }
+    }
+}
+
+fn request_page(conns: &mut Connections, slot: u32) {
+    let tag = TAG_REPLAY | conns.env.next_request();
+    let from = conns.env.reply_to(conns.key_at(slot), tag);
+    let partitions = conns.env.context.route.partitions();
+    let Some(session) = conns.session_at(slot) else { return };
+    let Some(replay) = session.outbound.retained_replays.front_mut() else { return };
+    let (None, Some(after)) = (replay.requested, replay.next.clone()) else { return };
+    replay.requested = Some(tag);
+    let scan = RetainedScan {
+        from,
+        filter: replay.filter.to_string(),
+        below: replay.below.to_dense(partitions),
+        after,
+    };
+    conns.env.out.requests.push(Request::Retained(Box::new(scan)));
+}
+
+/// A page of retained messages has arrived.
+pub(in crate::worker) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, page: RetainedPage) {
+    if page.tag & TAG_REPLAY == 0 {
+        return resend_retained(conns, delivery, &page);
+    }
+    let Some(session) = conns.session(page.connection) else { return };
+    // The subscription may be gone, and its replay with it.
+    let Some(replay) =
+        session.outbound.retained_replays.front_mut().filter(|replay| replay.requested == Some(page.tag))
+    else {
+        return;
+    };
+    replay.requested = None;
+    if let Some(hits) = std::mem::take(&mut replay.newer).remove_older(page.hits) {
+        replay.hits.extend(hits);
+        replay.next = page.next;
+    }
+    conns.schedule_catch_up(page.connection.slot);
+}
+
+/// Sends one retained message to the subscription with this filter. Returns false if there is no room.
+fn send_retained(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    slot: u32,
+    filter: &str,
+    hit: &RetainedHit,
+) -> bool {
+    let (out_bytes_max, now) = (conns.env.settings.out_bytes_max, conns.env.now.monotonic);
+    let total_allows = conns.total_allows_message();
+    let Some(conn) = conns.at(slot) else { return false };
+    let unwritten = conn.unwritten();
+    let Some(session) = conn.session() else { return false };
+    let Some(subscription) = session.subscription(filter) else { return true };
+    let (record, _) = Record::decode(&hit.record).expect("the partition encoded it");
+    let Some(authorized) = session.client.authorize(record.topic) else { return true };
+    let mut later = session.outbound.retained_replays.iter().skip(1);
+    if session.client.integration.is_some()
+        && later.any(|replay| matches_filter(&replay.filter, record.topic))
+    {
+        // An integration gets it once, with the last of its filters.
+        return true;
+    }
+    let replays_log = session.outbound.retained_replays.front().is_some_and(|replay| replay.log.is_some());
+    if replays_log && subscription.options.no_local && session.publisher == record.publisher {
+        return true;
+    }
+    let retain = !replays_log || subscription.options.retain_as_published && record.retain;
+    let qos = subscription.qos().min(record.qos);
+    let ids: smallvec::SmallVec<[u32; 2]> = subscription.id.into_iter().collect();
+    if unwritten >= out_bytes_max || (qos > Qos::AtMostOnce && !session.outbound.has_room()) {
+        return false;
+    }
+    if !total_allows || !session.client.may_send(now) {
+        conns.wait_for_messages(slot);
+        return false;
+    }
+    let Some(expiry) = conns.env.expiry_left(&record, hit.stamp) else { return true };
+    let session = conns.session_at(slot).expect("it was there before");
+    if session.client.feed().is_some() {
+        let (position, stamp) = (LogPosition::new(hit.partition.get(), hit.offset), hit.stamp);
+        return integration_queue::start(
+            conns,
+            slot,
+            FeedRecord { record: &record, position, stamp, expiry },
+            true,
+            || Source::Retained(Box::new(hit.clone())),
+        ) == Offer::Done;
+    }
+    let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
+    if let Some(packet_id) = packet_id {
+        let flight = Flight {
+            packet_id: packet_id.get(),
+            partition: hit.partition.get(),
+            exactly_once: qos == Qos::ExactlyOnce,
+            offset: hit.offset,
+            bytes: u32::try_from(hit.record.len()).unwrap_or(u32::MAX),
+            step: Step::Published,
+            source: None,
+            retained: (!replays_log).then(|| record.topic.into()),
+            share: None,
+            replayed: replays_log,
+            options: SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) }.to_u8(),
+        };
+        if !start_flight(conns, slot, flight, || Source::Retained(Box::new(hit.clone()))) {
+            return true;
+        }
+    }
+    delivery.encoded.clear();
+    let form = PublishForm { qos, retain, dup: false, expiry, ids: &ids, packet_id, authorized };
+    if !delivery.write_publish(conns, slot, &record, form)
+        && let Some(packet_id) = packet_id
+        && let Some(session) = conns.session_at(slot)
+    {
+        session.outbound.finish(packet_id.get(), now);
+    }
+    true
+}

@@ -1,0 +1,141 @@
+//! PUBLISH packets of one message. The first receiver, which is often the only one, gets its packet without a copy.
+//! For the others it is encoded once for each shape and copied; copies differ in the Packet Identifier alone.
+
+use std::num::NonZeroU16;
+
+use holdfast_codec::{PacketId, PublishHead, Qos, Version, encode_publish, publish_len};
+use holdfast_node_access::AuthorizedDelivery;
+use holdfast_node_base::message::Record;
+
+/// The shapes of one message that are encoded so far.
+#[derive(Debug, Default)]
+pub(super) struct EncodedPublishes {
+    bytes: Vec<u8>,
+    shapes: [Option<Shape>; 12],
+    /// Whether a receiver has got the message.
+    is_written: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Shape {
+    from: usize,
+    to: usize,
+    packet_id_at: usize,
+}
+
+/// The form of a PUBLISH as its message and the subscriptions of the receiver define it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PublishForm<'a> {
+    pub(super) qos: Qos,
+    pub(super) retain: bool,
+    pub(super) dup: bool,
+    /// Seconds that are left of its Message Expiry Interval.
+    pub(super) expiry: Option<u32>,
+    /// Subscription Identifiers.
+    pub(super) ids: &'a [u32],
+    /// Packet Identifier, at QoS 1 and 2.
+    pub(super) packet_id: Option<PacketId>,
+    /// Proof that the client may receive the message.
+    #[expect(dead_code, reason = "without it no PUBLISH can be encoded")]
+    pub(super) authorized: AuthorizedDelivery,
+}
+
+/// Properties of the receiver's connection that change the encoded form.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ClientForm {
+    pub(super) version: Version,
+    /// Topic alias, and whether the client knows it already.
+    pub(super) alias: Option<(NonZeroU16, bool)>,
+    /// Largest packet that the client accepts, bytes.
+    pub(super) packet_max: u32,
+}
+
+impl EncodedPublishes {
+    /// Forgets the last message.
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        self.is_written = false;
+        if !self.bytes.is_empty() {
+            self.bytes.clear();
+            self.shapes = [None; 12];
+        }
+    }
+
+    /// Appends the PUBLISH to `out`. Returns false, and appends nothing, if the packet is larger than the client
+    /// accepts [MQTT-3.1.2-24].
+    #[inline]
+    pub(super) fn write(
+        &mut self,
+        out: &mut Vec<u8>,
+        record: &Record<'_>,
+        form: PublishForm<'_>,
+        client: ClientForm,
+    ) -> bool {
+        let is_first = !std::mem::replace(&mut self.is_written, true);
+        if is_first || !form.ids.is_empty() || client.alias.is_some() || form.dup {
+            return encode_directly(out, record, form, client);
+        }
+        let at = usize::from(form.qos.get()) * 4
+            + usize::from(form.retain) * 2
+            + usize::from(client.version == Version::V5);
+        let shape = match self.shapes[at] {
+            Some(shape) => shape,
+            None => {
+                let from = self.bytes.len();
+                let head = head(record, form);
+                let layout = encode_publish(&mut self.bytes, client.version, head, record.payload);
+                let packet_id_at = layout.packet_id_at;
+                let shape = Shape { from, to: self.bytes.len(), packet_id_at };
+                self.shapes[at] = Some(shape);
+                shape
+            }
+        };
+        if shape.to - shape.from > client.packet_max as usize {
+            return false;
+        }
+        let start = out.len();
+        out.extend_from_slice(&self.bytes[shape.from..shape.to]);
+        if let Some(packet_id) = form.packet_id {
+            let at = start + shape.packet_id_at;
+            out[at..at + 2].copy_from_slice(&packet_id.get().to_be_bytes());
+        }
+        true
+    }
+}
+
+#[inline]
+fn encode_directly(
+    out: &mut Vec<u8>,
+    record: &Record<'_>,
+    form: PublishForm<'_>,
+    client: ClientForm,
+) -> bool {
+    let mut head = head(record, form);
+    if let Some((alias, known)) = client.alias {
+        head.alias = Some(alias);
+        if known {
+            head.topic = "";
+        }
+    }
+    if client.packet_max < u32::MAX
+        && publish_len(client.version, &head, record.payload.len()) > client.packet_max as usize
+    {
+        return false;
+    }
+    encode_publish(out, client.version, head, record.payload);
+    true
+}
+
+fn head<'a>(record: &Record<'a>, form: PublishForm<'a>) -> PublishHead<'a> {
+    PublishHead {
+        dup: form.dup,
+        qos: form.qos,
+        retain: form.retain,
+        packet_id: form.packet_id,
+        topic: record.topic,
+        alias: None,
+        expiry: form.expiry,
+        subscription_ids: form.ids,
+        forward: record.properties,
+    }
+}

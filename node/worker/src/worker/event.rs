@@ -1,0 +1,486 @@
+//! Events from the hub, the log reader, other workers and the clock: each one is passed to the part that it concerns.
+
+use std::sync::Arc;
+
+use holdfast_codec::ReasonCode;
+use holdfast_log::{Entry, GroupId};
+use holdfast_node_access::Policy;
+use holdfast_node_base::metrics::Connect;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{
+    AccessChanged, ConnectionKey, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, Request, SelectedRecords,
+};
+use holdfast_node_state::session::op::{Detach, Kind};
+use holdfast_node_state::session::{Attached, Outcome};
+
+use super::publisher::SettleAction;
+use super::requests::{RequestKey, change_subscription};
+use super::shared::MemberFinished;
+use super::{
+    Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound, rights,
+    status, tags,
+};
+
+impl Worker {
+    /// Handles one event.
+    pub fn event(&mut self, event: Event) {
+        self.conns.env.now = self.now;
+        let (conns, delivery) = (&mut self.conns, &mut self.delivery);
+        let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
+        match event {
+            Event::Entry(partition, entry) => self.receive_entry(partition, entry),
+            Event::Selected(records) => self.receive_selected(&records),
+            Event::FeedStarted(next) => delivery.tails.start(&next),
+            Event::Settled { partition, count, refused } => self.publishes_settled(partition, count, refused),
+            Event::Attached(key, attached) => self.connect_committed(key, &attached),
+            Event::ConnectRefused(key, reason) => self.refuse_connecting(key, reason),
+            event @ (Event::SecretChecked { .. }
+            | Event::ServiceAnswered { .. }
+            | Event::CredentialsFound { .. }) => {
+                self.continue_authentication(event);
+            }
+            Event::AccessChanged(change) => self.access_changed(&change),
+            Event::OpCommitted { connection, tag, outcome } => self.op_committed(connection, tag, outcome),
+            Event::BarrierPassed { connection, tag, starts } => {
+                self.qos0.barrier_passed(&self.conns.env);
+                self.barrier_answered(connection, tag, Some(&starts));
+            }
+            Event::BarrierFailed { connection, tag } => self.barrier_answered(connection, tag, None),
+            Event::ReportDelivery { boot } => self.cursors.report_requested(conns, delivery, boot),
+            Event::Boot(boot) => self.boot_changed(boot),
+            Event::GroupStale(group) => self.group_stale(group),
+            Event::Retained(page) => delivery::retained_page(conns, delivery, *page),
+            Event::CloseConnection { connection, taken_over } => {
+                self.close_by_hub(connection, taken_over);
+            }
+            Event::DrainInput { connection, by } => self.closing.drain_input(conns, connection, by),
+            Event::Read(answer) => self.log_read(&answer),
+            Event::Replay(answer) => self.receive_replay(*answer),
+            Event::Qos0(batch) => {
+                let (_, conns, mut qos0) = self.publishing();
+                qos0.receive(conns, &batch);
+            }
+            Event::SysTopics(values) => {
+                let (_, conns, mut qos0) = self.publishing();
+                qos0.deliver_sys_topics(conns, &values);
+            }
+            Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
+            Event::Connections(question) => status::read_connections(conns, tails, &question),
+            Event::SlowConsumers(search) => status::find_slow_consumers(conns, tails, &search),
+            Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
+            Event::ChangeSubscription(key, change) => {
+                change_subscription(conns, delivery, &mut self.requests, key, *change)
+            }
+            Event::Feed(request) => self.feeds.handle(conns, request, self.stopping),
+            Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
+            Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
+            Event::Stop => self.stop(),
+            event @ (Event::DispatcherTerm(..)
+            | Event::ShareGroupReady(..)
+            | Event::MembersRequested(..)
+            | Event::ShareStarted(..)
+            | Event::ShareFed(..)
+            | Event::ShareMember(..)
+            | Event::ShareMemberGone(..)
+            | Event::ShareMemberLeft { .. }
+            | Event::ShareNodeLost { .. }
+            | Event::ShareRemoved(..)
+            | Event::ShareReset(..)
+            | Event::ShareWindowCommitted(..)
+            | Event::Assign(..)
+            | Event::ShareMessageDone { .. }
+            | Event::ShareJoined { .. }
+            | Event::ShareDoneRecorded { .. }) => self.share_event(event),
+        }
+    }
+
+    /// Handles an event about shared subscriptions.
+    fn share_event(&mut self, event: Event) {
+        let (conns, delivery, dispatcher) = (&mut self.conns, &mut self.delivery, &mut self.dispatcher);
+        let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
+        match event {
+            Event::DispatcherTerm(group, term) => dispatcher.term_changed(env, subscriptions, group, term),
+            Event::ShareGroupReady(group, term) => dispatcher.group_ready(group, term),
+            Event::MembersRequested(requests) => delivery.members.members_requested(conns, &requests),
+            Event::ShareStarted(window) => dispatcher.start(env, tails, subscriptions, &window),
+            Event::ShareFed(number) => dispatcher.feeds_complete(env, tails, number),
+            Event::ShareMember(member) => dispatcher.member_joined(env, tails, &member),
+            Event::ShareMemberGone(gone) => dispatcher.member_gone(env, &gone),
+            Event::ShareMemberLeft { share, client_id } => dispatcher.member_left(env, &share, &client_id),
+            Event::ShareNodeLost { node, boot } => dispatcher.node_lost(node, boot),
+            Event::ShareRemoved(share) => dispatcher.remove(env, subscriptions, &share),
+            Event::ShareReset(reset) => dispatcher.reset(env, tails, &reset),
+            Event::ShareWindowCommitted(tag) => dispatcher.window_committed(env, tag),
+            Event::Assign(assign) => self.catch_up.receive_assignment(conns, delivery, assign),
+            Event::ShareMessageDone { share, client_id, done, notify } => {
+                let (position, notify) = (done.into(), notify.map(|owner| *owner));
+                let finished = MemberFinished { share: &share, client_id: &client_id, position, notify };
+                dispatcher.member_finished(env, finished);
+            }
+            Event::ShareJoined { connection, share } => {
+                delivery.members.registered(connection, &share);
+                self.requests.member_known(conns, delivery, connection, &share);
+            }
+            Event::ShareDoneRecorded { connection, done } => {
+                delivery.share_done_recorded(conns, connection, done.into());
+            }
+            _ => {}
+        }
+    }
+
+    /// Passes a result to the client that waits for it.
+    fn continue_authentication(&mut self, event: Event) {
+        let (conns, authentication) = (&mut self.conns, &mut self.authentication);
+        let (key, step) = match event {
+            Event::SecretChecked { connection, result } => {
+                (connection, authentication.secret_checked(conns, connection, result))
+            }
+            Event::ServiceAnswered { connection, answer } => {
+                (connection, authentication.service_answered(conns, connection, answer))
+            }
+            Event::CredentialsFound { connection, found } => {
+                (connection, authentication.credentials_found(conns, connection, found))
+            }
+            _ => return,
+        };
+        if let Err(close) = self.continue_connect(key, step) {
+            self.close(key, close);
+        }
+    }
+
+    fn receive_entry(&mut self, partition: Partition, entry: Arc<Entry>) {
+        self.delivery.receive_entry(&mut self.conns, &mut self.dispatcher, partition, entry);
+        self.catch_up.entries_arrived(&mut self.conns);
+    }
+
+    fn receive_selected(&mut self, records: &SelectedRecords) {
+        self.delivery.receive_selected(&mut self.conns, &mut self.dispatcher, records);
+        self.catch_up.entries_arrived(&mut self.conns);
+    }
+
+    /// The oldest `count` publishes for a partition are settled.
+    fn publishes_settled(&mut self, partition: Partition, count: u32, refused: Option<Refused>) {
+        self.conns.env.settle_times.settled(
+            partition,
+            count,
+            self.now.monotonic,
+            self.conns.env.context.shared.totals(),
+        );
+        let mut run = self.publisher.begin_settle(partition, count, refused);
+        while let Some(action) = self.publisher.settle(&mut self.conns, &mut run) {
+            match action {
+                SettleAction::Close(key, close) => self.close(key, close),
+                SettleAction::SettledAfterClose(key) => {
+                    self.closing.publish_settled(&mut self.conns.env, key);
+                }
+            }
+        }
+    }
+
+    /// A CONNECT is committed: the connection owns the session.
+    fn connect_committed(&mut self, key: ConnectionKey, attached: &Attached) {
+        let second = self.conns.env.second();
+        let conn = self.conns.get(key).filter(|conn| matches!(conn.phase, Phase::Connecting(_)));
+        let phase = conn.map(|conn| std::mem::replace(&mut conn.phase, Phase::Closing));
+        let Some(Phase::Connecting(mut pending)) = phase else {
+            // The client has gone meanwhile.
+            return self.detach_unused(key, attached);
+        };
+        let session = connect::session(&self.conns.env, &mut pending, attached);
+        let durable = session.durable();
+        let conn = self.conns.get(key).expect("it was there before");
+        conn.phase = Phase::Open(Box::new(session));
+        // A client that has taken the place of its former connection is counted now.
+        conn.peer.admit();
+        conn.keep_alive.start(second, pending.keep_alive);
+        if let Some(waker) = conn.waker.take() {
+            waker.wake();
+        }
+        self.set_timer(key);
+        self.conns.env.counters.connect(Connect::Accepted);
+        client_log::connected(&mut self.conns, key, attached.session_present);
+        if !connect::send_connack(&mut self.conns, key, &pending, attached) {
+            // There is no DISCONNECT without a CONNACK before it [MQTT-3.14.0-1].
+            return self.close(key, Close::Lost);
+        }
+        if durable {
+            delivery::begin_restore(&mut self.conns, &mut self.delivery, key, attached);
+        }
+        // Users and rules may have changed since the client was accepted.
+        if let Some(policy) = self.conns.env.context.shared.policy() {
+            self.follow_policy(key, &policy);
+        }
+        self.conns.follow_limits(key);
+    }
+
+    /// The hub refuses a client whose CONNECT is being committed.
+    fn refuse_connecting(&mut self, key: ConnectionKey, reason: ReasonCode) {
+        let Some(Phase::Connecting(pending)) = self.conns.get(key).map(|conn| &conn.phase) else { return };
+        let version = pending.version;
+        if let Err(close) = self.refuse_connect(key, version, reason) {
+            self.close(key, close);
+        }
+    }
+
+    /// Users, rules or credentials have changed. Every decision from now on follows the new ones.
+    fn access_changed(&mut self, change: &AccessChanged) {
+        if !change.stale_groups.is_empty() {
+            let route = self.conns.env.context.route;
+            let is_stale = |conn: &Conn| rights::uses_credential_of(conn, &change.stale_groups, route);
+            self.close_all(is_stale, ReasonCode::UseAnotherServer);
+        }
+        self.delivery.subscriptions.rights_changed();
+        self.conns.follow_totals();
+        for key in self.conns.iter().map(|(key, _)| key).collect::<Vec<_>>() {
+            if let Some(policy) = &change.policy {
+                self.follow_policy(key, policy);
+            }
+            if !change.credentials.is_empty() {
+                self.follow_credentials(key, &change.credentials);
+            }
+            self.conns.follow_limits(key);
+        }
+        let worker = self.conns.env.context.worker;
+        self.conns.env.out.requests.push(Request::AccessInForce { worker, number: change.number });
+    }
+
+    fn follow_credentials(&mut self, key: ConnectionKey, changed: &rights::ChangedCredentials) {
+        let (conns, delivery, requests) = (&mut self.conns, &mut self.delivery, &mut self.requests);
+        if let Err(close) = rights::follow_credentials(conns, delivery, requests, key, changed) {
+            self.close(key, close);
+        }
+    }
+
+    fn follow_policy(&mut self, key: ConnectionKey, policy: &Arc<Policy>) {
+        let (conns, delivery, requests) = (&mut self.conns, &mut self.delivery, &mut self.requests);
+        if let Err(close) = rights::follow_policy(conns, delivery, requests, key, policy) {
+            self.close(key, close);
+        }
+    }
+
+    /// Releases the session of a connection that ended before its CONNECT was committed.
+    fn detach_unused(&mut self, key: ConnectionKey, attached: &Attached) {
+        let core = &attached.record.core;
+        let event = client_events::of_detach(&mut self.conns, key, &core.client_id, Close::Lost);
+        let detach =
+            Detach { client_id: core.client_id.clone(), epoch: core.epoch, event, ..Detach::default() };
+        let env = &mut self.conns.env;
+        env.send_unanswered_op(env.context.route.session_group(&core.client_id), Kind::Detach(detach));
+    }
+
+    fn op_committed(&mut self, key: ConnectionKey, tag: u64, outcome: Result<Outcome, Refused>) {
+        if matches!(outcome, Ok(Outcome::Stale)) {
+            // The session has a newer owner, so this connection may do nothing more.
+            return self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
+        }
+        let number = tag & !tags::KIND;
+        match tag & tags::KIND {
+            tags::INTENTS => {
+                let (publisher, conns, mut qos0) = self.publishing();
+                publisher.intents_committed(conns, &mut qos0, key);
+            }
+            tags::RELEASE => {
+                let packet_id = u16::try_from(number).expect("a packet identifier");
+                qos2_inbound::pubrel_committed(&mut self.conns, key, packet_id);
+            }
+            tags::SUBSCRIBE => {
+                let request = RequestKey { connection: key, number };
+                self.requests.committed(&mut self.conns, &mut self.delivery, request, outcome.err());
+            }
+            tags::TARGET => super::integration::notify(&mut self.conns, key, FeedEvent::TargetRecorded),
+            tags::REJOIN => self.membership_restored(key, number),
+            tags::WINDOW => self.delivery.window_committed(&mut self.conns, key, number),
+            _ => {}
+        }
+    }
+
+    /// The membership of a resumed session is committed; `number` is the index of its subscription.
+    fn membership_restored(&mut self, key: ConnectionKey, number: u64) {
+        let Some(session) = self.conns.session(key) else { return };
+        let at = usize::try_from(number).unwrap_or(usize::MAX);
+        let Some(Some(subscription)) = session.subscriptions.get(at) else { return };
+        if subscription.is_shared() {
+            let share = Arc::clone(&subscription.filter);
+            self.delivery.members.register(&mut self.conns, key, &share);
+        }
+    }
+
+    /// The hub has answered with the next offset of each partition; `None`: some partition has no leader.
+    fn barrier_answered(&mut self, key: ConnectionKey, tag: u64, starts: Option<&Arc<[u64]>>) {
+        let (conns, delivery) = (&mut self.conns, &mut self.delivery);
+        let starts = starts.map(|starts| delivery.start_positions(starts));
+        match (tag == tags::RESTORE, starts.as_ref()) {
+            (true, Some(starts)) => delivery::finish_restore(conns, delivery, key, starts),
+            (true, None) => self.close(key, Close::ByBroker(ReasonCode::ServerBusy)),
+            (false, starts) => {
+                let request = RequestKey { connection: key, number: tag & !tags::KIND };
+                self.requests.starts_known(conns, delivery, request, starts);
+            }
+        }
+    }
+
+    /// Entries came from the log.
+    fn log_read(&mut self, answer: &ReadAnswer) {
+        let (conns, delivery) = (&mut self.conns, &mut self.delivery);
+        let Some(key) = answer.connection else {
+            return self.dispatcher.log_read(&mut conns.env, &delivery.tails, answer);
+        };
+        if conns.session(key).is_none() {
+            return;
+        }
+        match answer.tag {
+            delivery::TAG_RESEND => delivery::resends_read(conns, delivery, key, answer),
+            delivery::TAG_ASSIGNED => delivery::assigned_read(conns, delivery, key, answer),
+            _ => {
+                if let Err(close) = delivery::log_read(conns, delivery, key, answer) {
+                    self.close(key, close);
+                }
+            }
+        }
+    }
+
+    /// Messages of the log that are replayed have come.
+    fn receive_replay(&mut self, answer: ReplayPage) {
+        let connection = answer.connection;
+        if let Err(close) = delivery::log_page(&mut self.conns, answer) {
+            self.close(connection, close);
+        }
+    }
+
+    /// The hub closes a connection: its session was taken over, or an operator ends it. The next owner of the session
+    /// is told when this one has released it.
+    fn close_by_hub(&mut self, key: ConnectionKey, taken_over: bool) {
+        let reason = if taken_over { ReasonCode::SessionTakenOver } else { ReasonCode::AdministrativeAction };
+        let window = cursors::last_window(&mut self.conns, &self.delivery.tails, key);
+        self.close(key, Close::ByBroker(reason));
+        self.closing.release(&mut self.conns.env, key, window);
+    }
+
+    fn stop(&mut self) {
+        self.stopping = true;
+        self.close_all(|_| true, ReasonCode::ServerShuttingDown);
+    }
+
+    fn close_all(&mut self, which: impl Fn(&Conn) -> bool, reason: ReasonCode) {
+        let keys = self.conns.iter().filter(|(_, conn)| which(conn)).map(|(key, _)| key);
+        for key in keys.collect::<Vec<_>>() {
+            self.close(key, Close::ByBroker(reason));
+        }
+    }
+
+    /// This node has had no news of a session group for so long that another node may have taken sessions over.
+    fn group_stale(&mut self, group: GroupId) {
+        let is = |conn: &Conn| matches!(&conn.phase, Phase::Open(session) if session.group == group);
+        self.close_all(is, ReasonCode::UseAnotherServer);
+    }
+
+    /// The node serves under another boot epoch, or under none: open requests and publishes are not answered any more.
+    fn boot_changed(&mut self, boot: u64) {
+        if self.conns.env.context.boot == boot {
+            return;
+        }
+        self.close_all(|_| true, ReasonCode::UseAnotherServer);
+        self.conns.env.context.boot = boot;
+        self.publisher.clear();
+        self.conns.env.settle_times.clear();
+        self.requests.clear();
+        self.closing.clear();
+        self.delivery.remove_watchers(&self.conns.env, true);
+    }
+
+    /// Handles the timers: Keep Alive, deadlines of CONNECT, and commits. `unread` tells whether bytes of a client wait
+    /// in its socket.
+    pub fn tick(&mut self, unread: impl Fn(ConnectionKey) -> bool) {
+        self.conns.env.now = self.now;
+        let second = self.conns.env.second();
+        self.conns.free_buffers();
+        let mut due = Vec::new();
+        self.wheel.turn(second, &mut due);
+        for key in due {
+            self.check_timeout(key, second, &unread);
+        }
+        for refusal in self.authentication.take_due(&mut self.conns) {
+            if let Err(close) = self.refuse_connect(refusal.key, refusal.version, ReasonCode::NotAuthorized) {
+                self.close(refusal.key, close);
+            }
+        }
+        self.conns.resume_limited();
+        self.conns.resume_totals();
+        // An assigned message may wait for the entry of a partition that is no longer local.
+        self.catch_up.entries_arrived(&mut self.conns);
+        self.delivery.members.check_local_partitions(&mut self.conns);
+        self.cursors.commit_due(&mut self.conns, &self.delivery);
+        self.delivery.remove_watchers(&self.conns.env, false);
+        let env = &mut self.conns.env;
+        env.out.topic_counts = env.topic_counts.take_complete(env.now.wall).or(env.out.topic_counts.take());
+        env.update_demand();
+        client_events::write_counts(env);
+        env.counters.publish(env.context.shared.totals());
+    }
+
+    /// Closes a connection whose time limit has passed, unless this node is the slow one: bytes of the client may wait
+    /// to be read while the disk holds up publishers, or after the node was stalled.
+    fn check_timeout(&mut self, key: ConnectionKey, second: u32, unread: impl Fn(ConnectionKey) -> bool) {
+        let wait = self.connect_timeout();
+        let Some(conn) = self.conns.get(key) else { return };
+        let in_time = match conn.phase {
+            Phase::AwaitingConnect => unread(key),
+            // A client that has to answer a challenge gets no more time by sending parts of it.
+            Phase::Authenticating(Some(ref pending)) => {
+                self.now.monotonic < pending.since + u64::from(wait) * 1_000
+            }
+            // The client waits for this node now.
+            Phase::Authenticating(None) | Phase::Connecting(_) => {
+                second <= conn.keep_alive.last_packet_at + wait
+            }
+            Phase::Open(_) => return self.check_open(key, second, unread),
+            Phase::Closing => return,
+        };
+        if in_time {
+            return self.wheel.set(key, second + 1);
+        }
+        if matches!(conn.phase, Phase::Connecting(_)) {
+            // The hub withdraws the CONNECT.
+            self.closing.release(&mut self.conns.env, key, None);
+        }
+        self.conns.env.counters.connect(Connect::Timeout);
+        self.close(key, Close::Lost);
+    }
+
+    /// Checks the Keep Alive of a connection, and whether its client must authenticate again.
+    fn check_open(&mut self, key: ConnectionKey, second: u32, unread: impl Fn(ConnectionKey) -> bool) {
+        let wall = self.conns.env.now.wall;
+        if self
+            .conns
+            .session(key)
+            .and_then(|session| session.client.expires_at())
+            .is_some_and(|at| at <= wall)
+        {
+            return self.close(key, Close::ByBroker(ReasonCode::MaximumConnectTime));
+        }
+        let Some(conn) = self.conns.get(key) else { return };
+        if conn.keep_alive.is_over(second) {
+            // A client that does not read its answers is not waited for.
+            if conn.output_blocked() || !conn.has_deferred_input() && !unread(key) {
+                return self.close(key, Close::ByBroker(ReasonCode::KeepAliveTimeout));
+            }
+            conn.keep_alive.last_packet_at = second;
+        }
+        self.set_timer(key);
+    }
+
+    /// Sets the timer of a connection with a session.
+    fn set_timer(&mut self, key: ConnectionKey) {
+        let now = self.conns.env.now;
+        let Some(conn) = self.conns.get(key) else { return };
+        let idle = conn.keep_alive.limit().map(|limit| conn.keep_alive.last_packet_at + limit + 1);
+        let expires_at = conn.session().and_then(|session| session.client.expires_at());
+        let expiry = expires_at.map(|at| {
+            let due = now.monotonic + at.saturating_sub(now.wall);
+            u32::try_from(due.div_ceil(1_000)).unwrap_or(u32::MAX)
+        });
+        if let Some(due) = idle.into_iter().chain(expiry).min() {
+            self.wheel.set(key, due);
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Packets of clients: decoding, and passing each one to the part that handles it.
+
+use std::sync::atomic::Ordering;
+
+use holdfast_codec::{
+    ConnAck, Connect, Disconnect, Packet, Publish, ReasonCode, Side, Version, Violation, decode,
+};
+use holdfast_node_channel::{ConnectionKey, FeedEvent, Request};
+use holdfast_node_state::session::op::Kind;
+
+use super::authentication::ConnectStep;
+use super::conn::AcceptedConnect;
+use super::delivery_cutoff::DeliveryCutoff;
+use super::{Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound};
+
+impl Worker {
+    /// Handles the packets at the front of `bytes`. Returns the number of bytes that were used. The rest is a part of a
+    /// packet, or must wait because reading is paused.
+    pub fn input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {
+        self.conns.env.now = self.now;
+        self.conns.env.update_demand();
+        let used = self.handle_input(key, bytes);
+        self.conns.input_handled(key);
+        used
+    }
+
+    /// Handles the packets that bridges have sent, unless publishers must pause.
+    pub(super) fn read_bridges(&mut self) {
+        for key in self.feeds.with_input(&mut self.conns) {
+            if self.must_pause_publishers() {
+                return;
+            }
+            let mut bytes =
+                self.conns.get(key).map(|conn| std::mem::take(&mut conn.input)).unwrap_or_default();
+            let used = self.input(key, &bytes);
+            bytes.drain(..used);
+            if let Some(conn) = self.conns.get(key) {
+                conn.input = bytes;
+            }
+            if used > 0 {
+                integration::notify(&mut self.conns, key, FeedEvent::Handled(used));
+            }
+        }
+    }
+
+    fn handle_input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {
+        let (now, second) = (self.now.monotonic, self.conns.env.second());
+        let limits = self.conns.env.settings.limits;
+        let connect_bytes_max = self.conns.env.settings.connect_bytes_max;
+        if let Some(conn) = self.conns.get(key) {
+            // Any byte proves that the client is alive: a large packet may take longer than Keep Alive.
+            conn.keep_alive.last_packet_at = second;
+            if let Some(limiter) = conn.session().and_then(|session| session.client.limiter.as_mut()) {
+                limiter.refill(now);
+            }
+        }
+        let mut used = 0;
+        loop {
+            let Some(conn) = self.conns.get(key) else { return bytes.len() };
+            if conn.reads_paused() || bytes.get(used).is_some_and(|first| conn.defers(*first)) {
+                conn.input_waits = used < bytes.len();
+                let closing = conn.is_closing();
+                self.conns.wait_for_limit(key.slot);
+                return if closing { bytes.len() } else { used };
+            }
+            conn.input_waits = false;
+            let mut limits = limits;
+            let (version, limited) = match &conn.phase {
+                Phase::Open(session) => (session.version, session.client.limiter.is_some()),
+                _ => {
+                    limits.packet_bytes_max = connect_bytes_max;
+                    (Version::V5, false)
+                }
+            };
+            let rest = &bytes[used..];
+            if rest.is_empty() {
+                return used;
+            }
+            // The packet is large, so it is not moved.
+            match decode(rest, version, Side::Server, &limits) {
+                Ok(None) => return used,
+                Ok(Some((ref packet, taken))) => {
+                    let is_publish = matches!(packet, Packet::Publish(_));
+                    if is_publish && !self.conns.may_publish(key, rest[0]) {
+                        return used;
+                    }
+                    used += taken;
+                    if limited && let Some(limiter) = &mut self.conns.open_session(key).client.limiter {
+                        limiter.received(rest[0], taken);
+                    }
+                    self.conns.env.counters.packet_in(packet.kind(), taken);
+                    // Most packets are publishes, so they take a short way.
+                    let handled = match packet {
+                        Packet::Publish(publish) => self.publish(key, publish),
+                        packet => self.handle_packet(key, packet, version),
+                    };
+                    if let Err(close) = handled {
+                        self.close(key, close);
+                    }
+                }
+                Err(violation) => {
+                    self.close_for_violation(key, violation, rest);
+                    return bytes.len();
+                }
+            }
+        }
+    }
+
+    #[inline]
+    fn publish(&mut self, key: ConnectionKey, publish: &Publish<'_>) -> Result<(), Close> {
+        if self.conns.session(key).is_none() {
+            // No other packet may come before CONNECT [MQTT-3.1.0-1].
+            return Err(Close::Lost);
+        }
+        let (publisher, conns, mut qos0) = self.publishing();
+        publisher.publish(conns, &mut qos0, key, publish)
+    }
+
+    /// Handles one packet that is no PUBLISH.
+    ///
+    /// # Errors
+    /// The reason to close the connection.
+    fn handle_packet(
+        &mut self,
+        key: ConnectionKey,
+        packet: &Packet<'_>,
+        version: Version,
+    ) -> Result<(), Close> {
+        let open = self.conns.session(key).is_some();
+        let awaits_connect = !open && self.awaits_connect(key);
+        let (conns, delivery) = (&mut self.conns, &mut self.delivery);
+        match packet {
+            Packet::Connect(connect) if awaits_connect => return self.connect(key, connect),
+            Packet::Auth(auth) if !open => {
+                let step = self.authentication.challenge_answered(conns, key, auth);
+                return self.continue_connect(key, step);
+            }
+            Packet::Auth(auth) => return self.authentication.renewals.receive(conns, key, auth),
+            // While a client authenticates, it sends only AUTH.
+            Packet::Connect(_) if !open => return Err(Close::Lost),
+            // A second CONNECT [MQTT-3.1.0-2].
+            Packet::Connect(_) => return Err(Close::ByBroker(ReasonCode::ProtocolError)),
+            // No other packet may come before CONNECT [MQTT-3.1.0-1].
+            _ if !open => return Err(Close::Lost),
+            Packet::Publish(publish) => return self.publish(key, publish),
+            Packet::PubAck(ack) => return delivery.puback(conns, key, ack),
+            Packet::PubRec(ack) => return delivery.pubrec(conns, key, ack),
+            Packet::PubRel(ack) => qos2_inbound::pubrel(conns, key, ack),
+            Packet::PubComp(ack) => delivery.pubcomp(conns, key, ack),
+            Packet::Subscribe(subscribe) => {
+                self.requests.subscribe(conns, delivery, key, subscribe.as_ref().into())
+            }
+            Packet::Unsubscribe(unsubscribe) => {
+                self.requests.unsubscribe(conns, delivery, key, unsubscribe.as_ref().into());
+            }
+            Packet::PingReq => conns.write(key, |out| Packet::PingResp.encode(version, out)),
+            Packet::Disconnect(disconnect) => return Err(self.disconnect(key, disconnect)),
+            Packet::ConnAck(_) | Packet::SubAck(_) | Packet::UnsubAck(_) | Packet::PingResp => {
+                return Err(Close::ByBroker(ReasonCode::ProtocolError));
+            }
+        }
+        Ok(())
+    }
+
+    fn awaits_connect(&mut self, key: ConnectionKey) -> bool {
+        self.conns.get(key).is_some_and(|conn| matches!(conn.phase, Phase::AwaitingConnect))
+    }
+
+    /// Handles a CONNECT. The session group commits it before it is answered.
+    fn connect(&mut self, key: ConnectionKey, connect: &Connect<'_>) -> Result<(), Close> {
+        client_log::connect_received(&mut self.conns, key, connect.client_id);
+        let env = &self.conns.env;
+        let unavailable = self.stopping || env.context.boot == 0;
+        let checked =
+            if unavailable { Err(ReasonCode::ServerUnavailable) } else { connect::check(env, connect) };
+        if let Err(reason) = checked {
+            return self.refuse_connect(key, connect.version, reason);
+        }
+        let Some(peer) = self.conns.get(key).map(|conn| conn.peer.address()) else { return Ok(()) };
+        if !self.conns.env.admits_address(peer.ip()) {
+            return self.refuse_connect(key, connect.version, ReasonCode::ConnectionRateExceeded);
+        }
+        let accepted = connect::attach(&mut self.conns.env, key, peer, connect);
+        let step = self.authentication.begin(&mut self.conns, key, connect, accepted);
+        self.continue_connect(key, step)
+    }
+
+    /// Accepts or refuses a client, once that is decided.
+    pub(super) fn continue_connect(&mut self, key: ConnectionKey, step: ConnectStep) -> Result<(), Close> {
+        let AcceptedConnect { pending, mut attach } = match step {
+            ConnectStep::Attach(connect) => *connect,
+            ConnectStep::Wait => return Ok(()),
+            ConnectStep::Refuse(version, reason) => return self.refuse_connect(key, version, reason),
+            ConnectStep::End(close) => return Err(close),
+        };
+        // Only after authentication: strangers could use up the limits of others.
+        if !pending.assigned && !self.conns.env.admits_client(&attach) {
+            return self.refuse_connect(key, pending.version, ReasonCode::ConnectionRateExceeded);
+        }
+        let listener_has_room = self.conns.get(key).is_some_and(|conn| conn.peer.admit());
+        let env = &mut self.conns.env;
+        let user = pending.access.as_ref().and_then(|access| access.principal().user.as_deref());
+        attach.events = client_events::of_attach(env, user);
+        let connected = env.context.connected_clients.fetch_add(1, Ordering::Relaxed);
+        let group = env.context.route.session_group(&attach.client_id);
+        if listener_has_room && connected < env.settings.connections_max {
+            env.send_session_op(key, 0, group, Kind::Attach(attach));
+        } else {
+            env.out.requests.push(Request::Reconnect(Box::new(attach)));
+        }
+        let cutoff = DeliveryCutoff::now(env.now);
+        if let Some(conn) = self.conns.get(key) {
+            conn.phase = Phase::Connecting(Box::new(pending));
+            conn.qos0_cutoff = cutoff;
+        }
+        Ok(())
+    }
+
+    pub(super) fn refuse_connect(
+        &mut self,
+        key: ConnectionKey,
+        version: Version,
+        reason: ReasonCode,
+    ) -> Result<(), Close> {
+        self.conns.env.counters.refused(reason);
+        client_log::refused(&mut self.conns, key, reason, &[]);
+        self.conns.write(key, |out| ConnAck::new(false, reason).encode(version, out));
+        Err(Close::Lost)
+    }
+
+    fn disconnect(&mut self, key: ConnectionKey, disconnect: &Disconnect<'_>) -> Close {
+        let durable = self.conns.open_session(key).lifetime.expiry > 0;
+        if !durable && disconnect.session_expiry.is_some_and(|expiry| expiry > 0) {
+            // An expiry of 0 cannot be raised at DISCONNECT. MQTT 5.0, 3.14.2.2.2.
+            return Close::ByBroker(ReasonCode::ProtocolError);
+        }
+        let expiry_max = self.conns.env.settings.session_expiry_max;
+        let expiry = disconnect.session_expiry.map(|expiry| expiry.min(expiry_max));
+        Close::ByClient { discard_will: disconnect.reason == ReasonCode::Success, expiry }
+    }
+
+    fn close_for_violation(&mut self, key: ConnectionKey, violation: Violation, bytes: &[u8]) {
+        let Some(conn) = self.conns.get(key) else { return };
+        tracing::debug!(peer = %conn.peer.address(), %violation, statement = violation.statement(), "closing");
+        if conn.session().is_some() {
+            return self.close(key, violation.into());
+        }
+        connect::refuse_malformed(&mut self.conns, key, violation, bytes);
+        self.close(key, Close::Lost);
+    }
+}

@@ -1,0 +1,166 @@
+//! Sessions of integrations: durable sessions whose client runs in this node.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::Ordering;
+
+use holdfast_codec::Version;
+use holdfast_node_channel::{ConnectionKey, FeedEvent, FeedRequest, OpenedFeed};
+use holdfast_node_integration::row::client_id;
+use holdfast_node_state::session::op::{Attach, Kind, RecordTarget, Release};
+use holdfast_node_state::session::record::NEVER;
+
+use super::conn::{PendingConnack, Phase};
+use super::connections::Connections;
+use super::tags;
+use crate::session::{Feed, IntegrationClient};
+
+/// Address of a connection without a socket.
+const NO_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+
+/// Makes a new connection the owner of the session of an integration. The session is restored as that of any client, but
+/// no CONNACK is written.
+pub(super) fn attach(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    client: IntegrationClient,
+    version: Version,
+) {
+    let owner = conns.env.owner(key);
+    let Some(conn) = conns.get(key) else { return };
+    let attach = Attach {
+        client_id: client_id(&client.assignment.name),
+        owner,
+        expiry: NEVER,
+        level: u32::from(version.level()),
+        peer: conn.peer.address().to_string(),
+        ..Attach::default()
+    };
+    conn.phase = Phase::Connecting(Box::new(PendingConnack {
+        version,
+        bridge: false,
+        keep_alive: 0,
+        assigned: false,
+        receive_maximum: client.assignment.settings.window,
+        packet_max: u32::MAX,
+        topic_alias_maximum: 0,
+        server_keep_alive: None,
+        server_expiry: None,
+        response_information: false,
+        access: client.assignment.role.as_ref().map(|role| Box::new(role.context())),
+        scram: None,
+        integration: Some(Box::new(client)),
+    }));
+    let env = &mut conns.env;
+    env.context.connected_clients.fetch_add(1, Ordering::Relaxed);
+    env.send_session_op(key, 0, env.context.route.session_group(&attach.client_id), Kind::Attach(attach));
+}
+
+/// The connections of this worker that have a feed instead of a socket.
+#[derive(Debug, Default)]
+pub(super) struct Feeds {
+    connections: Vec<FeedConnection>,
+}
+
+#[derive(Debug)]
+struct FeedConnection {
+    key: ConnectionKey,
+    /// Whether the integration thread knows that the session is attached.
+    is_announced: bool,
+    /// Whether the integration thread has asked for its end.
+    must_close: bool,
+}
+
+impl Feeds {
+    /// Handles a request of the integration thread. A worker that `is_stopping` opens no feed.
+    pub(super) fn handle(&mut self, conns: &mut Connections, request: FeedRequest, is_stopping: bool) {
+        match request {
+            FeedRequest::Open(assignment, _) if is_stopping || assignment.boot != conns.env.context.boot => {}
+            FeedRequest::Open(assignment, sender) => {
+                let key = conns.insert(NO_ADDRESS);
+                let feed = Some(Feed { sender, messages: Vec::new(), target: Default::default() });
+                attach(conns, key, IntegrationClient { assignment, feed }, Version::V5);
+                self.connections.push(FeedConnection { key, is_announced: false, must_close: false });
+            }
+            FeedRequest::Finish(key, packet_ids) => finish(conns, key, &packet_ids),
+            FeedRequest::Packets(key, mut bytes) => {
+                if let Some(conn) = conns.get(key) {
+                    conn.input.append(&mut bytes);
+                }
+            }
+            FeedRequest::ForgetIncoming(key) => {
+                let Some(session) = conns.session(key) else { return };
+                let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
+                let release = Release { client_id, epoch, packet_ids: session.inbound.forget_qos2() };
+                conns.env.send_unanswered_op(group, Kind::Release(release));
+            }
+            FeedRequest::RecordTarget(key, target) => {
+                let Some(session) = conns.session(key) else { return };
+                let (client_id, group) = (session.client_id.to_string(), session.group);
+                let op = Kind::RecordTarget(RecordTarget { client_id, target: *target });
+                conns.env.send_session_op(key, tags::TARGET, group, op);
+            }
+            FeedRequest::Close(key) => {
+                self.connections
+                    .iter_mut()
+                    .filter(|one| one.key == key)
+                    .for_each(|one| one.must_close = true);
+            }
+        }
+    }
+
+    /// The connections with packets that are not handled.
+    pub(super) fn with_input(&self, conns: &mut Connections) -> Vec<ConnectionKey> {
+        let keys = self.connections.iter().map(|one| one.key);
+        keys.filter(|key| conns.get(*key).is_some_and(|conn| !conn.input.is_empty())).collect()
+    }
+
+    /// End of turn: sends the messages of this turn. Returns the connections that have ended; the caller removes them.
+    pub(super) fn end_turn(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
+        let ended = self.connections.extract_if(.., |one| one.must_close || one.flush(conns).is_none());
+        ended.map(|one| one.key).collect()
+    }
+}
+
+impl FeedConnection {
+    /// Sends the events of this turn. `None`: one of the two sides has ended.
+    fn flush(&mut self, conns: &mut Connections) -> Option<()> {
+        let (limits, retain_available) = (conns.env.settings.limits, conns.env.settings.retained_available);
+        let conn = conns.get(self.key).filter(|conn| !conn.is_closing())?;
+        let packets = std::mem::take(&mut conn.output);
+        let Some(session) = conn.session() else { return Some(()) };
+        let feed = session.client.feed().filter(|feed| !feed.sender.is_closed())?;
+        if !std::mem::replace(&mut self.is_announced, true) {
+            let (connection, epoch, target) = (self.key, session.epoch, std::mem::take(&mut feed.target));
+            let opened = OpenedFeed { connection, epoch, limits, retain_available, target };
+            feed.sender.send(FeedEvent::Opened(Box::new(opened))).ok()?;
+        }
+        if !packets.is_empty() {
+            feed.sender.send(FeedEvent::Packets(packets)).ok()?;
+        }
+        if !feed.messages.is_empty() {
+            feed.sender.send(FeedEvent::Messages(std::mem::take(&mut feed.messages))).ok()?;
+        }
+        Some(())
+    }
+}
+
+/// Finishes messages, so that there is room for others.
+fn finish(conns: &mut Connections, key: ConnectionKey, packet_ids: &[u16]) {
+    let now = conns.env.now.monotonic;
+    let Some(session) = conns.session(key) else { return };
+    let outbound = &mut session.outbound;
+    for packet_id in packet_ids {
+        outbound.finish(*packet_id, now);
+    }
+    outbound.compact();
+    conns.window_changed(key.slot);
+    conns.schedule_catch_up(key.slot);
+}
+
+/// Sends an event to the integration thread at once.
+pub(super) fn notify(conns: &mut Connections, key: ConnectionKey, event: FeedEvent) {
+    if let Some(feed) = conns.session(key).and_then(|session| session.client.feed()) {
+        // The end of the turn notices a closed channel.
+        let _ = feed.sender.send(event);
+    }
+}

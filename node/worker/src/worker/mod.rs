@@ -1,0 +1,310 @@
+//! A worker: the connections of one thread, their sessions, and delivery to them. It does no IO: the driver passes in
+//! bytes and events, and takes bytes and requests out.
+//!
+//! Order of calls: any number of [`Worker::input`], [`Worker::event`] and [`Worker::tick`], then [`Worker::end_turn`].
+//! Then the driver writes the output of every connection of [`Worker::take_dirty`], and sends the batches of
+//! [`Worker::end_turn`]. No function locks or waits.
+//!
+//! The parts of a worker, each with its own state, change the connections that are passed to them. [`Worker`] decodes
+//! packets, passes events to the parts, and closes connections, which concerns all of them.
+
+mod input;
+mod event;
+mod closing;
+mod on_demand;
+mod integration;
+mod publisher;
+mod qos2_inbound;
+mod qos0;
+mod requests;
+mod cursors;
+mod delivery;
+mod shared;
+mod authentication;
+mod connect;
+mod renewals;
+mod rights;
+mod watchers;
+mod subscriptions;
+mod subscription_index;
+mod filter_counts;
+mod client_events;
+mod client_log;
+mod status;
+mod connections;
+mod conn;
+mod environment;
+mod event_queue;
+mod local_demand;
+mod topic_counts;
+mod settle_times;
+mod read_partitions;
+mod tail;
+mod encoded;
+mod origin;
+mod delivery_cutoff;
+mod wheel;
+mod close;
+mod tags;
+mod counters;
+mod totals;
+mod settings;
+#[cfg(test)]
+mod samples;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use holdfast_codec::{Disconnect, ReasonCode, Version};
+use holdfast_node_base::metrics::{Connect, Count};
+use holdfast_node_channel::ConnectionKey;
+use holdfast_node_state::session::op::Detach;
+
+use authentication::Authentication;
+use closing::ClosingConnections;
+use connections::Connections;
+use cursors::Cursors;
+use delivery::{CatchUp, Delivery};
+use environment::Environment;
+use integration::Feeds;
+use publisher::Publisher;
+use qos0::{Qos0Path, Qos0Router};
+use requests::Requests;
+use shared::Dispatcher;
+use wheel::Wheel;
+
+pub use close::Close;
+pub use conn::{Conn, List, Phase};
+pub use counters::WorkerCounters;
+pub use environment::{Now, Outgoing, WorkerContext};
+pub use settings::Settings;
+
+/// A worker.
+pub struct Worker {
+    /// Time of the current call. The driver sets it before.
+    pub now: Now,
+    conns: Connections,
+    authentication: Authentication,
+    delivery: Delivery,
+    catch_up: CatchUp,
+    dispatcher: Dispatcher,
+    cursors: Cursors,
+    requests: Requests,
+    publisher: Publisher,
+    qos0: Qos0Router,
+    closing: ClosingConnections,
+    feeds: Feeds,
+    wheel: Wheel,
+    stopping: bool,
+}
+
+impl Worker {
+    /// A worker without connections.
+    pub fn new(context: WorkerContext, settings: Arc<Settings>, counters: WorkerCounters) -> Self {
+        let route = context.route;
+        let env = Environment::new(context, settings, counters);
+        Self {
+            now: Now::default(),
+            authentication: Authentication::default(),
+            delivery: Delivery::new(&env),
+            catch_up: CatchUp::default(),
+            dispatcher: Dispatcher::new(route.session_groups()),
+            cursors: Cursors::default(),
+            requests: Requests::default(),
+            publisher: Publisher::new(route.partitions()),
+            qos0: Qos0Router::new(&env),
+            closing: ClosingConnections::default(),
+            feeds: Feeds::default(),
+            wheel: Wheel::default(),
+            stopping: false,
+            conns: Connections::new(env),
+        }
+    }
+
+    /// The connection with this key, if it still exists.
+    pub fn conn(&mut self, key: ConnectionKey) -> Option<&mut Conn> {
+        self.conns.get(key)
+    }
+
+    /// Swaps the slots of connections with output, or which are to be closed, into `into`, which must be empty.
+    pub fn take_dirty(&mut self, into: &mut Vec<u32>) {
+        self.conns.take_output(into);
+    }
+
+    /// The connection in a slot of [`Worker::take_dirty`].
+    pub fn conn_at(&mut self, slot: u32) -> Option<&mut Conn> {
+        self.conns.at(slot)
+    }
+
+    /// The whole output of a connection is written.
+    pub fn written(&mut self, slot: u32) {
+        self.conns.written(slot);
+    }
+
+    /// A part of a connection's output is written: the rest moves to the front of the buffer.
+    pub fn compact(&mut self, slot: u32) {
+        let Some(conn) = self.conns.at(slot) else { return };
+        conn.output.drain(..conn.written);
+        conn.written = 0;
+    }
+
+    /// A socket has accepted output, so its session may have room for more messages.
+    pub fn output_written(&mut self, slot: u32) {
+        self.conns.schedule_catch_up(slot);
+    }
+
+    /// A socket that accepted no more bytes accepts them again.
+    pub fn writable(&mut self, key: ConnectionKey) {
+        self.conns.mark_output(key.slot);
+    }
+
+    /// Whether publishers must not be read now: too many of their bytes are not settled, or have not reached another
+    /// worker.
+    pub fn must_pause_publishers(&self) -> bool {
+        let env = &self.conns.env;
+        let most = env.settings.outstanding_bytes_max;
+        self.publisher.unsettled_bytes > most || env.context.shared.is_any_above(most)
+    }
+
+    /// Whether the worker is stopping and has neither connections nor requests left.
+    pub fn has_ended(&self) -> bool {
+        let sent = self.conns.env.out.requests.is_empty();
+        self.stopping && self.conns.is_empty() && self.closing.is_empty() && sent
+    }
+
+    /// Whether the next turn has work that waits for nothing.
+    pub fn has_more(&self) -> bool {
+        self.conns.catching_up() > 0 || self.dispatcher.has_more()
+    }
+
+    /// Number of connections.
+    pub fn connections(&self) -> usize {
+        self.conns.len()
+    }
+
+    /// Ends a turn. The batches are put into `outgoing`, which must be empty.
+    pub fn end_turn(&mut self, outgoing: &mut Outgoing) {
+        self.conns.env.now = self.now;
+        for key in self.conns.take_unanswerable() {
+            self.close(key, Close::ByBroker(ReasonCode::PacketTooLarge));
+        }
+        self.read_bridges();
+        self.closing.answer_drains(&mut self.conns);
+        let (publisher, conns, mut qos0) = self.publishing();
+        publisher.continue_deferred(conns, &mut qos0);
+        self.catch_up.end_turn(&mut self.conns, &mut self.delivery);
+        for key in self.feeds.end_turn(&mut self.conns) {
+            self.close(key, Close::ByClient { discard_will: true, expiry: None });
+            self.remove(key);
+        }
+        self.conns.end_turn_of_totals();
+        self.cursors.commit_urgent(&mut self.conns, &self.delivery.tails);
+        let env = &mut self.conns.env;
+        self.publisher.add_events(env);
+        self.publisher.send_batches(env);
+        self.dispatcher.end_turn(env, &self.delivery.tails);
+        self.qos0.flush(env, &self.dispatcher);
+        self.delivery.subscriptions.send_filter_changes(env);
+        std::mem::swap(&mut env.out, outgoing);
+    }
+
+    /// The parts that publishes pass through.
+    fn publishing(&mut self) -> (&mut Publisher, &mut Connections, Qos0Path<'_>) {
+        let (router, delivery, dispatcher) = (&mut self.qos0, &mut self.delivery, &mut self.dispatcher);
+        (&mut self.publisher, &mut self.conns, Qos0Path { router, delivery, dispatcher })
+    }
+
+    /// Adds an accepted connection.
+    pub fn accept(&mut self, peer: SocketAddr) -> ConnectionKey {
+        self.conns.env.now = self.now;
+        self.conns.env.context.shared.totals().add(Count::Sockets, 1);
+        let key = self.conns.insert(peer);
+        // The wheel counts whole seconds, and the current one has begun.
+        self.wheel.set(key, self.conns.env.second() + self.connect_timeout() + 1);
+        let policy = self.conns.env.context.shared.policy();
+        if policy.is_some_and(|policy| policy.blocks().is_address_blocked(peer.ip(), self.now.wall)) {
+            self.close(key, Close::Lost);
+        }
+        key
+    }
+
+    /// Seconds until a CONNECT must be complete, and then until it must be answered.
+    fn connect_timeout(&self) -> u32 {
+        let milliseconds = self.conns.env.settings.connect_timeout_ms;
+        u32::try_from(milliseconds.div_ceil(1_000)).unwrap_or(10)
+    }
+
+    /// Counts a connection without CONNECT whose socket is closed to make room for a newer one.
+    pub fn count_evicted(&mut self, key: ConnectionKey) {
+        if self.conns.get(key).is_some_and(|conn| !conn.is_closing()) {
+            self.conns.env.counters.connect(Connect::Evicted);
+        }
+    }
+
+    /// Counts a connection without CONNECT that failed below MQTT.
+    pub fn count_transport_failure(&mut self, key: ConnectionKey) {
+        if self.conns.get(key).is_some_and(|conn| !conn.is_closing() && !conn.has_connected()) {
+            self.conns.env.counters.connect(Connect::Transport);
+        }
+    }
+
+    /// Ends a connection. Its output is written once more, and nothing is read from it.
+    pub fn close(&mut self, key: ConnectionKey, close: Close) {
+        let Some(conn) = self.conns.get(key).filter(|conn| !conn.is_closing()) else { return };
+        let has_connected = conn.has_connected();
+        // The client may connect again as soon as it learns of the end, before its socket is removed.
+        conn.peer.release_permit();
+        self.authentication.renewals.remove(key);
+        let version = conn.session().map(|session| session.version);
+        if has_connected {
+            self.conns.env.context.connected_clients.fetch_sub(1, Ordering::Relaxed);
+        }
+        if let (Some(reason), Some(Version::V5)) = (close.reason(), version) {
+            self.conns.write(key, |out| Disconnect::new(reason).encode(Version::V5, out));
+        }
+        if version.is_some() {
+            self.conns.env.counters.closed(close);
+            client_log::closed(&mut self.conns, key, close);
+            self.close_session(key, close);
+        }
+        let Some(conn) = self.conns.get(key) else { return };
+        conn.phase = Phase::Closing;
+        conn.direct = None;
+        conn.input = Vec::new();
+        if let Some(waker) = conn.waker.take() {
+            waker.wake();
+        }
+        self.conns.mark_output(key.slot);
+    }
+
+    /// Takes the session of a connection that ends out of all parts.
+    fn close_session(&mut self, key: ConnectionKey, close: Close) {
+        let (discard_will, expiry) = match close {
+            Close::ByClient { discard_will, expiry } => (discard_will, expiry),
+            Close::Blocked { discard_will } => (discard_will, None),
+            Close::Lost | Close::ByBroker(_) => (false, None),
+        };
+        let window = cursors::last_window(&mut self.conns, &self.delivery.tails, key);
+        let session = self.conns.open_session(key);
+        let (client_id, epoch) = (session.client_id.to_string(), session.epoch);
+        let (unsettled, unanswered) = (session.inbound.unsettled(), session.requests.unanswered > 0);
+        self.publisher.drop_deferred(session);
+        self.conns.env.update_demand();
+        let event = client_events::of_detach(&mut self.conns, key, &client_id, close);
+        let detach = Detach { client_id, epoch, discard_will, expiry, window, event };
+        self.closing.begin(&mut self.conns.env, key, detach, unsettled);
+        if unanswered {
+            self.requests.remove_connection(key);
+        }
+        self.delivery.forget_subscriptions(&mut self.conns, key);
+    }
+
+    /// Removes a connection whose socket is closed.
+    pub fn remove(&mut self, key: ConnectionKey) {
+        if self.conns.get(key).is_some() {
+            self.close(key, Close::Lost);
+            self.conns.remove(key);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Records that a worker writes on demand: copies of QoS 0 messages and lifecycle events.
+//!
+//! Nobody waits for a copy or an event. They have a limit of their own, so they never pause a publisher.
+
+use holdfast_node_base::message::{EntryFlags, ExtensionFields, Record, Records};
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_channel::ConnectionKey;
+
+use super::connections::Connections;
+use super::environment::Environment;
+use super::publisher::{Publisher, Waiter};
+use super::qos0::Qos0Path;
+
+/// Bytes of copies and events of one worker that may be unsettled. Further ones are dropped and counted.
+const UNAWAITED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+impl Publisher {
+    /// Routes a QoS 0 message without RETAIN, and gives it a copy in the log if an integration reads its topic.
+    #[inline]
+    pub(super) fn publish_qos0(
+        &mut self,
+        conns: &mut Connections,
+        qos0: &mut Qos0Path<'_>,
+        key: ConnectionKey,
+        record: &Record<'_>,
+    ) {
+        let demand = conns.env.demand.of_topic(record.topic);
+        if demand.copies {
+            self.add_copy(conns, key, record, demand.names);
+        }
+        qos0.route(conns, record);
+    }
+
+    #[inline(never)]
+    fn add_copy(&mut self, conns: &mut Connections, key: ConnectionKey, record: &Record<'_>, named: bool) {
+        let mut block = std::mem::take(&mut self.block);
+        let names = if named { conns.open_session(key).names() } else { ExtensionFields::default() };
+        let extension = ExtensionFields { copy: true, ..names }.encode(&mut block);
+        let copy = Record { slot: conns.env.context.route.topic_slot(record.topic), extension, ..*record };
+        self.add_unawaited(&mut conns.env, &copy, Dropped::IntegrationCopy);
+        self.block = block;
+    }
+
+    /// End of turn: puts the events into the batches of their partitions.
+    pub(super) fn add_events(&mut self, env: &mut Environment) {
+        for record in Records::bare(&std::mem::take(&mut env.events.records)) {
+            self.add_unawaited(env, &record, Dropped::LifecycleEvent);
+        }
+    }
+
+    /// Adds a record that nobody waits for. It is counted as `dropped` if it is not stored.
+    fn add_unawaited(&mut self, env: &mut Environment, record: &Record<'_>, dropped: Dropped) {
+        let partition = env.context.route.partition_of_slot(record.slot);
+        if self.unawaited_bytes >= UNAWAITED_BYTES_MAX || env.context.boot == 0 || self.is_refusing(partition)
+        {
+            return env.counters.dropped(dropped);
+        }
+        self.add_record(partition, EntryFlags::default(), Waiter::Nobody(dropped), |batch| {
+            record.encode(batch)
+        });
+    }
+}

@@ -1,0 +1,62 @@
+//! A message that is offered to receivers, and its position in the log if it has one.
+
+use std::sync::Arc;
+
+use holdfast_log::Entry;
+use holdfast_node_base::message::Record;
+
+/// A position in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LogPosition {
+    /// Number of the partition.
+    pub(super) partition: u16,
+    /// Offset in the partition.
+    pub(super) offset: u64,
+}
+
+impl LogPosition {
+    pub(super) fn new(partition: u16, offset: u64) -> Self {
+        Self { partition, offset }
+    }
+}
+
+/// As events between workers carry it.
+impl From<(u16, u64)> for LogPosition {
+    fn from((partition, offset): (u16, u64)) -> Self {
+        Self { partition, offset }
+    }
+}
+
+impl From<LogPosition> for (u16, u64) {
+    fn from(position: LogPosition) -> Self {
+        (position.partition, position.offset)
+    }
+}
+
+/// A record in the log, with the entry that holds it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LogRecord<'a> {
+    pub(super) position: LogPosition,
+    pub(super) entry: &'a Arc<Entry>,
+}
+
+/// The source of a message.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin<'a> {
+    /// QoS 0: the message is in memory only.
+    Qos0 {
+        /// Group time at which it was routed, ms.
+        stamp: u64,
+    },
+    /// The log.
+    Log(LogRecord<'a>),
+}
+
+/// A message that is offered to receivers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Message<'a> {
+    pub(super) record: &'a Record<'a>,
+    /// Seconds that are left of its Message Expiry Interval.
+    pub(super) expiry: Option<u32>,
+    pub(super) origin: Origin<'a>,
+}

@@ -1,0 +1,84 @@
+//! Limits and timings of connections and sessions.
+
+use holdfast_codec::Limits;
+use holdfast_node_base::events::EventKinds;
+use holdfast_node_base::fault::Fault;
+
+/// Settings of a worker.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Limits of packets.
+    pub limits: Limits,
+    /// Bytes of the CONNECT packet at most, so that unknown clients need little memory.
+    pub connect_bytes_max: u32,
+    /// Milliseconds from accept to a complete CONNECT.
+    pub connect_timeout_ms: u64,
+    /// Receive Maximum of the broker: unacknowledged QoS 1 and 2 publishes of a client at most.
+    pub receive_maximum: u16,
+    /// Topic Alias Maximum of the broker.
+    pub topic_alias_maximum: u16,
+    /// Topic aliases that the broker sets for one connection at most.
+    pub topic_alias_out_max: u16,
+    /// Largest Keep Alive, seconds; 0: any.
+    pub keep_alive_max: u16,
+    /// Largest Session Expiry Interval, seconds.
+    pub session_expiry_max: u32,
+    /// Messages of QoS 1 and 2 in flight to a client at most.
+    pub inflight_max: u16,
+    /// Bytes that wait for a socket before QoS 0 messages to it are dropped and others wait in the log.
+    pub out_bytes_max: usize,
+    /// Connected clients of the node at most.
+    pub connections_max: usize,
+    /// Whether retained messages are kept.
+    pub retained_available: bool,
+    /// Whether clients may ask for earlier messages.
+    pub replay: bool,
+    /// Subscriptions of a session at most.
+    pub subscriptions_max: usize,
+    /// Filters of one SUBSCRIBE that are granted at most.
+    pub subscribe_filters_max: usize,
+    /// Bytes of a worker's publishes that may be unsettled before its connections are no longer read.
+    pub outstanding_bytes_max: usize,
+    /// Bytes of the newest entries that a worker keeps, for sessions that lag a little.
+    pub tail_bytes_max: u64,
+    /// Messages of a shared subscription that one member may have at a time.
+    pub share_window: u32,
+    /// Names of the listeners, by their numbers.
+    pub listeners: Vec<String>,
+    /// Whether a client before MQTT 5.0 is disconnected when it publishes to a topic that it may not.
+    pub close_refused_3x: bool,
+    /// Kinds of lifecycle events that are written also if no integration asks for them.
+    pub events: EventKinds,
+    /// Fault for tests.
+    pub fault: Option<Fault>,
+}
+
+/// Values for tests. Those of a node come from its configuration.
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            limits: Limits::default(),
+            connect_bytes_max: 4_096,
+            connect_timeout_ms: 10_000,
+            receive_maximum: 100,
+            topic_alias_maximum: 0,
+            topic_alias_out_max: 0,
+            keep_alive_max: 0,
+            session_expiry_max: u32::MAX,
+            inflight_max: u16::MAX,
+            out_bytes_max: 1 << 20,
+            connections_max: 10,
+            retained_available: true,
+            replay: true,
+            subscriptions_max: 10,
+            subscribe_filters_max: 10,
+            outstanding_bytes_max: 1 << 20,
+            tail_bytes_max: 32 << 20,
+            share_window: 64,
+            listeners: Vec::new(),
+            close_refused_3x: false,
+            events: EventKinds::default(),
+            fault: None,
+        }
+    }
+}

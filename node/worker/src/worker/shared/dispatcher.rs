@@ -1,0 +1,362 @@
+//! The shared subscriptions that this worker dispatches, and the commits of their windows.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use holdfast_log::GroupId;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{
+    FeedReader, ReadAnswer, Request, ShareFlush, ShareMember, ShareMemberGone, ShareReset,
+};
+use holdfast_node_state::session::op::ShareWindow;
+use holdfast_node_state::session::record::Owner;
+
+use super::subscription::{DispatcherTerm, SharedSubscription};
+use super::{MemberEvent, row};
+use crate::worker::environment::Environment;
+use crate::worker::origin::{LogPosition, Message, Origin};
+use crate::worker::subscriptions::LocalSubscriptions;
+use crate::worker::tail::Tails;
+
+/// Milliseconds between commits of a window that no member waits for.
+const COMMIT_INTERVAL: u64 = 100;
+/// Milliseconds between commits of the window of a shared subscription that gets no messages.
+const IDLE_COMMIT_INTERVAL: u64 = 5_000;
+
+/// The shared subscriptions that this worker dispatches.
+#[derive(Debug)]
+pub(in crate::worker) struct Dispatcher {
+    shares: Vec<Option<SharedSubscription>>,
+    /// Index in `shares` by `$share/name/filter`.
+    names: HashMap<Arc<str>, usize>,
+    /// Number of the newest shared subscription.
+    last_number: u64,
+    /// Shared subscriptions with messages to read or to assign.
+    to_read: Vec<usize>,
+    /// Number of the last commit that is answered.
+    last_commit: u64,
+    /// Messages to members that wait for a commit, by its number.
+    after_commit: HashMap<u64, (GroupId, Vec<(Owner, MemberEvent)>)>,
+    /// Monotonic time of the last commits of changed windows, ms.
+    committed_at: u64,
+    /// Monotonic time of the last commits of idle windows, ms.
+    idle_committed_at: u64,
+    /// By session group.
+    terms: Vec<DispatcherTerm>,
+    /// Terms of the session groups that the router of the current QoS 0 messages knows; none on a single node.
+    router_terms: Arc<[u64]>,
+}
+
+/// A message that a member has finished.
+#[derive(Debug)]
+pub(in crate::worker) struct MemberFinished<'a> {
+    /// `$share/name/filter`.
+    pub(in crate::worker) share: &'a str,
+    pub(in crate::worker) client_id: &'a str,
+    pub(in crate::worker) position: LogPosition,
+    /// Owner of a QoS 2 message, which waits until its end is committed.
+    pub(in crate::worker) notify: Option<Owner>,
+}
+
+impl Dispatcher {
+    pub(in crate::worker) fn new(session_groups: u16) -> Self {
+        Self {
+            shares: Vec::new(),
+            names: HashMap::new(),
+            last_number: 0,
+            to_read: Vec::new(),
+            last_commit: 0,
+            after_commit: HashMap::new(),
+            committed_at: 0,
+            idle_committed_at: 0,
+            terms: vec![DispatcherTerm::default(); usize::from(session_groups)],
+            router_terms: Arc::default(),
+        }
+    }
+
+    /// Whether there are messages to read or to assign without waiting for anything.
+    pub(in crate::worker) fn has_more(&self) -> bool {
+        !self.to_read.is_empty()
+    }
+
+    /// Sets the terms that the router of the next QoS 0 messages knows. Returns the old ones.
+    pub(in crate::worker) fn set_router_terms(&mut self, terms: Arc<[u64]>) -> Arc<[u64]> {
+        std::mem::replace(&mut self.router_terms, terms)
+    }
+
+    /// The terms that the router of the current QoS 0 messages knows.
+    pub(in crate::worker) fn router_terms(&self) -> &Arc<[u64]> {
+        &self.router_terms
+    }
+
+    /// This worker dispatches the shared subscriptions of a session group in this term; 0: it no longer does.
+    pub(in crate::worker) fn term_changed(
+        &mut self,
+        env: &Environment,
+        subscriptions: &mut LocalSubscriptions,
+        group: GroupId,
+        term: u64,
+    ) {
+        for at in self.of_group(group) {
+            self.drop_share(env, subscriptions, at);
+        }
+        // The next dispatcher continues from the last commit, so nothing is sent that waits for a later one.
+        self.after_commit.retain(|_, (of, _)| *of != group);
+        self.terms[row(group)] = DispatcherTerm { term, open: false };
+    }
+
+    /// All nodes have reported their members: messages that nobody holds may be assigned.
+    pub(in crate::worker) fn group_ready(&mut self, group: GroupId, term: u64) {
+        let known = &mut self.terms[row(group)];
+        if known.term != term {
+            return;
+        }
+        known.open = true;
+        for at in self.of_group(group) {
+            if let Some(share) = &mut self.shares[at] {
+                share.term.open = true;
+            }
+            self.schedule_read(at);
+        }
+    }
+
+    /// Continues a shared subscription from its committed window.
+    pub(in crate::worker) fn start(
+        &mut self,
+        env: &mut Environment,
+        tails: &Tails,
+        subscriptions: &mut LocalSubscriptions,
+        window: &ShareWindow,
+    ) {
+        if self.names.contains_key(&*window.share) {
+            return;
+        }
+        self.last_number += 1;
+        let term = self.terms[row(env.context.route.session_group(&window.share))];
+        let mut share = SharedSubscription::new(window, term, self.last_number, env, tails);
+        let at = match self.shares.iter().position(Option::is_none) {
+            Some(at) => at,
+            None => {
+                self.shares.push(None);
+                self.shares.len() - 1
+            }
+        };
+        subscriptions.add_dispatched(env, share.filter(), at);
+        subscriptions.await_feeds(env, share.filter(), FeedReader::Share(share.number));
+        share.cursor.awaits_feeds = Some(share.number);
+        self.names.insert(Arc::clone(&share.name), at);
+        self.shares[at] = Some(share);
+    }
+
+    /// The feeds have the filter of a shared subscription from here on, so it begins to read.
+    pub(in crate::worker) fn feeds_complete(&mut self, env: &Environment, tails: &Tails, number: u64) {
+        let mut shares =
+            self.shares.iter_mut().enumerate().filter_map(|(at, share)| Some((at, share.as_mut()?)));
+        if let Some((at, share)) = shares.find(|(_, share)| share.cursor.awaits_feeds == Some(number)) {
+            share.follow_feeds(env.context.route, tails);
+            self.schedule_read(at);
+        }
+    }
+
+    /// The feed of a partition has skipped the offsets from `next` on: its shared subscriptions read them from the log.
+    pub(in crate::worker) fn start_lags(&mut self, env: &Environment, partition: Partition, next: u64) {
+        for at in 0..self.shares.len() {
+            let Some(share) = &mut self.shares[at] else { continue };
+            if env.context.route.covers(share.filter()).contains(partition) {
+                share.cursor.start_lag(partition.get(), next);
+                self.schedule_read(at);
+            }
+        }
+    }
+
+    /// A shared subscription has no members any more, not even absent sessions.
+    pub(in crate::worker) fn remove(
+        &mut self,
+        env: &Environment,
+        subscriptions: &mut LocalSubscriptions,
+        share: &str,
+    ) {
+        if let Some(at) = self.names.get(share).copied() {
+            self.drop_share(env, subscriptions, at);
+        }
+    }
+
+    fn drop_share(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, at: usize) {
+        let Some(share) = self.shares[at].take() else { return };
+        subscriptions.remove_dispatched(env, share.filter(), at);
+        self.names.remove(&share.name);
+        self.to_read.retain(|listed| *listed != at);
+    }
+
+    /// An operator lets a shared subscription continue elsewhere.
+    pub(in crate::worker) fn reset(&mut self, env: &Environment, tails: &Tails, reset: &ShareReset) {
+        let Some(at) = self.names.get(&*reset.share).copied() else { return };
+        // Answers of the log reader to the old number are ignored.
+        self.last_number += 1;
+        if let Some(share) = &mut self.shares[at] {
+            share.reset(self.last_number, &reset.next, env.context.route, tails);
+        }
+        self.schedule_read(at);
+    }
+
+    /// A member has joined, has joined again, or was asked to report itself.
+    pub(in crate::worker) fn member_joined(
+        &mut self,
+        env: &mut Environment,
+        tails: &Tails,
+        joined: &ShareMember,
+    ) {
+        let group = env.context.route.session_group(&joined.share);
+        if self.terms[row(group)].term != joined.term {
+            return;
+        }
+        let Some((at, share)) = self.find(&joined.share) else { return };
+        let Some(dropped) = share.member_joined(joined, tails) else { return };
+        (0..dropped).for_each(|_| env.counters.dropped(Dropped::SessionEnded));
+        MemberEvent::Joined(Arc::clone(&share.name)).send(env, joined.owner);
+        self.schedule_read(at);
+    }
+
+    /// The connection of a member has ended, or the member has unsubscribed.
+    pub(in crate::worker) fn member_gone(&mut self, env: &Environment, gone: &ShareMemberGone) {
+        let lose = Fault::LoseShared.is_in(env.settings.fault);
+        let Some((at, share)) = self.find(&gone.share) else { return };
+        if share.member_gone(gone, lose) {
+            self.schedule_read(at);
+        }
+    }
+
+    /// A member has left permanently, or its session has ended.
+    pub(in crate::worker) fn member_left(&mut self, env: &mut Environment, share: &str, client_id: &str) {
+        let Some((at, share)) = self.find(share) else { return };
+        let dropped = share.member_left(client_id);
+        (0..dropped).for_each(|_| env.counters.dropped(Dropped::SessionEnded));
+        self.schedule_read(at);
+    }
+
+    /// The boots of a node up to this one have ended, or the node cannot be reached: its members are gone.
+    pub(in crate::worker) fn node_lost(&mut self, node: u64, boot: u64) {
+        for at in 0..self.shares.len() {
+            if self.shares[at].as_mut().is_some_and(|share| share.node_lost(node, boot)) {
+                self.schedule_read(at);
+            }
+        }
+    }
+
+    /// A member has finished a message.
+    pub(in crate::worker) fn member_finished(&mut self, env: &mut Environment, finished: MemberFinished<'_>) {
+        let MemberFinished { share, client_id, position, notify } = finished;
+        if let Some((at, share)) = self.find(share) {
+            share.message_finished(client_id, position, notify);
+            self.schedule_read(at);
+        } else if let Some(owner) = notify {
+            // The shared subscription is gone, and messages that were bound to sessions are gone with it.
+            MemberEvent::DoneRecorded(position).send(env, owner);
+        }
+    }
+
+    /// A message matches the shared subscription at this index.
+    pub(in crate::worker) fn dispatch(&mut self, env: &mut Environment, at: u32, message: Message<'_>) {
+        let Some(Some(share)) = self.shares.get_mut(at as usize) else { return };
+        match message.origin {
+            Origin::Qos0 { stamp } => {
+                let routed_term = self.router_terms.get(row(share.group)).copied();
+                share.dispatch_qos0(env, message.record, stamp, routed_term);
+            }
+            Origin::Log(from) => share.dispatch_logged(env, message.record, from),
+        }
+    }
+
+    /// Entries came from the log.
+    pub(in crate::worker) fn log_read(&mut self, env: &mut Environment, tails: &Tails, answer: &ReadAnswer) {
+        let is = |share: &SharedSubscription| share.number == answer.tag / 2;
+        let Some(at) = self.shares.iter().position(|share| share.as_ref().is_some_and(is)) else { return };
+        if self.shares[at].as_mut().is_some_and(|share| share.log_read(env, tails, answer)) {
+            self.schedule_read(at);
+        }
+    }
+
+    /// End of turn: reads on for members with room, and commits windows that a member waits for.
+    pub(in crate::worker) fn end_turn(&mut self, env: &mut Environment, tails: &Tails) {
+        let due = env.now.monotonic >= self.committed_at + COMMIT_INTERVAL;
+        if due {
+            self.committed_at = env.now.monotonic;
+            self.schedule_free();
+        }
+        for at in std::mem::take(&mut self.to_read) {
+            if let Some(Some(share)) = self.shares.get_mut(at) {
+                share.read_on(env, tails);
+            }
+        }
+        // The window of an idle shared subscription follows its partitions, or it would hold up retention.
+        let idle_due = env.now.monotonic >= self.idle_committed_at + IDLE_COMMIT_INTERVAL;
+        if idle_due {
+            self.idle_committed_at = env.now.monotonic;
+        }
+        for at in 0..self.shares.len() {
+            let Some(share) = &self.shares[at] else { continue };
+            if !share.after_commit.is_empty()
+                || (due && share.dirty)
+                || (idle_due && share.cursor.is_behind(tails))
+            {
+                self.commit_window(env, tails, at);
+            }
+        }
+    }
+
+    /// Schedules those with free messages that a member can take: the entries may not have been here when they were looked for.
+    fn schedule_free(&mut self) {
+        for at in 0..self.shares.len() {
+            if self.shares[at].as_ref().is_some_and(SharedSubscription::can_assign_free) {
+                self.schedule_read(at);
+            }
+        }
+    }
+
+    fn commit_window(&mut self, env: &mut Environment, tails: &Tails, at: usize) {
+        let Some(share) = &mut self.shares[at] else { return };
+        let window = share.take_window(env.context.route, tails);
+        let after = std::mem::take(&mut share.after_commit);
+        let mut tag = 0;
+        if !after.is_empty() {
+            self.last_commit += 1;
+            tag = self.last_commit;
+            self.after_commit.insert(tag, (share.group, after));
+        }
+        let flush = ShareFlush { worker: env.context.worker, boot: env.context.boot, tag, window };
+        env.out.requests.push(Request::ShareWindow(Box::new(flush)));
+    }
+
+    /// A window is committed: messages that waited for it are sent.
+    pub(in crate::worker) fn window_committed(&mut self, env: &mut Environment, tag: u64) {
+        let Some((_, after)) = self.after_commit.remove(&tag) else { return };
+        for (to, event) in after {
+            event.send(env, to);
+        }
+    }
+
+    fn schedule_read(&mut self, at: usize) {
+        if !self.to_read.contains(&at) {
+            self.to_read.push(at);
+        }
+    }
+
+    fn find(&mut self, name: &str) -> Option<(usize, &mut SharedSubscription)> {
+        let at = self.names.get(name).copied()?;
+        Some((at, self.shares[at].as_mut()?))
+    }
+
+    fn of_group(&self, group: GroupId) -> Vec<usize> {
+        let is =
+            |share: &Option<SharedSubscription>| share.as_ref().is_some_and(|share| share.group == group);
+        self.shares.iter().enumerate().filter(|(_, share)| is(share)).map(|(at, _)| at).collect()
+    }
+
+    /// Owners of the members of a shared subscription.
+    #[cfg(test)]
+    pub(super) fn owners(&mut self, share: &str) -> Vec<Owner> {
+        self.find(share).map_or_else(Vec::new, |(_, share)| share.members.owners())
+    }
+}

@@ -1,0 +1,321 @@
+//! The members of shared subscriptions that are connected to this worker, as their dispatchers are told of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holdfast_log::GroupId;
+use holdfast_node_base::routing::dispatcher;
+use holdfast_node_channel::{
+    Assign, AssignedMessage, ConnectionKey, Event, MembersRequest, Request, ShareHeld, ShareMember,
+    ShareMemberGone, ShareMessageDone, ShareMessageKind,
+};
+use holdfast_node_state::session::op::{Kind, RequestNumber, ShareJoin};
+use holdfast_node_state::session::record::Positions;
+
+use super::row;
+use crate::session::{Outbound, Session, Step, Subscription};
+use crate::worker::conn::Phase;
+use crate::worker::connections::Connections;
+use crate::worker::environment::Environment;
+use crate::worker::origin::LogPosition;
+use crate::worker::tags;
+
+/// The dispatchers that this worker knows, and the members that they do not know yet.
+#[derive(Debug)]
+pub(in crate::worker) struct MemberSide {
+    /// By session group; `None`: none is known.
+    dispatchers: Vec<Option<KnownDispatcher>>,
+    /// Members that were reported to their dispatcher, which has not answered.
+    registering: BTreeSet<(ConnectionKey, Arc<str>)>,
+    /// Whether a partition was not local at the last check.
+    lacked_partition: bool,
+}
+
+/// The node that dispatches the shared subscriptions of a session group.
+#[derive(Clone, Copy, Debug)]
+struct KnownDispatcher {
+    node: u64,
+    /// Term in which it leads the group.
+    term: u64,
+}
+
+/// A message of a shared subscription that a session here has finished.
+#[derive(Debug)]
+pub(in crate::worker) struct Finished {
+    /// `$share/name/filter`.
+    pub(in crate::worker) share: Arc<str>,
+    pub(in crate::worker) position: LogPosition,
+    /// Whether it was delivered at QoS 2: the session keeps it until the dispatcher has recorded its end.
+    pub(in crate::worker) exactly_once: bool,
+}
+
+impl MemberSide {
+    pub(in crate::worker) fn new(session_groups: u16) -> Self {
+        Self {
+            dispatchers: vec![None; usize::from(session_groups)],
+            registering: BTreeSet::new(),
+            lacked_partition: false,
+        }
+    }
+
+    fn dispatcher_of(&self, env: &Environment, share: &str) -> Option<KnownDispatcher> {
+        self.dispatchers[row(env.context.route.session_group(share))]
+    }
+
+    /// Whether an assigned message comes from the current dispatcher. An earlier one assigned it without the knowledge
+    /// of the current one.
+    pub(in crate::worker) fn accepts(&self, assign: &Assign) -> bool {
+        self.dispatchers[row(assign.group)].is_none_or(|known| assign.term >= known.term)
+    }
+
+    /// Reports a member and the messages that it holds to the dispatcher, if one is known.
+    pub(in crate::worker) fn register(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        share: &Arc<str>,
+    ) {
+        let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
+        let (owner, share_window) = (conns.env.owner(key), conns.env.settings.share_window);
+        let needs_records = lacks_partition(&conns.env);
+        let Some(session) = conns.session(key) else { return };
+        // A client that may not read all messages is no member: the others would miss those that are assigned to it.
+        let readable = session.subscription(share).filter(|one| session.client.may_subscribe(one));
+        let Some(subscription) = readable else { return };
+        let member = ShareMember {
+            share: share.to_string(),
+            client_id: session.client_id.to_string(),
+            incarnation: session.incarnation,
+            owner,
+            options: u32::from(subscription.options.to_u8()),
+            id: subscription.id.unwrap_or(0),
+            capacity: share_window.min(u32::from(session.outbound.window.size())),
+            held: held_messages(&session.outbound, share),
+            term,
+            epoch: session.epoch,
+            needs_records,
+        };
+        self.registering.insert((key, Arc::clone(share)));
+        send(&mut conns.env, node, ShareMessageKind::Member(member));
+    }
+
+    /// Reports all members again when this node begins to lack a partition: they need their records from then on.
+    pub(in crate::worker) fn check_local_partitions(&mut self, conns: &mut Connections) {
+        let lacks = lacks_partition(&conns.env);
+        if std::mem::replace(&mut self.lacked_partition, lacks) || !lacks {
+            return;
+        }
+        let mut members: Vec<(ConnectionKey, Arc<str>)> = Vec::new();
+        for (key, conn) in conns.iter() {
+            let Phase::Open(session) = &conn.phase else { continue };
+            members.extend(shares_of(session).map(|share| (key, Arc::clone(share))));
+        }
+        for (key, share) in members {
+            self.register(conns, key, &share);
+        }
+    }
+
+    /// The dispatcher knows a member.
+    pub(in crate::worker) fn registered(&mut self, key: ConnectionKey, share: &Arc<str>) {
+        self.registering.remove(&(key, Arc::clone(share)));
+    }
+
+    /// Nodes dispatch the shared subscriptions of session groups from now on, and ask for all members here. One walk over
+    /// the connections serves all of them. Ends of QoS 2 messages that were not recorded are reported again.
+    pub(in crate::worker) fn members_requested(
+        &mut self,
+        conns: &mut Connections,
+        requests: &[(u64, MembersRequest)],
+    ) {
+        let mut accepted = BTreeMap::new();
+        for (node, request) in requests.iter().copied() {
+            let (group, term) = (GroupId::new(request.group), request.term);
+            let known = &mut self.dispatchers[row(group)];
+            if known.is_none_or(|known| term >= known.term) {
+                *known = Some(KnownDispatcher { node, term });
+                accepted.insert(group, request);
+            }
+        }
+        let route = conns.env.context.route;
+        let is_of_group = |share: &Arc<str>| accepted.contains_key(&route.session_group(share));
+        self.registering.retain(|(_, share)| !is_of_group(share));
+        let mut members: Vec<(ConnectionKey, Arc<str>)> = Vec::new();
+        let mut recording: Vec<(ConnectionKey, Finished)> = Vec::new();
+        for (key, conn) in conns.iter() {
+            let Phase::Open(session) = &conn.phase else { continue };
+            let shares = shares_of(session).filter(|share| is_of_group(share));
+            members.extend(shares.map(|share| (key, Arc::clone(share))));
+            let left = recording_after_unsubscribe(session).filter(|finished| is_of_group(&finished.share));
+            recording.extend(left.map(|finished| (key, finished)));
+        }
+        for (key, share) in members {
+            self.register(conns, key, &share);
+        }
+        for (key, finished) in recording {
+            self.finished(conns, key, finished);
+        }
+        conns.env.out.requests.extend(accepted.into_values().map(Request::MembersReported));
+    }
+
+    /// A connection leaves a shared subscription. Assigned messages that wait for room go back to the dispatcher.
+    pub(in crate::worker) fn leave(&mut self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
+        self.registering.remove(&(key, Arc::clone(share)));
+        let owner = conns.env.owner(key);
+        let Some(session) = conns.session(key) else { return };
+        let assigned = session.outbound.assigned.iter().filter(|assign| assign.share == *share);
+        let unsent = assigned.filter_map(|assign| unsent(&assign.body)).collect();
+        session.outbound.assigned.retain(|assign| assign.share != *share);
+        let client_id = session.client_id.to_string();
+        let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
+        let gone = ShareMemberGone { share: share.to_string(), client_id, owner, unsent, term };
+        send(&mut conns.env, node, ShareMessageKind::Gone(gone));
+    }
+
+    /// Tells the dispatcher that a session has finished a message.
+    pub(in crate::worker) fn finished(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        finished: Finished,
+    ) {
+        let Finished { share, position, exactly_once } = finished;
+        let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, &share) else { return };
+        let client_id = Arc::clone(&conns.open_session(key).client_id);
+        let env = &mut conns.env;
+        if node == env.context.node && !exactly_once && self.registering.is_empty() {
+            let worker = dispatcher(&share, env.context.workers as usize);
+            let event = Event::ShareMessageDone { share, client_id, done: position.into(), notify: None };
+            return env.out.peers[worker as usize].push(event);
+        }
+        // Reports of members go through the hub, and this message must not overtake them.
+        let done = ShareMessageDone {
+            share: share.to_string(),
+            client_id: client_id.to_string(),
+            partition: u32::from(position.partition),
+            offset: position.offset,
+            notify: exactly_once.then(|| env.owner(key)),
+            term,
+        };
+        send(env, node, ShareMessageKind::Done(done));
+    }
+}
+
+/// The shared subscriptions of a session.
+fn shares_of(session: &Session) -> impl Iterator<Item = &Arc<str>> {
+    session.subscriptions.iter().flatten().filter(|one| one.is_shared()).map(|one| &one.filter)
+}
+
+/// Whether any partition is not local. The replicas of such a node learn late of commits that match none of its filters.
+fn lacks_partition(env: &Environment) -> bool {
+    env.context.route.all_partitions().any(|partition| !env.context.shared.is_local(partition.group()))
+}
+
+fn send(env: &mut Environment, node: u64, kind: ShareMessageKind) {
+    env.out.requests.push(Request::ShareMessage { to: node, message: Box::new(kind) });
+}
+
+/// Commits the membership of a session, which has the subscription already. `number` is that of the SUBSCRIBE, 0 for a
+/// resumed session; the answer carries `tag`.
+pub(in crate::worker) fn join(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    subscription: &Subscription,
+    number: u64,
+    tag: u64,
+) {
+    let route = conns.env.context.route;
+    let starts = subscription.starts.iter().flat_map(Positions::iter).collect();
+    let session = conns.open_session(key);
+    let op = Kind::ShareJoin(ShareJoin {
+        share: subscription.filter.to_string(),
+        client_id: session.client_id.to_string(),
+        incarnation: session.incarnation,
+        starts,
+        at: RequestNumber { epoch: session.epoch, number },
+    });
+    conns.env.send_session_op(key, tag, route.session_group(&subscription.filter), op);
+}
+
+/// Commits the membership of a resumed session again: the last owner may have been interrupted before it was committed.
+pub(in crate::worker) fn rejoin(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    share: &str,
+    starts: &Positions,
+) {
+    let session = conns.open_session(key);
+    let Some(at) = session.place_of(share) else { return };
+    let Some(mut subscription) = session.subscriptions[at].clone() else { return };
+    subscription.starts = Some(starts.covered(conns.env.context.route.covers(subscription.plain())));
+    join(conns, key, &subscription, 0, tags::REJOIN | at as u64);
+}
+
+/// Finished QoS 2 messages of shared subscriptions that the session no longer has, and whose end is not recorded.
+fn recording_after_unsubscribe(session: &Session) -> impl Iterator<Item = Finished> {
+    let flights = session.outbound.flights().filter(|flight| flight.step == Step::RecordingDone);
+    flights.filter_map(|flight| {
+        let share = flight.share.as_ref().filter(|share| session.place_of(share).is_none())?;
+        let position = LogPosition::new(flight.partition, flight.offset);
+        Some(Finished { share: Arc::clone(share), position, exactly_once: true })
+    })
+}
+
+/// Messages of a shared subscription that a session has not finished.
+fn held_messages(outbound: &Outbound, share: &str) -> Vec<ShareHeld> {
+    let flights = outbound.flights().filter(|flight| flight.share.as_deref() == Some(share));
+    let flights = flights.map(|flight| ShareHeld {
+        partition: u32::from(flight.partition),
+        offset: flight.offset,
+        exactly_once: flight.exactly_once,
+        recording: flight.step == Step::RecordingDone,
+    });
+    let assigned = outbound.assigned.iter().filter(|assign| *assign.share == *share);
+    flights.chain(assigned.filter_map(|assign| unsent(&assign.body))).collect()
+}
+
+/// An assigned message of the log that waits for room.
+fn unsent(body: &AssignedMessage) -> Option<ShareHeld> {
+    let AssignedMessage::Log { partition, offset, .. } = body else { return None };
+    let partition = u32::from(partition.get());
+    Some(ShareHeld { partition, offset: *offset, exactly_once: false, recording: false })
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_codec::Version;
+
+    use super::*;
+
+    const SHARE: &str = "$share/crew/a";
+
+    #[test]
+    fn the_end_of_a_message_does_not_overtake_the_report_of_a_member() {
+        let mut conns = Connections::sample();
+        let mut members = MemberSide::new(1);
+        let key = conns.add_client("diver", Version::V5, 0);
+        let share: Arc<str> = SHARE.into();
+        let starts = Some(Positions::from_dense(&[0; 4]));
+        let (filter, filter_at) = (Arc::clone(&share), SHARE.len() - 1);
+        let subscription = Subscription {
+            filter,
+            filter_at,
+            options: Default::default(),
+            id: None,
+            starts,
+            replayed_from: None,
+        };
+        conns.open_session(key).subscriptions.add(subscription);
+        let group = conns.env.context.route.session_group(SHARE);
+        members.members_requested(&mut conns, &[(1, MembersRequest { group: group.get(), term: 3 })]);
+        let mut finish = |members: &mut MemberSide, offset| {
+            conns.env.out.requests.clear();
+            let position = LogPosition::new(0, offset);
+            let finished = Finished { share: Arc::clone(&share), position, exactly_once: false };
+            members.finished(&mut conns, key, finished);
+            (conns.env.out.requests.len(), conns.env.out.peers[0].len())
+        };
+        assert_eq!(finish(&mut members, 7), (1, 0), "through the hub, behind the report");
+        members.registered(key, &SHARE.into());
+        assert_eq!(finish(&mut members, 8), (0, 1), "directly to the dispatcher");
+    }
+}

@@ -1,0 +1,180 @@
+//! The members of a shared subscription as its dispatcher sees them, and the choice of the next one.
+
+use std::sync::Arc;
+
+use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_node_channel::ShareMember;
+use holdfast_node_state::session::record::Owner;
+
+/// A session to which messages can be bound.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct BoundSession {
+    pub(super) client_id: Arc<str>,
+    pub(super) incarnation: u64,
+}
+
+/// A member.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) session: BoundSession,
+    pub(super) owner: Owner,
+    /// Epoch of the owner.
+    pub(super) epoch: u64,
+    pub(super) options: SubscribeOptions,
+    /// Subscription Identifier; 0: none.
+    pub(super) id: u32,
+    /// Messages that it may hold at a time.
+    capacity: u32,
+    /// Messages that it holds.
+    pub(super) holds: u32,
+    /// As [`ShareMember::needs_records`].
+    pub(super) needs_records: bool,
+}
+
+impl Member {
+    pub(super) fn new(joined: &ShareMember) -> Self {
+        let client_id = joined.client_id.as_str().into();
+        let mut member = Self {
+            session: BoundSession { client_id, incarnation: joined.incarnation },
+            owner: joined.owner,
+            epoch: joined.epoch,
+            options: SubscribeOptions::new(Qos::AtLeastOnce),
+            id: 0,
+            capacity: 0,
+            holds: 0,
+            needs_records: false,
+        };
+        member.update(joined);
+        member
+    }
+
+    /// The member has reported itself again.
+    pub(super) fn update(&mut self, joined: &ShareMember) {
+        let options = u8::try_from(joined.options).ok().and_then(|bits| SubscribeOptions::from_u8(bits).ok());
+        self.options = options.unwrap_or(self.options);
+        (self.id, self.capacity, self.needs_records) = (joined.id, joined.capacity, joined.needs_records);
+    }
+
+    fn has_room(&self) -> bool {
+        self.holds < self.capacity
+    }
+}
+
+/// The members of one shared subscription, and whose turn it is.
+#[derive(Debug, Default)]
+pub(super) struct Members {
+    all: Vec<Member>,
+    next: usize,
+}
+
+impl Members {
+    pub(super) fn push(&mut self, member: Member) {
+        self.all.push(member);
+    }
+
+    pub(super) fn remove(&mut self, at: usize) {
+        self.all.swap_remove(at);
+    }
+
+    pub(super) fn get(&self, at: usize) -> &Member {
+        &self.all[at]
+    }
+
+    pub(super) fn get_mut(&mut self, at: usize) -> &mut Member {
+        &mut self.all[at]
+    }
+
+    pub(super) fn position(&self, is: impl Fn(&Member) -> bool) -> Option<usize> {
+        self.all.iter().position(is)
+    }
+
+    /// Removes and returns the members for which `is` holds.
+    pub(super) fn take(&mut self, is: impl Fn(&Member) -> bool) -> Vec<Member> {
+        let (gone, stay) = std::mem::take(&mut self.all).into_iter().partition(is);
+        self.all = stay;
+        gone
+    }
+
+    /// Whether a message can be assigned: a bound one to its session, any other one to a member with room.
+    pub(super) fn can_take(&self, bound: Option<&BoundSession>) -> bool {
+        match bound {
+            Some(session) => self.all.iter().any(|member| member.session == *session),
+            None => self.all.iter().any(Member::has_room),
+        }
+    }
+
+    /// The member for a logged message: that of the session to which it is bound, or the next one with room.
+    pub(super) fn choose(&mut self, bound: Option<&BoundSession>) -> Option<usize> {
+        if let Some(session) = bound {
+            return self.position(|member| member.session == *session);
+        }
+        let count = self.all.len();
+        let mut turns = (0..count).map(|step| (self.next + step) % count);
+        let found = turns.find(|at| self.all[*at].has_room())?;
+        self.next = (found + 1) % count;
+        Some(found)
+    }
+
+    /// The member for a QoS 0 message: the next one, whether it has room or not.
+    pub(super) fn choose_for_qos0(&mut self) -> Option<usize> {
+        if self.all.is_empty() {
+            return None;
+        }
+        self.next = (self.next + 1) % self.all.len();
+        Some(self.next)
+    }
+
+    /// Index of the member after the one at index `at`, if there are several.
+    pub(super) fn after(&self, at: usize) -> Option<usize> {
+        (self.all.len() > 1).then(|| (at + 1) % self.all.len())
+    }
+
+    /// The member with this client id holds one message less.
+    pub(super) fn release(&mut self, client_id: &str) {
+        if let Some(member) = self.all.iter_mut().find(|member| &*member.session.client_id == client_id) {
+            member.holds = member.holds.saturating_sub(1);
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn owners(&self) -> Vec<Owner> {
+        self.all.iter().map(|member| member.owner).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(capacities: &[u32]) -> Members {
+        let mut members = Members::default();
+        for (number, capacity) in (0..).zip(capacities) {
+            let (client_id, capacity) = (format!("client{number}"), *capacity);
+            members.push(Member::new(&ShareMember { client_id, capacity, ..ShareMember::default() }));
+        }
+        members
+    }
+
+    #[test]
+    fn members_with_room_take_turns() {
+        let mut members = members(&[2, 0, 1]);
+        let mut chosen = Vec::new();
+        while let Some(at) = members.choose(None) {
+            members.get_mut(at).holds += 1;
+            chosen.push(at);
+        }
+        assert_eq!(chosen, [0, 2, 0]);
+        assert!(!members.can_take(None));
+        members.release("client2");
+        assert_eq!(members.choose(None), Some(2));
+    }
+
+    #[test]
+    fn a_bound_message_goes_to_its_session_alone() {
+        let mut members = members(&[1, 0]);
+        let own = members.get(1).session.clone();
+        assert_eq!(members.choose(Some(&own)), Some(1), "its room was taken when it was bound");
+        let ended = BoundSession { incarnation: 9, ..own };
+        assert_eq!((members.choose(Some(&ended)), members.can_take(Some(&ended))), (None, false));
+    }
+}

@@ -1,0 +1,95 @@
+//! Shared subscriptions: those that this worker dispatches, and the members that are connected to it. MQTT 5.0, 4.8.2.
+//!
+//! The node that leads the session group of a shared subscription dispatches it, on the worker that its name hashes to.
+//! [`Dispatcher`] reads the log as a session does and assigns each message to one member that has room, on any node.
+//! [`MemberSide`] tells the dispatchers which members are connected here and which messages they have finished. A
+//! message of QoS 1 is free again when its member's connection ends. One of QoS 2 stays bound to its member's session:
+//! the binding is committed before the message is sent, and its end is committed before the member forgets it.
+//!
+//! Invariant: the state of a dispatcher begins with the committed window and the messages that the members report, and
+//! ends with the term. It assigns nothing until all nodes have reported their members, or have had time to.
+
+mod cursor;
+mod members;
+mod subscription;
+mod reading;
+mod dispatcher;
+mod member_side;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use holdfast_log::GroupId;
+use holdfast_node_base::message::Excerpt;
+use holdfast_node_channel::{
+    Assign, AssignedMessage, ConnectionKey, Event, Request, ShareAssign, ShareDoneRecorded, ShareHeld,
+    ShareJoined, ShareMessageKind,
+};
+use holdfast_node_state::session::record::Owner;
+
+use super::environment::Environment;
+use super::origin::LogPosition;
+
+pub(super) use dispatcher::{Dispatcher, MemberFinished};
+pub(super) use member_side::{Finished, MemberSide, join, rejoin};
+
+/// A message of a dispatcher to a member.
+#[derive(Debug)]
+enum MemberEvent {
+    /// The dispatcher knows the member of this shared subscription.
+    Joined(Arc<str>),
+    /// The member gets a message. Its record goes along if the node of the member may have no replica.
+    Assign(Box<Assign>, Option<Excerpt>),
+    /// The end of a QoS 2 message is recorded.
+    DoneRecorded(LogPosition),
+}
+
+impl MemberEvent {
+    /// Sends it to a member on this node or another one.
+    fn send(self, env: &mut Environment, to: Owner) {
+        let connection = ConnectionKey::from_number(to.connection);
+        if to.node == env.context.node {
+            let Some(peer) = env.out.peers.get_mut(to.worker as usize) else { return };
+            peer.push(match self {
+                Self::Joined(share) => Event::ShareJoined { connection, share },
+                Self::Assign(assign, _) => Event::Assign(assign),
+                Self::DoneRecorded(position) => {
+                    Event::ShareDoneRecorded { connection, done: position.into() }
+                }
+            });
+            return;
+        }
+        let kind = match self {
+            Self::Joined(share) => {
+                ShareMessageKind::Joined(ShareJoined { owner: to, share: share.to_string() })
+            }
+            Self::Assign(assign, excerpt) => ShareMessageKind::Assign(for_other_node(*assign, to, excerpt)),
+            Self::DoneRecorded(LogPosition { partition, offset }) => {
+                let partition = u32::from(partition);
+                ShareMessageKind::DoneRecorded(ShareDoneRecorded { owner: to, partition, offset })
+            }
+        };
+        env.out.requests.push(Request::ShareMessage { to: to.node, message: Box::new(kind) });
+    }
+}
+
+/// An assigned message for a member on another node.
+fn for_other_node(assign: Assign, owner: Owner, excerpt: Option<Excerpt>) -> ShareAssign {
+    let (partition, offset, qos0_record, stamp) = match assign.body {
+        AssignedMessage::Log { partition, offset, .. } => (u32::from(partition.get()), offset, None, 0),
+        AssignedMessage::Qos0 { record, stamp } => (0, 0, Some(record), stamp),
+    };
+    let (share, options, id, term) = (assign.share.to_string(), assign.options, assign.id, assign.term);
+    ShareAssign { owner, share, options, id, partition, offset, qos0_record, stamp, term, excerpt }
+}
+
+/// Index of a session group in tables with one row for each group.
+fn row(group: GroupId) -> usize {
+    group.get() as usize - 1
+}
+
+fn position_of(held: &ShareHeld) -> LogPosition {
+    LogPosition::new(u16::try_from(held.partition).unwrap_or(u16::MAX), held.offset)
+}

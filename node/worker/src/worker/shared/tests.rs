@@ -1,0 +1,191 @@
+//! The dispatcher of a worker as the hub and the members see it.
+
+use holdfast_codec::{Qos, SubscribeOptions};
+use holdfast_log::{Entry, Offset, Stamp};
+use holdfast_node_base::message::{EntryFlags, Record};
+use holdfast_node_base::metrics::Counters;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::shared_state::{LeaderView, SharedState};
+use holdfast_node_channel::{Qos0Batch, ReadAnswer, ShareFlush, ShareMember};
+use holdfast_node_state::session::op::{Assignment, ShareWindow};
+use holdfast_node_state::session::record::Position;
+
+use super::*;
+use crate::worker::{Now, Outgoing, Settings, Worker, WorkerContext, WorkerCounters};
+
+const SHARE: &str = "$share/crew/a";
+const OWNER: Owner = Owner { node: 1, boot: 1, worker: 0, connection: 7 };
+const TERM: u64 = 3;
+
+/// A worker that dispatches the shared subscriptions of a session group.
+struct Node {
+    worker: Worker,
+    shared: Arc<SharedState>,
+}
+
+impl Node {
+    fn new() -> Self {
+        let context = WorkerContext::sample();
+        let (route, shared) = (context.route, Arc::clone(&context.shared));
+        let mut worker =
+            Worker::new(context, Arc::new(Settings::default()), WorkerCounters::new(Counters::new()));
+        worker.now = Now { monotonic: 1_000, wall: 50_000 };
+        let group = route.session_group(SHARE);
+        worker.event(Event::FeedStarted(Arc::from([9; 4])));
+        worker.event(Event::DispatcherTerm(group, TERM));
+        worker.event(Event::ShareGroupReady(group, TERM));
+        Self { worker, shared }
+    }
+
+    fn end_turn(&mut self) -> Outgoing {
+        let mut out = Outgoing::default();
+        out.peers.push(Vec::new());
+        self.worker.end_turn(&mut out);
+        out
+    }
+
+    /// Ends a turn. Returns the window that is to be committed, and the events for the worker itself.
+    fn flush(&mut self) -> (Option<ShareFlush>, Vec<Event>) {
+        let mut out = self.end_turn();
+        let flush = out.requests.drain(..).find_map(|request| match request {
+            Request::ShareWindow(flush) => Some(*flush),
+            _ => None,
+        });
+        (flush, out.peers.swap_remove(0))
+    }
+
+    /// The member finishes a message. `window` is that of a shared subscription that starts before.
+    fn finish(&mut self, offset: u64, window: Option<&ShareWindow>) {
+        if let Some(window) = window {
+            self.worker.event(Event::ShareStarted(Box::new(window.clone())));
+        }
+        self.worker.event(Event::ShareMessageDone {
+            share: SHARE.into(),
+            client_id: "diver".into(),
+            done: (0, offset),
+            notify: Some(Box::new(OWNER)),
+        });
+    }
+}
+
+fn window(offset: u64) -> ShareWindow {
+    let assignment = Assignment { partition: 0, offset, client_id: "diver".into(), incarnation: 5 };
+    ShareWindow {
+        share: SHARE.into(),
+        assignments: vec![assignment],
+        term: TERM - 1,
+        ..ShareWindow::default()
+    }
+}
+
+fn member() -> ShareMember {
+    ShareMember {
+        share: SHARE.into(),
+        client_id: "diver".into(),
+        incarnation: 5,
+        needs_records: false,
+        owner: OWNER,
+        options: u32::from(SubscribeOptions::new(Qos::ExactlyOnce).to_u8()),
+        id: 0,
+        capacity: 10,
+        held: Vec::new(),
+        term: TERM,
+        epoch: 5,
+    }
+}
+
+#[test]
+fn a_message_that_is_finished_before_its_member_is_known_is_recorded_before_the_member_forgets_it() {
+    let mut node = Node::new();
+    node.finish(4, Some(&window(4)));
+    let (flush, events) = node.flush();
+    let flush = flush.expect("the member waits for it");
+    assert!(flush.window.assignments.is_empty() && flush.window.term == TERM);
+    assert!(!events.iter().any(|event| matches!(event, Event::ShareDoneRecorded { .. })), "{events:?}");
+    node.worker.event(Event::ShareWindowCommitted(flush.tag));
+    let (_, events) = node.flush();
+    assert!(matches!(events[..], [Event::ShareDoneRecorded { done: (0, 4), .. }]), "{events:?}");
+    // The member reports itself without the message, and does not get it again.
+    node.worker.event(Event::ShareMember(Box::new(member())));
+    let (_, events) = node.flush();
+    assert!(matches!(events[..], [Event::ShareJoined { .. }]), "{events:?}");
+}
+
+#[test]
+fn a_message_of_a_removed_shared_subscription_is_forgotten_at_once() {
+    let mut node = Node::new();
+    node.finish(4, None);
+    let (flush, events) = node.flush();
+    assert!(flush.is_none() && matches!(events[..], [Event::ShareDoneRecorded { .. }]), "{events:?}");
+}
+
+#[test]
+fn an_owner_that_lost_its_session_does_not_replace_the_next_one() {
+    let mut node = Node::new();
+    let window = ShareWindow { share: SHARE.into(), ..ShareWindow::default() };
+    node.worker.event(Event::ShareStarted(Box::new(window)));
+    let stale = Owner { node: 2, ..OWNER };
+    for (owner, epoch) in [(OWNER, 6), (stale, 5)] {
+        node.worker.event(Event::ShareMember(Box::new(ShareMember { owner, epoch, ..member() })));
+    }
+    node.end_turn();
+    assert_eq!(node.worker.dispatcher.owners(SHARE), [OWNER]);
+}
+
+#[test]
+fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it_is_older() {
+    let mut node = Node::new();
+    node.worker
+        .event(Event::ShareStarted(Box::new(ShareWindow { share: SHARE.into(), ..ShareWindow::default() })));
+    node.worker.event(Event::ShareMember(Box::new(member())));
+    node.end_turn();
+    let start = node.worker.now.wall;
+    let mut assigns = |stamp, terms: &[u64]| {
+        let mut bytes = Vec::new();
+        Record { qos: Qos::AtMostOnce, ..Record::sample("a", b"x") }.encode(&mut bytes);
+        node.shared.add_qos0_bytes(0, bytes.len());
+        let (partition, bytes) = (Partition::new(0), bytes.into());
+        node.worker.event(Event::Qos0(Qos0Batch {
+            partition,
+            lead: LeaderView::SINGLE_NODE,
+            count: 1,
+            bytes,
+            stamp,
+            terms: terms.into(),
+        }));
+        let (_, events) = node.flush();
+        events.iter().any(|event| matches!(event, Event::Assign(_)))
+    };
+    assert!(!assigns(start - 1, &[]), "the previous dispatcher assigned it");
+    assert!(assigns(start, &[]));
+    assert!(assigns(start, &[TERM]));
+    assert!(!assigns(start, &[TERM + 1]), "this node was stalled, and another one dispatches now");
+    assert!(!assigns(start, &[TERM - 1]), "the router knows the previous dispatcher, which assigns it");
+}
+
+#[test]
+fn a_shared_subscription_without_members_does_not_read_its_backlog_again_and_again() {
+    let mut node = Node::new();
+    let free = Assignment { partition: 0, offset: 3, ..Assignment::default() };
+    let next = (0..4).map(|partition| Position { partition, next: 4 }).collect();
+    let window = ShareWindow { share: SHARE.into(), next, assignments: vec![free], ..ShareWindow::default() };
+    node.worker.event(Event::ShareStarted(Box::new(window)));
+    node.worker.event(Event::ShareFed(1));
+    let [read] = &node.end_turn().reads[..] else { panic!("the filter covers one partition") };
+    let mut payload = vec![EntryFlags::default().get()];
+    Record::sample("a", b"x").encode(&mut payload);
+    let entry = Entry::excerpt(read.partition.group(), Offset::new(4), 1, Stamp::new(50_000), payload.into());
+    node.worker.event(Event::Read(Box::new(ReadAnswer {
+        connection: None,
+        tag: read.tag,
+        partition: read.partition,
+        entries: vec![Arc::new(entry)],
+        through: 9,
+        truncated: 0,
+        missing: Vec::new(),
+    })));
+    node.worker.now.monotonic += 10_000;
+    assert!(node.end_turn().reads.is_empty());
+    node.worker.event(Event::ShareMember(Box::new(member())));
+    assert!(node.end_turn().reads.iter().any(|read| read.from == 4));
+}

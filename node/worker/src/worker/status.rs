@@ -1,0 +1,149 @@
+//! Answers to the admin API about the connections and subscriptions of a worker.
+
+use std::sync::Arc;
+
+use holdfast_node_api::answer::Subscription;
+use holdfast_node_channel::query::status::{
+    Connection, ConnectionStatus, CursorSubscription, SessionCursor, SlowConsumerSearch,
+};
+use holdfast_node_channel::topic_rates::UNCOUNTED;
+use holdfast_node_channel::{ConnectionKey, CountSubscribers, ReadConnections, ReadSubscriptions};
+use holdfast_node_state::session::SLOW_BEHIND;
+
+use super::connections::Connections;
+use super::subscriptions::LocalSubscriptions;
+use super::tail::Tails;
+use super::watchers;
+use crate::session::Session;
+
+/// Subscriptions that are read for one answer to the admin API. Those of the last session are completed.
+const SUBSCRIPTIONS_READ_MAX: usize = 4_096;
+
+/// Subscriptions that are looked at for one question about the subscribers of topics: some milliseconds.
+const COUNTED_MAX: usize = 200_000;
+
+/// Counts the subscribers of topics.
+pub(super) fn count_subscribers(subscriptions: &mut LocalSubscriptions, question: &CountSubscribers) {
+    let mut budget = COUNTED_MAX;
+    let mut count = |topic: &String| subscriptions.count(topic, watchers::FIRST, &mut budget);
+    question
+        .tally
+        .add(&question.topics.iter().map(|topic| count(topic).unwrap_or(UNCOUNTED)).collect::<Vec<_>>());
+}
+
+/// Lists the subscriptions of connections.
+pub(super) fn read_subscriptions(conns: &mut Connections, question: &ReadSubscriptions) {
+    let (mut found, mut read) = (Vec::new(), 0);
+    for (at, key) in (1..).zip(&question.connections) {
+        // The connection may be gone, and its subscriptions with it.
+        let Some(session) = conns.session(*key) else { continue };
+        read += session.subscriptions.len();
+        let subscriptions = session.subscriptions.iter().flatten();
+        let wanted = subscriptions.filter(|subscription| question.filter.shows(&subscription.filter));
+        found.extend(wanted.filter_map(|subscription| {
+            let options = subscription.options.to_u8();
+            let (client_id, filter) = (&session.client_id, &subscription.filter);
+            Subscription::of(client_id, filter, options, subscription.id)
+        }));
+        if read >= SUBSCRIPTIONS_READ_MAX && at < question.connections.len() {
+            let through = session.client_id.to_string();
+            return question.gather.add(found, Some(through));
+        }
+    }
+    question.gather.add(found, None);
+}
+
+/// Describes connections. Those that have ended are left out.
+pub(super) fn read_connections(conns: &mut Connections, tails: &Tails, question: &ReadConnections) {
+    for key in &question.connections {
+        let Some(mut status) = status(conns, tails, *key) else { continue };
+        let session = conns.open_session(*key);
+        status.cursor =
+            question.cursor.as_ref().map(|wanted| cursor(session, tails, wanted.topic.as_deref()));
+        // The receiver may have given up.
+        let _ = question.found.send(status);
+    }
+}
+
+/// Finds slow consumers whose sessions end with their connections. No session group knows their cursors.
+pub(super) fn find_slow_consumers(conns: &mut Connections, tails: &Tails, search: &SlowConsumerSearch) {
+    if search.slots.start as usize >= conns.slot_bound() {
+        return;
+    }
+    let slow = search.slots.clone().filter_map(|slot| {
+        let session = conns.session_at(slot)?;
+        (session.lifetime.expiry == 0 && behind(session, tails) > SLOW_BEHIND)
+            .then(|| session.client_id.to_string())
+    });
+    // The receiver may have given up.
+    let _ = search.found.send(slow.collect());
+}
+
+/// Messages after the cursor of a session, whether they match or not.
+fn behind(session: &Session, tails: &Tails) -> u64 {
+    session.outbound.lags.iter().map(|lag| tails.next(lag.partition).saturating_sub(lag.next)).sum()
+}
+
+fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<ConnectionStatus> {
+    let (settings, limits) = (Arc::clone(&conns.env.settings), conns.env.context.shared.limits().get());
+    let conn = conns.get(key)?;
+    let (listener, outgoing_bytes, delivered) =
+        (settings.listeners.get(conn.peer.listener()), conn.unwritten(), conn.delivered);
+    // Until a resumed session is restored, its record knows more.
+    let session = conn.session().filter(|session| !session.outbound.commit.restoring)?;
+    let (outbound, client) = (&session.outbound, &session.client);
+    Some(ConnectionStatus {
+        client_id: session.client_id.to_string(),
+        epoch: session.epoch,
+        delivered,
+        subscriptions: session.subscriptions.iter().flatten().count() as u64,
+        inflight: outbound.in_flight() as u64,
+        behind: behind(session, tails),
+        cursor: None,
+        connection: Connection {
+            listener: listener.cloned(),
+            transport: None,
+            inflight_window: outbound.window.size(),
+            inflight_max: outbound.window.max(),
+            receive_maximum: client.receive_maximum,
+            packet_bytes_max: Some(session.packet_max).filter(|bytes| *bytes < u32::MAX),
+            outgoing_bytes,
+            outgoing_bytes_max: settings.out_bytes_max,
+            subscriptions_max: settings.subscriptions_max,
+            replays: outbound.log_replays().count(),
+            limits: client.limits(&limits, listener.map(String::as_str)),
+            limited_by: client.limited_by().map(|limit| limit.label().to_owned()).collect(),
+        },
+    })
+}
+
+fn cursor(session: &Session, tails: &Tails, topic: Option<&str>) -> SessionCursor {
+    let outbound = &session.outbound;
+    let mut next = tails.all_next();
+    for lag in &outbound.lags {
+        next[usize::from(lag.partition)] = lag.next;
+    }
+    let partitions = u16::try_from(next.len()).expect("few partitions");
+    let wanted =
+        session.subscriptions.iter().flatten().filter(|one| SessionCursor::includes(&one.filter, topic));
+    let subscriptions = wanted.filter_map(|one| {
+        let replay = outbound.log_replays().find(|replay| replay.filter == one.filter);
+        Some(CursorSubscription {
+            filter: one.filter.to_string(),
+            options: one.options.to_u8(),
+            starts: one.starts.as_ref()?.to_dense(partitions),
+            replayed_from: one.replayed_from.as_deref().map(str::to_owned),
+            replayed_to: replay.and_then(|replay| Some(replay.log.as_ref()?.sent)),
+        })
+    });
+    SessionCursor {
+        subscriptions: subscriptions.take(SessionCursor::SUBSCRIPTIONS_MAX).collect(),
+        next,
+        flights: topic
+            .iter()
+            .flat_map(|_| outbound.flights())
+            .map(|one| (one.partition, one.offset))
+            .collect(),
+        allowed: topic.map(|topic| session.client.authorize(topic).is_some()),
+    }
+}

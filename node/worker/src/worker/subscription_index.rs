@@ -1,0 +1,254 @@
+//! The receivers of a message: a trie of the worker's subscriptions, with a cache for topics in use.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use holdfast_codec::Qos;
+use holdfast_node_access::AuthorizedDelivery;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::hash;
+use holdfast_node_base::topic::{Trie, is_same, matches_filter};
+use holdfast_node_channel::sys_topics::reads_sys_topics;
+use smallvec::SmallVec;
+
+use super::connections::Connections;
+use super::origin::LogPosition;
+use crate::session::Subscription;
+
+/// Topics whose receivers are kept; a power of two.
+const CACHE_ENTRIES: usize = 1_024;
+/// Marks the value of a shared subscription.
+const SHARE: u64 = 1 << 63;
+
+/// Subscriptions of a worker by topic filter.
+#[derive(Default)]
+pub(super) struct SubscriptionIndex {
+    trie: Trie<u64>,
+    /// Subscriptions that can match `$SYS` topics.
+    sys_topics: usize,
+    cache: Vec<Option<Cached>>,
+    /// Place of the last topic in the cache. Messages often repeat it, and a comparison is cheaper than a hash.
+    last: usize,
+    found: Vec<u64>,
+}
+
+struct Cached {
+    topic: Box<str>,
+    version: u64,
+    receivers: Rc<[Receiver]>,
+}
+
+/// One receiver of a message. Overlapping subscriptions of a session are one receiver.
+#[derive(Clone, Debug)]
+pub(super) struct Receiver {
+    /// Slot of the connection, or index of the shared subscription.
+    pub(super) slot: u32,
+    /// Whether it is a shared subscription.
+    pub(super) shared: bool,
+    /// Largest QoS of the subscriptions.
+    pub(super) qos: Qos,
+    /// Whether all of them have No Local.
+    pub(super) no_local: bool,
+    /// Whether one of them has Retain As Published.
+    pub(super) retain_as_published: bool,
+    /// Their Subscription Identifiers [MQTT-3.3.4-3].
+    pub(super) ids: SmallVec<[u32; 2]>,
+    /// The shared subscription that assigned the message, for a member's session.
+    pub(super) share: Option<Arc<str>>,
+    /// Proof that the client may receive the message; `None` for a shared subscription.
+    pub(super) authorized: Option<AuthorizedDelivery>,
+}
+
+impl Receiver {
+    /// One subscription of the session in `slot`.
+    pub(super) fn of(slot: u32, subscription: &Subscription, authorized: AuthorizedDelivery) -> Self {
+        let options = subscription.options;
+        Self {
+            slot,
+            shared: false,
+            qos: options.qos,
+            no_local: options.no_local,
+            retain_as_published: options.retain_as_published,
+            ids: subscription.id.into_iter().collect(),
+            share: None,
+            authorized: Some(authorized),
+        }
+    }
+
+    /// Adds another subscription of the session that matches.
+    pub(super) fn merge(&mut self, subscription: &Subscription) {
+        let options = subscription.options;
+        self.qos = self.qos.max(options.qos);
+        self.no_local &= options.no_local;
+        self.retain_as_published |= options.retain_as_published;
+        self.ids.extend(subscription.id);
+    }
+}
+
+impl SubscriptionIndex {
+    pub(super) fn is_empty(&self) -> bool {
+        self.trie.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.trie.len()
+    }
+
+    /// Whether a subscription can match `$SYS` topics.
+    pub(super) fn reads_sys_topics(&self) -> bool {
+        self.sys_topics > 0
+    }
+
+    pub(super) fn insert(&mut self, filter: &str, slot: u32, at: usize) {
+        self.insert_value(filter, value(slot, at));
+    }
+
+    pub(super) fn remove(&mut self, filter: &str, slot: u32, at: usize) {
+        self.remove_value(filter, value(slot, at));
+    }
+
+    fn insert_value(&mut self, filter: &str, value: u64) {
+        let added = self.trie.insert(filter, value);
+        self.sys_topics += usize::from(added && reads_sys_topics(filter));
+    }
+
+    fn remove_value(&mut self, filter: &str, value: u64) {
+        let removed = self.trie.remove(filter, &value);
+        self.sys_topics -= usize::from(removed && reads_sys_topics(filter));
+    }
+
+    /// The options of a subscription have changed: receivers that were cached are no longer right.
+    pub(super) fn replace(&mut self, filter: &str, slot: u32, at: usize) {
+        self.remove(filter, slot, at);
+        self.insert(filter, slot, at);
+    }
+
+    pub(super) fn insert_share(&mut self, filter: &str, at: usize) {
+        self.insert_value(filter, SHARE | at as u64);
+    }
+
+    pub(super) fn remove_share(&mut self, filter: &str, at: usize) {
+        self.remove_value(filter, SHARE | at as u64);
+    }
+
+    /// Forgets all receivers in the cache.
+    pub(super) fn forget_receivers(&mut self) {
+        self.cache.clear();
+    }
+
+    /// Number of sessions and shared subscriptions that match a topic, among those for which `counts` holds. `budget` is the number
+    /// of subscriptions that may still be looked at; `None` if it is used up.
+    pub(super) fn count(&mut self, topic: &str, first_watcher: u32, budget: &mut usize) -> Option<u64> {
+        self.found.clear();
+        if *budget == 0 {
+            return None;
+        }
+        self.trie.matches(topic, &mut self.found);
+        *budget = budget.saturating_sub(self.found.len());
+        let receiver = |value: u64| if value & SHARE == 0 { value >> 32 } else { value };
+        let is_subscriber = |value: &u64| value & SHARE == 0 || (value & !SHARE) < u64::from(first_watcher);
+        let mut found: Vec<u64> = self.found.iter().copied().filter(is_subscriber).map(receiver).collect();
+        found.sort_unstable();
+        found.dedup();
+        Some(found.len() as u64)
+    }
+
+    /// The receivers of messages to `topic`, without sessions whose clients may not read it.
+    #[inline]
+    pub(super) fn receivers(&mut self, topic: &str, conns: &mut Connections) -> Rc<[Receiver]> {
+        self.cached(self.last, topic).unwrap_or_else(|| self.find_receivers(topic, conns))
+    }
+
+    #[inline]
+    fn cached(&self, at: usize, topic: &str) -> Option<Rc<[Receiver]>> {
+        let cached = self.cache.get(at)?.as_ref()?;
+        (cached.version == self.trie.version() && is_same(&cached.topic, topic))
+            .then(|| Rc::clone(&cached.receivers))
+    }
+
+    #[inline(never)]
+    fn find_receivers(&mut self, topic: &str, conns: &mut Connections) -> Rc<[Receiver]> {
+        let version = self.trie.version();
+        let at = usize::try_from(hash(topic.as_bytes()) % CACHE_ENTRIES as u64).expect("below the size");
+        self.last = at;
+        if let Some(receivers) = self.cached(at, topic) {
+            return receivers;
+        }
+        self.found.clear();
+        self.trie.matches(topic, &mut self.found);
+        self.found.sort_unstable();
+        let receivers: Rc<[Receiver]> = merge(&self.found, topic, conns).into();
+        if self.cache.is_empty() {
+            self.cache.resize_with(CACHE_ENTRIES, || None);
+        }
+        self.cache[at] = Some(Cached { topic: topic.into(), version, receivers: Rc::clone(&receivers) });
+        receivers
+    }
+}
+
+fn value(slot: u32, at: usize) -> u64 {
+    u64::from(slot) << 32 | at as u64
+}
+
+/// The receivers of sorted values: those of one session follow each other.
+fn merge(found: &[u64], topic: &str, conns: &mut Connections) -> Vec<Receiver> {
+    let mut receivers: Vec<Receiver> = Vec::with_capacity(found.len());
+    for value in found {
+        if value & SHARE != 0 {
+            let slot = u32::try_from(value & !SHARE).expect("indexes are small");
+            receivers.push(Receiver {
+                slot,
+                shared: true,
+                qos: Qos::ExactlyOnce,
+                no_local: false,
+                retain_as_published: false,
+                ids: SmallVec::new(),
+                share: None,
+                authorized: None,
+            });
+            continue;
+        }
+        let slot = u32::try_from(value >> 32).expect("shifted");
+        let at = usize::try_from(value & 0xffff_ffff).expect("masked");
+        let Some(session) = conns.session_at(slot) else { continue };
+        let Some(Some(subscription)) = session.subscriptions.get(at) else { continue };
+        match receivers.last_mut().filter(|last| last.slot == slot && !last.shared) {
+            Some(last) => last.merge(subscription),
+            None => {
+                let authorized = session.client.authorize(topic);
+                receivers.extend(authorized.map(|authorized| Receiver::of(slot, subscription, authorized)));
+            }
+        }
+    }
+    receivers
+}
+
+/// The session in `slot` as a receiver of a logged message, by its own filters and starts; `None`: no subscription matches, or
+/// its client may not read the topic.
+pub(super) fn receiver_in_slot(
+    conns: &mut Connections,
+    slot: u32,
+    record: &Record<'_>,
+    position: LogPosition,
+) -> Option<Receiver> {
+    let ignore_filters = Fault::IgnoreFilter.is_in(conns.env.settings.fault);
+    let session =
+        conns.session_at(slot).filter(|session| !record.is_copy() || session.client.reads_copies)?;
+    let mut receiver: Option<Receiver> = None;
+    for subscription in session.plain_subscriptions() {
+        let Some(starts) = &subscription.starts else { continue };
+        let start = starts.get(position.partition.into()).unwrap_or(0);
+        if position.offset < start || !ignore_filters && !matches_filter(subscription.plain(), record.topic) {
+            continue;
+        }
+        match &mut receiver {
+            Some(receiver) => receiver.merge(subscription),
+            None => {
+                let authorized = session.client.authorize(record.topic)?;
+                receiver = Some(Receiver::of(slot, subscription, authorized));
+            }
+        }
+    }
+    receiver
+}

@@ -1,0 +1,60 @@
+//! Timers of a worker: a wheel with one slot for each second. A connection has one timer.
+
+use holdfast_node_channel::ConnectionKey;
+
+/// Number of slots. A longer timer is due early, and its owner sets it again.
+const SLOTS: usize = 512;
+
+/// A timer wheel.
+#[derive(Debug)]
+pub(super) struct Wheel {
+    slots: Vec<Vec<ConnectionKey>>,
+    /// The current second.
+    at: u32,
+}
+
+impl Default for Wheel {
+    fn default() -> Self {
+        Self { slots: vec![Vec::new(); SLOTS], at: 0 }
+    }
+}
+
+impl Wheel {
+    /// Sets the timer of `key` to `second`, or to one turn of the wheel if that is earlier.
+    pub(super) fn set(&mut self, key: ConnectionKey, second: u32) {
+        let wait = second.saturating_sub(self.at).clamp(1, 511);
+        self.slots[(self.at + wait) as usize % SLOTS].push(key);
+    }
+
+    /// Moves the wheel on to `second` and appends all keys that are due.
+    pub(super) fn turn(&mut self, second: u32, due: &mut Vec<ConnectionKey>) {
+        let steps = second.saturating_sub(self.at).min(512);
+        for _ in 0..steps {
+            self.at += 1;
+            due.append(&mut self.slots[self.at as usize % SLOTS]);
+        }
+        self.at = second;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timer_is_due_once() {
+        let mut wheel = Wheel::default();
+        let key = |slot| ConnectionKey { slot, generation: 0 };
+        wheel.set(key(1), 3);
+        wheel.set(key(2), 600);
+        let mut due = Vec::new();
+        wheel.turn(2, &mut due);
+        assert!(due.is_empty());
+        wheel.turn(3, &mut due);
+        assert_eq!(due, [key(1)]);
+        wheel.turn(510, &mut due);
+        assert_eq!(due.len(), 1);
+        wheel.turn(511, &mut due);
+        assert_eq!(due, [key(1), key(2)], "a long timer is due early, and its owner sets it again");
+    }
+}
