@@ -22,6 +22,8 @@ use holdfast_node::service_manager::{ServiceState, notify};
 use holdfast_node::{backup, recover};
 use serde_json::json;
 
+mod log_filter;
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -442,7 +444,10 @@ fn recover(args: RecoverArgs) -> u8 {
 
 fn trace(format: LogFormat) {
     use tracing_subscriber::EnvFilter;
-    let filter = EnvFilter::try_from_env("HOLDFAST_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+    let filter = std::env::var("HOLDFAST_LOG")
+        .ok()
+        .and_then(|text| EnvFilter::try_new(log_filter::translate(&text)).ok());
+    let filter = filter.unwrap_or_else(|| EnvFilter::new("info"));
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match format {
         LogFormat::Human => subscriber.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init(),

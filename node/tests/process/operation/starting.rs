@@ -168,3 +168,19 @@ fn a_second_signal_or_a_client_that_never_reads_does_not_keep_it_from_stopping()
     node.signal(Signal::SIGINT);
     assert_eq!(node.exit().code(), Some(0), "{}", node.trace.text());
 }
+
+#[test]
+fn a_log_filter_reaches_the_hub_by_its_public_path() {
+    for (filter, is_logged) in [
+        ("info,holdfast_node=debug", true),
+        ("info,holdfast_node::hub=debug", true),
+        ("info,holdfast_node_hub=debug", true),
+        ("info,holdfast_node::hub::replicas=debug", false),
+        ("debug,holdfast_node::hub=info", false),
+    ] {
+        let home = Home::new();
+        home.log(filter);
+        let log = home.start().trace.text();
+        assert_eq!(log.contains("this node serves boot="), is_logged, "{filter}: {log}");
+    }
+}
