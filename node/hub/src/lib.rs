@@ -40,9 +40,10 @@ use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::record::Owner;
 
 use access::control::AccessControl;
+use delivery::commit_waiters::send_raft_messages;
 use delivery::feeds::{self, PartitionFeeds};
 use delivery::sys_topics::SysTopicsPublisher;
-use delivery::{barriers, commit_waiters, fetches};
+use delivery::{barriers, fetches};
 use groups::group_time::HubClock;
 use groups::table::Groups;
 use membership::lease::BootLease;
@@ -194,9 +195,9 @@ impl Hub {
         credentials::advance(self);
         query_kinds::before_sync(self);
         self.run_until_idle()?;
-        leadership::announce_changes(self);
+        leadership::announce_changes(&mut self.groups, &mut self.peers);
         feeds::send_batches(self);
-        results::send(self);
+        results::send(&self.groups, &mut self.peers);
         let answered = query_kinds::answer_ready(self);
         if any {
             self.groups.latencies.commit.record(self.clock.monotonic() - start);
@@ -215,7 +216,7 @@ impl Hub {
         list::answer_next(self);
         self.node_questions.check_deadlines(self.clock.monotonic());
         session_limit::advance(self);
-        query_kinds::send_queries(self);
+        query_kinds::send_queries(&self.groups, &mut self.peers, &self.clock);
         // An answer may have made proposals.
         if answered || self.peers.has_local_input() {
             self.workers.wake_hub();
@@ -256,7 +257,7 @@ impl Hub {
         let mut effects = std::mem::take(&mut self.groups.effects);
         let start = self.clock.monotonic();
         self.groups.engine.collect(&mut effects)?;
-        commit_waiters::send_raft_messages(self, &mut effects.send_now);
+        send_raft_messages(&self.groups, &mut self.peers, &mut self.feeds, &mut effects.send_now);
         self.peers.send_heartbeats(&mut effects.heartbeats);
         self.peers.send_bulk(&mut effects.bulk);
         let collected = self.clock.monotonic();
@@ -269,7 +270,7 @@ impl Hub {
             fsync.record(synced - collected);
             self.maintenance.syncs.record(synced - collected);
         }
-        commit_waiters::send_raft_messages(self, &mut effects.send_after);
+        send_raft_messages(&self.groups, &mut self.peers, &mut self.feeds, &mut effects.send_after);
         if let Some((group, fault)) = effects.stopped.first() {
             return Err(HubError::Stopped { group: *group, fault: fault.to_string() });
         }

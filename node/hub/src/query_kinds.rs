@@ -8,6 +8,8 @@ use holdfast_log::{GroupId, NodeId};
 use prost::Message;
 
 use crate::Hub;
+use crate::groups::group_time::HubClock;
+use crate::groups::table::Groups;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin, QueryPart, QueryParts};
 use crate::peers::link::{FRAME_BYTES, Peers};
 use crate::peers::peer_message::PeerMessageKind;
@@ -51,9 +53,9 @@ const fn kind<Q: LeaderQuery>() -> (u32, Handler) {
 }
 
 /// Takes the queries of a node, which may be this one.
-pub(crate) fn receive_queries(hub: &mut Hub, from: NodeId, queries: QueryParts) {
-    let now = hub.clock.monotonic();
-    queries.parts.into_iter().for_each(|part| hub.peers.queries.received.add(from, part, now));
+pub(crate) fn receive_queries(peers: &mut Peers, clock: &HubClock, from: NodeId, queries: QueryParts) {
+    let now = clock.monotonic();
+    queries.parts.into_iter().for_each(|part| peers.queries.received.add(from, part, now));
 }
 
 /// Continues the work that has waited for these answers.
@@ -72,7 +74,7 @@ fn continue_finished(hub: &mut Hub) {
 pub(crate) fn before_sync(hub: &mut Hub) {
     continue_finished(hub);
     answer_ready(hub);
-    send_queries(hub);
+    send_queries(&hub.groups, &mut hub.peers, &hub.clock);
     let groups = &mut hub.groups;
     let read_index = |group| groups.leads(group).then(|| groups.read_index(&[group]));
     hub.peers.queries.received.start_reads(hub.clock.monotonic(), read_index);
@@ -100,10 +102,9 @@ pub(crate) fn answer_ready(hub: &mut Hub) -> bool {
 }
 
 /// Sends the queries that are due.
-pub(crate) fn send_queries(hub: &mut Hub) {
-    let due =
-        hub.peers.queries.sent.take_due(hub.clock.monotonic(), |group| hub.groups.leaders.leader(group));
-    send(due, PeerMessageKind::LeaderQueries, &mut hub.peers);
+pub(crate) fn send_queries(groups: &Groups, peers: &mut Peers, clock: &HubClock) {
+    let due = peers.queries.sent.take_due(clock.monotonic(), |group| groups.leaders.leader(group));
+    send(due, PeerMessageKind::LeaderQueries, peers);
 }
 
 fn send(

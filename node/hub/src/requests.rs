@@ -290,13 +290,21 @@ impl Hub {
             }
             PeerMessageKind::Watermark(watermark) => crate::sessions::watermarks::receive(self, watermark),
             PeerMessageKind::Announcement(led) => leadership::receive_announcement(self, from, &led),
-            PeerMessageKind::LeaderQueries(queries) => query_kinds::receive_queries(self, from, queries),
+            PeerMessageKind::LeaderQueries(queries) => {
+                query_kinds::receive_queries(&mut self.peers, &self.clock, from, queries)
+            }
             PeerMessageKind::LeaderAnswers(answers) => query_kinds::receive_answers(self, answers),
             PeerMessageKind::ProposalResults(committed) => results::receive(self, committed),
             PeerMessageKind::Qos0Batches(batches) => {
                 crate::delivery::feeds::receive_qos0(self, from, batches)
             }
-            PeerMessageKind::Feed(message) => crate::delivery::feeds::receive(self, from, message),
+            PeerMessageKind::Feed(message) => crate::delivery::feeds::receive(
+                &self.groups,
+                &mut self.workers,
+                &mut self.feeds,
+                from,
+                message,
+            ),
             PeerMessageKind::Takeover(batch) => takeover::receive(self, from, batch),
             PeerMessageKind::Disconnect(owner) => takeover::close_for_operator(self, owner),
             PeerMessageKind::ConfirmChange(ConfirmChange { request, group, version }) => {

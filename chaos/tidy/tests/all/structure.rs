@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use syn::{Fields, FnArg, ImplItem, Item, Type, UseTree};
 
-use crate::source::{libraries, none, root};
+use crate::source::{libraries, none, root, rust};
 
 /// Fields of a type that changes itself, at most.
 const FIELDS_MAX: usize = 15;
@@ -262,4 +262,17 @@ fn a_circle_is_found() {
     };
     assert_eq!(graph(&[("a", &["b", "c"]), ("b", &["c"])]), None);
     assert_eq!(graph(&[("a", &["b"]), ("b", &["c"]), ("c", &["b"])]).map(|found| found.len()), Some(2));
+}
+
+#[test]
+fn no_more_functions_take_the_whole_hub() {
+    /// Parameters that borrow the whole hub. Lower this number with each one that goes; never raise it.
+    const HUB_PARAMETERS: usize = 130;
+    let count = |text: &str| text.matches("hub: &mut Hub").count() + text.matches("hub: &Hub").count();
+    let found: usize = rust()
+        .iter()
+        .filter(|source| source.path.starts_with("node/hub/"))
+        .map(|source| count(&source.text))
+        .sum();
+    assert_eq!(found, HUB_PARAMETERS, "a new function takes the fields that it uses");
 }

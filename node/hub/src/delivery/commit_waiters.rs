@@ -6,15 +6,19 @@ use holdfast_node_base::message::EntryFlags;
 use holdfast_node_base::routing::Partition;
 
 use super::feeds::PartitionFeeds;
-use crate::Hub;
 use crate::groups::table::Groups;
+use crate::peers::link::Peers;
 
 /// Bytes of the largest payload whose records are matched. With larger ones, the notice costs less than the matching.
 const MATCHED_BYTES_MAX: usize = 2_048;
 
 /// Sends Raft messages and empties the list. It leaves out the commit notices that no follower waits for.
-pub(crate) fn send_raft_messages(hub: &mut Hub, messages: &mut Vec<Message>) {
-    let Hub { peers, groups, feeds, .. } = hub;
+pub(crate) fn send_raft_messages(
+    groups: &Groups,
+    peers: &mut Peers,
+    feeds: &mut PartitionFeeds,
+    messages: &mut Vec<Message>,
+) {
     peers.commit_notices.drop_unawaited(messages, |node, entry| awaits(node, entry, groups, feeds));
     peers.send_messages(messages);
 }

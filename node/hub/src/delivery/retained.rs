@@ -10,6 +10,7 @@ use holdfast_node_state::partition::Bounds;
 
 use crate::Hub;
 use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
+use crate::worker_queues::WorkerQueues;
 
 /// Retained messages in one page. A page of the largest messages fits the output buffer of a worker.
 pub(crate) const HITS_MAX: usize = 64;
@@ -125,7 +126,7 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
         let asked = rest.by_ref().take(count).collect();
         return ask_leaders(hub, scan, asked, rest.next());
     }
-    finish(hub, &scan, page, rest.next());
+    finish(&mut hub.workers, &scan, page, rest.next());
 }
 
 /// Makes a page from the answers of the leaders of `asked`. The scan continues with the partition `following`.
@@ -147,7 +148,7 @@ fn ask_leaders(hub: &mut Hub, scan: RetainedScan, asked: Vec<Partition>, followi
                 append(&mut page, partition, answer);
             }
         }
-        finish(hub, &scan, page, following);
+        finish(&mut hub.workers, &scan, page, following);
     });
 }
 
@@ -161,8 +162,13 @@ fn append(page: &mut RetainedPage, partition: Partition, answer: ScanAnswer) {
     page.next = answer.next.map(|topic| RetainedPosition { partition: partition.get(), topic });
 }
 
-fn finish(hub: &mut Hub, scan: &RetainedScan, mut page: RetainedPage, following: Option<Partition>) {
+fn finish(
+    workers: &mut WorkerQueues,
+    scan: &RetainedScan,
+    mut page: RetainedPage,
+    following: Option<Partition>,
+) {
     let start = following.map(|next| RetainedPosition { partition: next.get(), topic: String::new() });
     page.next = page.next.or(start);
-    hub.workers.send(scan.from.worker, Event::Retained(Box::new(page)));
+    workers.send(scan.from.worker, Event::Retained(Box::new(page)));
 }

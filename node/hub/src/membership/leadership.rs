@@ -10,6 +10,7 @@ use crate::Hub;
 use crate::groups::error::HubError;
 use crate::groups::leaders::{Announcement, BalanceView};
 use crate::groups::table::Groups;
+use crate::peers::link::Peers;
 use crate::peers::peer_message::PeerMessageKind;
 use crate::stop_phase::HAND_OVER_MAX;
 
@@ -17,11 +18,11 @@ use crate::stop_phase::HAND_OVER_MAX;
 const BOOT_WAIT_MILLIS: u64 = 600;
 
 /// Tells all nodes which groups this node leads, if that has changed. Each node status repeats it.
-pub(crate) fn announce_changes(hub: &mut Hub) {
-    let Some(announcement) = hub.groups.leaders.take_changed_announcement() else { return };
-    for node in hub.peers.connected_nodes().chain([hub.groups.node]).collect::<Vec<_>>() {
+pub(crate) fn announce_changes(groups: &mut Groups, peers: &mut Peers) {
+    let Some(announcement) = groups.leaders.take_changed_announcement() else { return };
+    for node in peers.connected_nodes().chain([groups.node]).collect::<Vec<_>>() {
         // A lost announcement is followed by the next status.
-        let _ = hub.peers.send_on(node, Lane::Control, PeerMessageKind::Announcement(announcement.clone()));
+        let _ = peers.send_on(node, Lane::Control, PeerMessageKind::Announcement(announcement.clone()));
     }
 }
 

@@ -24,6 +24,7 @@ use crate::delivery::barriers;
 use crate::groups::error::HubError;
 use crate::groups::group_reports::{GroupReport, votes};
 use crate::groups::table::Groups;
+use crate::peers::link::Peers;
 use crate::proposals::on_commit::OnCommit;
 use crate::proposals::results;
 
@@ -43,7 +44,7 @@ pub(crate) fn advance(hub: &mut Hub) -> Result<(), HubError> {
     for group in hub.groups.route.all_groups().filter(|group| *group != META) {
         update_local(hub, group);
         follow_report(hub, group)?;
-        pause_full_followers(hub, group);
+        pause_full_followers(&mut hub.groups, &hub.peers, group);
     }
     if !postpones_compaction(hub) {
         hub.groups.engine.request_retired_compaction();
@@ -137,8 +138,7 @@ fn postpones_compaction(hub: &Hub) -> bool {
 
 /// Sends no entries of a partition to a full node, as long as the other voters are a majority or the entries that it
 /// lacks would not fit its reserve. Nodes of earlier versions always serve from their replicas, so they get everything.
-fn pause_full_followers(hub: &mut Hub, group: GroupId) {
-    let (groups, peers) = (&hub.groups, &hub.peers);
+fn pause_full_followers(groups: &mut Groups, peers: &Peers, group: GroupId) {
     let may_pause = Partition::of_group(group).is_some() && groups.meta().level() >= PLACEMENT_LEVEL;
     // A new leader needs this before it accepts proposals.
     let is_leader = |status: &GroupStatus| status.role.leader == Some(status.replica);
@@ -159,7 +159,7 @@ fn pause_full_followers(hub: &mut Hub, group: GroupId) {
     };
     let paused = status.replicas.iter().filter(|one| peers.is_full(one.node) && !(is_needed && fits(one)));
     let paused: Vec<ReplicaId> = paused.map(|one| one.replica).collect();
-    hub.groups.engine.pause_replication(group, &paused);
+    groups.engine.pause_replication(group, &paused);
 }
 
 /// Whether this node should serve from its own replica of a session group or partition. `is_full`: its disk is full.

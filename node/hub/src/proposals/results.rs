@@ -11,6 +11,8 @@ use prost::Message;
 
 use super::on_commit::OnCommit;
 use crate::Hub;
+use crate::groups::table::Groups;
+use crate::peers::link::Peers;
 use crate::peers::peer_message::PeerMessageKind;
 use crate::peers::producer_gate::producer_of;
 use crate::peers::result_queue::{GroupResult, ProposalResults};
@@ -28,26 +30,26 @@ pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Propos
 }
 
 /// Sends the results of this turn, one frame to each node.
-pub(crate) fn send(hub: &mut Hub) {
+pub(crate) fn send(groups: &Groups, peers: &mut Peers) {
     let mut frames: BTreeMap<NodeId, ProposalResults> = BTreeMap::new();
-    for (group, last) in hub.peers.results.take_due() {
-        frames.entry(last.node).or_default().groups.push(result_through(hub, group, last));
+    for (group, last) in peers.results.take_due() {
+        frames.entry(last.node).or_default().groups.push(result_through(groups, group, last));
     }
     for (node, results) in frames {
         // If the frame is lost, the proposer sends its proposals again.
-        let _ = hub.peers.send(node, PeerMessageKind::ProposalResults(results));
+        let _ = peers.send(node, PeerMessageKind::ProposalResults(results));
     }
 }
 
 /// The result of the proposals up to `last`, from this node's replica.
-fn result_through(hub: &Hub, group: GroupId, last: Proposer) -> GroupResult {
-    let outcomes = hub.groups.machines.kept_outcomes(group, last);
+fn result_through(groups: &Groups, group: GroupId, last: Proposer) -> GroupResult {
+    let outcomes = groups.machines.kept_outcomes(group, last);
     GroupResult { group: group.get(), boot: last.boot.get(), through: last.sequence.get(), outcomes }
 }
 
 /// Completes the proposals up to `last`, which this node's replica has applied.
 pub(crate) fn complete_applied(hub: &mut Hub, group: GroupId, last: Proposer) {
-    receive(hub, ProposalResults { groups: vec![result_through(hub, group, last)] });
+    receive(hub, ProposalResults { groups: vec![result_through(&hub.groups, group, last)] });
 }
 
 /// Completes the proposals that a leader reports as committed.

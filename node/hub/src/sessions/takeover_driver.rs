@@ -22,6 +22,7 @@ use crate::peers::link::Peers;
 use crate::peers::peer_message::PeerMessageKind;
 use crate::peers::takeover_message::{Batch, ConnectRefusal};
 use crate::proposals::on_commit::{OnApplied, OnCommit};
+use crate::worker_queues::WorkerQueues;
 
 /// Time for which an operator's request waits for a leader.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(4);
@@ -144,23 +145,30 @@ fn carry_out(hub: &mut Hub, action: Action) {
         Action::Accept(owner, attached) => {
             let Some(serving) = &mut hub.serving else { return };
             serving.proposals.push_closed_boots(attached.unfenced_boots.iter().copied(), &hub.groups);
-            send_to_worker(hub, owner, |connection| channel::Event::Attached(connection, attached));
+            send_to_worker(&mut hub.workers, owner, |connection| {
+                channel::Event::Attached(connection, attached)
+            });
         }
         Action::Refuse(owner, refusal) => {
             let reason = match refusal {
                 ConnectRefusal::NotAuthorized => ReasonCode::NotAuthorized,
                 ConnectRefusal::QuotaExceeded => ReasonCode::QuotaExceeded,
             };
-            send_to_worker(hub, owner, |connection| channel::Event::ConnectRefused(connection, reason));
+            send_to_worker(&mut hub.workers, owner, |connection| {
+                channel::Event::ConnectRefused(connection, reason)
+            });
         }
         Action::DrainInput(owner, by) => {
-            send_to_worker(hub, owner, |connection| channel::Event::DrainInput { connection, by });
+            send_to_worker(&mut hub.workers, owner, |connection| channel::Event::DrainInput {
+                connection,
+                by,
+            });
         }
         Action::Close { owner, taken_over: true } if Fault::KeepOldOwner.is_in(hub.groups.fault) => {
             handle(hub, Event::Released(owner, None));
         }
         Action::Close { owner, taken_over } => {
-            send_to_worker(hub, owner, |connection| channel::Event::CloseConnection {
+            send_to_worker(&mut hub.workers, owner, |connection| channel::Event::CloseConnection {
                 connection,
                 taken_over,
             });
@@ -173,9 +181,13 @@ fn carry_out(hub: &mut Hub, action: Action) {
     }
 }
 
-fn send_to_worker(hub: &mut Hub, owner: Owner, event: impl FnOnce(ConnectionKey) -> channel::Event) {
-    if hub.workers.numbers().contains(&owner.worker) {
-        hub.workers.send(owner.worker, event(ConnectionKey::from_number(owner.connection)));
+fn send_to_worker(
+    workers: &mut WorkerQueues,
+    owner: Owner,
+    event: impl FnOnce(ConnectionKey) -> channel::Event,
+) {
+    if workers.numbers().contains(&owner.worker) {
+        workers.send(owner.worker, event(ConnectionKey::from_number(owner.connection)));
     }
 }
 

@@ -248,13 +248,17 @@ impl PartitionLogs for Groups {
 }
 
 /// Handles a message of a node, which may be this one.
-pub(crate) fn receive(hub: &mut Hub, from: NodeId, message: FeedMessage) {
+pub(crate) fn receive(
+    groups: &Groups,
+    workers: &mut WorkerQueues,
+    feeds: &mut PartitionFeeds,
+    from: NodeId,
+    message: FeedMessage,
+) {
     match message.kind {
-        Some(FeedMessageKind::Update(update)) => hub.feeds.receive_update(from, update, &hub.groups),
-        Some(FeedMessageKind::Acknowledged(version)) => hub.feeds.local.acknowledged(from, version),
-        Some(FeedMessageKind::Batches(frame)) => {
-            hub.feeds.receive_batches(from, frame.batches, &mut hub.workers)
-        }
+        Some(FeedMessageKind::Update(update)) => feeds.receive_update(from, update, groups),
+        Some(FeedMessageKind::Acknowledged(version)) => feeds.local.acknowledged(from, version),
+        Some(FeedMessageKind::Batches(frame)) => feeds.receive_batches(from, frame.batches, workers),
         None => {}
     }
 }
