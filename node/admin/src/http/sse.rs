@@ -1,13 +1,11 @@
 //! Server-sent events: a response that goes on. <https://html.spec.whatwg.org/multipage/server-sent-events.html>
 
 use std::convert::Infallible;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
-use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header;
+use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
-use hyper::body::Frame;
+use futures_util::stream::{self, StreamExt};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -15,37 +13,22 @@ use tokio::sync::mpsc;
 const WAITING_MAX: usize = 16;
 
 /// Sends events to one reader.
-pub(crate) struct Events(mpsc::Sender<Bytes>);
+pub(crate) struct Events(mpsc::Sender<Event>);
 
 /// The reader has gone.
 pub(crate) struct Gone;
 
-/// The body of the response.
-struct EventBody(mpsc::Receiver<Bytes>);
-
-impl HttpBody for EventBody {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        self.0.poll_recv(context).map(|bytes| bytes.map(|bytes| Ok(Frame::data(bytes))))
-    }
-}
-
 impl Events {
     /// A sender, and the response that carries its events.
     pub(crate) fn new() -> (Self, Response) {
-        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        let (sender, mut receiver) = mpsc::channel(WAITING_MAX);
+        let events = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok::<_, Infallible>);
         let head = [
-            (header::CONTENT_TYPE, "text/event-stream"),
             (header::CACHE_CONTROL, "no-store"),
             // nginx would collect the events.
             (header::HeaderName::from_static("x-accel-buffering"), "no"),
         ];
-        (Self(sender), (head, Body::new(EventBody(receiver))).into_response())
+        (Self(sender), (head, Sse::new(events)).into_response())
     }
 
     /// Sends an event with JSON data. Waits while the reader is slow.
@@ -53,8 +36,7 @@ impl Events {
     /// # Errors
     /// [`Gone`] if the reader has closed the connection.
     pub(crate) async fn send(&self, name: &str, data: &impl Serialize) -> Result<(), Gone> {
-        let data = serde_json::to_string(data).unwrap_or_default();
-        self.write(format!("event: {name}\ndata: {data}\n\n")).await
+        self.write(with_data(Event::default(), name, data)).await
     }
 
     /// Sends an event with a number, which a reader shows when it connects again.
@@ -67,8 +49,7 @@ impl Events {
         number: u64,
         data: &impl Serialize,
     ) -> Result<(), Gone> {
-        self.write(format!("id: {number}\n")).await?;
-        self.send(name, data).await
+        self.write(with_data(Event::default().id(number.to_string()), name, data)).await
     }
 
     /// Sends a comment, which keeps the connection open.
@@ -76,7 +57,7 @@ impl Events {
     /// # Errors
     /// As [`Events::send`].
     pub(crate) async fn keep_open(&self) -> Result<(), Gone> {
-        self.write(":\n\n".to_owned()).await
+        self.write(Event::DEFAULT_KEEP_ALIVE).await
     }
 
     /// Whether the reader has closed the connection.
@@ -84,7 +65,11 @@ impl Events {
         self.0.is_closed()
     }
 
-    async fn write(&self, text: String) -> Result<(), Gone> {
-        self.0.send(text.into()).await.map_err(|_| Gone)
+    async fn write(&self, event: Event) -> Result<(), Gone> {
+        self.0.send(event).await.map_err(|_| Gone)
     }
+}
+
+fn with_data(event: Event, name: &str, data: &impl Serialize) -> Event {
+    event.event(name).data(serde_json::to_string(data).unwrap_or_default())
 }

@@ -1,7 +1,10 @@
 //! Answers of the admin API: plain values. Their JSON form is a public interface.
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
+use time::UtcDateTime;
 
 mod placement;
 
@@ -368,21 +371,7 @@ pub struct Payload(pub Bytes);
 
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-        let mut text = String::with_capacity(self.0.len().div_ceil(3) * 4);
-        for chunk in self.0.chunks(3) {
-            let byte = |n: usize| u32::from(chunk.get(n).copied().unwrap_or(0));
-            let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-            for digit in 0..4 {
-                let pad = digit > chunk.len();
-                text.push(if pad {
-                    '='
-                } else {
-                    char::from(DIGITS[(bits >> (18 - 6 * digit)) as usize & 63])
-                });
-            }
-        }
-        serializer.serialize_str(&text)
+        serializer.serialize_str(&BASE64_STANDARD.encode(&self.0))
     }
 }
 
@@ -405,24 +394,13 @@ impl<'de> Deserialize<'de> for Time {
 
 impl std::fmt::Display for Time {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (seconds, millis) = (self.0 / 1000, self.0 % 1000);
-        let (year, month, day) = date(seconds / 86_400);
-        let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+        // RFC 3339 ends with the year 9999.
+        let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(self.0) * 1_000_000)
+            .unwrap_or(UtcDateTime::MAX);
+        let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
+        let (hour, minute, second, millis) = time.as_hms_milli();
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
     }
-}
-
-/// Converts days since 1970 to year, month and day in the Gregorian calendar.
-fn date(days: u64) -> (u64, u64, u64) {
-    // Years begin in March, so that the leap day is the last day of a year.
-    let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
 impl Subscription {
@@ -456,6 +434,7 @@ mod tests {
     #[test]
     fn times_are_rfc_3339() {
         let text = |seconds: u64| serde_json::to_string(&Time(seconds * 1000 + 7)).expect("json");
+        assert_eq!(Time(u64::MAX).to_string(), "9999-12-31T23:59:59.999Z");
         assert_eq!(text(0), "\"1970-01-01T00:00:00.007Z\"");
         assert_eq!(text(951_782_400), "\"2000-02-29T00:00:00.007Z\"");
         assert_eq!(text(1_735_689_599), "\"2024-12-31T23:59:59.007Z\"");

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use ureq::http::Method;
 
@@ -203,13 +204,6 @@ pub(crate) fn read(file: &Path) -> Result<String, AccessCommandError> {
 
 /// Encodes one part of a path. RFC 3986, 2.1.
 pub fn encode(part: &str) -> String {
-    let mut text = String::new();
-    for byte in part.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            text.push(char::from(byte));
-        } else {
-            write!(text, "%{byte:02X}").expect("a string takes it");
-        }
-    }
-    text
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(part, ENCODED).to_string()
 }
