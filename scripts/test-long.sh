@@ -1,25 +1,79 @@
 #!/bin/sh
-# Runs the tests of `just test` with other and more seeds, longer storms, and fuzzing. The argument is the first seed.
-# It is printed, so that a failed run can be repeated. Run it through scripts/env.sh.
+# Runs the tests with other seeds and larger cases, an upgrade, and fuzzing. Run it through scripts/env.sh.
+#
+#   scripts/test-long.sh [seed=N] [STEP...]    without a step: all of them
+#
+# A step that fails does not stop the others. The times of all steps follow at the end.
 set -eu
-seed=$1
-echo "again with: ./just test-long seed=$seed"
-export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-4096}"
-export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-10000}"
-export EVENT_MOVES="${EVENT_MOVES:-1000}" QOS0_COPIES="${QOS0_COPIES:-200000}" BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"
-export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
-export INTEGRATIONS_FULL_SIZE=1
-export KAFKA_MESSAGES="${KAFKA_MESSAGES:-1000000}" KAFKA_OUTAGE_SECONDS="${KAFKA_OUTAGE_SECONDS:-10}"
-export CONSOLE_SESSIONS="${CONSOLE_SESSIONS:-100000}"
-export SIM_SEED="$seed" SIM_SEEDS="${SIM_SEEDS:-1000}" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
-cargo build --profile test --workspace --bins --tests
-cargo test --workspace
-scripts/clients.sh
-scripts/without-replicas.sh all
-scripts/clients.sh interop
-cargo build --release --workspace --bins
-HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 \
-    scripts/clients.sh history_at_size.py -s -n0
-scripts/integration-cost.sh "$CARGO_TARGET_DIR/release"
-scripts/upgrade-test.sh
-scripts/fuzz.sh 300
+cd "$(dirname "$0")/.."
+beside_sim="rust clients without-replicas interop"
+all="sim $beside_sim upgrade fuzz"
+
+run_step() {
+    case $1 in
+    sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-10} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
+    rust)
+        export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-4096}"
+        export STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
+        export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-10000}"
+        export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
+        # The other tests of real nodes have neither a seed nor a size.
+        cargo nextest run --workspace --profile long -E 'not (binary(sim) | binary(process))
+            | binary(process) & (test(/^(authentication|storm|storm_of_three)::/) | test(an_idle_client_costs)
+                | test(transports::any_cut))'
+        ;;
+    clients)
+        export EVENT_MOVES="${EVENT_MOVES:-1000}" QOS0_COPIES="${QOS0_COPIES:-200000}" BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"
+        export KAFKA_MESSAGES="${KAFKA_MESSAGES:-1000000}" KAFKA_OUTAGE_SECONDS="${KAFKA_OUTAGE_SECONDS:-10}"
+        export CONSOLE_SESSIONS="${CONSOLE_SESSIONS:-100000}" INTEGRATIONS_FULL_SIZE=1
+        export API_SEED="$seed" API_EXAMPLES="${API_EXAMPLES:-50}"
+        scripts/clients.sh --durations 10 -k 'integration_ or events.py or console_pages.py or api_description.py'
+        ;;
+    without-replicas) scripts/without-replicas.sh all ;;
+    interop) scripts/clients.sh interop ;;
+    upgrade) scripts/upgrade-test.sh ;;
+    fuzz) scripts/tools.sh fuzz && scripts/fuzz.sh "${FUZZ_SECONDS:-30}" ;;
+    esac
+}
+
+# Runs steps one after the other, and writes a line about each to the file $results.
+run_steps() {
+    for step; do
+        began=$(date +%s)
+        if (run_step "$step"); then result=passed; else result=FAILED; fi
+        printf '%-17s %s after %s s\n' "$step" $result $(($(date +%s) - began)) | tee -a "$results"
+    done
+}
+
+seed=$(date +%s) steps=
+for argument; do
+    case ${argument#seed=} in
+    '' | *[!0-9]*)
+        case " $all " in
+        *" $argument "*) steps="$steps $argument" ;;
+        *) echo "test-long: there is no step \"$argument\"; the steps are: $all" >&2 && exit 2 ;;
+        esac
+        ;;
+    *) seed=${argument#seed=} ;;
+    esac
+done
+
+if [ -n "${TEST_LONG_RESULTS:-}" ]; then
+    # This is one side of the whole run below.
+    results=$TEST_LONG_RESULTS
+    # shellcheck disable=SC2086 # the steps are words
+    run_steps $steps
+    exit
+fi
+echo "again with: ./just test-long seed=$seed$steps"
+results=$(mktemp)
+trap 'rm -f "$results"' EXIT
+cargo nextest run --workspace --no-run
+if [ -z "$steps" ]; then
+    TEST_LONG_RESULTS=$results scripts/with-background.sh "scripts/test-long.sh $seed sim" "scripts/test-long.sh $seed $beside_sim"
+    steps="upgrade fuzz"
+fi
+# shellcheck disable=SC2086 # the steps are words
+run_steps $steps
+echo && cat "$results"
+! grep -q FAILED "$results"

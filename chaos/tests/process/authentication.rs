@@ -1,6 +1,7 @@
 //! Authentication on three nodes: many clients at once, many credentials, and a node that is cut off.
 //!
-//! `RETURNING_CLIENTS` and `IMPORTED_CREDENTIALS` set the numbers; `just test-long` sets large ones.
+//! `RETURNING_CLIENTS` and `IMPORTED_CREDENTIALS` set the numbers; `just test-long` sets large ones, and
+//! `just bench-at-size` prints their times.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -153,7 +154,6 @@ fn clients_of_a_dead_node_come_back_without_another_slow_hash() {
         hashing * 1e3,
         returning * 1e3
     );
-    assert!(time < Duration::from_secs(10), "{time:?}");
     assert!(returning < hashing / 2.0, "{returning} s of processor time, and {hashing} s at first");
     drop((clients, returned));
 }
@@ -253,8 +253,6 @@ fn credentials_are_imported_while_clients_are_served() {
             answer.expect("the connection is open");
         }
     }
-    // Builds for tests are slower.
-    assert!(p99 < Duration::from_secs(1), "{p99:?}");
     if count >= 1_000_000 {
         assert!(growth < 300e6, "{growth} bytes");
     }

@@ -85,7 +85,7 @@ fn tls_and_websocket_lose_nothing() {
     }
 }
 
-/// Only completion is checked here. scripts/integration-cost.sh checks the figures of an optimised build.
+/// Only completion is checked here. scripts/integration-cost.sh prints the figures of an optimised build.
 #[test]
 fn the_benchmarks_of_integrations_complete() {
     let bench = BenchArgs {

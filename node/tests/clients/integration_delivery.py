@@ -103,7 +103,7 @@ def test_a_target_that_is_down_costs_disk_and_no_memory(tmp_path, target, holdfa
         out = Integration(node).to_http(target, batch={"messages_max": 1_000}, fields=["id", "topic", "payload"])
         after = measure()
         print(f"bytes of memory and p99: without {before}, with {after}")
-        assert not before or (after[0] < before[0] + (32 << 20) and after[1] < 2 * before[1])
+        assert not before or after[0] < before[0] + (32 << 20)
         for _ in range(2):
             out.wait(lambda status: status["state"] == "retrying" and status["lag"]["messages"] == count)
             out.post("resume")

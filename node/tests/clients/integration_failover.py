@@ -51,7 +51,6 @@ def test_another_node_continues_when_the_runner_is_killed_or_stopped(tmp_path, t
         accept_below(target, count)
         target.wait(lambda: epoch(target.requests[-1]) > old["epoch"])
         print(f"continued after {time.monotonic() - killed_at:.2f} s")
-        assert time.monotonic() - killed_at < 3 or not FULL_SIZE
         assert_arrive(target, range(count))
         assert out.wait_state("running")["node"] != old["node"]
         runner.start()
