@@ -12,7 +12,7 @@
 #   scripts/tools.sh fuzz     cargo-fuzz, into .tools/bin
 #   scripts/tools.sh test     mosquitto and its clients, Prometheus, pytest with paho-mqtt into .tools/python, and the clients
 #                             of node/tests/interop
-#                             and for the console Chromium, Playwright, axe-core and nginx
+#                             and for the console Chromium, Playwright, axe-core and nginx; Schemathesis
 #   scripts/tools.sh fonts    the fonts of the pictures of the console
 #   scripts/tools.sh kafka    the Kafka server Tansu and the client librdkafka, into .tools; a part of `test`
 #   scripts/tools.sh release  dpkg-dev, which knows the packages of libraries
@@ -48,7 +48,8 @@ main() {
     libclang) shift && have_libclang "$@" ;;
     kafka) need_kafka ;;
     test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients &&
-        need_kafka && need_console_tools && need_linters ;;
+        need_kafka && need_console_tools && need_linters &&
+        need_requirements schemathesis "$root/node/tests/clients/requirements-schemathesis.txt" ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
 }

@@ -7,6 +7,7 @@ use foldhash::fast::RandomState;
 use holdfast_node_base::limits::ClientLimits;
 use holdfast_node_base::topic::is_filter;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::action::{Action, Actions};
 use crate::blocks::Blocks;
@@ -24,8 +25,9 @@ const MARKS: Marks<'_> = Marks { client_id: "${client_id}", user: "${user}", com
 const RULES_MAX: usize = 10_000;
 
 /// A role, as the admin API takes it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = Role)]
 pub struct RoleDocument {
     /// The rules.
     #[serde(default)]
@@ -42,8 +44,9 @@ pub struct RoleDocument {
 }
 
 /// A rule: either `allow` or `deny` is there.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = Rule)]
 pub struct RuleDocument {
     /// What it allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,7 +59,7 @@ pub struct RuleDocument {
 }
 
 /// Actions of a rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ActionsName {
     /// PUBLISH.
@@ -68,7 +71,7 @@ pub enum ActionsName {
 }
 
 /// What happens to a subscription of which only a part is allowed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Partial {
     /// It is refused.
@@ -79,7 +82,7 @@ pub enum Partial {
 }
 
 /// Regular expressions for whole topics.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PatternsDocument {
     /// Topics that may be published to.

@@ -23,8 +23,8 @@ mod console;
 mod api;
 mod node_answers;
 mod sampler;
-mod integrations;
 mod cluster;
+mod integrations;
 mod clients;
 mod messages;
 mod access;
@@ -32,6 +32,7 @@ mod accounts;
 mod auth;
 mod context;
 mod monitor;
+mod openapi;
 mod http;
 
 pub use context::integration_state::{FileDigests, IntegrationSetup};

@@ -1,11 +1,12 @@
 //! The health of the cluster as plain values.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::answer::Time;
 
 /// Answer of `/api/v1/health`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
     /// How bad it is.
     pub level: Level,
@@ -16,11 +17,12 @@ pub struct Health {
     /// What needs attention, the worst first.
     pub findings: Vec<Finding>,
     /// Time at which something needed attention last; `None` while something does.
+    #[schema(required)]
     pub last_finding: Option<Time>,
 }
 
 /// How bad something is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
     /// Clients notice it.
@@ -34,9 +36,12 @@ pub enum Level {
 }
 
 /// Something that needs attention.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Finding {
     /// Name of the kind, for programs.
+    #[schema(
+        pattern = "^(copies_missing|refusals|messages_dropped|certificate_ends|not_serving|no_leader|disk_full|messages_lost|node_down|node_joining|node_draining|client_behind|integration_failing|versions_differ|unsafe_fsync)$"
+    )]
     pub code: String,
     /// How bad it is.
     pub level: Level,
@@ -46,5 +51,6 @@ pub struct Finding {
     pub detail: String,
     /// A sentence about the cause or the remedy. It may be empty.
     #[serde(default)]
+    #[schema(required)]
     pub advice: String,
 }

@@ -1,6 +1,11 @@
 //! Pages of a sorted list, and cursors that identify the next page.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
+use utoipa::openapi::schema::SchemaType;
+use utoipa::openapi::{ArrayBuilder, ObjectBuilder, Ref, RefOr, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
 
 use crate::answer::Subscription;
 
@@ -38,6 +43,32 @@ pub struct PageAnswer<T> {
 impl<T> From<Page<T>> for PageAnswer<T> {
     fn from(page: Page<T>) -> Self {
         Self { items: page.items, next_cursor: page.next.as_deref().map(cursor) }
+    }
+}
+
+impl<T: ToSchema> PartialSchema for PageAnswer<T> {
+    fn schema() -> RefOr<Schema> {
+        let cursor = ObjectBuilder::new()
+            .schema_type(SchemaType::from_iter([Type::String, Type::Null]))
+            .description(Some("`cursor` of the next page; null on the last one."));
+        let items = ArrayBuilder::new().items(Ref::from_schema_name(T::name()));
+        ObjectBuilder::new()
+            .property("items", items)
+            .required("items")
+            .property("next_cursor", cursor)
+            .required("next_cursor")
+            .into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for PageAnswer<T> {
+    fn name() -> Cow<'static, str> {
+        format!("{}Page", T::name().trim_start_matches("Stored")).into()
+    }
+
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        schemas.push((T::name().into_owned(), T::schema()));
+        T::schemas(schemas);
     }
 }
 

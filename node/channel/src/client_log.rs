@@ -9,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use foldhash::fast::RandomState;
 use prost::Message;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// Events of one client in an answer.
 pub const EVENTS_MAX: usize = 50;
@@ -20,7 +21,7 @@ const REFUSED_BYTES: usize = 4 << 20;
 const TEXT_BYTES_MAX: usize = 256;
 
 /// Kinds of events.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[repr(i32)]
 pub enum ClientLogKind {

@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::key::Key;
 use crate::layers::Layers;
@@ -26,19 +27,23 @@ pub struct NodeDescription {
 }
 
 /// A listener for MQTT clients.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ListenerDescription {
     /// Name in the settings.
     pub name: String,
     /// `mqtt`, `mqtts`, `ws` or `wss`.
+    #[schema(pattern = "^(mqtt|mqtts|ws|wss)$")]
     pub kind: String,
     /// The bound address.
+    #[schema(value_type = String)]
     pub address: SocketAddr,
     /// Its port.
     pub port: u16,
     /// Path of a WebSocket.
+    #[schema(required)]
     pub path: Option<String>,
     /// `none`, `optional` or `required`.
+    #[schema(pattern = "^(none|optional|required)$")]
     pub client_certificate: String,
     /// Whether only load balancers may connect.
     pub proxy: bool,
@@ -58,7 +63,7 @@ pub struct Setting {
 }
 
 /// Kind of the source of a value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
     /// The default value.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 /// The class of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,13 +83,14 @@ impl InvalidSetting {
 }
 
 /// One step of a connection test.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Step {
     /// Its name: `resolve`, `connect`, `tls`, `login`, `metadata` or `send`.
     pub step: &'static str,
     /// Its duration.
     pub seconds: f64,
     /// The reason why it failed.
+    #[schema(required)]
     pub error: Option<String>,
 }
 

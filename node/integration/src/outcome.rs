@@ -5,6 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use holdfast_codec::Qos;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::failure::Failure;
 
@@ -25,17 +26,20 @@ pub struct Reply {
 }
 
 /// An HTTP request or a Kafka record as it would leave. Secrets appear as `***`.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct Preview {
     /// Method and URL, or the Kafka topic.
     pub destination: String,
     /// Key of the Kafka record.
+    #[schema(required)]
     pub key: Option<String>,
     /// Names and values of the headers.
     pub headers: Vec<(String, String)>,
     /// The body, if it is UTF-8.
+    #[schema(required)]
     pub body: Option<String>,
     /// The body, if it is not UTF-8.
+    #[schema(required)]
     pub body_base64: Option<String>,
 }
 

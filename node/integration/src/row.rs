@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use utoipa::ToSchema;
 
 /// Start of the client ids of integrations. No client may use it.
 pub const CLIENT_ID_PREFIX: &str = "$integration/";
@@ -40,7 +41,7 @@ pub enum CursorCommand {
 }
 
 /// Position of a message in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MessagePosition {
     /// Number of the partition.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_node_base::metrics::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::failure::{Failure, FailureKind};
 use crate::row::MessagePosition;
@@ -61,7 +62,7 @@ pub struct Progress {
 }
 
 /// Distance of a committed cursor from the end of the log.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct IntegrationLag {
     /// Unfinished messages, and all behind the cursor, whether they match or not.
     pub messages: u64,

@@ -15,10 +15,15 @@ from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(400)]
 ROOT = pathlib.Path(__file__).parents[3]
-API = json.loads((ROOT / "node/admin/src/openapi.json").read_text())
+API = {}
 TYPES = {"object": dict, "array": list, "string": str, "integer": int, "number": (int, float), "boolean": bool, "null": type(None)}
 POSITION = b"holdfast-position"
 TWO_AT_A_TIME = b"\x21\0\2"
+
+
+@pytest.fixture(autouse=True)
+def description(shared, holdfast_only):
+    API.update(call(shared, "GET", "openapi.json")[1])
 
 
 def check(schema, value, place):

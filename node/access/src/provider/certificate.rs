@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use regex::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::{Identity, ProviderAnswer, RuleVersion};
 
@@ -24,8 +25,9 @@ pub struct ClientCertificate {
 }
 
 /// A certificate rule, as the admin API takes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = CertificateRule)]
 pub struct CertificateRuleDocument {
     /// Place in the order of the rules: the lowest is tested first.
     #[serde(default)]
@@ -34,6 +36,7 @@ pub struct CertificateRuleDocument {
     pub common_name: String,
     /// Regular expression for the whole client id, or `${cn}`: it must be the Common Name of the client's certificate.
     #[serde(default = "any")]
+    #[schema(default = ".*")]
     pub client_id: String,
     /// Names of the roles.
     #[serde(default)]

@@ -6,6 +6,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{DecodingKey, decode, decode_header};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use utoipa::ToSchema;
 
 use super::fault::{ProviderFault, check_secret_name};
 use super::key_set::{Key, KeySet};
@@ -18,7 +19,7 @@ use crate::template::Names;
 const CLOCK_SKEW: u64 = 60_000;
 
 /// Settings for tokens. Exactly one key is there.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenSettings {
     /// File in `access.secrets_dir` with the shared secret of HMAC signatures.
@@ -32,6 +33,7 @@ pub struct TokenSettings {
     pub jwks_url: Option<String>,
     /// Where the client sends its token.
     #[serde(default)]
+    #[schema(default = "password")]
     pub token_in: TokenPlace,
     /// Claims that the token must have, with their values. `${client_id}` and `${user}` stand for names of the client.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
@@ -39,7 +41,7 @@ pub struct TokenSettings {
 }
 
 /// Field of the CONNECT packet that has the token.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenPlace {
     /// The password.

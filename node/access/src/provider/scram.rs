@@ -14,6 +14,7 @@ use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::Reason;
 use crate::credential::ScramKeys;
@@ -27,7 +28,7 @@ const SALT_BYTES: usize = 16;
 const NONCE_BYTES: usize = 18;
 
 /// A SCRAM mechanism, which is the Authentication Method of MQTT.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub enum Mechanism {
     /// With SHA-256.
     #[serde(rename = "SCRAM-SHA-256")]

@@ -6,6 +6,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use hyper::{StatusCode, Uri};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use utoipa::ToSchema;
 
 use super::fault::{ProviderFault, check_secret_name};
 use super::secrets::Secrets;
@@ -16,7 +17,7 @@ const SECRET_START: &str = "${secret:";
 const SECRET_END: char = '}';
 
 /// Settings of the service.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceSettings {
     /// Address of the service, `http://` or `https://`.

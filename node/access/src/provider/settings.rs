@@ -1,6 +1,7 @@
 //! Settings of a provider, as the admin API takes them and the cluster stores them.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::Method;
 use super::fault::ProviderFault;
@@ -11,8 +12,9 @@ use super::service::{Service, ServiceSettings};
 use crate::CredentialId;
 
 /// A provider. Exactly one of the methods is there.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = Provider)]
 pub struct ProviderDocument {
     /// Place in the order of the providers: the lowest is asked first. Providers with the same position are asked in the
     /// order of their names.
@@ -20,9 +22,11 @@ pub struct ProviderDocument {
     pub position: u32,
     /// Whether it is asked.
     #[serde(default = "switched_on")]
+    #[schema(default = true)]
     pub enabled: bool,
     /// What happens to a client if the provider is not available.
     #[serde(default)]
+    #[schema(default = "refuse")]
     pub on_error: OnError,
     /// Roles of its clients, if it names no others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -45,7 +49,7 @@ pub struct ProviderDocument {
 }
 
 /// What happens to a client if a provider is not available.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OnError {
     /// It is refused.
@@ -56,7 +60,7 @@ pub enum OnError {
 }
 
 /// Settings for passwords of stored credentials.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BasicSettings {
     /// Kinds of credentials that count; empty: all.
@@ -65,7 +69,7 @@ pub struct BasicSettings {
 }
 
 /// Kind of a stored credential, by what it belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CredentialKind {
     /// A user.
@@ -77,7 +81,7 @@ pub enum CredentialKind {
 }
 
 /// Settings for SCRAM.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScramSettings {
     /// Mechanisms that clients may use; empty: all.
@@ -105,7 +109,7 @@ impl ScramSettings {
 }
 
 /// Settings for client certificates. The certificate rules say who is admitted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CertificateSettings {}
 

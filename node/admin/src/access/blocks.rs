@@ -2,29 +2,68 @@
 
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
-use axum::response::Response;
+use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_access::{Block, BlockKind};
 use holdfast_node_api::answer::Time;
+use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::clock::parse_rfc_3339;
 use holdfast_node_channel::query::AccessDocument;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use super::{Body, ListQuery, body, document, found};
-use crate::context::input::{Shared, Url};
+use super::rows::{ListQuery, list_rows};
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Shared, Url, checked_body};
 use crate::http::problem::Problem;
+use crate::http::typed::Versioned;
+use crate::openapi::Operation;
 
 const KIND: AccessKind = AccessKind::Block;
 
 type Place = Result<Path<(String, String)>, PathRejection>;
 
+/// The values of `{kind}` in a path.
+const KINDS: [&str; 4] = ["client_id", "user", "address", "pattern"];
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/access/blocks", OPERATOR).named("blocks", "Blocked clients."),
+    );
+    routes.add(
+        get_one,
+        Operation::new(Method::GET, "/api/v1/access/blocks/{kind}/{value}", OPERATOR)
+            .named("block", "One block.")
+            .description("`value`: The client id, user name, address or network, or pattern of client ids.")
+            .path_values(&KINDS)
+            .fails(404, "No such block."),
+    );
+    routes.add(
+        put,
+        Operation::new(Method::PUT, "/api/v1/access/blocks/{kind}/{value}", OPERATOR)
+            .named("putBlock", "Blocks clients, and closes their connections.")
+            .description("`value`: The client id, user name, address or network, or pattern of client ids.")
+            .path_values(&KINDS)
+            .fails(404, "No such kind."),
+    );
+    routes.add(
+        delete,
+        Operation::new(Method::DELETE, "/api/v1/access/blocks/{kind}/{value}", OPERATOR)
+            .named("removeBlock", "Ends a block.")
+            .path_values(&KINDS)
+            .fails(404, "No such block."),
+    );
+}
+
 /// Body of PUT.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
+#[schema(as = Block)]
 pub(super) struct BlockBody {
     /// RFC 3339.
     until: Option<String>,
@@ -32,23 +71,38 @@ pub(super) struct BlockBody {
     discard_will: bool,
 }
 
-pub(super) async fn list(State(setup): Shared, url: Url<ListQuery>) -> Result<Json<Value>, Problem> {
-    super::list(&setup, KIND, url, str::to_owned, item).await
+/// A block, and what it blocks.
+#[derive(Serialize, ToSchema)]
+pub(super) struct StoredBlock {
+    kind: String,
+    value: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<Time>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    reason: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    discard_will: bool,
+    version: u64,
+    changed: Time,
 }
 
-pub(super) async fn get_one(State(setup): Shared, place: Place) -> Result<Response, Problem> {
+async fn list(State(setup): Shared, url: Url<ListQuery>) -> Result<Json<PageAnswer<StoredBlock>>, Problem> {
+    list_rows(&setup, KIND, url, item).await
+}
+
+async fn get_one(State(setup): Shared, place: Place) -> Result<Versioned<StoredBlock>, Problem> {
     let name = row_name(place)?;
     let row = setup.row(KIND, &name).await?.ok_or_else(missing)?;
-    Ok(found(&row, item(&row)))
+    Ok(Versioned::new(row.version, item(&row)))
 }
 
-pub(super) async fn put(
+async fn put(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     place: Place,
     block: Body<BlockBody>,
 ) -> Result<AccessAnswer, Problem> {
-    let (name, BlockBody { until, reason, discard_will }) = (row_name(place)?, body(block)?);
+    let (name, BlockBody { until, reason, discard_will }) = (row_name(place)?, checked_body(block)?);
     let until = until.map(|until| time(&until)).transpose()?;
     let block = Block { until, reason, discard_will };
     let text = serde_json::to_string(&block).expect("it has no maps");
@@ -58,7 +112,7 @@ pub(super) async fn put(
     setup.change(Some(&author), vec![AccessChange::new(KIND, name, Some(text))]).await
 }
 
-pub(super) async fn delete(
+async fn delete(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     place: Place,
@@ -75,13 +129,18 @@ fn row_name(place: Place) -> Result<String, Problem> {
     kind.row_name(&value).map_err(|fault| Problem::bad_request(fault.to_string()))
 }
 
-fn item(row: &AccessDocument) -> Value {
+fn item(row: &AccessDocument) -> StoredBlock {
     let (kind, value) = row.name.split_once('/').unwrap_or_default();
-    let mut item = document(row, json!({ "kind": kind, "value": value }));
-    if let Some(until) = item["until"].as_u64() {
-        item["until"] = json!(Time(until));
+    let Block { until, reason, discard_will } = serde_json::from_str(&row.document).unwrap_or_default();
+    StoredBlock {
+        kind: kind.to_owned(),
+        value: value.to_owned(),
+        until: until.map(Time),
+        reason,
+        discard_will,
+        version: row.version,
+        changed: row.changed,
     }
-    item
 }
 
 /// Milliseconds since 1970.

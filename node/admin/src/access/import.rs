@@ -2,24 +2,44 @@
 
 use std::sync::Arc;
 
-use axum::body::Bytes;
 use axum::extract::State;
+use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_access::{CredentialId, PasswordHash};
+use holdfast_node_api::rights::ADMIN;
 use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::{AccessOp, Author};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::users::{self, CredentialBody};
+use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::http::typed::TextBody;
+use crate::openapi::Operation;
 
 /// Changes that are under way at a time.
 const AT_ONCE: usize = 512;
 /// Lines with errors that the answer names.
 const ERRORS_MAX: usize = 100;
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        import,
+        Operation::new(Method::POST, "/api/v1/access/import", ADMIN)
+            .named("importCredentials", "Stores many credentials. May be repeated.")
+            .description(
+                "One credential a line, as JSON: the fields of a credential, with `user`, `client_id` or \
+                 both.",
+            )
+            .fails(409, "A node has an earlier version.")
+            .fails(413, "The body is too large; send fewer lines.")
+            .fails(429, "Too many changes in this second."),
+    );
+}
 
 /// One line.
 #[derive(Debug, Deserialize)]
@@ -38,17 +58,30 @@ struct Line {
     note: String,
 }
 
-pub(super) async fn import(
+/// The result of an import.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Imported {
+    written: u64,
+    failed: usize,
+    errors: Vec<LineError>,
+}
+
+/// A line that was not stored.
+#[derive(Serialize, ToSchema)]
+struct LineError {
+    line: usize,
+    error: String,
+}
+
+async fn import(
     State(setup): Shared,
     Extension(author): Extension<Author>,
-    lines: Bytes,
-) -> Result<Json<Value>, Problem> {
-    let text =
-        std::str::from_utf8(&lines).map_err(|_| Problem::bad_request("the body is no UTF-8".into()))?;
+    body: TextBody<String>,
+) -> Result<Json<Imported>, Problem> {
     users::begin_credentials(&setup, &author).await?;
     let (mut written, mut errors) = (0_u64, Vec::new());
     let lines: Vec<(usize, &str)> =
-        (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()).collect();
+        (1..).zip(body.text.lines()).filter(|(_, line)| !line.trim().is_empty()).collect();
     for part in lines.chunks(AT_ONCE) {
         let mut under_way = tokio::task::JoinSet::new();
         for (number, line) in part {
@@ -69,8 +102,8 @@ pub(super) async fn import(
     errors.sort_unstable();
     let failed = errors.len();
     let errors = errors.into_iter().take(ERRORS_MAX);
-    let errors: Vec<Value> = errors.map(|(line, error)| json!({ "line": line, "error": error })).collect();
-    Ok(Json(json!({ "written": written, "failed": failed, "errors": errors })))
+    let errors = errors.map(|(line, error)| LineError { line, error }).collect();
+    Ok(Json(Imported { written, failed, errors }))
 }
 
 async fn write(

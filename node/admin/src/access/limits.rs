@@ -1,29 +1,94 @@
 //! Rate limits: the ones in force on this node, and the ones that the cluster stores. What it does not store comes from the
 //! settings of each node.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
+use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::query::access_answer::etag;
+use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessKind, Author};
 use serde_json::{Value, json};
 
-use super::{Body, body};
 use crate::auth::changes::{document_change, expected_version};
-use crate::context::input::Shared;
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::http::typed::{Preconditions, Verbatim, Versioned};
+use crate::openapi::{Describe, Operation};
 
 /// Attempts to apply a patch while others change the limits as well.
 const ATTEMPTS_MAX: usize = 8;
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        get,
+        Operation::new(Method::GET, "/api/v1/access/limits", VIEWER)
+            .named("limits", "Rate limits, and the limit of sessions.")
+            .answers(
+                200,
+                "The limits in force on this node. ETag is the version of the stored ones, if there are \
+                 any.",
+            ),
+    );
+    routes.add(
+        put,
+        Operation::new(Method::PUT, "/api/v1/access/limits", ADMIN)
+            .named(
+                "setLimits",
+                "Replaces the limits that the cluster stores. What is not named comes from the settings of \
+                 each node.",
+            )
+            .fails(400, "The body is invalid.")
+            .fails(409, "Some nodes have an earlier version.")
+            .fails(412, "The limits have another version.")
+            .fails(503, "This node does not serve, or the broker does not respond."),
+    );
+    routes.add(
+        patch,
+        Operation::new(Method::PATCH, "/api/v1/access/limits", ADMIN)
+            .named(
+                "changeLimits",
+                "Changes the limits that are named (JSON merge patch). null returns to the settings of each \
+                 node.",
+            )
+            .fails(400, "The body is invalid.")
+            .fails(409, "Some nodes have an earlier version.")
+            .fails(412, "The limits have another version.")
+            .fails(503, "This node does not serve, or the broker does not respond."),
+    );
+}
 
 /// The stored row; version 0 if there is none.
 struct StoredLimits {
     version: u64,
     document: Value,
+}
+
+/// The answer to a change of the limits.
+pub(super) enum LimitsChanged {
+    InForce(Box<Versioned<Limits>>),
+    Pending(AccessAnswer),
+}
+
+impl IntoResponse for LimitsChanged {
+    fn into_response(self) -> Response {
+        match self {
+            Self::InForce(limits) => limits.into_response(),
+            Self::Pending(answer) => answer.into_response(),
+        }
+    }
+}
+
+impl Describe for LimitsChanged {
+    fn describe(operation: &mut Operation) {
+        Versioned::<Limits>::describe(operation);
+        operation.add_pending_change();
+    }
 }
 
 async fn stored(setup: &Setup) -> Result<StoredLimits, Problem> {
@@ -34,38 +99,37 @@ async fn stored(setup: &Setup) -> Result<StoredLimits, Problem> {
 }
 
 /// Answers with the limits in force on this node.
-pub(super) async fn get(State(setup): Shared) -> Result<Response, Problem> {
+async fn get(State(setup): Shared) -> Result<Versioned<Limits>, Problem> {
     // The version is read first: a change in between makes it too old, so that the next change by it is refused.
     let version = stored(&setup).await?.version;
     in_force(&setup, version).await
 }
 
 /// `ETag` is the version of the stored limits. There is none if the cluster stores none.
-async fn in_force(setup: &Setup, version: u64) -> Result<Response, Problem> {
+async fn in_force(setup: &Setup, version: u64) -> Result<Versioned<Limits>, Problem> {
     let limits = setup.ask(|reply| Query::Limits { reply }).await?;
-    let limits = Json(&*limits).into_response();
-    Ok(if version == 0 { limits } else { (etag(version), limits).into_response() })
+    Ok(Versioned { version: (version > 0).then_some(version), body: Limits::clone(&limits) })
 }
 
 /// Replaces the stored limits.
-pub(super) async fn put(
+async fn put(
     State(setup): Shared,
     Extension(author): Extension<Author>,
-    headers: HeaderMap,
-    limits: Body<Value>,
-) -> Result<Response, Problem> {
-    let limits = parse(body(limits)?)?;
+    Preconditions(headers): Preconditions,
+    limits: Body<Verbatim<Limits>>,
+) -> Result<LimitsChanged, Problem> {
+    let limits = parse(checked_body(limits)?.json)?;
     change(&setup, &author, &limits, expected_version(&headers)?).await
 }
 
 /// Changes the stored limits by a JSON merge patch (RFC 7396): `null` returns to the settings.
-pub(super) async fn patch(
+async fn patch(
     State(setup): Shared,
     Extension(author): Extension<Author>,
-    headers: HeaderMap,
-    patch: Body<Value>,
-) -> Result<Response, Problem> {
-    let (patch, expected) = (body(patch)?, expected_version(&headers)?);
+    Preconditions(headers): Preconditions,
+    patch: Body<Verbatim<Limits>>,
+) -> Result<LimitsChanged, Problem> {
+    let (patch, expected) = (checked_body(patch)?.json, expected_version(&headers)?);
     let mut attempt = 1;
     loop {
         let StoredLimits { version, mut document } = stored(&setup).await?;
@@ -91,13 +155,13 @@ async fn change(
     author: &Author,
     limits: &Limits,
     expected: Option<u64>,
-) -> Result<Response, Problem> {
+) -> Result<LimitsChanged, Problem> {
     let change = document_change(AccessKind::Setting, LIMITS_SETTING, limits).expecting(expected);
     let answer = setup.change(Some(author), vec![change]).await?;
     if answer.pending.is_empty() {
-        return in_force(setup, answer.version).await;
+        return in_force(setup, answer.version).await.map(|limits| LimitsChanged::InForce(Box::new(limits)));
     }
-    Ok(answer.into_response())
+    Ok(LimitsChanged::Pending(answer))
 }
 
 /// Merges `patch` into `target` (RFC 7396).

@@ -1,19 +1,22 @@
 //! Authentication providers and certificate rules.
 
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::Response;
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_access::{CertificateRuleDocument, ProviderDocument};
+use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::rights::ADMIN;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
-use serde_json::Value;
 
-use super::{ListQuery, found, named};
+use super::rows::{ListQuery, Stored, list_rows};
 use crate::auth::changes::expected_version;
+use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked_id};
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::http::typed::{Preconditions, TextBody, Versioned};
+use crate::openapi::Operation;
 
 /// Characters of a name, at most.
 const NAME_MAX: usize = 64;
@@ -21,70 +24,129 @@ const NAME_MAX: usize = 64;
 const PROVIDER: AccessKind = AccessKind::Provider;
 const RULE: AccessKind = AccessKind::CertificateRule;
 
-pub(super) async fn list(State(setup): Shared, url: Url<ListQuery>) -> Result<Json<Value>, Problem> {
-    list_kind(&setup, PROVIDER, url).await
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/access/providers", ADMIN)
+            .named("providers", "Authentication providers in the order of their names."),
+    );
+    routes.add(
+        get_one,
+        Operation::new(Method::GET, "/api/v1/access/providers/{name}", ADMIN)
+            .named("provider", "One provider.")
+            .fails(404, "No such provider."),
+    );
+    routes.add(
+        put,
+        Operation::new(Method::PUT, "/api/v1/access/providers/{name}", ADMIN).named(
+            "putProvider",
+            "Creates or replaces an authentication provider. Clients that the old one has admitted are \
+             disconnected.",
+        ),
+    );
+    routes.add(
+        delete,
+        Operation::new(Method::DELETE, "/api/v1/access/providers/{name}", ADMIN)
+            .named("removeProvider", "Removes an authentication provider, and disconnects its clients.")
+            .fails(404, "No such provider."),
+    );
+    routes.add(
+        list_rules,
+        Operation::new(Method::GET, "/api/v1/access/certificates", ADMIN)
+            .named("certificateRules", "Certificate rules in the order of their names."),
+    );
+    routes.add(
+        get_rule,
+        Operation::new(Method::GET, "/api/v1/access/certificates/{name}", ADMIN)
+            .named("certificateRule", "One certificate rule.")
+            .fails(404, "No such certificate rule."),
+    );
+    routes.add(
+        put_rule,
+        Operation::new(Method::PUT, "/api/v1/access/certificates/{name}", ADMIN).named(
+            "putCertificateRule",
+            "Creates or replaces a certificate rule. Clients that the old one has admitted are \
+             disconnected.",
+        ),
+    );
+    routes.add(
+        delete_rule,
+        Operation::new(Method::DELETE, "/api/v1/access/certificates/{name}", ADMIN)
+            .named("removeCertificateRule", "Removes a certificate rule, and disconnects its clients.")
+            .fails(404, "No such certificate rule."),
+    );
 }
 
-pub(super) async fn get_one(State(setup): Shared, id: Id) -> Result<Response, Problem> {
+async fn list(
+    State(setup): Shared,
+    url: Url<ListQuery>,
+) -> Result<Json<PageAnswer<Stored<ProviderDocument>>>, Problem> {
+    list_rows(&setup, PROVIDER, url, Stored::of).await
+}
+
+async fn get_one(State(setup): Shared, id: Id) -> Result<Versioned<Stored<ProviderDocument>>, Problem> {
     show(&setup, PROVIDER, id).await
 }
 
-pub(super) async fn put(
+async fn put(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
-    body: String,
+    Preconditions(headers): Preconditions,
+    body: TextBody<ProviderDocument>,
 ) -> Result<AccessAnswer, Problem> {
-    ProviderDocument::parse(&body).map_err(|fault| Problem::bad_request(fault.to_string()))?;
-    store(&setup, &author, (PROVIDER, id), &headers, Some(body)).await
+    ProviderDocument::parse(&body.text).map_err(|fault| Problem::bad_request(fault.to_string()))?;
+    store(&setup, &author, (PROVIDER, id), &headers, Some(body.text)).await
 }
 
-pub(super) async fn delete(
+async fn delete(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     store(&setup, &author, (PROVIDER, id), &headers, None).await
 }
 
-pub(super) async fn list_rules(State(setup): Shared, url: Url<ListQuery>) -> Result<Json<Value>, Problem> {
-    list_kind(&setup, RULE, url).await
+async fn list_rules(
+    State(setup): Shared,
+    url: Url<ListQuery>,
+) -> Result<Json<PageAnswer<Stored<CertificateRuleDocument>>>, Problem> {
+    list_rows(&setup, RULE, url, Stored::of).await
 }
 
-pub(super) async fn get_rule(State(setup): Shared, id: Id) -> Result<Response, Problem> {
+async fn get_rule(
+    State(setup): Shared,
+    id: Id,
+) -> Result<Versioned<Stored<CertificateRuleDocument>>, Problem> {
     show(&setup, RULE, id).await
 }
 
-pub(super) async fn put_rule(
+async fn put_rule(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
-    body: String,
+    Preconditions(headers): Preconditions,
+    body: TextBody<CertificateRuleDocument>,
 ) -> Result<AccessAnswer, Problem> {
-    CertificateRuleDocument::parse(&body).map_err(Problem::bad_request)?;
-    store(&setup, &author, (RULE, id), &headers, Some(body)).await
+    CertificateRuleDocument::parse(&body.text).map_err(Problem::bad_request)?;
+    store(&setup, &author, (RULE, id), &headers, Some(body.text)).await
 }
 
-pub(super) async fn delete_rule(
+async fn delete_rule(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     store(&setup, &author, (RULE, id), &headers, None).await
 }
 
-async fn list_kind(setup: &Setup, kind: AccessKind, url: Url<ListQuery>) -> Result<Json<Value>, Problem> {
-    super::list(setup, kind, url, str::to_owned, named).await
-}
-
-async fn show(setup: &Setup, kind: AccessKind, id: Id) -> Result<Response, Problem> {
+async fn show<T>(setup: &Setup, kind: AccessKind, id: Id) -> Result<Versioned<Stored<T>>, Problem> {
     let name = checked_id(id)?;
     let row = setup.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
-    Ok(found(&row, named(&row)))
+    Ok(Versioned::new(row.version, Stored::of(&row)))
 }
 
 /// Stores or deletes a row.

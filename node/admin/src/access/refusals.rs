@@ -1,39 +1,100 @@
 //! Clients that the nodes have refused. Each node has its own list in memory.
 
+use std::cmp::Reverse;
+use std::net::IpAddr;
+
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use holdfast_node_access::logins::Refusal;
 use holdfast_node_api::answer::Time;
+use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_channel::query::Query;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
+use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Bytes of the answer of one node, at most: some 1,000 clients.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
 
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/access/refusals", OPERATOR)
+            .named("refusals", "Clients that the nodes have refused, and why.")
+            .answers(200, "The last refusals of each node, 256 KiB at most, the last one first."),
+    );
+    routes.add(
+        forget,
+        Operation::new(Method::DELETE, "/api/v1/access/refusals", OPERATOR)
+            .named("forgetRefusals", "Empties the lists of all nodes that answer.")
+            .answers(204, "The list is empty."),
+    );
+}
+
+/// Refused clients of all nodes, the last one first.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Refusals {
+    items: Vec<RefusalAtNode>,
+    /// Nodes that have not answered.
+    missing_nodes: Vec<u64>,
+}
+
+/// A refused client, and the node that has refused it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Refusal)]
+struct RefusalAtNode {
+    #[serde(flatten)]
+    refusal: ShownRefusal,
+    node: u64,
+}
+
+/// A refused client. Nodes send it to each other in this form.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[schema(as = RefusedClient)]
+pub(crate) struct ShownRefusal {
+    client_id: String,
+    #[schema(required)]
+    user: Option<String>,
+    #[schema(value_type = String)]
+    address: IpAddr,
+    #[schema(minimum = 1)]
+    count: u64,
+    first: Time,
+    last: Time,
+    reasons: Vec<ShownReason>,
+}
+
+/// The answer of one provider.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[schema(as = RefusedClientReason)]
+struct ShownReason {
+    provider: String,
+    result: String,
+    reason: String,
+}
+
 /// Answers with the refusals of all nodes, the last one first.
-pub(crate) async fn list(State(setup): Shared) -> Result<Json<Value>, Problem> {
-    let found = setup.ask_nodes::<Vec<Value>>(&NodeQuestion::Refusals { forget: false }).await?;
+async fn list(State(setup): Shared) -> Result<Json<Refusals>, Problem> {
+    let found = setup.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: false }).await?;
     let mut items = Vec::new();
     for (node, refusals) in found.answers {
-        for mut item in refusals.into_iter().filter(Value::is_object) {
-            item["node"] = node.into();
-            items.push(item);
-        }
+        items.extend(refusals.into_iter().map(|refusal| RefusalAtNode { refusal, node }));
     }
-    // The texts of times have the order of the times.
-    items.sort_by(|one, other| other["last"].as_str().cmp(&one["last"].as_str()));
-    Ok(Json(json!({ "items": items, "missing_nodes": found.missing })))
+    items.sort_by_key(|item| Reverse(item.refusal.last.0));
+    Ok(Json(Refusals { items, missing_nodes: found.missing }))
 }
 
 /// Empties the lists of all nodes that answer.
-pub(crate) async fn forget(State(setup): Shared) -> Result<StatusCode, Problem> {
-    setup.ask_nodes::<Vec<Value>>(&NodeQuestion::Refusals { forget: true }).await?;
+async fn forget(State(setup): Shared) -> Result<StatusCode, Problem> {
+    setup.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: true }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -41,28 +102,29 @@ pub(crate) async fn forget(State(setup): Shared) -> Result<StatusCode, Problem> 
 ///
 /// # Errors
 /// [`Problem`] with status 503 if the broker does not answer.
-pub(crate) async fn of_this_node(setup: &Setup, forget: bool) -> Result<Vec<Value>, Problem> {
+pub(crate) async fn of_this_node(setup: &Setup, forget: bool) -> Result<Vec<ShownRefusal>, Problem> {
     let found = setup.ask(|reply| Query::Refusals { forget, reply }).await?;
     let mut bytes = 0;
-    let fits = |item: &Value| {
-        bytes += item.to_string().len();
+    let fits = |item: &ShownRefusal| {
+        bytes += serde_json::to_vec(item).expect("it has no maps").len();
         bytes <= ANSWER_BYTES_MAX
     };
-    Ok(found.iter().map(refusal).take_while(fits).collect())
+    Ok(found.into_iter().map(refusal).take_while(fits).collect())
 }
 
-fn refusal(refusal: &Refusal) -> Value {
-    let Refusal { client, reasons, count, first, last } = refusal;
-    let reasons = reasons
-        .iter()
-        .map(|one| json!({ "provider": one.provider, "result": one.result, "reason": one.reason }));
-    json!({
-        "client_id": client.client_id,
-        "user": client.user,
-        "address": client.address,
-        "count": count,
-        "first": Time(*first),
-        "last": Time(*last),
-        "reasons": reasons.collect::<Vec<_>>(),
-    })
+fn refusal(Refusal { client, reasons, count, first, last }: Refusal) -> ShownRefusal {
+    let reasons = reasons.into_iter().map(|reason| ShownReason {
+        provider: reason.provider,
+        result: reason.result.to_owned(),
+        reason: reason.reason,
+    });
+    ShownRefusal {
+        client_id: client.client_id,
+        user: client.user,
+        address: client.address,
+        count,
+        first: Time(first),
+        last: Time(last),
+        reasons: reasons.collect(),
+    }
 }

@@ -1,39 +1,71 @@
 //! Roles.
 
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::Response;
+use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_access::{ANONYMOUS_ROLE, RoleDocument, StoredRole};
+use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
-use serde_json::Value;
 
-use super::{Body, ListQuery, body, found, named};
+use super::rows::{ListQuery, Stored, list_rows};
 use crate::auth::changes::expected_version;
-use crate::context::input::{Id, Shared, Url, checked_id};
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
 use crate::http::problem::Problem;
+use crate::http::typed::{Preconditions, Versioned};
+use crate::openapi::Operation;
 
 const KIND: AccessKind = AccessKind::Role;
 
-pub(super) async fn list(State(setup): Shared, url: Url<ListQuery>) -> Result<Json<Value>, Problem> {
-    super::list(&setup, KIND, url, str::to_owned, named).await
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/access/roles", VIEWER)
+            .named("roles", "Roles in the order of their names."),
+    );
+    routes.add(
+        get_one,
+        Operation::new(Method::GET, "/api/v1/access/roles/{name}", VIEWER)
+            .named("role", "One role.")
+            .fails(404, "No such role."),
+    );
+    routes.add(
+        put,
+        Operation::new(Method::PUT, "/api/v1/access/roles/{name}", ADMIN)
+            .named("putRole", "Creates or replaces a role. Its rules apply to the next message."),
+    );
+    routes.add(
+        delete,
+        Operation::new(Method::DELETE, "/api/v1/access/roles/{name}", ADMIN)
+            .named("removeRole", "Removes a role.")
+            .fails(404, "No such role."),
+    );
 }
 
-pub(super) async fn get_one(State(setup): Shared, id: Id) -> Result<Response, Problem> {
+async fn list(
+    State(setup): Shared,
+    url: Url<ListQuery>,
+) -> Result<Json<PageAnswer<Stored<RoleDocument>>>, Problem> {
+    list_rows(&setup, KIND, url, Stored::of).await
+}
+
+async fn get_one(State(setup): Shared, id: Id) -> Result<Versioned<Stored<RoleDocument>>, Problem> {
     let name = checked_id(id)?;
     let row = setup.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
-    Ok(found(&row, named(&row)))
+    Ok(Versioned::new(row.version, Stored::of(&row)))
 }
 
-pub(super) async fn put(
+async fn put(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
     role: Body<RoleDocument>,
 ) -> Result<AccessAnswer, Problem> {
-    let (name, role) = (checked_id(id)?, body(role)?);
+    let (name, role) = (checked_id(id)?, checked_body(role)?);
     StoredRole::new(&role, 0).map_err(|fault| Problem::bad_request(fault.to_string()))?;
     let text = serde_json::to_string(&role).expect("it has no maps");
     if text.len() > KIND.document_bytes_max() {
@@ -43,11 +75,11 @@ pub(super) async fn put(
     setup.change(Some(&author), vec![change]).await
 }
 
-pub(super) async fn delete(
+async fn delete(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     let name = checked_id(id)?;
     let row = setup.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;

@@ -2,21 +2,34 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use holdfast_node_access::{Action, Credential, CredentialId, Names, RoleDocument, RuleDocument, explain};
+use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_state::access::AccessKind;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-use super::{Body, body};
-use crate::context::input::Shared;
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Roles of one question.
 const ROLES_MAX: usize = 32;
 
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        test,
+        Operation::new(Method::POST, "/api/v1/access/test", OPERATOR)
+            .named("testAccess", "Decides about an action without doing it.")
+            .fails(404, "The client has no credential, and the question names no roles."),
+    );
+}
+
 /// The question.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Question {
     user: Option<String>,
@@ -30,7 +43,7 @@ pub(super) struct Question {
     topic: String,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum ActionName {
     Publish,
@@ -38,15 +51,17 @@ enum ActionName {
 }
 
 /// The answer, with the rule that has decided; none if no rule matches, which is a refusal.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Decision {
     allowed: bool,
+    #[schema(required)]
     role: Option<Box<str>>,
+    #[schema(required)]
     rule: Option<RuleDocument>,
 }
 
-pub(super) async fn test(State(setup): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
-    let question = body(question)?;
+async fn test(State(setup): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
+    let question = checked_body(question)?;
     let names = match question.roles.clone() {
         Some(roles) => roles,
         None if question.role.is_some() => Vec::new(),

@@ -4,30 +4,137 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_access::{Credential, CredentialId, Mechanism, PasswordHash, ScramKeys, generate_password};
-use holdfast_node_api::answer::Time;
-use holdfast_node_channel::query::AccessDocument;
-use holdfast_node_channel::query::access_answer::{AccessAnswer, etag};
+use holdfast_node_api::page::PageAnswer;
+use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use utoipa::ToSchema;
 
-use super::{Body, ListQuery, body, found};
+use super::credential_answers::{CredentialChanged, ShownCredential};
+use super::rows::{ListQuery, list_rows};
 use crate::auth::changes::expected_version;
-use crate::context::input::{Id, Shared, Url, checked_id};
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::http::typed::{Preconditions, Versioned};
+use crate::openapi::Operation;
 
 const KIND: AccessKind = AccessKind::Credential;
 
 type Both = Result<Path<(String, String)>, PathRejection>;
 
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/access/users", OPERATOR)
+            .named("credentials", "Credentials in the order of user names and client ids, without secrets."),
+    );
+    routes.add(
+        get_user,
+        Operation::new(Method::GET, "/api/v1/access/users/{user}", OPERATOR)
+            .named("credentialOfUser", "The credential of a user, without its secret.")
+            .fails(404, "No such credential."),
+    );
+    routes.add(
+        put_user,
+        Operation::new(Method::PUT, "/api/v1/access/users/{user}", OPERATOR).named(
+            "putCredentialOfUser",
+            "Creates or replaces the credential of a user. What is left out gets its default, but the \
+             secret stays.",
+        ),
+    );
+    routes.add(
+        patch_user,
+        Operation::new(Method::PATCH, "/api/v1/access/users/{user}", OPERATOR)
+            .named("changeCredentialOfUser", "Changes the given fields of the credential of a user.")
+            .fails(404, "No such credential."),
+    );
+    routes.add(
+        delete_user,
+        Operation::new(Method::DELETE, "/api/v1/access/users/{user}", OPERATOR)
+            .named("removeCredentialOfUser", "Removes the credential of a user, and closes its connections.")
+            .fails(404, "No such credential."),
+    );
+    add_with_client_id(routes);
+}
+
+fn add_with_client_id(routes: &mut Routes) {
+    routes.add(
+        get_client,
+        Operation::new(Method::GET, "/api/v1/access/client_ids/{client_id}", OPERATOR)
+            .named("credentialOfClientId", "The credential of a client id, without its secret.")
+            .fails(404, "No such credential."),
+    );
+    routes.add(
+        put_client,
+        Operation::new(Method::PUT, "/api/v1/access/client_ids/{client_id}", OPERATOR).named(
+            "putCredentialOfClientId",
+            "Creates or replaces the credential of a client id. What is left out gets its default, but \
+             the secret stays.",
+        ),
+    );
+    routes.add(
+        patch_client,
+        Operation::new(Method::PATCH, "/api/v1/access/client_ids/{client_id}", OPERATOR)
+            .named("changeCredentialOfClientId", "Changes the given fields of the credential of a client id.")
+            .fails(404, "No such credential."),
+    );
+    routes.add(
+        delete_client,
+        Operation::new(Method::DELETE, "/api/v1/access/client_ids/{client_id}", OPERATOR)
+            .named(
+                "removeCredentialOfClientId",
+                "Removes the credential of a client id, and closes its connections.",
+            )
+            .fails(404, "No such credential."),
+    );
+    routes.add(
+        get_both,
+        Operation::new(Method::GET, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR)
+            .named(
+                "credentialOfUserAndClientId",
+                "The credential of a user with one client id, without its secret.",
+            )
+            .fails(404, "No such credential."),
+    );
+    routes.add(
+        put_both,
+        Operation::new(Method::PUT, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR).named(
+            "putCredentialOfUserAndClientId",
+            "Creates or replaces the credential of a user with one client id. What is left out gets its \
+             default, but the secret stays.",
+        ),
+    );
+    routes.add(
+        patch_both,
+        Operation::new(Method::PATCH, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR)
+            .named(
+                "changeCredentialOfUserAndClientId",
+                "Changes the given fields of the credential of a user with one client id.",
+            )
+            .fails(404, "No such credential."),
+    );
+    routes.add(
+        delete_both,
+        Operation::new(Method::DELETE, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR)
+            .named(
+                "removeCredentialOfUserAndClientId",
+                "Removes the credential of a user with one client id, and closes its connections.",
+            )
+            .fails(404, "No such credential."),
+    );
+}
+
 /// Body of PUT and PATCH. PUT replaces everything that is left out by its default, but keeps the secret.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = CredentialChange)]
 pub(super) struct CredentialBody {
     /// A password that a person has chosen.
     pub(super) password: Option<String>,
@@ -40,116 +147,159 @@ pub(super) struct CredentialBody {
     #[serde(default)]
     pub(super) scram: bool,
     pub(super) roles: Option<Vec<Box<str>>>,
+    /// Client ids that the user may use; empty: any.
     pub(super) client_ids: Option<Vec<Box<str>>>,
     pub(super) disabled: Option<bool>,
     pub(super) note: Option<String>,
 }
 
-pub(super) async fn list(State(setup): Shared, url: Url<ListQuery>) -> Result<Json<Value>, Problem> {
-    super::list(&setup, KIND, url, str::to_owned, |row| item(row).unwrap_or_default()).await
+async fn list(
+    State(setup): Shared,
+    url: Url<ListQuery>,
+) -> Result<Json<PageAnswer<ShownCredential>>, Problem> {
+    list_rows(&setup, KIND, url, |row| {
+        ShownCredential::of(row).unwrap_or_else(|| ShownCredential::names_of(row))
+    })
+    .await
 }
 
-pub(super) async fn get_user(State(setup): Shared, id: Id) -> Result<Response, Problem> {
+async fn get_user(State(setup): Shared, id: Id) -> Result<Versioned<ShownCredential>, Problem> {
     get(&setup, &CredentialId::of_user(&checked_id(id)?)).await
 }
 
-pub(super) async fn get_client(State(setup): Shared, id: Id) -> Result<Response, Problem> {
+async fn get_client(State(setup): Shared, id: Id) -> Result<Versioned<ShownCredential>, Problem> {
     get(&setup, &of_client(checked_id(id)?)).await
 }
 
-pub(super) async fn get_both(State(setup): Shared, id: Both) -> Result<Response, Problem> {
+async fn get_both(State(setup): Shared, id: Both) -> Result<Versioned<ShownCredential>, Problem> {
     get(&setup, &of_both(id)?).await
 }
 
-pub(super) async fn put_user(
+async fn put_user(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
-) -> Result<Response, Problem> {
+) -> Result<CredentialChanged, Problem> {
     let id = CredentialId::of_user(&checked_id(id)?);
-    write(&setup, author, Write { id, merge: false, expected: expected_version(&headers)? }, body(new)?).await
+    write(
+        &setup,
+        author,
+        Write { id, merge: false, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
-pub(super) async fn put_client(
+async fn put_client(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
-) -> Result<Response, Problem> {
+) -> Result<CredentialChanged, Problem> {
     let id = of_client(checked_id(id)?);
-    write(&setup, author, Write { id, merge: false, expected: expected_version(&headers)? }, body(new)?).await
+    write(
+        &setup,
+        author,
+        Write { id, merge: false, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
-pub(super) async fn put_both(
+async fn put_both(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Both,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
-) -> Result<Response, Problem> {
+) -> Result<CredentialChanged, Problem> {
     let id = of_both(id)?;
-    write(&setup, author, Write { id, merge: false, expected: expected_version(&headers)? }, body(new)?).await
+    write(
+        &setup,
+        author,
+        Write { id, merge: false, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
-pub(super) async fn patch_user(
+async fn patch_user(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
-) -> Result<Response, Problem> {
+) -> Result<CredentialChanged, Problem> {
     let id = CredentialId::of_user(&checked_id(id)?);
-    write(&setup, author, Write { id, merge: true, expected: expected_version(&headers)? }, body(new)?).await
+    write(
+        &setup,
+        author,
+        Write { id, merge: true, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
-pub(super) async fn patch_client(
+async fn patch_client(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
-) -> Result<Response, Problem> {
+) -> Result<CredentialChanged, Problem> {
     let id = of_client(checked_id(id)?);
-    write(&setup, author, Write { id, merge: true, expected: expected_version(&headers)? }, body(new)?).await
+    write(
+        &setup,
+        author,
+        Write { id, merge: true, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
-pub(super) async fn patch_both(
+async fn patch_both(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Both,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
-) -> Result<Response, Problem> {
+) -> Result<CredentialChanged, Problem> {
     let id = of_both(id)?;
-    write(&setup, author, Write { id, merge: true, expected: expected_version(&headers)? }, body(new)?).await
+    write(
+        &setup,
+        author,
+        Write { id, merge: true, expected: expected_version(&headers)? },
+        checked_body(new)?,
+    )
+    .await
 }
 
-pub(super) async fn delete_user(
+async fn delete_user(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     delete(&setup, author, CredentialId::of_user(&checked_id(id)?), expected_version(&headers)?).await
 }
 
-pub(super) async fn delete_client(
+async fn delete_client(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     delete(&setup, author, of_client(checked_id(id)?), expected_version(&headers)?).await
 }
 
-pub(super) async fn delete_both(
+async fn delete_both(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Both,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     delete(&setup, author, of_both(id)?, expected_version(&headers)?).await
 }
@@ -163,10 +313,11 @@ fn of_both(id: Both) -> Result<CredentialId, Problem> {
     Ok(CredentialId { user: Some(user.into()), client_id: Some(client_id.into()) })
 }
 
-async fn get(setup: &Setup, id: &CredentialId) -> Result<Response, Problem> {
+async fn get(setup: &Setup, id: &CredentialId) -> Result<Versioned<ShownCredential>, Problem> {
     let row = setup.row(KIND, &id.row_name()).await?.ok_or_else(|| missing(id))?;
-    let value = item(&row).ok_or_else(|| Problem::unavailable("this version cannot read the credential"))?;
-    Ok(found(&row, value))
+    let value = ShownCredential::of(&row)
+        .ok_or_else(|| Problem::unavailable("this version cannot read the credential"))?;
+    Ok(Versioned::new(row.version, value))
 }
 
 async fn delete(
@@ -193,7 +344,7 @@ async fn write(
     author: Author,
     write: Write,
     new: CredentialBody,
-) -> Result<Response, Problem> {
+) -> Result<CredentialChanged, Problem> {
     let Write { id, merge, expected } = write;
     check_name(&id)?;
     let (version, old) = stored(setup, &id).await?;
@@ -206,10 +357,7 @@ async fn write(
     // Without a condition of the client the row must still be the one that was read, because its secret may be kept.
     let change = change(&id, &credential, expected.or(Some(version)))?;
     let answer = setup.change(Some(&author), vec![change]).await?;
-    let Some(password) = password else { return Ok(answer.into_response()) };
-    let status = if answer.pending.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED };
-    let body = json!({ "password": password, "pending": answer.pending });
-    Ok((status, etag(answer.version), Json(body)).into_response())
+    Ok(CredentialChanged { version: answer.version, password, pending: answer.pending })
 }
 
 /// The change that replaces a credential by one with another hash, or stores a new one. With the same hash its clients stay.
@@ -340,37 +488,6 @@ async fn scram_keys(password: String) -> Result<Vec<ScramKeys>, Problem> {
 
 fn no_random() -> Problem {
     Problem::unavailable("the system gives no random numbers")
-}
-
-/// A credential without its secrets. `None`: it is of a later version.
-fn item(row: &AccessDocument) -> Option<Value> {
-    let id = CredentialId::from_row_name(&row.name)?;
-    let mut item = json!({ "user": id.user, "client_id": id.client_id });
-    if row.version == 0 {
-        item["source"] = json!("file");
-        return Some(item);
-    }
-    let credential: Credential = serde_json::from_str(&row.document).ok()?;
-    let Credential { password, secret_changed, scram, roles, client_ids, disabled, note } = credential;
-    let kind = password.as_deref().map(|hash| match hash.split('$').nth(1) {
-        Some("6") => "sha512",
-        Some("7") => "pbkdf2",
-        _ => "argon2id",
-    });
-    let mechanisms: Vec<String> = scram.into_iter().map(|keys| keys.mechanism).collect();
-    let fields = json!({
-        "source": "stored",
-        "secret": { "kind": kind, "scram": mechanisms, "changed": Time(secret_changed) },
-        "roles": roles,
-        "client_ids": client_ids,
-        "disabled": disabled,
-        "note": note,
-        "version": row.version,
-        "changed": row.changed,
-    });
-    let (Value::Object(item), Value::Object(fields)) = (&mut item, fields) else { return None };
-    item.extend(fields);
-    Some(Value::Object(item.clone()))
 }
 
 fn missing(id: &CredentialId) -> Problem {

@@ -1,16 +1,16 @@
 //! Administrators: their roles and passwords.
 
 use axum::extract::State;
-use axum::http::{HeaderMap, Method, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_api::rights::{ADMIN, AdminRole, METRICS};
-use holdfast_node_channel::query::access_answer::{AccessAnswer, etag};
+use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessDocument, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::auth::changes::{document_change, expected_version, first_administrator};
 use crate::auth::requester::{ADMINISTERED, AdministratorDocument, Proof, Requester};
@@ -20,41 +20,93 @@ use crate::context::input::{
 };
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
+use crate::http::typed::{Preconditions, Versioned};
+use crate::openapi::Operation;
 
-/// Adds the routes of administrators.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes
-        .add(Method::GET, "/api/v1/admins", ADMIN, list)
-        .add(Method::GET, "/api/v1/admins/{name}", ADMIN, show)
-        .add(Method::PUT, "/api/v1/admins/{name}", ADMIN, put)
-        .add(Method::DELETE, "/api/v1/admins/{name}", ADMIN, remove)
-        .add(Method::PUT, "/api/v1/password", METRICS, change_password)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/admins", ADMIN)
+            .named("admins", "Administrators in the order of their names."),
+    );
+    routes.add(
+        show,
+        Operation::new(Method::GET, "/api/v1/admins/{name}", ADMIN)
+            .named("admin", "One administrator.")
+            .fails(404, "No such administrator."),
+    );
+    routes.add(
+        put,
+        Operation::new(Method::PUT, "/api/v1/admins/{name}", ADMIN)
+            .named(
+                "putAdmin",
+                "Creates or changes an administrator. Another password ends the logins. Whoever creates the \
+                 first one needs no authentication, at the machine of a node.",
+            )
+            .description(
+                "`name`: Name of the administrator: up to 64 letters, digits, `.`, `-`, `_` and `@`.",
+            )
+            .fails(
+                409,
+                "It was created at the same time as another first administrator, would leave nobody with the \
+                 role `admin`, or a node has an earlier version.",
+            ),
+    );
+    routes.add(
+        remove,
+        Operation::new(Method::DELETE, "/api/v1/admins/{name}", ADMIN)
+            .named("removeAdmin", "Removes an administrator, and ends the logins.")
+            .fails(404, "No such administrator.")
+            .fails(409, "Nobody else has the role `admin`, or a node has an earlier version."),
+    );
+    routes.add(
+        change_password,
+        Operation::new(Method::PUT, "/api/v1/password", METRICS)
+            .named(
+                "changePassword",
+                "Changes the password of the administrator who is logged in, and ends the logins.",
+            )
+            .fails(
+                403,
+                "The current password is another one, or the request comes from a web page of another site.",
+            )
+            .fails(409, "The request has no login, or a node has an earlier version.")
+            .fails(412, "The administrator was changed at the same time."),
+    );
 }
 
 /// An administrator, as the API shows it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 struct Administrator {
     name: String,
     role: AdminRole,
+    /// Whether payloads of retained messages may be read. `admin` includes it.
     payloads: bool,
     version: u64,
     changed: Time,
 }
 
 /// Body of a PUT.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = AdministratorChange)]
 struct AdministratorBody {
     role: AdminRole,
+    /// Whether payloads of retained messages may be read. `admin` includes it.
     #[serde(default)]
     payloads: bool,
+    /// A new administrator needs one. Without it the present one stays.
+    #[schema(min_length = 8, max_length = 1024)]
     password: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = PasswordChange)]
 struct PasswordBody {
     current: String,
+    #[schema(min_length = 8, max_length = 1024)]
     new: String,
 }
 
@@ -78,18 +130,18 @@ async fn list(
     Ok(Json(Page { items: items.into_iter().filter_map(shown).collect(), next }.into()))
 }
 
-async fn show(State(setup): Shared, name: Id) -> Result<Response, Problem> {
+async fn show(State(setup): Shared, name: Id) -> Result<Versioned<Administrator>, Problem> {
     let name = checked_id(name)?;
     let row = setup.row(AccessKind::Administrator, &name).await?;
     let found = row.and_then(shown).ok_or_else(|| unknown(&name))?;
-    Ok((etag(found.version), Json(found)).into_response())
+    Ok(Versioned::new(found.version, found))
 }
 
 async fn put(
     State(setup): Shared,
     Extension(requester): Extension<Requester>,
     name: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
     body: Body<AdministratorBody>,
 ) -> Result<AccessAnswer, Problem> {
     let name = checked_name(checked_id(name)?)?;
@@ -127,7 +179,7 @@ async fn remove(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     name: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     let name = checked_id(name)?;
     let expected = expected_version(&headers)?;

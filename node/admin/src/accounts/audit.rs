@@ -10,35 +10,52 @@ use holdfast_node_api::rights::ADMIN;
 use holdfast_node_channel::query::{AuditEntry, Query};
 use holdfast_node_state::access::{AccessKind, AuditedAction, AuditedChange};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::auth::routes::Routes;
 use crate::context::input::{OnlyPageQuery, Shared, Url, checked_page};
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
-/// Adds the route of the audit records.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes.add(Method::GET, "/api/v1/audit", ADMIN, list)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/audit", ADMIN)
+            .named("audit", "Changes of access control, the newest first."),
+    );
 }
 
 /// A change of access control.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AuditRecord)]
 struct Record {
     time: Time,
     /// Name of the administrator, or `token:` and the name of a token. Empty: nobody had to authenticate.
     author: String,
+    /// Address from which the request came.
     address: String,
     changes: Vec<Change>,
 }
 
 /// A changed row. Its content is not there, because it may hold secrets.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AuditedChange)]
 struct Change {
+    #[schema(
+        pattern = "^(setting|provider|role|certificate|block|admin|token|login|credential|publish|reset|subscribe|unsubscribe|disconnect|forget|integration)$"
+    )]
     kind: String,
+    /// Name of the row. For an action the filter, client id or topic, cut after 256 bytes.
     name: String,
     /// Client id of a credential that is for one client.
     #[serde(skip_serializing_if = "Option::is_none")]
     client_id: Option<String>,
+    /// Version before; null: it did not exist.
+    #[schema(required)]
     before: Option<u64>,
+    /// Version after; null: it was deleted.
+    #[schema(required)]
     after: Option<u64>,
 }
 

@@ -8,8 +8,10 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use holdfast_node_api::rights::{AdminRole, Least, METRICS, Rights};
 use holdfast_node_api::secret::{SecretDigest, generate_secret};
+use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::auth::changes::document_change;
 use crate::auth::requester::{AdministratorDocument, COOKIE, LoginDocument, Proof, Requester, now_ms};
@@ -17,37 +19,87 @@ use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
+use crate::openapi::{Describe, Operation};
 
 /// Time after which a login ends.
 const LOGIN_TIME: Duration = Duration::from_secs(12 * 60 * 60);
 
-/// Adds the routes of logins.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes
-        .add(Method::POST, "/api/v1/login", Least::Anyone, login)
-        .add(Method::GET, "/api/v1/login", METRICS, show)
-        .add(Method::POST, "/api/v1/logout", METRICS, logout)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        login,
+        Operation::new(Method::POST, "/api/v1/login", Least::Anyone)
+            .named(
+                "login",
+                "Logs an administrator in. The answer sets the cookie, which is valid on every node for \
+                 twelve hours.",
+            )
+            .fails(401, "Name or password is wrong.")
+            .fails(
+                403,
+                "A password would cross the network in clear text (http.plain_login), or the request comes \
+                 from a web page of another site.",
+            )
+            .fails(409, "A node has an earlier version.")
+            .fails(429, "Too many passwords are being checked."),
+    );
+    routes.add(
+        show,
+        Operation::new(Method::GET, "/api/v1/login", METRICS)
+            .named("identity", "Who sends the request, and what they may do."),
+    );
+    routes.add(
+        logout,
+        Operation::new(Method::POST, "/api/v1/logout", METRICS)
+            .named("logout", "Ends the login on every node."),
+    );
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = Login)]
 struct LoginBody {
     name: String,
     password: String,
 }
 
 /// Who sends the request.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 struct Identity {
     /// Empty: there is no administrator, and nobody has to authenticate.
     name: String,
     role: AdminRole,
+    /// Whether payloads of retained messages may be read. `admin` includes it.
     payloads: bool,
 }
 
 impl Identity {
     fn new(name: &str, rights: Rights) -> Self {
         Self { name: name.to_owned(), role: rights.role, payloads: rights.payloads }
+    }
+}
+
+type SetCookie = [(HeaderName, String); 1];
+
+/// The removal of a login's row. `None`: the requester had no login.
+struct LoggedOut(Option<AccessAnswer>);
+
+impl IntoResponse for LoggedOut {
+    fn into_response(self) -> Response {
+        self.0.ok_or(StatusCode::NO_CONTENT).into_response()
+    }
+}
+
+impl Describe for (SetCookie, LoggedOut) {
+    fn describe(operation: &mut Operation) {
+        AccessAnswer::describe(operation);
+    }
+}
+
+impl Describe for (SetCookie, Json<Identity>) {
+    fn describe(operation: &mut Operation) {
+        Json::<Identity>::describe(operation);
+        operation.add_header(200, "Set-Cookie");
     }
 }
 
@@ -59,7 +111,7 @@ async fn login(
     State(setup): Shared,
     Extension(peer): Extension<Peer>,
     body: Body<LoginBody>,
-) -> Result<Response, Problem> {
+) -> Result<(SetCookie, Json<Identity>), Problem> {
     peer.check_password_transport(setup.access.plain_login)?;
     let LoginBody { name, password } = checked_body(body)?;
     let found: Option<AdministratorDocument> = setup.document(AccessKind::Administrator, &name).await?;
@@ -81,7 +133,7 @@ async fn login(
     setup.change(None, vec![change]).await?;
     tracing::info!(administrator = name, address = %peer.address, "logged in");
     let rights = Rights { role: found.role, payloads: found.payloads };
-    Ok((set_cookie(&cookie, LOGIN_TIME, peer), Json(Identity::new(&name, rights))).into_response())
+    Ok((set_cookie(&cookie, LOGIN_TIME, peer), Json(Identity::new(&name, rights))))
 }
 
 /// Ends the login on every node.
@@ -89,17 +141,17 @@ async fn logout(
     State(setup): Shared,
     Extension(peer): Extension<Peer>,
     Extension(requester): Extension<Requester>,
-) -> Result<Response, Problem> {
+) -> Result<(SetCookie, LoggedOut), Problem> {
     let end = set_cookie("", Duration::ZERO, peer);
     let Proof::Login(digest) = requester.proof else {
-        return Ok((StatusCode::NO_CONTENT, end).into_response());
+        return Ok((end, LoggedOut(None)));
     };
     let change = AccessChange::new(AccessKind::Login, digest.to_hex(), None);
-    Ok((end, setup.change(None, vec![change]).await?).into_response())
+    Ok((end, LoggedOut(Some(setup.change(None, vec![change]).await?))))
 }
 
 /// Scripts cannot read the cookie, and browsers send it only with requests of the node's own pages.
-fn set_cookie(value: &str, age: Duration, peer: Peer) -> [(HeaderName, String); 1] {
+fn set_cookie(value: &str, age: Duration, peer: Peer) -> SetCookie {
     let secure = if peer.is_secure { "; Secure" } else { "" };
     let age = age.as_secs();
     let text = format!("{COOKIE}={value}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");

@@ -1,7 +1,17 @@
 //! Routes about administrators, API tokens, logins and the audit log.
 
-pub(crate) mod administrators;
-pub(crate) mod tokens;
-pub(crate) mod login;
-pub(crate) mod audit;
+use crate::auth::routes::Routes;
+
+mod administrators;
+mod tokens;
+mod login;
+mod audit;
 pub(crate) mod first_admin;
+
+/// Adds the routes of this folder.
+pub(crate) fn add(routes: &mut Routes) {
+    administrators::add(routes);
+    audit::add(routes);
+    login::add(routes);
+    tokens::add(routes);
+}

@@ -11,6 +11,7 @@ use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessDocument, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::auth::changes::document_change;
 use crate::auth::requester::{ADMINISTERED, TOPIC_TOKEN_PREFIX, TokenDocument, now_ms, token_id};
@@ -20,27 +21,58 @@ use crate::context::input::{
 };
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::http::typed::Created;
+use crate::openapi::Operation;
 
 /// Topic roles of one token, at most.
 const TOPIC_ROLES_MAX: usize = 32;
 
-/// Adds the routes of tokens.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes
-        .add(Method::GET, "/api/v1/tokens", ADMIN, list)
-        .add(Method::POST, "/api/v1/tokens", ADMIN, create)
-        .add(Method::GET, "/api/v1/tokens/{id}", ADMIN, show)
-        .add(Method::DELETE, "/api/v1/tokens/{id}", ADMIN, remove)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/tokens", ADMIN)
+            .named("tokens", "API tokens in the order of their ids, without the secrets."),
+    );
+    routes.add(
+        create,
+        Operation::new(Method::POST, "/api/v1/tokens", ADMIN)
+            .named("createToken", "Creates an API token.")
+            .answers(201, "The token. Its secret is never shown again.")
+            .fails(
+                409,
+                "There is no administrator yet, there are too many tokens, or a node has an earlier \
+                 version.",
+            ),
+    );
+    routes.add(
+        show,
+        Operation::new(Method::GET, "/api/v1/tokens/{id}", ADMIN)
+            .named("token", "One API token, without its secret.")
+            .fails(404, "No such token."),
+    );
+    routes.add(
+        remove,
+        Operation::new(Method::DELETE, "/api/v1/tokens/{id}", ADMIN)
+            .named("removeToken", "Removes an API token.")
+            .fails(404, "No such token.")
+            .fails(409, "A node has an earlier version."),
+    );
 }
 
 /// A token, as the API shows it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 struct Token {
     id: String,
     name: String,
     role: AdminRole,
+    /// Whether payloads of retained messages may be read. `admin` includes it.
     payloads: bool,
+    /// Roles of MQTT clients. A token that has some may only read and publish messages, as far as their rules allow it.
+    #[schema(max_items = 32)]
     topic_roles: Vec<Box<str>>,
+    /// Time from which it is invalid; null: never.
+    #[schema(required)]
     expires: Option<Time>,
     /// The secret, only in the answer to its creation.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,14 +80,18 @@ struct Token {
 }
 
 /// Body of a POST.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = NewToken)]
 struct TokenBody {
     name: String,
     role: AdminRole,
+    /// Whether payloads of retained messages may be read. `admin` includes it.
     #[serde(default)]
     payloads: bool,
+    /// Roles of MQTT clients. A token that has some may only read and publish messages, as far as their rules allow it.
     #[serde(default)]
+    #[schema(max_items = 32)]
     topic_roles: Vec<Box<str>>,
     /// Seconds until it is invalid; `None`: it never is.
     expires_in: Option<u64>,
@@ -84,7 +120,7 @@ async fn create(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     body: Body<TokenBody>,
-) -> Result<(StatusCode, Json<Token>), Problem> {
+) -> Result<Created<Token>, Problem> {
     let TokenBody { name, role, payloads, topic_roles, expires_in } = checked_body(body)?;
     let name = checked_name(name)?;
     if setup.row(AccessKind::Setting, ADMINISTERED).await?.is_none() {
@@ -110,7 +146,7 @@ async fn create(
     setup.change(Some(&author), vec![change]).await?;
     let token =
         Token { id, name, role, payloads, topic_roles, expires: expires.map(Time), token: Some(secret) };
-    Ok((StatusCode::CREATED, Json(token)))
+    Ok(Created(token))
 }
 
 async fn check_topic_roles(setup: &Setup, roles: &[Box<str>]) -> Result<(), Problem> {

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::{Method, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, on};
+use axum::routing::{MethodFilter, MethodRouter, on};
 use holdfast_node_api::rights::{Least, METRICS};
 
-use super::requester::{Requester, Shown};
+use super::requester::{COOKIE, Requester, Shown};
 use crate::context::state::Setup;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
+use crate::openapi::{self, DescribeHandler, Operation};
 
 /// Path that also answers holders of tokens while the node is cut off, because operators need it then.
 const OVERVIEW: &str = "/api/v1/cluster";
@@ -31,8 +32,14 @@ const WITH_TOPIC_ACCESS: [&str; 5] = [
 pub(crate) struct Routes {
     setup: Arc<Setup>,
     router: Router<Arc<Setup>>,
-    /// Method, path and least rights of each route.
-    declared: Vec<(Method, &'static str, Least)>,
+    declared: Vec<Declared>,
+}
+
+/// An operation as its route states it.
+struct Declared {
+    operation: Operation,
+    /// Adds what the types of the handler say. It runs only when somebody asks for the description.
+    describe: fn(&mut Operation),
 }
 
 /// What the check of a route knows.
@@ -48,26 +55,40 @@ impl Routes {
         Self { setup, router: Router::new(), declared: Vec::new() }
     }
 
-    /// Adds a route. Its handler runs only for those who have the `least` rights, and can take them as
+    /// Adds a route. Its handler runs only for those who have the least rights, and can take them as
     /// `Extension<Author>` or `Extension<Requester>`.
-    pub(crate) fn add<T: 'static>(
-        mut self,
-        method: Method,
-        path: &'static str,
-        least: Least,
-        handler: impl Handler<T, Arc<Setup>>,
-    ) -> Self {
-        let filter = MethodFilter::try_from(method.clone()).expect("a standard method");
+    pub(crate) fn add<H, T: 'static, Arguments>(&mut self, handler: H, operation: Operation)
+    where
+        H: Handler<T, Arc<Setup>> + DescribeHandler<Arguments>,
+    {
+        let filter = MethodFilter::try_from(operation.method.clone()).expect("a standard method");
+        self.add_guarded(on(filter, handler), Declared { operation, describe: H::describe });
+    }
+
+    fn add_guarded(&mut self, handler: MethodRouter<Arc<Setup>>, declared: Declared) {
+        let Operation { path, least, .. } = declared.operation;
         let guard = Guard { setup: Arc::clone(&self.setup), least, path };
-        self.router = self.router.route(path, on(filter, handler).layer(from_fn_with_state(guard, check)));
-        self.declared.push((method, path, least));
-        self
+        self.router =
+            std::mem::take(&mut self.router).route(path, handler.layer(from_fn_with_state(guard, check)));
+        self.declared.push(declared);
+    }
+
+    /// The OpenAPI description of all routes.
+    pub(crate) fn into_openapi(self) -> serde_json::Value {
+        let operations = self.declared.into_iter().map(|Declared { mut operation, describe }| {
+            describe(&mut operation);
+            operation
+        });
+        openapi::document(operations, COOKIE)
     }
 
     /// Method, path and least rights of each route.
     #[cfg(test)]
-    pub(crate) fn declared(&self) -> &[(Method, &'static str, Least)] {
-        &self.declared
+    pub(crate) fn declared(&self) -> Vec<(axum::http::Method, &'static str, Least)> {
+        self.declared
+            .iter()
+            .map(|Declared { operation, .. }| (operation.method.clone(), operation.path, operation.least))
+            .collect()
     }
 
     /// The router. Other paths are answered by `no_path`, other methods by `no_method`.

@@ -16,12 +16,14 @@ use holdfast_node_state::access::{AuditedAction, Author};
 use holdfast_node_state::session::op::{SubscriptionChange, SubscriptionOutcome};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Clients of one request, at most.
 const CLIENTS_MAX: usize = 1_000;
@@ -34,33 +36,67 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Highest Subscription Identifier. MQTT 5.0, 3.8.2.1.2.
 const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
 
-/// Adds the routes.
-pub(crate) fn add(routes: Routes) -> Routes {
-    let subscriptions = "/api/v1/clients/{client_id}/subscriptions";
-    routes
-        .add(Method::DELETE, "/api/v1/clients/{client_id}", OPERATOR, disconnect_one)
-        .add(Method::POST, "/api/v1/disconnect", OPERATOR, disconnect_several)
-        .add(Method::POST, subscriptions, OPERATOR, subscribe)
-        .add(Method::DELETE, subscriptions, OPERATOR, unsubscribe)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        disconnect_one,
+        Operation::new(Method::DELETE, "/api/v1/clients/{client_id}", OPERATOR)
+            .named("disconnect", "Disconnects a client.")
+            .answers(204, "It is done.")
+            .fails(404, "No such session.")
+            .fails(409, "It is the session of an integration."),
+    );
+    routes.add(
+        disconnect_several,
+        Operation::new(Method::POST, "/api/v1/disconnect", OPERATOR)
+            .named("disconnectSeveral", "Disconnects several clients.")
+            .fails(400, "The body is invalid.")
+            .fails(409, "A session belongs to an integration."),
+    );
+    routes.add(
+        subscribe,
+        Operation::new(Method::POST, "/api/v1/clients/{client_id}/subscriptions", OPERATOR)
+            .named("subscribe", "Adds a subscription to a session, or replaces the one with this filter.")
+            .description(
+                "The client may be connected to any node, or absent. It gets only messages that its rules \
+                 allow. A forbidden filter is refused for a connected client; for an absent one it is stored \
+                 and delivers nothing.",
+            )
+            .answers(204, "The subscription is in force.")
+            .fails(400, "The subscription is invalid.")
+            .fails(404, "No such session.")
+            .fails(409, "Refused. `code` is not_authorized, quota_exceeded, integration or feature_level."),
+    );
+    routes.add(
+        unsubscribe,
+        Operation::new(Method::DELETE, "/api/v1/clients/{client_id}/subscriptions", OPERATOR)
+            .named("unsubscribe", "Removes a subscription from a session.")
+            .answers(204, "It is removed.")
+            .fails(404, "No such session, or no such subscription.")
+            .fails(409, "Refused. `code` is integration or feature_level."),
+    );
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct DisconnectQuery {
+    /// Also removes the session.
     #[serde(default)]
     forget: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct DisconnectBody {
     client_ids: BTreeSet<String>,
+    /// Also removes the sessions.
     #[serde(default)]
     forget: bool,
 }
 
 /// Client ids by their result.
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, ToSchema)]
 struct Disconnected {
     done: Vec<String>,
     /// They have no session.
@@ -128,14 +164,19 @@ async fn disconnect(
     Ok(result)
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 struct SubscribeBody {
+    /// Topic filter, with $share/NAME/ if it is shared.
+    #[schema(required)]
     filter: String,
+    #[schema(maximum = 2)]
     qos: u8,
     no_local: bool,
     retain_as_published: bool,
+    #[schema(maximum = 2)]
     retain_handling: u8,
+    #[schema(minimum = 1, maximum = 268435455)]
     subscription_id: Option<u32>,
 }
 
@@ -182,9 +223,11 @@ async fn subscribe(
     to_the_end(change_subscription(setup, author, change)).await
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct UnsubscribeQuery {
+    /// Topic filter, with $share/NAME/ if it is shared.
     filter: String,
 }
 

@@ -1,38 +1,60 @@
 //! The last events of one client, from all nodes.
 
 use axum::extract::State;
+use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_codec::ReasonCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::findings::Level;
-use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_api::rights::{OPERATOR, VIEWER};
 use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, EVENTS_MAX};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::auth::requester::Requester;
+use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, checked_id};
 use crate::context::nodes::NodeQuestion;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        client_events,
+        Operation::new(Method::GET, "/api/v1/clients/{client_id}/events", VIEWER)
+            .named("clientEvents", "The last events of a client id, also of one without a session."),
+    );
+}
 
 /// The events, the newest first.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = ClientEvents)]
 pub(crate) struct ClientEventList {
+    /// The last 50, the newest first. Each node keeps those of its clients in memory.
     items: Vec<ShownEvent>,
+    /// Members that have not answered.
     missing_nodes: Vec<u64>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = ClientEvent)]
 struct ShownEvent {
     time: Time,
     kind: ClientLogKind,
     level: Level,
     node: u64,
+    /// Address of the client, for a CONNECT.
+    #[schema(required)]
     address: Option<String>,
+    /// The Reason Code in words, or `connection lost`.
+    #[schema(required)]
     reason: Option<String>,
+    /// A sentence.
     detail: String,
 }
 
-pub(crate) async fn client_events(
+async fn client_events(
     State(setup): Shared,
     Extension(requester): Extension<Requester>,
     id: Id,

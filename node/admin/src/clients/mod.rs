@@ -1,6 +1,18 @@
 //! Routes about single clients, and MQTT on the HTTP port.
 
-pub(crate) mod mqtt;
+use crate::auth::routes::Routes;
+
+mod lists;
+mod mqtt;
 pub(crate) mod actions;
-pub(crate) mod rates;
-pub(crate) mod events;
+mod rates;
+mod events;
+
+/// Adds the routes of this folder.
+pub(crate) fn add(routes: &mut Routes) {
+    actions::add(routes);
+    events::add(routes);
+    lists::add(routes);
+    mqtt::add(routes);
+    rates::add(routes);
+}

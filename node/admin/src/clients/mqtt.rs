@@ -26,6 +26,7 @@ use crate::context::input::Shared;
 use crate::http::local_node::WorkerConnection;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Headers of the handshake. The worker gets no others: `Origin` is checked already, and it needs no cookie.
 const HANDSHAKE: [&str; 6] =
@@ -33,9 +34,23 @@ const HANDSHAKE: [&str; 6] =
 /// Time for which one direction stays open after the other has ended.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Adds the route.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes.add(Method::GET, "/mqtt", VIEWER, upgrade)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        upgrade,
+        Operation::new(Method::GET, "/mqtt", VIEWER)
+            .named("mqtt", "MQTT over WebSocket, for the test client of the console.")
+            .description(
+                "The login opens the WebSocket and gives no rights in MQTT: the client authenticates by its \
+                 CONNECT. It needs the role admin if no MQTT listener accepts its address without a client \
+                 certificate, and the role operator with the right payloads while anonymous clients are \
+                 allowed.",
+            )
+            .answers(101, "MQTT follows.")
+            .fails(400, "The handshake is invalid.")
+            .fails(426, "The request is no WebSocket handshake.")
+            .fails(503, "This node does not serve, or has no room for the client."),
+    );
 }
 
 async fn upgrade(

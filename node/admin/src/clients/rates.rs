@@ -4,55 +4,92 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::Method;
 use holdfast_node_api::answer::{Client, Time};
 use holdfast_node_api::format::{counted, duration, number, rate};
+use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
 use holdfast_node_channel::query::status::SessionCursor;
 use holdfast_node_channel::topic_rates::per_second;
 use serde::Serialize;
+use utoipa::ToSchema;
 
+use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, checked_id};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
 use crate::monitor::{ClientStep, STEP};
+use crate::openapi::Operation;
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        client_rates,
+        Operation::new(Method::GET, "/api/v1/clients/{client_id}/rates", VIEWER)
+            .named("clientRates", "The messages that wait for a client, and its last hour.")
+            .fails(404, "No such session."),
+    );
+}
 
 /// Answer of `/api/v1/clients/{client_id}/rates`.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = ClientRates)]
 pub(crate) struct ClientProgress {
+    /// Whether the client keeps up.
     sentence: String,
     /// Messages that match a subscription and were not sent.
     waiting: u64,
     /// Whether the count has ended at its bound.
     waiting_is_more: bool,
+    /// Messages after its cursor, whether they match or not.
     behind: u64,
+    /// null until a whole step was observed.
+    #[schema(required)]
     delivered_per_second: Option<f64>,
+    /// Sum over the subscriptions that are not shared.
+    #[schema(required)]
     arriving_per_second: Option<f64>,
+    /// Estimate; null if it does not catch up, or need not.
+    #[schema(required)]
     catches_up_seconds: Option<u64>,
+    /// Up to 100.
     subscriptions: Vec<SubscriptionProgress>,
     step_seconds: u64,
     counted_since: Time,
+    /// The last hour. Steps are kept for the 1,000 sessions that are furthest behind, and for an hour after a request.
     steps: Vec<ShownStep>,
+    /// Members that have not answered.
     missing_nodes: Vec<u64>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct SubscriptionProgress {
+    /// With `$share/name/` when shared.
     filter: String,
     /// `None` for a shared subscription, which has a cursor of its own.
+    #[schema(required)]
     waiting: Option<u64>,
+    /// null: there are too many topics to look at.
+    #[schema(required)]
     arriving_per_second: Option<f64>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = ClientRateStep)]
 struct ShownStep {
+    /// End of the step.
     time: Time,
     behind: u32,
+    /// Known if somebody has asked in this step, or if `behind` is 0.
+    #[schema(required)]
     waiting: Option<u32>,
+    /// Messages to the client, a second.
+    #[schema(required)]
     delivered: Option<f64>,
 }
 
-pub(crate) async fn client_rates(State(setup): Shared, id: Id) -> Result<Json<ClientProgress>, Problem> {
+async fn client_rates(State(setup): Shared, id: Id) -> Result<Json<ClientProgress>, Problem> {
     let client_id = checked_id(id)?;
     let mut session = setup.session(&client_id, None).await?;
     session.cursor.subscriptions.sort_by(|one, other| one.filter.cmp(&other.filter));

@@ -9,17 +9,21 @@ use std::time::{Duration, Instant};
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::http::Method;
+use axum::http::{Method, header};
 use axum::response::{IntoResponse, Response};
 use holdfast_node_api::rights::ADMIN;
+use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::backup::{BackupPart, BackupRequest};
 use hyper::body::Frame;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
+use utoipa::IntoParams;
 
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
+use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Pieces that wait for the client.
 const PIECES_MAX: usize = 4;
@@ -28,13 +32,25 @@ const PIECE_TIME: Duration = Duration::from_secs(20);
 /// Interval between two looks whether there is room for a piece.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Adds the route. A backup has all secrets of the cluster.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes.add(Method::GET, "/api/v1/backup/{part}", ADMIN, backup)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        backup,
+        Operation::new(Method::GET, "/api/v1/backup/{part}", ADMIN)
+            .named(
+                "backup",
+                "Copies groups of this node, as they are at one moment. `holdfast backup` asks for the \
+                 sessions, the partitions and the meta group in this order, and writes them to a directory.",
+            )
+            .answers_with("application/octet-stream", "A stream of records.")
+            .fails(400, "There is no such part or group.")
+            .fails(503, "The node does not serve, or has not all data."),
+    );
 }
 
-#[derive(serde::Deserialize)]
+#[derive(serde::Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct GroupsQuery {
     /// Numbers, separated by commas.
     ids: Option<String>,
@@ -47,9 +63,13 @@ async fn backup(
 ) -> Result<Response, Problem> {
     let Path(part) = part.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
     let ids = checked(url)?.ids.map(|ids| ids.split(',').map(str::parse).collect()).transpose();
-    let ids = ids.map_err(|_| Problem::bad_request("ids must be numbers, separated by commas".to_owned()))?;
+    let ids: Option<Vec<u32>> =
+        ids.map_err(|_| Problem::bad_request("ids must be numbers, separated by commas".to_owned()))?;
     if setup.backup.get().is_none() {
         return Err(Problem::unavailable("this node does not serve; ask another one"));
+    }
+    if let Some(ids) = &ids {
+        check_ids(&setup, part, ids).await?;
     }
     let (pieces, mut rest) = mpsc::channel(PIECES_MAX);
     let source = Arc::clone(&setup.backup);
@@ -64,9 +84,28 @@ async fn backup(
     let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(read);
     thread.map_err(|error| Problem::unavailable(&format!("cannot start a thread: {error}")))?;
     match rest.recv().await {
-        Some(Ok(first)) => Ok(Body::new(Pieces { first: Some(first), rest }).into_response()),
+        Some(Ok(first)) => {
+            let body = Body::new(Pieces { first: Some(first), rest });
+            Ok(([(header::CONTENT_TYPE, "application/octet-stream")], body).into_response())
+        }
         Some(Err(error)) => Err(Problem::unavailable(&error.to_string())),
         None => Err(Problem::unavailable("the node is stopping")),
+    }
+}
+
+/// Refuses a number that no group of the part has, with status 400: no other node has it either.
+async fn check_ids(setup: &Setup, part: BackupPart, ids: &[u32]) -> Result<(), Problem> {
+    let cluster = setup.ask(|reply| Query::Cluster { reply }).await?;
+    let count = match part {
+        BackupPart::Sessions => cluster.session_groups.len(),
+        BackupPart::Partitions => cluster.partitions.len(),
+        BackupPart::Meta => 1,
+    };
+    match ids.iter().find(|id| **id as usize >= count) {
+        Some(id) => Err(Problem::bad_request(format!(
+            "there is no group {id} in this part, whose numbers are below {count}"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -2,48 +2,80 @@
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::Method;
 use holdfast_node_api::answer::{Cluster, NodeState, Time};
 use holdfast_node_api::findings::Level;
+use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::logged_message::parse_time;
 use holdfast_node_channel::query::Query;
 use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::requester::now_ms;
+use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked, page_query};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
 use crate::monitor::{ClusterEvent, EVENTS_MAX, Subject};
+use crate::openapi::Operation;
 
-#[derive(Deserialize)]
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        cluster_events,
+        Operation::new(Method::GET, "/api/v1/cluster/events", VIEWER)
+            .named("clusterEvents", "The last 1,000 events of the cluster."),
+    );
+}
+
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 pub(crate) struct EventsQuery {
+    /// Only events that lasted beyond this time: `-1h` or a time as in RFC 3339.
     since: Option<String>,
+    /// From 1 to 1000, which is the default.
     limit: Option<usize>,
 }
 
 /// The events, the newest first.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = ClusterEvents)]
 pub(crate) struct ClusterEventList {
+    /// The newest first.
     items: Vec<ShownEvent>,
+    /// Members that have not answered.
     missing_nodes: Vec<u64>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = ClusterEvent)]
 struct ShownEvent {
+    #[schema(
+        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed)$"
+    )]
     kind: &'static str,
     level: Level,
     from: Time,
     /// `None`: it has not ended.
+    #[schema(required)]
     to: Option<Time>,
+    /// The node, or the new leader.
+    #[schema(required)]
     node: Option<u64>,
+    /// The old leader.
+    #[schema(required)]
     previous_node: Option<u64>,
+    #[schema(required)]
     partition: Option<u16>,
+    #[schema(required)]
     client_id: Option<String>,
+    /// A sentence.
     detail: String,
 }
 
-pub(crate) async fn cluster_events(
+async fn cluster_events(
     State(setup): Shared,
     url: Url<EventsQuery>,
 ) -> Result<Json<ClusterEventList>, Problem> {

@@ -4,17 +4,31 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::Method;
 use holdfast_node_api::answer::{Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, Time};
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::listed;
+use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::query::Query;
 
 use super::attention::needs_attention;
+use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
-pub(crate) async fn health(State(setup): Shared) -> Result<Json<Health>, Problem> {
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        health,
+        Operation::new(Method::GET, "/api/v1/health", VIEWER)
+            .named("health", "The health of the cluster in words.")
+            .answers(200, "The most important fact, and what needs attention."),
+    );
+}
+
+async fn health(State(setup): Shared) -> Result<Json<Health>, Problem> {
     Ok(Json(setup.health().await?))
 }
 

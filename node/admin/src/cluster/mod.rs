@@ -1,9 +1,24 @@
 //! Routes about the whole cluster: health, rates, events, settings and backups.
 
-pub(crate) mod settings;
-pub(crate) mod rates;
-pub(crate) mod health;
+use crate::auth::routes::Routes;
+
+mod probes;
+mod nodes;
+mod settings;
+mod rates;
+mod health;
 mod attention;
 mod placement_findings;
 mod events;
-pub(crate) mod backup;
+mod backup;
+
+/// Adds the routes of this folder.
+pub(crate) fn add(routes: &mut Routes) {
+    backup::add(routes);
+    events::add(routes);
+    health::add(routes);
+    nodes::add(routes);
+    probes::add(routes);
+    rates::add(routes);
+    settings::add(routes);
+}

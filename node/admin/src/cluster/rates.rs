@@ -15,8 +15,9 @@ use holdfast_node_base::metrics::Count;
 use holdfast_node_channel::topic_rates::per_second;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use utoipa::{IntoParams, ToSchema};
 
-use super::events::{checked_since, cluster_events};
+use super::events::checked_since;
 use crate::auth::requester::Shown;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
@@ -26,6 +27,7 @@ use crate::http::problem::Problem;
 use crate::http::readers::STREAMS_MAX;
 use crate::http::sse::{Events, Gone};
 use crate::monitor::{ClusterStep, STEP};
+use crate::openapi::Operation;
 
 /// Interval between two looks for changes.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -34,23 +36,41 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Header with the last event that a reader has got.
 const LAST_EVENT: &str = "last-event-id";
 
-/// Adds the routes.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes
-        .add(Method::GET, "/api/v1/rates", VIEWER, rates)
-        .add(Method::GET, "/api/v1/stream", VIEWER, stream)
-        .add(Method::GET, "/api/v1/cluster/events", VIEWER, cluster_events)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        rates,
+        Operation::new(Method::GET, "/api/v1/rates", VIEWER)
+            .named("rates", "What the whole cluster did in the last hour, in steps of ten seconds.")
+            .answers(200, "The steps. One is missing if nobody knows when something happened."),
+    );
+    routes.add(
+        stream,
+        Operation::new(Method::GET, "/api/v1/stream", VIEWER)
+            .named(
+                "stream",
+                "What changes, as server-sent events: `rates`, `health` and `cluster`, each as its own path \
+                 answers.",
+            )
+            .reads_header("Last-Event-ID", "Number of the last event; browsers send it by themselves.")
+            .answers_with("text/event-stream", "The events.")
+            .fails(429, "100 others read the stream of this node."),
+    );
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct RatesQuery {
+    /// Only steps that have ended after this time: `-10m` or a time as in RFC 3339.
     since: Option<String>,
 }
 
 /// Rates of the cluster.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct Rates {
+    /// Length of a step.
+    #[schema(minimum = 1)]
     step_seconds: u64,
     steps: Vec<Step>,
     /// Members that the last step lacks.
@@ -58,24 +78,37 @@ struct Rates {
 }
 
 /// Rates of one step. Unit: a second.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = RatesStep)]
 struct Step {
     /// End of the step.
     time: Time,
+    /// Messages from clients, a second.
     published: f64,
+    /// Messages to clients, a second.
     delivered: f64,
+    /// Messages that a subscriber did not get, a second.
     dropped: f64,
+    /// CONNECT packets, a second.
     connects: f64,
+    /// Bytes from clients, a second.
     bytes_in: f64,
+    /// Bytes to clients, a second.
     bytes_out: f64,
     /// Connected clients at its end.
     clients: u64,
     /// Sessions at its end, with and without a connection.
     sessions: u64,
+    /// Time in which 99 % of the stored publishes were committed; null without any.
+    #[schema(required)]
     acknowledge_p99_ms: Option<u64>,
+    /// Refused connections, a second.
     refused: f64,
+    /// `dropped` by the reasons of the metrics, without zeros.
     dropped_by_reason: BTreeMap<String, f64>,
+    /// `refused` by the reasons of the metrics, without zeros.
     refused_by_reason: BTreeMap<String, f64>,
+    /// Members whose counts the step lacks.
     missing_nodes: Vec<u64>,
 }
 

@@ -11,29 +11,85 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::limits::LIMITS_SETTING;
-use holdfast_node_config::{Key, NodeDescription, Setting, Source};
+use holdfast_node_config::{Key, ListenerDescription, NodeDescription, Setting, Source};
 use holdfast_node_state::access::AccessKind;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
+use utoipa::ToSchema;
 
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::nodes::NodeQuestion;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Bytes in one line of PEM. RFC 7468, section 2.
 const PEM_LINE_BYTES: usize = 48;
 
-/// Adds the routes.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes
-        .add(Method::GET, "/api/v1/settings", VIEWER, settings)
-        .add(Method::GET, "/api/v1/listeners", VIEWER, listeners)
-        .add(Method::GET, "/api/v1/listeners/ca.pem", VIEWER, authority)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        settings,
+        Operation::new(Method::GET, "/api/v1/settings", VIEWER)
+            .named("settings", "The settings of all nodes, with their sources."),
+    );
+    routes.add(
+        listeners,
+        Operation::new(Method::GET, "/api/v1/listeners", VIEWER)
+            .named("listeners", "The MQTT listeners of all nodes."),
+    );
+    routes.add(
+        authority,
+        Operation::new(Method::GET, "/api/v1/listeners/ca.pem", VIEWER)
+            .named(
+                "listenerAuthority",
+                "The certificates of tls.ca, with which clients verify the listeners.",
+            )
+            .answers_with("application/x-pem-file", "The certificates.")
+            .fails(404, "This node has no tls.ca."),
+    );
 }
 
-async fn settings(State(setup): Shared) -> Result<Json<Value>, Problem> {
+/// The settings of all nodes.
+#[derive(Serialize, ToSchema)]
+struct Settings {
+    nodes: Vec<u64>,
+    /// Nodes that have not answered.
+    missing_nodes: Vec<u64>,
+    items: Vec<ShownSetting>,
+}
+
+/// One setting on all nodes.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Setting)]
+struct ShownSetting {
+    key: String,
+    #[schema(required)]
+    default: Option<&'static str>,
+    /// The nodes have different values.
+    differs: bool,
+    /// Different values are usual: addresses, files, numbers of nodes.
+    per_node: bool,
+    values: Vec<NodeValue>,
+}
+
+/// The value of a setting on one node.
+#[derive(Serialize, ToSchema)]
+struct NodeValue {
+    node: u64,
+    /// As in the environment; null: unset.
+    #[schema(required)]
+    value: Option<String>,
+    /// `cluster`: a limit that is stored by /api/v1/access/limits.
+    source: Source,
+    /// File and line, variable or flag.
+    #[schema(required)]
+    origin: Option<String>,
+}
+
+async fn settings(State(setup): Shared) -> Result<Json<Settings>, Problem> {
     let found = setup.ask_nodes::<NodeDescription>(&NodeQuestion::Description).await?;
     let mut stored = Vec::new();
     if let Some(limits) = setup.document::<Value>(AccessKind::Setting, LIMITS_SETTING).await? {
@@ -46,25 +102,30 @@ async fn settings(State(setup): Shared) -> Result<Json<Value>, Problem> {
         }
     }
     let nodes: Vec<u64> = found.answers.iter().map(|(node, _)| *node).collect();
-    let items: Vec<Value> = by_key.iter().map(|(key, settings)| item(key, settings, &nodes)).collect();
-    Ok(Json(json!({ "nodes": nodes, "missing_nodes": found.missing, "items": items })))
+    let items = by_key.iter().map(|(key, settings)| item(key, settings, &nodes)).collect();
+    Ok(Json(Settings { nodes, missing_nodes: found.missing, items }))
 }
 
 /// One setting on all `nodes`. A node may lack it: the setting of a listener that it does not have.
-fn item(name: &str, settings: &BTreeMap<u64, &Setting>, nodes: &[u64]) -> Value {
-    let value = |node| match settings.get(node) {
-        Some(one) => json!({ "node": node, "value": one.value, "source": one.source, "origin": one.origin }),
-        None => json!({ "node": node, "value": null, "source": Source::Default, "origin": null }),
+fn item(name: &str, settings: &BTreeMap<u64, &Setting>, nodes: &[u64]) -> ShownSetting {
+    let value = |&node: &u64| match settings.get(&node) {
+        Some(setting) => NodeValue {
+            node,
+            value: setting.value.clone(),
+            source: setting.source,
+            origin: setting.origin.clone(),
+        },
+        None => NodeValue { node, value: None, source: Source::Default, origin: None },
     };
-    let values: Vec<Value> = nodes.iter().map(value).collect();
+    let values: Vec<NodeValue> = nodes.iter().map(value).collect();
     let key = Key::named(name);
-    json!({
-        "key": name,
-        "default": key.map(|key| key.default).filter(|default| !default.is_empty()),
-        "differs": values.windows(2).any(|pair| pair[0]["value"] != pair[1]["value"]),
-        "per_node": key.is_some_and(Key::is_per_node),
-        "values": values,
-    })
+    ShownSetting {
+        key: name.to_owned(),
+        default: key.map(|key| key.default).filter(|default| !default.is_empty()),
+        differs: values.windows(2).any(|pair| pair[0].value != pair[1].value),
+        per_node: key.is_some_and(Key::is_per_node),
+        values,
+    }
 }
 
 /// Adds the stored limits below `path`, under the keys of the settings that they override.
@@ -86,13 +147,38 @@ fn add_limits(path: &str, limits: &Value, settings: &mut Vec<Setting>) {
     settings.push(Setting { key, value: Some(value), source: Source::Cluster, origin: None });
 }
 
-async fn listeners(State(setup): Shared) -> Result<Json<Value>, Problem> {
+/// The MQTT listeners of all nodes.
+#[derive(Serialize, ToSchema)]
+struct Listeners {
+    nodes: Vec<NodeListeners>,
+    /// Nodes that have not answered.
+    missing_nodes: Vec<u64>,
+    /// The asked node serves /api/v1/listeners/ca.pem.
+    ca: bool,
+}
+
+/// The MQTT listeners of one node.
+#[derive(Serialize, ToSchema)]
+struct NodeListeners {
+    node: u64,
+    /// Name under which the other nodes reach it; null for a single node.
+    #[schema(required)]
+    host: Option<String>,
+    #[schema(required)]
+    http_url: Option<String>,
+    listeners: Vec<ListenerDescription>,
+    /// The node has the setting tls.ca.
+    ca: bool,
+}
+
+async fn listeners(State(setup): Shared) -> Result<Json<Listeners>, Problem> {
     let found = setup.ask_nodes::<NodeDescription>(&NodeQuestion::Description).await?;
-    let nodes = found.answers.iter().map(|(node, NodeDescription { listeners, host, http_url, ca, .. })| {
-        json!({ "node": node, "host": host, "http_url": http_url, "listeners": listeners, "ca": ca })
-    });
+    let nodes =
+        found.answers.into_iter().map(|(node, NodeDescription { listeners, host, http_url, ca, .. })| {
+            NodeListeners { node, host, http_url, listeners, ca }
+        });
     let ca = setup.node.get().is_ok_and(|node| node.description.ca);
-    Ok(Json(json!({ "nodes": nodes.collect::<Vec<_>>(), "missing_nodes": found.missing, "ca": ca })))
+    Ok(Json(Listeners { nodes: nodes.collect(), missing_nodes: found.missing, ca }))
 }
 
 async fn authority(State(setup): Shared) -> Result<Response, Problem> {

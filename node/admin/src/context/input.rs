@@ -8,6 +8,7 @@ use axum::extract::{Path, Query, State};
 use holdfast_node_api::page::{PageQuery, cursor_key};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use utoipa::IntoParams;
 
 use super::state::Setup;
 use crate::http::problem::Problem;
@@ -28,10 +29,14 @@ pub(crate) type Id = Result<Path<String>, PathRejection>;
 pub(crate) type Body<T> = Result<Json<T>, JsonRejection>;
 
 /// Query of a list without filters.
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 pub(crate) struct OnlyPageQuery {
+    /// Maximum number of items. A page can have fewer although next_cursor is set.
+    #[param(minimum = 1, maximum = 1000, default = 100)]
     pub(crate) limit: Option<usize>,
+    /// The next_cursor of the previous page.
     pub(crate) cursor: Option<String>,
 }
 

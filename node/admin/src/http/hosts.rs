@@ -18,7 +18,7 @@ use super::peer::Peer;
 use super::problem::Problem;
 
 /// Paths that neither show data of clients nor change anything. Probes and scrapers may use any host name for them.
-const OPEN: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+pub(crate) const OPEN: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 /// Refuses requests of web pages of other sites.
 pub(crate) async fn check(State(hosts): State<Arc<Hosts>>, request: Request, next: Next) -> Response {

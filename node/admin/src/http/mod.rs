@@ -6,4 +6,5 @@ pub(crate) mod passwords;
 pub(crate) mod peer;
 pub(crate) mod sse;
 pub(crate) mod readers;
+pub(crate) mod typed;
 pub(crate) mod problem;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
+use holdfast_node_api::rights::{ADMIN, OPERATOR};
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, HistoryRequest};
 use holdfast_node_channel::query::Query;
@@ -14,27 +15,69 @@ use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_integration::dead_letter::{TOPIC_PREFIX, encode_retry};
 use holdfast_node_integration::row::{CursorCommand, MessagePosition};
 use holdfast_node_state::access::Author;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::sync::oneshot;
+use utoipa::ToSchema;
 
 use super::rows::{StoredIntegration, audited, existing, hold_logs, log_bounds, offsets_at, session, update};
+use super::schemas::SeekTarget;
 use crate::auth::requester::now_ms;
+use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Commands that may wait for the leader of the session group.
 const COMMANDS_MAX: usize = 8;
 
 type Changed = Result<AccessAnswer, Problem>;
 
-pub(super) async fn pause(State(setup): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        pause,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/pause", OPERATOR)
+            .named("pauseIntegration", "No request starts after the answer.")
+            .fails(404, "No such integration.")
+            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+    );
+    routes.add(
+        resume,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/resume", OPERATOR)
+            .named("resumeIntegration", "Continues at the cursor.")
+            .fails(404, "No such integration.")
+            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+    );
+    routes.add(
+        seek,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/seek", ADMIN)
+            .named("seekIntegration", "Moves the cursor, and forgets unfinished messages.")
+            .fails(404, "No such integration.")
+            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+    );
+    routes.add(
+        skip,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/skip", ADMIN)
+            .named("skipIntegrationMessage", "Finishes one message without sending it.")
+            .fails(404, "No such integration.")
+            .fails(409, "The message is not unfinished."),
+    );
+    routes.add(
+        retry,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/dead_letters/retry", ADMIN)
+            .named("retryDeadLetters", "Sends dead letters again with their first topic and id.")
+            .fails(404, "No such integration."),
+    );
+}
+
+async fn pause(State(setup): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
     update(&setup, &author, &checked_id(id)?, "pause", set_paused(true)).await
 }
 
 /// An integration that is not paused starts anew, so it tries a failed target at once.
-pub(super) async fn resume(State(setup): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
+async fn resume(State(setup): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
     update(&setup, &author, &checked_id(id)?, "resume", set_paused(false)).await
 }
 
@@ -55,13 +98,14 @@ fn add_command(command: CursorCommand) -> impl Fn(&mut StoredIntegration) -> Res
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Seek {
+    #[schema(value_type = SeekTarget)]
     to: Value,
 }
 
-pub(super) async fn seek(
+async fn seek(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
@@ -95,7 +139,7 @@ async fn checked_offsets(setup: &Setup, to: Value) -> Result<BTreeMap<u32, u64>,
     Ok(offsets)
 }
 
-pub(super) async fn skip(
+async fn skip(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
@@ -122,20 +166,28 @@ async fn is_unfinished(setup: &Setup, name: &str, position: MessagePosition) -> 
 }
 
 /// The first and the last dead letter, each as a time or as a position in the history.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Retry {
+    /// Time or position of the first one.
     from: Option<String>,
+    /// Time or position of the last one.
     to: Option<String>,
 }
 
+/// Dead letters that are sent again.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Retried {
+    retried: usize,
+}
+
 /// Copies dead letters to the topic that only their integration reads. So the retry is as durable as any message.
-pub(super) async fn retry(
+async fn retry(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     body: Body<Retry>,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Retried>, Problem> {
     let (name, Retry { from, to }) = (existing(&setup, &checked_id(id)?).await?.name, checked_body(body)?);
     let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
     let (from, to) = (bound(from, HistoryPosition::default())?, bound(to, last)?);
@@ -161,7 +213,7 @@ pub(super) async fn retry(
             return Err(Problem::unavailable(&detail));
         }
         retried += page.messages.len();
-        let Some(next) = page.next else { return Ok(Json(json!({ "retried": retried }))) };
+        let Some(next) = page.next else { return Ok(Json(Retried { retried })) };
         query.from = next;
     }
 }

@@ -1,40 +1,78 @@
 //! The settings of one integration: read, save and delete.
 
+use axum::Extension;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
-use holdfast_node_api::rights::ADMIN;
+use axum::http::{HeaderMap, Method, StatusCode};
+use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_channel::query::AccessError;
-use holdfast_node_channel::query::access_answer::{AccessAnswer, etag};
+use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::failure::InvalidSetting;
 use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_integration::sealing::{MASK, mask, origin};
 use holdfast_node_state::access::{AccessChange, AccessOutcome, Author};
+use serde::Serialize;
 use serde_json::{Map, Value};
+use utoipa::ToSchema;
 
 use super::files::has_file;
-use super::rows::{KIND, NewSettings, StoredIntegration, check_name, existing, facts, find};
+use super::rows::{AddedFields, KIND, NewSettings, StoredIntegration, check_name, existing, facts, find};
+use super::schemas::Integration;
 use crate::auth::changes::{document_change, expected_version};
 use crate::auth::requester::Requester;
+use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::http::typed::{Preconditions, Verbatim, Versioned};
+use crate::openapi::Operation;
 
-pub(super) async fn get(
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        get,
+        Operation::new(Method::GET, "/api/v1/integrations/{name}", VIEWER)
+            .named("integration", "The settings of an integration, with its version as ETag.")
+            .fails(404, "No such integration."),
+    );
+    routes.add(
+        put,
+        Operation::new(Method::PUT, "/api/v1/integrations/{name}", ADMIN)
+            .named("putIntegration", "Creates an integration, or changes it and keeps its cursor.")
+            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+    );
+    routes.add(
+        delete,
+        Operation::new(Method::DELETE, "/api/v1/integrations/{name}", ADMIN)
+            .named("removeIntegration", "Removes an integration and its cursor.")
+            .fails(404, "No such integration.")
+            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+    );
+}
+
+/// An integration, without its secrets.
+#[derive(Serialize, ToSchema)]
+#[schema(as = StoredIntegration)]
+pub(super) struct ShownIntegration {
+    #[serde(flatten)]
+    #[schema(value_type = Integration)]
+    settings: Map<String, Value>,
+    #[serde(flatten)]
+    added: AddedFields,
+}
+
+async fn get(
     State(setup): Shared,
     Extension(requester): Extension<Requester>,
     id: Id,
-) -> Result<Response, Problem> {
+) -> Result<Versioned<ShownIntegration>, Problem> {
     let stored = existing(&setup, &checked_id(id)?).await?;
     let mut shown = stored.row.settings.clone();
     mask(&mut shown);
     if !ADMIN.is_met_by(requester.rights) {
         mask_possible_keys(&mut shown);
     }
-    shown.extend(stored.added_fields());
-    Ok((etag(stored.version), Json(shown)).into_response())
+    Ok(Versioned::new(stored.version, ShownIntegration { settings: shown, added: stored.added_fields() }))
 }
 
 /// Hides the places in which operators often write a key of an API.
@@ -49,14 +87,14 @@ fn mask_possible_keys(settings: &mut Map<String, Value>) {
     settings.entry("template").and_modify(|template| *template = MASK.into());
 }
 
-pub(super) async fn put(
+async fn put(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
-    body: Body<Map<String, Value>>,
+    Preconditions(headers): Preconditions,
+    body: Body<Verbatim<Integration, Map<String, Value>>>,
 ) -> Result<AccessAnswer, Problem> {
-    let (name, body) = (checked_id(id)?, checked_body(body)?);
+    let (name, body) = (checked_id(id)?, checked_body(body)?.json);
     check_name(&name)?;
     let old = find(&setup, &name).await?;
     let version = changeable_version(&setup, &name, old.as_ref(), &headers).await?;
@@ -67,11 +105,11 @@ pub(super) async fn put(
     setup.change(Some(&author), vec![document_change(KIND, &name, &row).expecting(Some(version))]).await
 }
 
-pub(super) async fn delete(
+async fn delete(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
-    headers: HeaderMap,
+    Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     let old = existing(&setup, &checked_id(id)?).await?;
     let version = changeable_version(&setup, &old.name, Some(&old), &headers).await?;

@@ -8,28 +8,16 @@ mod trials;
 mod files;
 mod status;
 mod rows;
-
-use axum::http::Method;
-use holdfast_node_api::rights::{ADMIN, OPERATOR, VIEWER};
+mod schemas;
 
 use crate::auth::routes::Routes;
 
 pub(crate) use files::{differing_files, local_files, watch};
 
-/// Adds the routes. Most need the role `admin`, because an integration can send all messages elsewhere.
-pub(crate) fn add(routes: Routes) -> Routes {
-    let one = "/api/v1/integrations/{name}";
-    routes
-        .add(Method::GET, "/api/v1/integrations", VIEWER, status::list)
-        .add(Method::GET, one, VIEWER, documents::get)
-        .add(Method::PUT, one, ADMIN, documents::put)
-        .add(Method::DELETE, one, ADMIN, documents::delete)
-        .add(Method::GET, "/api/v1/integrations/{name}/status", VIEWER, status::get)
-        .add(Method::POST, "/api/v1/integrations/{name}/pause", OPERATOR, commands::pause)
-        .add(Method::POST, "/api/v1/integrations/{name}/resume", OPERATOR, commands::resume)
-        .add(Method::POST, "/api/v1/integrations/{name}/seek", ADMIN, commands::seek)
-        .add(Method::POST, "/api/v1/integrations/{name}/skip", ADMIN, commands::skip)
-        .add(Method::POST, "/api/v1/integrations/{name}/dead_letters/retry", ADMIN, commands::retry)
-        .add(Method::POST, "/api/v1/integrations/{name}/test", ADMIN, trials::test)
-        .add(Method::POST, "/api/v1/integrations/{name}/preview", ADMIN, trials::preview)
+/// Adds the routes of this folder.
+pub(crate) fn add(routes: &mut Routes) {
+    commands::add(routes);
+    documents::add(routes);
+    status::add(routes);
+    trials::add(routes);
 }

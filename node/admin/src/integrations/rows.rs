@@ -19,7 +19,9 @@ use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_runner::outbound::Outbound;
 use holdfast_node_state::access::{AccessKind, AccessOp, AuditedAction, Author};
 use holdfast_node_state::session::record::Position;
+use serde::Serialize;
 use serde_json::{Map, Value};
+use utoipa::ToSchema;
 
 use crate::auth::changes::document_change;
 use crate::auth::requester::now_ms;
@@ -31,6 +33,17 @@ pub(super) const KIND: AccessKind = AccessKind::Integration;
 const ADDED_FIELDS: [&str; 5] = ["name", "source", "paused", "version", "changed"];
 /// Attempts of a change while others change the same row.
 const ATTEMPTS_MAX: usize = 5;
+
+/// The fields that the API shows beside the settings of an integration.
+#[derive(Serialize, ToSchema)]
+pub(super) struct AddedFields {
+    name: String,
+    #[schema(pattern = "^(api|file)$")]
+    source: &'static str,
+    paused: bool,
+    version: u64,
+    changed: Time,
+}
 
 /// A row, with its version.
 #[derive(Clone)]
@@ -50,16 +63,14 @@ impl From<AccessDocument> for StoredIntegration {
 
 impl StoredIntegration {
     /// The fields that answers add to the settings.
-    pub(super) fn added_fields(&self) -> Map<String, Value> {
-        let source = if self.row.in_file { "file" } else { "api" };
-        let values: [Value; 5] = [
-            self.name.clone().into(),
-            source.into(),
-            self.row.paused.into(),
-            self.version.into(),
-            self.changed.to_string().into(),
-        ];
-        ADDED_FIELDS.map(str::to_owned).into_iter().zip(values).collect()
+    pub(super) fn added_fields(&self) -> AddedFields {
+        AddedFields {
+            name: self.name.clone(),
+            source: if self.row.in_file { "file" } else { "api" },
+            paused: self.row.paused,
+            version: self.version,
+            changed: self.changed,
+        }
     }
 }
 

@@ -4,52 +4,149 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use axum::extract::State;
+use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_api::answer::Time;
-use holdfast_node_api::rights::Least;
+use holdfast_node_api::page::{Page, PageAnswer};
+use holdfast_node_api::rights::{Least, VIEWER};
 use holdfast_node_base::metrics::{IntegrationState, MessageResult};
+use holdfast_node_integration::row::MessagePosition;
 use holdfast_node_integration::settings::IntegrationSettings;
-use holdfast_node_integration::status::{ERRORS_MAX, GAPS_MAX, RecentError, Status};
-use serde_json::{Value, json};
+use holdfast_node_integration::status::{ERRORS_MAX, GAPS_MAX, IntegrationLag, RecentError, Status};
+use serde::Serialize;
+use serde_json::Value;
+use utoipa::ToSchema;
 
-use super::rows::{StoredIntegration, all, existing};
+use super::rows::{AddedFields, StoredIntegration, all, existing};
 use crate::auth::requester::Requester;
+use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, checked_id};
 use crate::context::nodes::NodeQuestion;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// The answers of the nodes: the status of each integration by its name.
 type Answers = [(u64, BTreeMap<String, Status>)];
 
-pub(super) async fn list(
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/integrations", VIEWER)
+            .named("integrations", "All integrations with their status."),
+    );
+    routes.add(
+        get,
+        Operation::new(Method::GET, "/api/v1/integrations/{name}/status", VIEWER)
+            .named("integrationStatus", "State, lag and last errors.")
+            .fails(404, "No such integration."),
+    );
+}
+
+/// An integration in the list of all.
+#[derive(Serialize, ToSchema)]
+pub(super) struct IntegrationSummary {
+    #[serde(flatten)]
+    added: AddedFields,
+    #[schema(required)]
+    kind: Option<String>,
+    topics: Vec<String>,
+    status: IntegrationStatus,
+}
+
+/// The status of an integration, merged from all nodes.
+#[derive(Serialize, ToSchema)]
+pub(super) struct IntegrationStatus {
+    state: IntegrationState,
+    /// Why messages wait.
+    #[schema(required)]
+    reason: Option<String>,
+    /// The node that runs it.
+    #[schema(required)]
+    node: Option<u64>,
+    #[schema(required)]
+    epoch: Option<u64>,
+    lag: IntegrationLag,
+    /// Delivered messages a second.
+    rate: u64,
+    #[schema(required)]
+    next_attempt: Option<Time>,
+    /// The oldest unfinished message.
+    #[schema(required)]
+    oldest: Option<MessagePosition>,
+    messages: MessageCounts,
+    gaps: Vec<ShownGap>,
+    /// The newest first.
+    errors: Vec<ShownError>,
+}
+
+/// Finished messages by their result.
+#[derive(Serialize, ToSchema)]
+struct MessageCounts {
+    delivered: u64,
+    dead_letter: u64,
+    skipped: u64,
+    expired: u64,
+    lost: u64,
+}
+
+/// Offsets that the log no longer had.
+#[derive(Serialize, ToSchema)]
+#[schema(as = IntegrationGap)]
+struct ShownGap {
+    partition: u16,
+    from: u64,
+    /// The offset behind the last lost one.
+    to: u64,
+    time: Time,
+}
+
+/// An error of the target, and how often one node has seen it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = IntegrationError)]
+struct ShownError {
+    node: u64,
+    error: String,
+    #[schema(required)]
+    status: Option<u16>,
+    /// Only with the right `payloads`.
+    #[schema(required)]
+    body: Option<String>,
+    count: u64,
+    first: Time,
+    last: Time,
+}
+
+async fn list(
     State(setup): Shared,
     Extension(requester): Extension<Requester>,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<PageAnswer<IntegrationSummary>>, Problem> {
     let rows = all(&setup).await?;
     let question = NodeQuestion::IntegrationStatus(None);
     let answers = if rows.is_empty() { Vec::new() } else { setup.ask_nodes(&question).await?.answers };
     let items = rows.iter().map(|stored| {
         let filters = IntegrationSettings::parse(&stored.row.settings).map(|settings| settings.filters);
-        let mut item = Value::from(stored.added_fields());
-        item["kind"] = json!(stored.row.settings.get("kind"));
-        item["topics"] = filters.into_iter().flatten().map(|(filter, _)| filter).collect();
-        item["status"] = merge(stored, &answers, &requester);
-        item
+        IntegrationSummary {
+            added: stored.added_fields(),
+            kind: stored.row.settings.get("kind").and_then(Value::as_str).map(str::to_owned),
+            topics: filters.into_iter().flatten().map(|(filter, _)| filter).collect(),
+            status: merge(stored, &answers, &requester),
+        }
     });
-    Ok(Json(json!({ "items": items.collect::<Value>(), "next_cursor": null })))
+    Ok(Json(Page { items: items.collect(), next: None }.into()))
 }
 
-pub(super) async fn get(
+async fn get(
     State(setup): Shared,
     Extension(requester): Extension<Requester>,
     id: Id,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<IntegrationStatus>, Problem> {
     let stored = existing(&setup, &checked_id(id)?).await?;
     let found = setup.ask_nodes(&NodeQuestion::IntegrationStatus(Some(stored.name.clone()))).await?;
     Ok(Json(merge(&stored, &found.answers, &requester)))
 }
 
-fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -> Value {
+fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -> IntegrationStatus {
     let nodes = || answers.iter().filter_map(|(node, all)| Some((*node, all.get(&stored.name)?)));
     let leaders = nodes().filter_map(|(node, status)| Some((node, status, status.progress.as_ref()?)));
     let leader = leaders.max_by_key(|(_, _, progress)| progress.epoch);
@@ -61,44 +158,52 @@ fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -
     };
     let waits = matches!(state, IntegrationState::Retrying | IntegrationState::Misconfigured);
     let waiting = leader.and_then(|(_, status, _)| status.waiting.as_ref()).filter(|_| waits);
-    let total =
-        |result| (result, nodes().filter_map(|(_, status)| status.messages.get(&result)).sum::<u64>());
+    let total = |result| nodes().filter_map(|(_, status)| status.messages.get(&result)).sum::<u64>();
     let mut gaps: Vec<_> = nodes().flat_map(|(_, status)| &status.gaps).collect();
     gaps.sort_by_key(|gap| Reverse(gap.time));
-    let gaps = gaps.iter().take(GAPS_MAX).map(
-        |gap| json!({ "partition": gap.partition, "from": gap.from, "to": gap.to, "time": Time(gap.time) }),
-    );
-    json!({
-        "state": state,
-        "reason": waiting.map(|waiting| &waiting.reason),
-        "node": leader.map(|(node, ..)| node),
-        "epoch": progress.and_then(|progress| progress.epoch),
-        "lag": progress.map(|progress| progress.lag).unwrap_or_default(),
-        "rate": progress.map_or(0, |progress| progress.rate),
-        "next_attempt": waiting.and_then(|waiting| waiting.next_attempt).map(Time),
-        "oldest": progress.and_then(|progress| progress.oldest),
-        "messages": BTreeMap::from(MessageResult::ALL.map(total)),
-        "gaps": gaps.collect::<Value>(),
-        "errors": errors(nodes(), Least::Payloads.is_met_by(requester.rights)),
-    })
+    let gaps = gaps.iter().take(GAPS_MAX).map(|gap| ShownGap {
+        partition: gap.partition,
+        from: gap.from,
+        to: gap.to,
+        time: Time(gap.time),
+    });
+    IntegrationStatus {
+        state,
+        reason: waiting.map(|waiting| waiting.reason.clone()),
+        node: leader.map(|(node, ..)| node),
+        epoch: progress.and_then(|progress| progress.epoch),
+        lag: progress.map(|progress| progress.lag).unwrap_or_default(),
+        rate: progress.map_or(0, |progress| progress.rate),
+        next_attempt: waiting.and_then(|waiting| waiting.next_attempt).map(Time),
+        oldest: progress.and_then(|progress| progress.oldest),
+        messages: MessageCounts {
+            delivered: total(MessageResult::Delivered),
+            dead_letter: total(MessageResult::DeadLetter),
+            skipped: total(MessageResult::Skipped),
+            expired: total(MessageResult::Expired),
+            lost: total(MessageResult::Lost),
+        },
+        gaps: gaps.collect(),
+        errors: errors(nodes(), Least::Payloads.is_met_by(requester.rights)),
+    }
 }
 
 /// The last errors of all nodes, the newest first.
-fn errors<'a>(nodes: impl Iterator<Item = (u64, &'a Status)>, shows_bodies: bool) -> Value {
+fn errors<'a>(nodes: impl Iterator<Item = (u64, &'a Status)>, shows_bodies: bool) -> Vec<ShownError> {
     let all = nodes.flat_map(|(node, status)| status.errors.iter().rev().map(move |error| (node, error)));
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|(_, error)| Reverse(error.last));
     let shown = all.into_iter().take(ERRORS_MAX).map(|(node, one)| {
-        let RecentError { error, status, body, count, first, last } = one;
-        json!({
-            "node": node,
-            "error": error,
-            "status": status,
-            "body": body.as_ref().filter(|_| shows_bodies),
-            "count": count,
-            "first": Time(*first),
-            "last": Time(*last),
-        })
+        let RecentError { error, status, body, count, first, last } = one.clone();
+        ShownError {
+            node,
+            error,
+            status,
+            body: body.filter(|_| shows_bodies),
+            count,
+            first: Time(first),
+            last: Time(last),
+        }
     });
     shown.collect()
 }

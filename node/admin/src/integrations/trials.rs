@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::extract::State;
+use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_access::Action;
+use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
@@ -16,22 +18,26 @@ use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery,
 use holdfast_node_channel::query::{PublishedMessage, Query};
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::batch::{Message, TargetContext};
-use holdfast_node_integration::failure::InvalidSetting;
+use holdfast_node_integration::failure::{InvalidSetting, Step};
 use holdfast_node_integration::logged::{for_target, is_wanted};
 use holdfast_node_integration::outcome::Preview;
 use holdfast_node_integration::settings::{IntegrationSettings, KindSettings};
 use holdfast_node_runner::bridge::probe;
 use holdfast_node_runner::target::Target;
 use holdfast_node_state::access::Author;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use tokio::sync::mpsc;
+use utoipa::ToSchema;
 
 use super::rows::{NewSettings, audited, check_name, existing, facts, find, log_bounds, outbound};
+use super::schemas::Integration;
 use crate::auth::requester::now_ms;
+use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Messages that a preview shows.
 const SHOWN_MAX: usize = 10;
@@ -42,18 +48,73 @@ const SEARCH_MAX: Duration = Duration::from_secs(3);
 /// Time for which matching messages are counted.
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
 
-#[derive(Deserialize)]
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        test,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/test", ADMIN)
+            .named("testIntegration", "Connects from this node with saved or unsaved settings.")
+            .fails(404, "No such integration."),
+    );
+    routes.add(
+        preview,
+        Operation::new(Method::POST, "/api/v1/integrations/{name}/preview", ADMIN)
+            .named("previewIntegration", "Renders the last 10 matching messages, and sends none.")
+            .fails(404, "No such integration."),
+    );
+}
+
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TestRequest {
+    #[schema(value_type = Option<Integration>)]
     settings: Option<Map<String, Value>>,
+    /// Also send a test message.
     #[serde(default)]
     send: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PreviewRequest {
+    #[schema(value_type = Option<Integration>)]
     settings: Option<Map<String, Value>>,
+}
+
+/// The steps of a connection to the target.
+#[derive(Serialize, ToSchema)]
+pub(super) struct IntegrationTest {
+    ok: bool,
+    node: u64,
+    steps: Vec<Step>,
+}
+
+/// The newest matching messages, as they would leave.
+#[derive(Serialize, ToSchema)]
+pub(super) struct IntegrationPreview {
+    requests: Vec<PreviewedMessage>,
+    messages: usize,
+    /// Matching messages a second.
+    matching: MatchingRates,
+}
+
+/// One message as it would leave, or why it would not.
+#[derive(Serialize, ToSchema)]
+struct PreviewedMessage {
+    #[serde(flatten)]
+    preview: Preview,
+    topic: String,
+    /// Why the message would be a dead letter.
+    #[schema(required)]
+    error: Option<String>,
+}
+
+/// Matching messages a second, by QoS.
+#[derive(Serialize, ToSchema)]
+struct MatchingRates {
+    qos0: u64,
+    qos1: u64,
+    qos2: u64,
 }
 
 /// The settings of the request, else the saved ones, and the context of a target that has no epoch.
@@ -76,12 +137,12 @@ async fn prepare(
     ))
 }
 
-pub(super) async fn test(
+async fn test(
     State(setup): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     body: Body<TestRequest>,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<IntegrationTest>, Problem> {
     let TestRequest { settings, send } = checked_body(body)?;
     let (settings, context) = prepare(&setup, id, settings).await?;
     // A test shows secrets to the server that its settings name.
@@ -95,7 +156,7 @@ pub(super) async fn test(
             Target::new(target, context, outbound(&setup)?)?.test(send.then_some(message)).await
         }
     };
-    Ok(Json(json!({ "ok": steps.iter().all(|step| step.error.is_none()), "node": node, "steps": steps })))
+    Ok(Json(IntegrationTest { ok: steps.iter().all(|step| step.error.is_none()), node, steps }))
 }
 
 /// A message that the first filter matches.
@@ -112,11 +173,11 @@ fn test_message(settings: &IntegrationSettings) -> LoggedMessage {
 /// Partition in the id of a message that is not in the log. A receiver cannot take it for another message.
 const NO_PARTITION: Partition = Partition::new(u16::MAX);
 
-pub(super) async fn preview(
+async fn preview(
     State(setup): Shared,
     id: Id,
     body: Body<PreviewRequest>,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<IntegrationPreview>, Problem> {
     let (settings, context) = prepare(&setup, id, checked_body(body)?.settings).await?;
     let policy = facts(&setup).await?.policy;
     let role = IntegrationRole::of(&context.integration, &settings, policy);
@@ -141,15 +202,11 @@ pub(super) async fn preview(
         }
     };
     let requests = messages.iter().zip(rendered).map(|(message, rendered)| {
-        let mut request = json!(rendered.as_ref().unwrap_or(&Preview::default()));
-        request["topic"] = message.topic.into();
-        request["error"] = rendered.err().map(|failure| failure.reason).into();
-        request
+        let error = rendered.as_ref().err().map(|failure| failure.reason.clone());
+        PreviewedMessage { preview: rendered.unwrap_or_default(), topic: message.topic.to_owned(), error }
     });
-    let matching = json!({ "qos0": qos0, "qos1": qos1, "qos2": qos2 });
-    Ok(Json(
-        json!({ "requests": requests.collect::<Value>(), "messages": messages.len(), "matching": matching }),
-    ))
+    let matching = MatchingRates { qos0, qos1, qos2 };
+    Ok(Json(IntegrationPreview { requests: requests.collect(), messages: messages.len(), matching }))
 }
 
 /// The newest messages that an integration would get.

@@ -24,14 +24,16 @@ use holdfast_node_channel::history::{
 use holdfast_node_channel::query::Query;
 use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
-use super::trace::{Receiver, trace};
+use super::trace::Receiver;
 use crate::auth::requester::{Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::auth::topic_access::TopicAccess;
 use crate::context::input::{Shared, Url, checked, page_query};
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Bytes of a payload in a list, at most.
 const LISTED_BYTES: usize = 4 * 1024;
@@ -48,74 +50,124 @@ const FROM: &str = "-1h";
 
 type Place = Result<Path<(u16, u64)>, PathRejection>;
 
-/// Adds the routes.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes
-        .add(Method::GET, "/api/v1/messages", Least::Payloads, messages)
-        .add(Method::GET, "/api/v1/clients/{client_id}/trace", VIEWER, trace)
-        .add(Method::GET, "/api/v1/messages/density", VIEWER, density)
-        .add(Method::GET, "/api/v1/messages/{partition}/{offset}", Least::Payloads, message)
-        .add(Method::GET, "/api/v1/messages/{partition}/{offset}/payload", Least::Payloads, payload)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        messages,
+        Operation::new(Method::GET, "/api/v1/messages", Least::Payloads)
+            .named(
+                "messages",
+                "Messages in the log, of QoS 1 and 2 and retained ones, in the order of their times.",
+            )
+            .fails(404, "The log has no message at `partition` and `offset`."),
+    );
+    routes.add(
+        density,
+        Operation::new(Method::GET, "/api/v1/messages/density", VIEWER)
+            .named("messageDensity", "Number of messages in each hour since the oldest one in the log."),
+    );
+    routes.add(
+        message,
+        Operation::new(Method::GET, "/api/v1/messages/{partition}/{offset}", Least::Payloads)
+            .named("message", "One message with its properties.")
+            .fails(404, "The log does not have the message."),
+    );
+    routes.add(
+        payload,
+        Operation::new(Method::GET, "/api/v1/messages/{partition}/{offset}/payload", Least::Payloads)
+            .named("payload", "The whole payload of a message.")
+            .answers_with("application/octet-stream", "The payload.")
+            .fails(404, "The log does not have the message."),
+    );
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct MessagesQuery {
+    /// Maximum number of items. A page can have fewer although next_cursor is set.
+    #[param(minimum = 1, maximum = 1000, default = 100)]
     limit: Option<usize>,
+    /// The next_cursor of the previous page.
     cursor: Option<String>,
+    /// Only topics that this filter matches.
     filter: Option<String>,
+    /// First time: `-1h`, a time as in RFC 3339, `first` for the oldest message, or the position of the message before.
+    /// Default: `-1h`.
     from: Option<String>,
+    /// Last time: `-10m` or a time as in RFC 3339.
     until: Option<String>,
+    /// With `offset`, instead of `from`: the list begins with this message.
     partition: Option<u16>,
+    /// See `partition`.
     offset: Option<u64>,
+    /// Only payloads with this text.
     contains: Option<String>,
+    /// Only messages of this publisher.
     client_id: Option<String>,
 }
 
 /// A page of messages.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 struct MessagePage {
     items: Vec<Message>,
+    /// For the next page; null at the end.
+    #[schema(required)]
     next_cursor: Option<String>,
     /// Messages near this page that no node can read, whether they match or not.
     lost: u64,
     /// All messages before this time were looked at; `null`: all messages.
+    #[schema(required)]
     looked_until: Option<Time>,
     /// The log has all messages since this time; `null`: it has all that were ever stored.
+    #[schema(required)]
     complete_since: Option<Time>,
     retention: Kept,
 }
 
 /// The messages that the log keeps.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Retention)]
 struct Kept {
+    /// `retention.age`. Limits in bytes may remove messages earlier.
     age_seconds: u64,
+    /// Says which messages the log holds.
     holds: &'static str,
 }
 
 /// A message as lists show it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Message {
     /// `None`, as the two fields below, for a message of QoS 0, which is not stored.
+    #[schema(required)]
     partition: Option<u16>,
+    /// Offset in the partition.
+    #[schema(required)]
     offset: Option<u64>,
     /// Position for `holdfast-from`.
+    #[schema(required)]
     position: Option<String>,
+    /// Time at which it was stored.
     time: Time,
     topic: String,
+    /// QoS with which it was published.
+    #[schema(maximum = 2)]
     qos: u8,
     retain: bool,
     /// Client id of the publisher, if its session exists.
+    #[schema(required)]
     client_id: Option<String>,
     /// Bytes of the payload.
     payload_bytes: usize,
     /// The payload, or its beginning.
     payload: Payload,
+    /// When it expires; null if it does not.
+    #[schema(required)]
     expires: Option<Time>,
 }
 
 /// A message with its properties.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 struct WholeMessage {
     #[serde(flatten)]
     message: Message,
@@ -127,29 +179,37 @@ struct WholeMessage {
 }
 
 /// Properties of a message that are forwarded. MQTT 5.0, 3.3.2.3.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, ToSchema)]
 struct Properties {
+    /// Whether the publisher says that the payload is text.
     is_text: bool,
+    #[schema(required)]
     content_type: Option<String>,
+    #[schema(required)]
     response_topic: Option<String>,
+    /// Correlation data of a request.
+    #[schema(required)]
     correlation_data: Option<Payload>,
     user_properties: Vec<UserProperty>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 struct UserProperty {
     name: String,
     value: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct DensityQuery {
+    /// Length of a step; `hour` is the default. `auto` gives up to 200 steps.
     #[serde(default)]
+    #[param(inline)]
     step: StepLength,
 }
 
-#[derive(Default, PartialEq, Eq, Deserialize)]
+#[derive(Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum StepLength {
     #[default]
@@ -158,17 +218,22 @@ enum StepLength {
 }
 
 /// Messages of each step of time.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = MessageDensity)]
 struct Density {
     step_seconds: u64,
     items: Vec<DensityStep>,
     retention: Kept,
+    /// The log has all messages since this time; null if it has all that were ever stored.
+    #[schema(required)]
     complete_since: Option<Time>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 struct DensityStep {
+    /// Start of the step.
     time: Time,
+    /// Messages that were stored in it, about.
     messages: u64,
 }
 

@@ -17,6 +17,7 @@ use holdfast_node_channel::query::Query;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use utoipa::IntoParams;
 
 use super::history::Message;
 use crate::auth::requester::{Requester, Shown};
@@ -28,6 +29,7 @@ use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::http::readers::READERS_MAX;
 use crate::http::sse::{Events, Gone};
+use crate::openapi::Operation;
 
 /// Messages on their way from a worker.
 const FEED_MAX: usize = 256;
@@ -39,16 +41,30 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after which a silent stream sends a comment.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// Adds the route.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes.add(Method::GET, "/api/v1/messages/live", Least::Payloads, live)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        live,
+        Operation::new(Method::GET, "/api/v1/messages/live", Least::Payloads)
+            .named("liveMessages", "Messages as they come, those of QoS 0 too, as server-sent events.")
+            .answers_with(
+                "text/event-stream",
+                "Events `message` with a Message, at most 200 messages and 256 KiB a second, and `skipped` \
+                 with the number of those that were left out.",
+            )
+            .fails(429, "20 others read live messages on this node."),
+    );
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct LiveQuery {
+    /// Only topics that this filter matches.
     filter: Option<String>,
+    /// Only payloads with this text.
     contains: Option<String>,
+    /// Only messages of this publisher.
     client_id: Option<String>,
 }
 

@@ -1,8 +1,20 @@
 //! Routes about messages: history, live view, publishing, topics, traces and shared subscriptions.
 
-pub(crate) mod history;
-pub(crate) mod live;
-pub(crate) mod publish;
-pub(crate) mod topics;
+use crate::auth::routes::Routes;
+
+mod history;
+mod live;
+mod publish;
+mod topics;
 mod trace;
-pub(crate) mod shared_subscriptions;
+mod shared_subscriptions;
+
+/// Adds the routes of this folder.
+pub(crate) fn add(routes: &mut Routes) {
+    history::add(routes);
+    live::add(routes);
+    publish::add(routes);
+    shared_subscriptions::add(routes);
+    topics::add(routes);
+    trace::add(routes);
+}

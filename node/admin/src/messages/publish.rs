@@ -15,31 +15,50 @@ use holdfast_node_channel::topic_rates::TopicBatch;
 use holdfast_node_config::Config;
 use holdfast_node_state::access::AuditedAction;
 use serde::Deserialize;
+use utoipa::ToSchema;
 
 use crate::auth::requester::{Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Bytes of a topic, as for clients.
 const TOPIC_BYTES_MAX: usize = 4_096;
 
-/// Adds the route.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes.add(Method::POST, "/api/v1/publish", OPERATOR, publish)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        publish,
+        Operation::new(Method::POST, "/api/v1/publish", OPERATOR)
+            .named("publish", "Publishes a message. The answer comes when a majority has it on disk.")
+            .answers(204, "It is stored.")
+            .fails(400, "The message is invalid.")
+            .fails(
+                503,
+                "This node does not serve, or the broker does not respond: the message may be stored or \
+                 not.",
+            )
+            .fails(507, "The disk of a node is full."),
+    );
 }
 
 /// The message.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = NewMessage)]
 struct Message {
+    /// Name of the topic.
     topic: String,
     /// The payload as text.
     payload: Option<String>,
     /// The payload as base64, instead of text.
     payload_base64: Option<String>,
+    /// Highest QoS with which subscribers get it.
     #[serde(default = "at_least_once")]
+    #[schema(maximum = 2, default = 1)]
     qos: u8,
+    /// Keep it as the last message of the topic. An empty payload removes that.
     #[serde(default)]
     retain: bool,
     /// Seconds until it expires.
@@ -55,8 +74,9 @@ struct Message {
     user_properties: Vec<UserProperty>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = MessageUserProperty)]
 struct UserProperty {
     name: String,
     value: String,

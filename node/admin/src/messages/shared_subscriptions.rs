@@ -12,20 +12,37 @@ use holdfast_node_channel::query::{Query, ResetOutcome};
 use holdfast_node_state::access::AuditedAction;
 use holdfast_node_state::session::record::Position;
 use serde::Deserialize;
+use utoipa::ToSchema;
 
 use crate::auth::requester::{Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_page};
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
-/// Adds the routes.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes.add(Method::GET, "/api/v1/shared_subscriptions", VIEWER, list).add(
-        Method::POST,
-        "/api/v1/shared_subscriptions/{name}/reset",
-        OPERATOR,
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        list,
+        Operation::new(Method::GET, "/api/v1/shared_subscriptions", VIEWER)
+            .named("sharedSubscriptions", "Shared subscriptions in the order of their names."),
+    );
+    routes.add(
         reset,
-    )
+        Operation::new(Method::POST, "/api/v1/shared_subscriptions/{name}/reset", OPERATOR)
+            .named(
+                "resetSharedSubscription",
+                "Lets a shared subscription continue at another place in the log.",
+            )
+            .description("`name`: `$share/name/filter`, percent-encoded.")
+            .answers(
+                202,
+                "The node that dispatches it carries it out. Messages that members hold stay with them.",
+            )
+            .fails(400, "The body is invalid.")
+            .fails(404, "No such shared subscription.")
+            .fails(503, "No node dispatches it now, or the broker does not respond."),
+    );
 }
 
 async fn list(
@@ -36,7 +53,7 @@ async fn list(
     Ok(Json(found.await?.unwrap_or_default().into()))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Reset {
     /// `now`, or a start as `holdfast-from` takes it.

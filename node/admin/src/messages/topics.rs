@@ -14,6 +14,7 @@ use holdfast_node_channel::topic_rates::{
     TopicLevel, TopicOrder, TopicsAnswer, TopicsQuestion, UNCOUNTED, per_second, sort,
 };
 use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
@@ -21,44 +22,62 @@ use crate::context::input::{Shared, Url, checked, page_query};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Levels of a page. The subscribers of each are counted.
 const LEVELS_MAX: usize = 100;
 
-/// Adds the route.
-pub(crate) fn add(routes: Routes) -> Routes {
-    routes.add(Method::GET, "/api/v1/topics", VIEWER, topics)
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        topics,
+        Operation::new(Method::GET, "/api/v1/topics", VIEWER)
+            .named("topics", "Topics level by level, with their rates in the last ten seconds."),
+    );
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct TopicsQuery {
+    /// Maximum number of items. A page can have fewer although next_cursor is set.
+    #[param(minimum = 1, maximum = 1000, default = 100)]
     limit: Option<usize>,
+    /// The next_cursor of the previous page.
     cursor: Option<String>,
+    /// The levels below this topic. Default: the first levels.
     #[serde(default)]
     under: String,
+    /// By name, or the highest rate first. A list by rate has one page.
     #[serde(default)]
+    #[param(default = "name", inline)]
     order: TopicOrder,
+    /// Only levels whose name begins with this text.
     #[serde(default)]
     prefix: String,
 }
 
 /// A page of levels.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct TopicPage {
     items: Vec<Topic>,
+    /// For the next page; null at the end.
+    #[schema(required)]
     next_cursor: Option<String>,
     /// Number of the levels behind this page, at least.
     more: usize,
     /// Messages to topics beyond the limit of a node, on any level.
+    #[schema(required)]
     others: Option<Rate>,
     /// Nodes that have not answered, so that their clients are not counted.
     missing_nodes: Vec<u64>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct Rate {
+    /// Messages at and below this level, about.
     messages_per_second: f64,
+    /// Bytes of their payloads, about.
     bytes_per_second: f64,
 }
 
@@ -69,8 +88,9 @@ impl Rate {
 }
 
 /// One level.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct Topic {
+    /// The level.
     name: String,
     #[serde(flatten)]
     rate: Rate,
@@ -79,8 +99,10 @@ struct Topic {
     /// Time of the last message.
     time: Time,
     /// Beginning of the last payload to this very topic. `None`: there are only topics below, or the requester may not read payloads.
+    #[schema(required)]
     value: Option<Payload>,
     /// Sessions and shared subscriptions that get its messages. `None`: there are only topics below, or too many to count.
+    #[schema(required)]
     subscribers: Option<u64>,
 }
 

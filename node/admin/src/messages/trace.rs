@@ -4,62 +4,91 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::Method;
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_node_api::answer::{DeliveryState, Time};
 use holdfast_node_api::format::counted;
 use holdfast_node_api::page::{Page, PageQuery};
+use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::history::{HistoryRequest, MatchRange};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor, SessionStatus, StatusQuery};
 use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::requester::now_ms;
+use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked, checked_id};
 use crate::context::sessions::is_unrecorded;
 use crate::context::state::Setup;
 use crate::http::problem::Problem;
+use crate::openapi::Operation;
 
 /// Sessions that the answer to one message names.
 const RECEIVERS_MAX: usize = 20;
 /// Bytes of a PUBLISH of MQTT 5.0 beside topic, properties and payload, at least.
 const HEADER_BYTES_MIN: usize = 5;
 
-#[derive(Deserialize)]
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        trace,
+        Operation::new(Method::GET, "/api/v1/clients/{client_id}/trace", VIEWER)
+            .named("trace", "What has become of the last message to a topic for a client.")
+            .answers(200, "The steps up to the first one that fails.")
+            .fails(404, "No such session."),
+    );
+}
+
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 pub(crate) struct TraceQuery {
+    /// Name of the topic.
     topic: String,
+    /// The last message up to this time: `-1h` or a time as in RFC 3339. Default: now.
     at: Option<String>,
 }
 
 /// The steps of a message on its way to a client.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, ToSchema)]
 pub(crate) struct Trace {
     /// The answer in words.
     sentence: String,
     /// The message; `null` if none was found.
+    #[schema(required)]
     position: Option<String>,
+    /// Time at which it was stored.
+    #[schema(required)]
     time: Option<Time>,
     /// Its publisher, if that has a session.
+    #[schema(required)]
     client_id: Option<String>,
+    /// QoS of the message.
+    #[schema(required)]
     qos: Option<u8>,
     /// Up to the first one that fails.
     steps: Vec<Step>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = TraceStep)]
 struct Step {
+    #[schema(pattern = "^(published|committed|matches|allowed|delivered)$")]
     step: &'static str,
     /// `null`: not known.
+    #[schema(required)]
     passed: Option<bool>,
     detail: String,
 }
 
 /// A durable session that gets a message.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Receiver {
     client_id: String,
+    /// Whether the client has acknowledged the message.
     state: DeliveryState,
     /// Messages of the partition that come before it, whether they match or not.
     before: u64,
@@ -197,11 +226,7 @@ fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool
     }
 }
 
-pub(crate) async fn trace(
-    State(setup): Shared,
-    id: Id,
-    url: Url<TraceQuery>,
-) -> Result<Json<Trace>, Problem> {
+async fn trace(State(setup): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<Trace>, Problem> {
     let client_id = checked_id(id)?;
     let TraceQuery { topic, at } = checked(url)?;
     let now = now_ms();

@@ -642,8 +642,9 @@ fn the_openapi_description_matches_the_answers() {
 #[test]
 fn the_openapi_description_names_the_least_rights_of_each_route() {
     let setup = setup(Box::new(drop));
-    let declared = api::routes(Arc::new(setup)).declared().to_vec();
-    let api: Value = serde_json::from_str(include_str!("../openapi.json")).expect("json");
+    let routes = api::routes(Arc::new(setup));
+    let declared = routes.declared();
+    let api = routes.into_openapi();
     let described = api["paths"].as_object().expect("paths").values();
     assert_eq!(
         described.map(|methods| methods.as_object().expect("methods").len()).sum::<usize>(),

@@ -5,13 +5,14 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 use time::UtcDateTime;
+use utoipa::ToSchema;
 
 mod placement;
 
 pub use placement::{Moves, NodePlacement};
 
 /// Answer of `/api/v1/cluster`.
-#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Cluster {
     /// UUID of the cluster.
     pub cluster_id: String,
@@ -19,17 +20,22 @@ pub struct Cluster {
     pub node_id: u64,
     /// Feature level of the cluster. Nodes of the first version do not report it.
     #[serde(default)]
+    #[schema(required, minimum = 1)]
     pub feature_level: u32,
     /// Value of `storage.fsync`.
+    #[schema(pattern = "^(always|unsafe-none)$")]
     pub fsync: String,
     /// Routing rules of the founding.
     #[serde(default)]
+    #[schema(required)]
     pub routing_rules: Vec<String>,
     /// Version of the table from slots to partitions.
     #[serde(default)]
+    #[schema(required)]
     pub slot_table_version: u64,
     /// Requested replicas of each group. The number of nodes limits them.
     #[serde(default)]
+    #[schema(required)]
     pub replicas: u32,
     /// All nodes.
     pub nodes: Vec<Node>,
@@ -37,22 +43,27 @@ pub struct Cluster {
     pub partitions: Vec<Partition>,
     /// Nodes whose files in `integrations.dir` differ from the settings in force. The HTTP server fills it in.
     #[serde(default)]
+    #[schema(required)]
     pub integration_files_differ: Vec<u64>,
     /// All session groups.
     #[serde(default)]
+    #[schema(required)]
     pub session_groups: Vec<Group>,
     /// The meta group.
+    #[schema(required)]
     pub meta_group: Option<Group>,
     /// Number of the sessions.
     #[serde(default)]
+    #[schema(required)]
     pub sessions: SessionCounts,
     /// The moves of replicas.
     #[serde(default)]
+    #[schema(required)]
     pub moves: Moves,
 }
 
 /// Number of the sessions of the cluster.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SessionCounts {
     /// Sessions with a connection.
     pub connected: u64,
@@ -61,13 +72,15 @@ pub struct SessionCounts {
 }
 
 /// A session group, or the meta group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Group {
     /// Number among the groups of its kind, from 0.
     pub id: u32,
     /// Number of the leader's node, if there is a leader.
+    #[schema(required)]
     pub leader: Option<u64>,
     /// The node that leads it while all nodes are well.
+    #[schema(required)]
     pub preferred_leader: Option<u64>,
     /// Term of the leader.
     pub term: u64,
@@ -76,22 +89,27 @@ pub struct Group {
 }
 
 /// Figures that a node reports. They are `None` while it is silent.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeLoad {
     /// Connected clients.
+    #[schema(required)]
     pub clients: Option<u64>,
     /// Size of its file system.
+    #[schema(required)]
     pub disk_bytes: Option<u64>,
     /// Free bytes of its file system.
+    #[schema(required)]
     pub disk_free_bytes: Option<u64>,
     /// Bytes of its log and state.
+    #[schema(required)]
     pub stored_bytes: Option<u64>,
     /// Start of its process. For a dead node: the time at which it was heard last.
+    #[schema(required)]
     pub since: Option<Time>,
 }
 
 /// One node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Node {
     /// Number of the node.
     pub id: u64,
@@ -103,18 +121,23 @@ pub struct Node {
     pub version: String,
     /// Highest feature level that it knows; 0 before its first start.
     #[serde(default)]
+    #[schema(required)]
     pub feature_level: u32,
     /// Number of groups of which it has a replica: partitions, session groups and the meta group.
     #[serde(default)]
+    #[schema(required)]
     pub replicas: usize,
     /// Number of groups in which it votes.
     #[serde(default)]
+    #[schema(required)]
     pub votes: usize,
     /// Number of groups that it leads.
     #[serde(default)]
+    #[schema(required)]
     pub leads: usize,
     /// Whether its disk is full, so that it stores no new messages.
     #[serde(default)]
+    #[schema(required)]
     pub disk_full: bool,
     /// Its clients and its disk.
     #[serde(flatten)]
@@ -125,7 +148,7 @@ pub struct Node {
 }
 
 /// State of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// Its lease is valid.
@@ -141,16 +164,19 @@ pub enum NodeState {
 }
 
 /// One partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Partition {
     /// Number of the partition, from 0.
     pub id: u32,
     /// Number of the leader's node, if there is a leader.
+    #[schema(required)]
     pub leader: Option<u64>,
     /// The node that leads it while all nodes are well.
+    #[schema(required)]
     pub preferred_leader: Option<u64>,
     /// Whether it refuses new messages, because too many of its disks are full.
     #[serde(default)]
+    #[schema(required)]
     pub refuses_messages: bool,
     /// Term of the leader.
     pub term: u64,
@@ -164,28 +190,32 @@ pub struct Partition {
     pub committed: u64,
     /// Term in which `committed` was known. It is above `term` while this node has not heard from the present leader.
     #[serde(default)]
+    #[schema(required)]
     pub committed_term: u64,
     /// Entries that no replica can read, as far as this node has found out since its start. Their messages are lost.
     #[serde(default)]
+    #[schema(required)]
     pub lost_entries: u64,
 }
 
 /// One replica of a partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Replica {
     /// Number of its node.
     pub node: u64,
     /// Role of the replica.
     pub state: ReplicaState,
     /// Last index that is known to be on its disk. Only the leader knows that of other nodes.
+    #[schema(required)]
     pub r#match: Option<u64>,
     /// Committed entries that it lacks, as the leader reports once a second.
     #[serde(default)]
+    #[schema(required)]
     pub behind: u64,
 }
 
 /// Role of a replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaState {
     /// It leads.
@@ -202,7 +232,7 @@ pub enum ReplicaState {
 pub const NO_LEASE: &str = "no_lease";
 
 /// Reason why a node is not ready.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Reason {
     /// Short name, such as `no_leader`.
     pub code: String,
@@ -211,25 +241,30 @@ pub struct Reason {
 }
 
 /// One session.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Client {
     /// Client Identifier.
     pub client_id: String,
     /// Whether it has a connection.
     pub state: SessionState,
     /// Number of the node with its connection, while it is connected.
+    #[schema(required)]
     pub node: Option<u64>,
     /// Protocol version of the last connection: `3.1`, `3.1.1` or `5.0`.
+    #[schema(pattern = "^(3.1|3.1.1|5.0)$")]
     pub protocol: String,
     /// Address of the client, while it is connected.
+    #[schema(required)]
     pub address: Option<String>,
     /// Time of the last connect or disconnect.
     pub since: Time,
     /// User name of the last connection.
+    #[schema(required)]
     pub user: Option<String>,
     /// Keep Alive in seconds.
     pub keep_alive_seconds: u32,
     /// Session Expiry Interval in seconds; `null`: the session never expires.
+    #[schema(required)]
     pub session_expiry_seconds: Option<u32>,
     /// Number of subscriptions.
     pub subscriptions: u64,
@@ -255,7 +290,7 @@ pub struct ClientFilter {
 }
 
 /// Whether a session has a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionState {
     /// It has a connection.
@@ -265,23 +300,27 @@ pub enum SessionState {
 }
 
 /// One subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Subscription {
     /// Client Identifier of the session.
     pub client_id: String,
     /// Topic Filter, without Share Name.
     pub filter: String,
     /// Share Name of a shared subscription.
+    #[schema(required)]
     pub share: Option<String>,
     /// Maximum QoS.
+    #[schema(maximum = 2)]
     pub qos: u8,
     /// No Local.
     pub no_local: bool,
     /// Retain As Published.
     pub retain_as_published: bool,
     /// Retain Handling.
+    #[schema(maximum = 2)]
     pub retain_handling: u8,
     /// Subscription Identifier.
+    #[schema(required)]
     pub subscription_id: Option<u32>,
     /// Lag of the session. Only in the list of one session.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -289,13 +328,14 @@ pub struct Subscription {
 }
 
 /// A shared subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SharedSubscription {
     /// Share Name.
     pub share: String,
     /// Topic Filter.
     pub filter: String,
     /// The node that gives its messages to the members.
+    #[schema(required)]
     pub node: Option<u64>,
     /// The first 100 members, in the order of their client ids.
     pub members: Vec<ShareMemberView>,
@@ -308,18 +348,20 @@ pub struct SharedSubscription {
 }
 
 /// A member of a shared subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ShareMemberView {
     /// Client Identifier.
     pub client_id: String,
     /// The node to which it is connected.
+    #[schema(required)]
     pub node: Option<u64>,
     /// Messages that it was given and has not acknowledged. `None`: its session ends with its connection, so there is no record.
+    #[schema(required)]
     pub unacknowledged: Option<u64>,
 }
 
 /// Lag of a session in one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lag {
     /// Number of the partition.
     pub partition: u32,
@@ -328,22 +370,24 @@ pub struct Lag {
 }
 
 /// One retained message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Retained {
     /// Topic Name.
     pub topic: String,
     /// QoS of the message.
+    #[schema(maximum = 2)]
     pub qos: u8,
     /// Time of its publication.
     pub published: Time,
     /// Time at which it expires, if it does.
+    #[schema(required)]
     pub expires: Option<Time>,
     /// Payload.
     pub payload: Payload,
 }
 
 /// What has become of a message for a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DeliveryState {
     /// The client has acknowledged it, or got it at QoS 0.
@@ -366,7 +410,8 @@ impl DeliveryState {
 }
 
 /// A payload, encoded as base64 in JSON.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, ToSchema)]
+#[schema(value_type = String, content_encoding = "base64")]
 pub struct Payload(pub Bytes);
 
 impl Serialize for Payload {
@@ -376,7 +421,8 @@ impl Serialize for Payload {
 }
 
 /// Time in milliseconds since 1970, encoded as RFC 3339 in JSON.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ToSchema)]
+#[schema(value_type = String, format = DateTime)]
 pub struct Time(pub u64);
 
 impl Serialize for Time {

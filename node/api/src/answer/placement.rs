@@ -1,11 +1,12 @@
 //! The placement of replicas in the answers of the admin API.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::Time;
 
 /// The moves of replicas that are necessary for a balanced cluster.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Moves {
     /// Groups that move now.
     pub running: usize,
@@ -13,6 +14,7 @@ pub struct Moves {
     pub waiting: usize,
     /// Groups that need another replica, which no node can take.
     #[serde(default)]
+    #[schema(required)]
     pub unplaceable: usize,
     /// Bytes of the replicas that these moves copy.
     pub bytes: u64,
@@ -25,17 +27,22 @@ pub struct Moves {
 }
 
 /// Zone and states of a node that decide its share of the replicas.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct NodePlacement {
     /// Its zone, `cluster.zone`.
+    #[schema(required)]
     pub zone: Option<String>,
     /// Whether it stores more than `storage.low`, so that it gets no replica.
+    #[schema(required)]
     pub disk_low: bool,
     /// Whether its disk is much slower than the others, so that it leads nothing.
+    #[schema(required)]
     pub disk_slow: bool,
     /// End of its maintenance. Until then it gets no replica, and is not replaced automatically.
+    #[schema(required)]
     pub maintenance_until: Option<Time>,
     /// Whether it is dead, and its replicas move to other nodes.
+    #[schema(required)]
     pub replaced: bool,
 }

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// Highest number of a rate, so that a token bucket does not overflow.
 const AMOUNT_MAX: u64 = 1 << 36;
@@ -89,8 +90,10 @@ impl fmt::Display for Rate {
 }
 
 /// Rates that all apply. An empty list is no limit.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
+#[schema(as = ClientLimitsRates)]
+#[schema(value_type = Vec<String>)]
 pub struct Rates(pub(super) Arc<[Rate]>);
 
 impl Rates {

@@ -3,7 +3,8 @@
 use axum::Json;
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 /// An applied change of access control.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +13,12 @@ pub struct AccessAnswer {
     pub version: u64,
     /// Nodes that serve clients and have not confirmed that the change is in force.
     pub pending: Vec<u64>,
+}
+
+/// A change that is stored, and not in force everywhere yet.
+#[derive(Serialize, ToSchema)]
+pub struct Pending {
+    pending: Vec<u64>,
 }
 
 /// The header `ETag` of a row with this version.
@@ -25,7 +32,7 @@ impl IntoResponse for AccessAnswer {
         if self.pending.is_empty() {
             (StatusCode::NO_CONTENT, etag(self.version)).into_response()
         } else {
-            let pending = Json(json!({ "pending": self.pending }));
+            let pending = Json(Pending { pending: self.pending });
             (StatusCode::ACCEPTED, etag(self.version), pending).into_response()
         }
     }

@@ -6,10 +6,11 @@ use std::sync::mpsc::{Receiver, SyncSender};
 use holdfast_log::GroupId;
 use serde::Deserialize;
 use tokio::sync::oneshot;
+use utoipa::ToSchema;
 
 /// A part of a backup. The sessions come first, so that none is ahead of the messages. The meta group comes last, so
 /// that it knows every boot that the others name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupPart {
     /// The session groups.

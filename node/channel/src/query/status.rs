@@ -11,6 +11,7 @@ use holdfast_node_base::topic::matches_filter;
 use holdfast_node_state::session::record::Position;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
+use utoipa::ToSchema;
 
 use super::subscription::UnrecordedSearch;
 use crate::client_log::ClientLog;
@@ -117,14 +118,17 @@ pub struct LeaderChange {
 }
 
 /// Answer of `/api/v1/clients/{client_id}`.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = WholeClient)]
 pub struct SessionStatus {
     /// The session as lists show it.
     #[serde(flatten)]
     pub client: Client,
     /// Will Topic.
+    #[schema(required)]
     pub will_topic: Option<String>,
     /// `None`: the client is not connected, or its node does not answer.
+    #[schema(required)]
     pub connection: Option<Connection>,
     /// Its place in the log.
     #[serde(skip)]
@@ -132,11 +136,13 @@ pub struct SessionStatus {
 }
 
 /// The window and the limits of a connection.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Connection {
     /// Name of its listener.
+    #[schema(required)]
     pub listener: Option<String>,
     /// Kind of its listener.
+    #[schema(required)]
     pub transport: Option<String>,
     /// Messages that may be in flight now.
     pub inflight_window: u16,
@@ -145,6 +151,7 @@ pub struct Connection {
     /// Receive Maximum of the client.
     pub receive_maximum: u16,
     /// Maximum Packet Size of the client, if it has one.
+    #[schema(required)]
     pub packet_bytes_max: Option<u32>,
     /// Bytes that wait for its socket.
     pub outgoing_bytes: usize,

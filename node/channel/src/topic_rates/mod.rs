@@ -10,6 +10,7 @@ use foldhash::fast::RandomState;
 use holdfast_node_base::topic::matches_filter;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
+use utoipa::ToSchema;
 
 /// Length of an interval of group time. Unit: ms.
 pub const INTERVAL: u64 = 10_000;
@@ -97,7 +98,7 @@ impl TopicBatch {
 }
 
 /// Order of the levels of an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TopicOrder {
     /// By name.

@@ -1,0 +1,94 @@
+//! Rows of access control as the API lists and shows them.
+
+use std::borrow::Cow;
+use std::marker::PhantomData;
+
+use axum::Json;
+use holdfast_node_api::answer::Time;
+use holdfast_node_api::page::{Page, PageAnswer};
+use holdfast_node_channel::query::{AccessDocument, Query};
+use holdfast_node_state::access::AccessKind;
+use serde::Serialize;
+use serde_json::{Map, Value};
+use utoipa::openapi::{AllOfBuilder, RefOr, Schema};
+use utoipa::{IntoParams, PartialSchema, ToSchema};
+
+use crate::context::input::{Url, checked, page_query};
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+
+/// Query of a list.
+#[derive(serde::Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ListQuery {
+    /// Maximum number of items. A page can have fewer although next_cursor is set.
+    #[param(minimum = 1, maximum = 1000, default = 100)]
+    limit: Option<usize>,
+    /// The next_cursor of the previous page.
+    cursor: Option<String>,
+    /// Only names with this prefix.
+    #[serde(default)]
+    prefix: String,
+}
+
+/// One page of rows. `item` is the response for a row.
+pub(super) async fn list_rows<T>(
+    setup: &Setup,
+    kind: AccessKind,
+    url: Url<ListQuery>,
+    item: impl Fn(&AccessDocument) -> T,
+) -> Result<Json<PageAnswer<T>>, Problem> {
+    let url = checked(url)?;
+    let page = page_query(url.limit, url.cursor.as_deref())?;
+    let query = |page, reply| Query::AccessRows { kind, prefix: url.prefix.clone(), page, reply };
+    let found = setup.page(page, query).await?.unwrap_or_default();
+    Ok(Json(Page { items: found.items.iter().map(item).collect(), next: found.next }.into()))
+}
+
+/// The document of a row, which is a `T`, with name and version.
+#[derive(Serialize)]
+pub(super) struct Stored<T> {
+    #[serde(flatten)]
+    document: Map<String, Value>,
+    #[serde(flatten)]
+    row: RowFields,
+    #[serde(skip)]
+    schema: PhantomData<fn() -> T>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct RowFields {
+    name: String,
+    /// Version of the row, as in `ETag`.
+    version: u64,
+    /// Time of the last change.
+    changed: Time,
+}
+
+impl<T> Stored<T> {
+    pub(super) fn of(row: &AccessDocument) -> Self {
+        Self {
+            document: serde_json::from_str(&row.document).unwrap_or_default(),
+            row: RowFields { name: row.name.clone(), version: row.version, changed: row.changed },
+            schema: PhantomData,
+        }
+    }
+}
+
+impl<T: ToSchema> PartialSchema for Stored<T> {
+    fn schema() -> RefOr<Schema> {
+        AllOfBuilder::new().item(T::schema()).item(RowFields::schema()).into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for Stored<T> {
+    fn name() -> Cow<'static, str> {
+        format!("Stored{}", T::name()).into()
+    }
+
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        T::schemas(schemas);
+        RowFields::schemas(schemas);
+    }
+}

@@ -1,0 +1,196 @@
+//! Routes that show the cluster, and that drain, replace and remove its nodes.
+
+use axum::Json;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::http::{Method, StatusCode};
+use holdfast_node_api::answer::Cluster;
+use holdfast_node_api::rights::{OPERATOR, VIEWER};
+use holdfast_node_channel::query::{NodeAction, NodeRefusal, Query};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::auth::routes::Routes;
+use crate::context::input::{Shared, Url, checked};
+use crate::context::state::Setup;
+use crate::http::problem::Problem;
+use crate::integrations;
+use crate::openapi::Operation;
+
+type Number = Result<Path<u64>, PathRejection>;
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        cluster,
+        Operation::new(Method::GET, "/api/v1/cluster", VIEWER)
+            .named("cluster", "Nodes and partitions as this node sees them."),
+    );
+    routes.add(
+        hand_over,
+        Operation::new(Method::POST, "/api/v1/cluster/hand-over", OPERATOR)
+            .named(
+                "handOver",
+                "Prepares the stop of the node that is asked: it gives up its leaders, and reports until its \
+                 restart that it is not ready. It still serves its clients.",
+            )
+            .answers(202, "It has begun. /api/v1/cluster shows how many groups the node still leads."),
+    );
+    routes.add(
+        pause_moves,
+        action(Method::POST, "/api/v1/cluster/moves/pause")
+            .named("pauseMoves", "Lets no move of a replica begin. Those that run end."),
+    );
+    routes.add(
+        resume_moves,
+        action(Method::POST, "/api/v1/cluster/moves/resume")
+            .named("resumeMoves", "Lets moves of replicas begin again."),
+    );
+    add_node_actions(routes);
+}
+
+/// An operation that the cluster carries out after its answer.
+fn action(method: Method, path: &'static str) -> Operation {
+    Operation::new(method, path, OPERATOR)
+        .answers(202, "The action is committed, and continues. /api/v1/cluster shows its progress.")
+        .fails(409, "The action is refused, with the reason.")
+}
+
+fn node_action(method: Method, path: &'static str) -> Operation {
+    action(method, path).fails(404, "No such node.")
+}
+
+fn add_node_actions(routes: &mut Routes) {
+    routes.add(
+        remove,
+        node_action(Method::DELETE, "/api/v1/cluster/nodes/{node}")
+            .named("removeNode", "Removes a node permanently. It must be drained or dead."),
+    );
+    routes.add(
+        replace,
+        node_action(Method::POST, "/api/v1/cluster/nodes/{node}/replace")
+            .named("replaceNode", "Rebuilds the replicas of a dead node on other nodes now."),
+    );
+    routes.add(
+        begin_maintenance,
+        node_action(Method::POST, "/api/v1/cluster/nodes/{node}/maintenance").named(
+            "beginMaintenance",
+            "Announces that a node will be stopped for a while: it gets no replicas, and is not replaced \
+                 automatically.",
+        ),
+    );
+    routes.add(
+        end_maintenance,
+        node_action(Method::DELETE, "/api/v1/cluster/nodes/{node}/maintenance")
+            .named("endMaintenance", "Ends the maintenance of a node."),
+    );
+    routes.add(
+        drain,
+        node_action(Method::POST, "/api/v1/cluster/nodes/{node}/drain").named(
+            "drainNode",
+            "Drains a node: it gives up its clients, its leaders and, if other nodes can take them, its \
+                 replicas.",
+        ),
+    );
+    routes.add(
+        undrain,
+        node_action(Method::DELETE, "/api/v1/cluster/nodes/{node}/drain")
+            .named("undrainNode", "Makes a drained node a full member again."),
+    );
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ClusterQuery {
+    /// With false the lists of partitions and session groups are empty.
+    partitions: Option<bool>,
+}
+
+async fn cluster(State(setup): Shared, url: Url<ClusterQuery>) -> Result<Json<Cluster>, Problem> {
+    let mut cluster = setup.cluster().await?;
+    if checked(url)?.partitions == Some(false) {
+        cluster.partitions.clear();
+        cluster.session_groups.clear();
+    }
+    Ok(Json(Cluster { integration_files_differ: integrations::differing_files(&setup), ..cluster }))
+}
+
+async fn hand_over(State(setup): Shared) -> Result<StatusCode, Problem> {
+    setup.ask(|reply| Query::HandOver { reply }).await?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+async fn drain(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&setup, node, NodeAction::Drain { on: true }).await
+}
+
+async fn undrain(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&setup, node, NodeAction::Drain { on: false }).await
+}
+
+async fn replace(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&setup, node, NodeAction::Replace).await
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct MaintenanceQuery {
+    /// Length of the maintenance from now on.
+    #[param(value_type = u32, minimum = 1)]
+    seconds: std::num::NonZeroU32,
+}
+
+async fn begin_maintenance(
+    State(setup): Shared,
+    node: Number,
+    url: Url<MaintenanceQuery>,
+) -> Result<StatusCode, Problem> {
+    let length = std::time::Duration::from_secs(checked(url)?.seconds.get().into());
+    run_action(&setup, node, NodeAction::Maintain { length }).await
+}
+
+async fn end_maintenance(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&setup, node, NodeAction::Maintain { length: std::time::Duration::ZERO }).await
+}
+
+async fn pause_moves(State(setup): Shared) -> Result<StatusCode, Problem> {
+    accepted(setup.ask(|reply| Query::PauseMoves { paused: true, reply }).await?)
+}
+
+async fn resume_moves(State(setup): Shared) -> Result<StatusCode, Problem> {
+    accepted(setup.ask(|reply| Query::PauseMoves { paused: false, reply }).await?)
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct RemoveQuery {
+    /// Remove it even if it is alive or still has votes.
+    #[serde(default)]
+    force: bool,
+}
+
+async fn remove(State(setup): Shared, node: Number, url: Url<RemoveQuery>) -> Result<StatusCode, Problem> {
+    run_action(&setup, node, NodeAction::Remove { force: checked(url)?.force }).await
+}
+
+/// Responds with 202 when the action is committed. The cluster carries it out afterwards.
+async fn run_action(setup: &Setup, node: Number, action: NodeAction) -> Result<StatusCode, Problem> {
+    let Path(node) = node.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
+    accepted(setup.ask(|reply| Query::Node { node, action, reply }).await?)
+}
+
+fn accepted(result: Result<(), NodeRefusal>) -> Result<StatusCode, Problem> {
+    match result {
+        Ok(()) => Ok(StatusCode::ACCEPTED),
+        Err(NodeRefusal::Unknown(node)) => {
+            Err(Problem::new(StatusCode::NOT_FOUND, format!("there is no node {node}")))
+        }
+        Err(NodeRefusal::Refused(reason)) => Err(Problem::new(StatusCode::CONFLICT, reason)),
+        Err(NodeRefusal::NotServing) => {
+            Err(Problem::unavailable("this node does not serve; ask another one"))
+        }
+    }
+}

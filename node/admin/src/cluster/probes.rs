@@ -1,0 +1,79 @@
+//! Routes for probes and scrapers: liveness, readiness and metrics.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use holdfast_node_api::answer::Reason;
+use holdfast_node_api::rights::{Least, METRICS};
+use holdfast_node_channel::query::Query;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::auth::routes::Routes;
+use crate::context::input::Shared;
+use crate::http::problem::Problem;
+use crate::openapi::{Describe, Operation};
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        healthz,
+        Operation::new(Method::GET, "/healthz", Least::Anyone)
+            .named("healthz", "Whether the process serves.")
+            .answers_with("text/plain", "It does."),
+    );
+    routes.add(
+        readyz,
+        Operation::new(Method::GET, "/readyz", Least::Anyone)
+            .named("readyz", "Whether this node serves MQTT."),
+    );
+    routes.add(
+        metrics,
+        Operation::new(Method::GET, "/metrics", METRICS)
+            .named("metrics", "All series in the text format of Prometheus.")
+            .answers_with("text/plain", "The series.")
+            .fails(404, "Metrics are off."),
+    );
+}
+
+async fn healthz() -> &'static str {
+    "ok\n"
+}
+
+/// Whether this node serves clients, and why not.
+#[derive(Serialize, ToSchema)]
+struct Ready {
+    ready: bool,
+    reasons: Vec<Reason>,
+}
+
+impl IntoResponse for Ready {
+    fn into_response(self) -> Response {
+        let status = if self.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        (status, Json(self)).into_response()
+    }
+}
+
+impl Describe for Ready {
+    fn describe(operation: &mut Operation) {
+        operation.add_json::<Self>(200, "It is ready.");
+        operation.add_json::<Self>(503, "It is not ready.");
+    }
+}
+
+async fn readyz(State(setup): Shared) -> Ready {
+    let reasons = match setup.ask(|reply| Query::Ready { reply }).await {
+        Ok(reasons) => reasons,
+        Err(_) => vec![Reason { code: "no_answer".into(), detail: "the broker does not answer".into() }],
+    };
+    Ready { ready: reasons.is_empty(), reasons }
+}
+
+async fn metrics(State(setup): Shared) -> Result<Response, Problem> {
+    let Some(metrics) = &setup.metrics else {
+        return Err(Problem::new(StatusCode::NOT_FOUND, "metrics are off (metrics.enabled)"));
+    };
+    let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    Ok((kind, metrics.render()).into_response())
+}

@@ -1,0 +1,107 @@
+//! Arguments and results of handlers whose types tell the description of the API what they are.
+
+use std::borrow::Cow;
+use std::convert::Infallible;
+use std::marker::PhantomData;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use holdfast_node_channel::query::access_answer::etag;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
+
+use super::problem::Problem;
+
+/// Headers of a request whose handler obeys `If-Match` and `If-None-Match`.
+pub(crate) struct Preconditions(pub(crate) HeaderMap);
+
+impl<S: Sync> FromRequestParts<S> for Preconditions {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self(parts.headers.clone()))
+    }
+}
+
+/// A body of any media type, which the handler parses as a `T`.
+pub(crate) struct TextBody<T> {
+    pub(crate) text: String,
+    schema: PhantomData<fn() -> T>,
+}
+
+impl<S: Send + Sync, T> FromRequest<S> for TextBody<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
+        let bytes = Bytes::from_request(request, state).await;
+        let bytes = bytes.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
+        let text = String::from_utf8(bytes.into())
+            .map_err(|_| Problem::bad_request("the body is no UTF-8".into()))?;
+        Ok(Self { text, schema: PhantomData })
+    }
+}
+
+/// JSON that has the schema of `T` and stays as it was written: no default is added to it.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Verbatim<T, Raw = Value> {
+    pub(crate) json: Raw,
+    #[serde(skip)]
+    schema: PhantomData<fn() -> T>,
+}
+
+impl<T, Raw> From<Raw> for Verbatim<T, Raw> {
+    fn from(json: Raw) -> Self {
+        Self { json, schema: PhantomData }
+    }
+}
+
+impl<T: ToSchema, Raw> PartialSchema for Verbatim<T, Raw> {
+    fn schema() -> RefOr<Schema> {
+        T::schema()
+    }
+}
+
+impl<T: ToSchema, Raw> ToSchema for Verbatim<T, Raw> {
+    fn name() -> Cow<'static, str> {
+        T::name()
+    }
+
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        T::schemas(schemas);
+    }
+}
+
+/// An answer in JSON, with the version of its row as `ETag`.
+pub(crate) struct Versioned<T> {
+    /// `None`: no row is stored.
+    pub(crate) version: Option<u64>,
+    pub(crate) body: T,
+}
+
+impl<T> Versioned<T> {
+    pub(crate) fn new(version: u64, body: T) -> Self {
+        Self { version: Some(version), body }
+    }
+}
+
+impl<T: Serialize> IntoResponse for Versioned<T> {
+    fn into_response(self) -> Response {
+        (self.version.map(etag), Json(self.body)).into_response()
+    }
+}
+
+/// A new row in JSON, with status 201.
+pub(crate) struct Created<T>(pub(crate) T);
+
+impl<T: Serialize> IntoResponse for Created<T> {
+    fn into_response(self) -> Response {
+        (StatusCode::CREATED, Json(self.0)).into_response()
+    }
+}

@@ -1,0 +1,209 @@
+//! Schemas of the bodies that the handlers of integrations parse field by field, so that an error can name its setting.
+//!
+//! The test `the_description_of_the_api_has_the_fields_of_each_kind` compares them with the parser.
+
+#![expect(dead_code, reason = "only their schemas are used")]
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+/// The settings of an integration. A description begins with the kinds that have the field.
+#[derive(ToSchema)]
+pub(super) struct Integration {
+    /// Kind of the target: `http`, `kafka` or `mqtt`.
+    kind: String,
+    /// `http`, `kafka`: Topic Filters.
+    topics: Option<Vec<String>>,
+    /// Kinds of lifecycle events.
+    events: Option<Vec<String>>,
+    /// Role that limits its topics.
+    role: Option<String>,
+    #[schema(pattern = "^(forward|skip)$")]
+    qos0: Option<String>,
+    /// `now`, `earliest` or a time.
+    start: Option<String>,
+    /// A new filter gets the retained messages first.
+    retained: Option<bool>,
+    #[schema(minimum = 1, maximum = 65535)]
+    window: Option<u64>,
+    /// `http`, `kafka`.
+    #[schema(pattern = "^(topic|client|partition|none)$")]
+    order_by: Option<String>,
+    /// `http`, `kafka`.
+    #[schema(minimum = 1, maximum = 256)]
+    concurrency: Option<u64>,
+    /// `http`, `kafka`.
+    batch: Option<IntegrationBatch>,
+    retry: Option<IntegrationRetry>,
+    attempts_max: Option<u64>,
+    #[schema(pattern = "^(publish|drop|stop)$")]
+    dead_letter: Option<String>,
+    backlog_max: Option<Size>,
+    backlog_age: Option<String>,
+    /// `http`, required: path and query may have placeholders.
+    url: Option<String>,
+    /// `http`.
+    #[schema(pattern = "^(POST|PUT|PATCH|DELETE|GET)$")]
+    method: Option<String>,
+    /// `http`: publishes the answer.
+    reply: Option<IntegrationReply>,
+    /// `http`, `kafka`: values may have placeholders.
+    headers: Option<BTreeMap<String, String>>,
+    /// `http`, `kafka`.
+    #[schema(pattern = "^(json|raw|tbmq)$")]
+    format: Option<String>,
+    /// `http`, `kafka`: form of the payload inside JSON.
+    #[schema(pattern = "^(text|json|base64)$")]
+    payload: Option<String>,
+    /// `http`, `kafka`: fields of the format `json`.
+    fields: Option<Vec<String>>,
+    /// `http`, `kafka`: a JSON value with placeholders.
+    template: Option<Value>,
+    /// `kafka`, required: brokers as `host:port`.
+    servers: Option<Vec<String>>,
+    /// `kafka`, required: the Kafka topic, with placeholders.
+    topic: Option<String>,
+    /// `kafka`: key of the record, with placeholders.
+    key: Option<String>,
+    /// `kafka`.
+    #[schema(pattern = "^(none|lz4|zstd)$")]
+    compression: Option<String>,
+    /// `kafka`.
+    sasl: Option<IntegrationSasl>,
+    /// `mqtt`, required: `mqtt://HOST:PORT` or `mqtts://HOST:PORT`.
+    server: Option<String>,
+    /// `mqtt`, required: Client Identifier at the target.
+    client_id: Option<String>,
+    /// `mqtt`: 4 is MQTT 3.1.1.
+    #[schema(minimum = 4, maximum = 5)]
+    mqtt_version: Option<u64>,
+    /// `mqtt`: messages to the target.
+    #[schema(max_items = 64)]
+    out: Option<Vec<IntegrationOut>>,
+    /// `mqtt`: messages from the target.
+    #[schema(max_items = 64)]
+    r#in: Option<Vec<IntegrationIn>>,
+    /// `mqtt`: `drop` clears the RETAIN flag.
+    #[schema(pattern = "^(keep|drop)$")]
+    retain: Option<String>,
+    /// `mqtt`: unacknowledged messages to the target.
+    #[schema(minimum = 1, maximum = 65535)]
+    inflight_max: Option<u64>,
+    /// `mqtt`: interval of pings.
+    keep_alive: Option<String>,
+    /// `mqtt`: time for which the target keeps the session; 5.0 only.
+    session_expiry: Option<String>,
+    /// `http`; `mqtt` has only `basic`.
+    auth: Option<IntegrationAuth>,
+    /// Names of files in `access.secrets_dir`.
+    tls: Option<IntegrationTls>,
+    /// Limit for an answer, and for each step of a new connection.
+    timeout: Option<String>,
+}
+
+/// The table `batch`.
+#[derive(ToSchema)]
+struct IntegrationBatch {
+    messages_max: Option<u64>,
+    bytes_max: Option<Size>,
+    wait: Option<String>,
+}
+
+/// The table `retry`.
+#[derive(ToSchema)]
+struct IntegrationRetry {
+    delay: Option<String>,
+    delay_max: Option<String>,
+}
+
+/// The table `reply`.
+#[derive(ToSchema)]
+struct IntegrationReply {
+    topic: String,
+    #[schema(maximum = 1)]
+    qos: Option<u64>,
+}
+
+/// The table `sasl`.
+#[derive(ToSchema)]
+struct IntegrationSasl {
+    #[schema(pattern = "^(PLAIN|SCRAM-SHA-256|SCRAM-SHA-512)$")]
+    mechanism: String,
+    user: String,
+    password: Option<String>,
+    password_file: Option<String>,
+}
+
+/// The table `out`.
+#[derive(ToSchema)]
+struct IntegrationOut {
+    /// Topic Filter on the side that the messages come from.
+    filter: String,
+    /// Removed from the topic; it ends with `/`.
+    remove_prefix: Option<String>,
+    /// Put before the rest; it ends with `/`.
+    remote_prefix: Option<String>,
+    #[schema(maximum = 2)]
+    qos_max: Option<u64>,
+}
+
+/// The table `in`.
+#[derive(ToSchema)]
+struct IntegrationIn {
+    /// Topic Filter on the side that the messages come from.
+    filter: String,
+    /// Removed from the topic; it ends with `/`.
+    remove_prefix: Option<String>,
+    /// Put before the rest; it ends with `/`.
+    local_prefix: Option<String>,
+    #[schema(maximum = 2)]
+    qos_max: Option<u64>,
+}
+
+/// The table `auth`.
+#[derive(ToSchema)]
+struct IntegrationAuth {
+    #[schema(pattern = "^(basic|bearer|oauth2)$")]
+    kind: String,
+    user: Option<String>,
+    password: Option<String>,
+    password_file: Option<String>,
+    token: Option<String>,
+    token_file: Option<String>,
+    token_url: Option<String>,
+    client_id: Option<String>,
+    client_secret: Option<String>,
+    client_secret_file: Option<String>,
+    scope: Option<String>,
+    audience: Option<String>,
+    credentials_in_body: Option<bool>,
+    /// TLS for `token_url`.
+    tls: Option<IntegrationTls>,
+}
+
+/// The table `tls`.
+#[derive(ToSchema)]
+struct IntegrationTls {
+    ca_file: Option<String>,
+    cert_file: Option<String>,
+    key_file: Option<String>,
+}
+
+/// A number of bytes, or a text such as `16MiB`.
+#[derive(Deserialize, ToSchema)]
+#[serde(untagged)]
+enum Size {
+    Bytes(u64),
+    Text(String),
+}
+
+/// `now`, `earliest`, a time, or offsets by partition.
+#[derive(Deserialize, ToSchema)]
+#[serde(untagged)]
+pub(super) enum SeekTarget {
+    Position(String),
+    Offsets(BTreeMap<String, u64>),
+}
