@@ -91,8 +91,9 @@ pub mod channel {
 pub mod admin {
     pub use holdfast_node_access::hosts::Hosts;
     pub use holdfast_node_admin::{
-        BrokerHandle, ConnectToWorker, CurrentTls, FileDigests, HttpAccess, HttpServer, IntegrationSetup,
-        LiveReaders, LocalNode, LocalNodeCell, Monitor, PasswordHasher, Setup, WorkerConnection, open,
+        ApiState as Setup, BrokerHandle, ConnectToWorker, CurrentTls, FileDigests, HttpAccess, HttpServer,
+        IntegrationSetup, LiveReaders, LocalNode, LocalNodeCell, Monitor, PasswordHasher, WorkerConnection,
+        open,
     };
     pub use holdfast_node_api::answer::{
         Client, ClientFilter, Cluster, DeliveryState, Group, Lag, Moves, NO_LEASE, Node, NodeLoad,

@@ -10,14 +10,14 @@ use holdfast_node_api::rights::VIEWER;
 
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 use crate::{access, accounts, clients, cluster, integrations, messages};
 
 /// All routes, each with the least rights that it needs.
-pub(crate) fn routes(setup: Arc<Setup>) -> Routes {
-    let mut routes = Routes::new(setup);
+pub(crate) fn routes(api: Arc<ApiState>) -> Routes {
+    let mut routes = Routes::new(api);
     routes.add(
         openapi,
         Operation::new(Method::GET, "/api/v1/openapi.json", VIEWER)
@@ -34,13 +34,13 @@ pub(crate) fn routes(setup: Arc<Setup>) -> Routes {
 }
 
 /// The router of all paths.
-pub(crate) fn router(setup: Arc<Setup>) -> Router {
-    routes(setup).finish(no_path, no_method)
+pub(crate) fn router(api: Arc<ApiState>) -> Router {
+    routes(api).finish(no_path, no_method)
 }
 
-async fn openapi(State(setup): Shared) -> Response {
+async fn openapi(State(api): Shared) -> Response {
     static TEXT: OnceLock<String> = OnceLock::new();
-    let text = TEXT.get_or_init(|| routes(setup).into_openapi().to_string());
+    let text = TEXT.get_or_init(|| routes(api).into_openapi().to_string());
     ([(header::CONTENT_TYPE, "application/json")], text.as_str()).into_response()
 }
 

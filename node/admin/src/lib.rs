@@ -36,7 +36,7 @@ mod openapi;
 mod http;
 
 pub use context::integration_state::{FileDigests, IntegrationSetup};
-pub use context::state::{BrokerHandle, CurrentTls, HttpAccess, Setup};
+pub use context::state::{ApiState, BrokerHandle, CurrentTls, HttpAccess};
 pub use http::local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConnection};
 pub use http::passwords::PasswordHasher;
 pub use http::readers::LiveReaders;
@@ -60,12 +60,12 @@ pub struct HttpServer {
 ///
 /// # Errors
 /// [`io::Error`] if the thread cannot be started. The caller ends the process.
-pub fn open(listener: TcpListener, setup: Setup) -> io::Result<HttpServer> {
+pub fn open(listener: TcpListener, api: ApiState) -> io::Result<HttpServer> {
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = oneshot::channel();
-    let serve = move || runtime.block_on(serve(listener, setup, stopped));
+    let serve = move || runtime.block_on(serve(listener, api, stopped));
     let thread = std::thread::Builder::new().name("admin".into()).spawn(serve)?;
     Ok(HttpServer { address, stop, thread })
 }
@@ -87,17 +87,17 @@ impl HttpServer {
     }
 }
 
-async fn serve(listener: TcpListener, mut setup: Setup, stopped: oneshot::Receiver<()>) -> io::Result<()> {
+async fn serve(listener: TcpListener, mut api: ApiState, stopped: oneshot::Receiver<()>) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let is_reachable = !listener.local_addr()?.ip().is_loopback();
-    let (metrics, connections_max, tls) = (setup.metrics.clone(), setup.connections_max, setup.tls.take());
-    let (hosts, setup) = (Arc::new(setup.hosts.clone()), Arc::new(setup));
-    let router = api::router(Arc::clone(&setup)).merge(console::router());
+    let (metrics, connections_max, tls) = (api.metrics.clone(), api.connections_max, api.tls.take());
+    let (hosts, api) = (Arc::new(api.hosts.clone()), Arc::new(api));
+    let router = api::router(Arc::clone(&api)).merge(console::router());
     let router = router.layer(from_fn_with_state(hosts, hosts::check));
     let server = Server::new(router, connections_max, tls);
-    tokio::spawn(node_answers::serve(Arc::clone(&setup)));
-    tokio::spawn(sampler::run(Arc::clone(&setup)));
-    tokio::spawn(integrations::watch(Arc::clone(&setup)));
+    tokio::spawn(node_answers::serve(Arc::clone(&api)));
+    tokio::spawn(sampler::run(Arc::clone(&api)));
+    tokio::spawn(integrations::watch(Arc::clone(&api)));
     let mut upkeep = tokio::time::interval(UPKEEP);
     let keep = async {
         loop {
@@ -106,7 +106,7 @@ async fn serve(listener: TcpListener, mut setup: Setup, stopped: oneshot::Receiv
         }
     };
     let first_admin = async {
-        first_admin::create(setup, is_reachable).await;
+        first_admin::create(api, is_reachable).await;
         std::future::pending().await
     };
     tokio::select! {

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::access::refusals;
 use crate::clients;
 use crate::context::nodes::NodeQuestion;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::integrations::local_files;
 
@@ -22,17 +22,17 @@ use crate::integrations::local_files;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Answers questions. It never returns.
-pub(crate) async fn serve(setup: Arc<Setup>) {
+pub(crate) async fn serve(api: Arc<ApiState>) {
     loop {
-        if let Ok(mut questions) = setup.ask(|reply| Query::Nodes(NodesQuery::Listen { reply })).await {
+        if let Ok(mut questions) = api.ask(|reply| Query::Nodes(NodesQuery::Listen { reply })).await {
             while let Some((to, question)) = questions.recv().await {
-                let setup = Arc::clone(&setup);
+                let api = Arc::clone(&api);
                 tokio::spawn(async move {
                     let answer = match serde_json::from_slice(&question) {
-                        Ok(question) => answer(&setup, question).await.unwrap_or_default(),
+                        Ok(question) => answer(&api, question).await.unwrap_or_default(),
                         Err(_) => Bytes::new(),
                     };
-                    (setup.broker.send)(Query::Nodes(NodesQuery::Answer { to, answer }));
+                    (api.broker.send)(Query::Nodes(NodesQuery::Answer { to, answer }));
                 });
             }
         }
@@ -40,40 +40,36 @@ pub(crate) async fn serve(setup: Arc<Setup>) {
     }
 }
 
-async fn answer(setup: &Setup, question: NodeQuestion) -> Result<Bytes, Problem> {
+async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem> {
     Ok(match question {
         NodeQuestion::Arriving(filters) => {
-            json(&setup.read(|reply| HistoryRequest::Arriving(filters, reply)).await?)
+            json(&api.read(|reply| HistoryRequest::Arriving(filters, reply)).await?)
         }
-        NodeQuestion::Monitor(reported) => json(&setup.monitor.state().report(&reported)),
-        NodeQuestion::Connections { clients, cursor } => {
-            json(&setup.local_connections(clients, cursor).await?)
-        }
+        NodeQuestion::Monitor(reported) => json(&api.monitor.state().report(&reported)),
+        NodeQuestion::Connections { clients, cursor } => json(&api.local_connections(clients, cursor).await?),
         NodeQuestion::ClientEvents(client_id) => {
-            json(&setup.ask(|reply| Query::Status(StatusQuery::ClientLog { reply })).await?.of(&client_id))
+            json(&api.ask(|reply| Query::Status(StatusQuery::ClientLog { reply })).await?.of(&client_id))
         }
         NodeQuestion::ClientSteps { client_id, waiting } => {
-            let state = &mut *setup.monitor.state();
+            let state = &mut *api.monitor.state();
             state.clients.request(&client_id, waiting, state.sample.time);
             json(&state.clients.steps(&client_id))
         }
         NodeQuestion::Subscriptions(search) => {
-            json(&setup.ask(|reply| Query::Status(StatusQuery::Subscriptions { search, reply })).await?)
+            json(&api.ask(|reply| Query::Status(StatusQuery::Subscriptions { search, reply })).await?)
         }
-        NodeQuestion::Description => json(&setup.node.get()?.description),
-        NodeQuestion::Refusals { forget } => json(&refusals::of_this_node(setup, forget).await?),
-        NodeQuestion::ChangeSubscription(change) => {
-            json(&clients::actions::change_here(setup, change).await?)
-        }
+        NodeQuestion::Description => json(&api.node.get()?.description),
+        NodeQuestion::Refusals { forget } => json(&refusals::of_this_node(api, forget).await?),
+        NodeQuestion::ChangeSubscription(change) => json(&clients::actions::change_here(api, change).await?),
         NodeQuestion::Topics(question) => {
-            json(&setup.read(|reply| HistoryRequest::Topics(question, reply)).await?)
+            json(&api.read(|reply| HistoryRequest::Topics(question, reply)).await?)
         }
         NodeQuestion::IntegrationStatus(name) => {
-            json(&setup.ask(|reply| Query::Integration(IntegrationQuery::Status { name, reply })).await?)
+            json(&api.ask(|reply| Query::Integration(IntegrationQuery::Status { name, reply })).await?)
         }
-        NodeQuestion::IntegrationFiles => json(&local_files(setup)),
+        NodeQuestion::IntegrationFiles => json(&local_files(api)),
         NodeQuestion::Subscribers(topics) => {
-            json(&setup.ask(|reply| Query::Subscribers { topics, reply }).await?)
+            json(&api.ask(|reply| Query::Subscribers { topics, reply }).await?)
         }
     })
 }

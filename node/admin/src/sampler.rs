@@ -15,7 +15,7 @@ use holdfast_node_channel::query::status::{NodeSample, SlowConsumerSearch, Statu
 use x509_parser::pem::Pem;
 
 use crate::context::sessions::id_and_node;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::monitor::{CertificateEnd, FailingIntegration, STEP};
 
@@ -27,11 +27,11 @@ const SEARCHED_MAX: u32 = 4_096;
 const SLOW_MAX: usize = 16;
 
 /// Samples this node. It never returns.
-pub(crate) async fn run(setup: Arc<Setup>) {
+pub(crate) async fn run(api: Arc<ApiState>) {
     loop {
         let began = tokio::time::Instant::now();
-        let time = sample(&setup).await.unwrap_or_else(|_| {
-            setup.monitor.state().latest = None;
+        let time = sample(&api).await.unwrap_or_else(|_| {
+            api.monitor.state().latest = None;
             0
         });
         // Samples follow whole seconds of group time, so that a step ends on all nodes at once.
@@ -40,28 +40,28 @@ pub(crate) async fn run(setup: Arc<Setup>) {
 }
 
 /// Takes one sample, and returns its time.
-async fn sample(setup: &Arc<Setup>) -> Result<u64, Problem> {
-    let mut sample = setup.ask(|reply| Query::Status(StatusQuery::Sample { reply })).await?;
+async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
+    let mut sample = api.ask(|reply| Query::Status(StatusQuery::Sample { reply })).await?;
     for node in sample.cluster.nodes.iter().filter(|node| node.state == NodeState::Alive) {
-        sample.slow.extend(setup.monitor.state().slow.get(&node.id).into_iter().flatten().cloned());
+        sample.slow.extend(api.monitor.state().slow.get(&node.id).into_iter().flatten().cloned());
     }
     let sample = Arc::new(sample);
     let is_due = {
-        let mut state = setup.monitor.state();
+        let mut state = api.monitor.state();
         let before = std::mem::replace(&mut state.sample, Arc::clone(&sample));
         state.events.sample(&sample);
         let has_ended = state.rates.sample(&sample);
         if has_ended {
-            tokio::spawn(sample_integrations(Arc::clone(setup), sample.cluster.node_id));
-            tokio::spawn(sample_clients(Arc::clone(setup), Arc::clone(&sample)));
+            tokio::spawn(sample_integrations(Arc::clone(api), sample.cluster.node_id));
+            tokio::spawn(sample_clients(Arc::clone(api), Arc::clone(&sample)));
         }
         has_ended || sample.is_serving && !before.is_serving
     };
     if is_due {
-        tokio::spawn(complete_step(Arc::clone(setup), Arc::clone(&sample)));
+        tokio::spawn(complete_step(Arc::clone(api), Arc::clone(&sample)));
     }
-    let (health, cluster) = (setup.health().await?, setup.with_down_times(sample.cluster.clone()));
-    let mut state = setup.monitor.state();
+    let (health, cluster) = (api.health().await?, api.with_down_times(sample.cluster.clone()));
+    let mut state = api.monitor.state();
     if sample.is_serving && health.findings.iter().any(|finding| finding.level <= Level::Warn) {
         state.last_finding = Some(sample.time);
     }
@@ -70,21 +70,21 @@ async fn sample(setup: &Arc<Setup>) -> Result<u64, Problem> {
 }
 
 /// Fetches the last step from the other nodes, when they have had time to end it.
-async fn complete_step(setup: Arc<Setup>, sample: Arc<NodeSample>) -> Result<(), Problem> {
-    let first_end = setup.monitor.certificates.iter().filter_map(|path| certificate_end(path)).min();
-    setup.monitor.state().certificates.insert(sample.cluster.node_id, first_end);
+async fn complete_step(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(), Problem> {
+    let first_end = api.monitor.certificates.iter().filter_map(|path| certificate_end(path)).min();
+    api.monitor.state().certificates.insert(sample.cluster.node_id, first_end);
     tokio::time::sleep(Duration::from_millis(INTERVAL.saturating_sub(sample.time % STEP))).await;
-    setup.fetch_reports().await?;
-    let rates = &mut setup.monitor.state().rates;
+    api.fetch_reports().await?;
+    let rates = &mut api.monitor.state().rates;
     rates.complete = rates.complete.max(sample.time / STEP * STEP);
     Ok(())
 }
 
 /// Records the failing integrations that this node runs.
-async fn sample_integrations(setup: Arc<Setup>, node: u64) -> Result<(), Problem> {
+async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Problem> {
     let statuses =
-        setup.ask(|reply| Query::Integration(IntegrationQuery::Status { name: None, reply })).await?;
-    let mut state = setup.monitor.state();
+        api.ask(|reply| Query::Integration(IntegrationQuery::Status { name: None, reply })).await?;
+    let mut state = api.monitor.state();
     let before = state.integrations.remove(&node).unwrap_or_default();
     let failing = statuses.into_iter().filter_map(|(name, status)| {
         let needs_attention = match status.progress?.state {
@@ -107,43 +107,42 @@ fn certificate_end(path: &Path) -> Option<CertificateEnd> {
 }
 
 /// Slow consumers of this node whose sessions end with their connections.
-async fn slow_consumers(setup: &Setup) -> Result<Vec<Client>, Problem> {
+async fn slow_consumers(api: &ApiState) -> Result<Vec<Client>, Problem> {
     let (mut client_ids, mut first, mut has_more) = (Vec::new(), 0, true);
     while has_more && client_ids.len() < SLOW_MAX {
         let (found, mut parts) = tokio::sync::mpsc::unbounded_channel();
         let search = SlowConsumerSearch { slots: first..first + SEARCHED_MAX, found };
-        (setup.broker.send)(Query::Status(StatusQuery::SlowConsumers(search)));
+        (api.broker.send)(Query::Status(StatusQuery::SlowConsumers(search)));
         (first, has_more) = (first + SEARCHED_MAX, false);
-        while let Ok(Some(part)) = tokio::time::timeout(setup.answer_max, parts.recv()).await {
+        while let Ok(Some(part)) = tokio::time::timeout(api.answer_max, parts.recv()).await {
             client_ids.extend(part);
             has_more = true;
         }
     }
     client_ids.truncate(SLOW_MAX);
-    let sessions = setup.recorded_sessions(client_ids, None).await?;
+    let sessions = api.recorded_sessions(client_ids, None).await?;
     let mut clients: Vec<Client> = sessions.into_iter().map(|session| session.client).collect();
-    setup.complete_clients(&mut clients).await?;
+    api.complete_clients(&mut clients).await?;
     Ok(clients)
 }
 
-async fn sample_clients(setup: Arc<Setup>, sample: Arc<NodeSample>) -> Result<(), Problem> {
-    let slow = slow_consumers(&setup).await?;
-    setup.monitor.state().slow.insert(sample.cluster.node_id, slow);
+async fn sample_clients(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(), Problem> {
+    let slow = slow_consumers(&api).await?;
+    api.monitor.state().slow.insert(sample.cluster.node_id, slow);
     let page = PageQuery { limit: 1_000, after: None };
-    let behind = setup.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?;
+    let behind = api.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?;
     let mut found = [behind.unwrap_or_default().items, sample.slow.clone()].concat();
-    let requested = setup.monitor.state().clients.requested(sample.time);
+    let requested = api.monitor.state().clients.requested(sample.time);
     for client_ids in requested.chunks(20) {
         found.extend(
-            setup.recorded_sessions(client_ids.to_vec(), None).await?.into_iter().map(|one| one.client),
+            api.recorded_sessions(client_ids.to_vec(), None).await?.into_iter().map(|one| one.client),
         );
     }
     let clients: BTreeMap<_, _> = found.iter().map(|client| (&client.client_id, client)).collect();
     let here = clients.values().filter(|client| client.node == Some(sample.cluster.node_id));
-    let local =
-        setup.local_connections(here.filter_map(|client| id_and_node(client)).collect(), None).await?;
+    let local = api.local_connections(here.filter_map(|client| id_and_node(client)).collect(), None).await?;
     let local: BTreeMap<_, _> = local.iter().map(|status| (&status.client_id, status)).collect();
-    let rates = &mut setup.monitor.state().clients;
+    let rates = &mut api.monitor.state().clients;
     for (client_id, client) in clients {
         rates.sample(sample.time, client, local.get(client_id).copied());
     }

@@ -21,7 +21,7 @@ use holdfast_cluster::link::LinkError;
 use holdfast_log::{ReadError, StoreError};
 use holdfast_node_access::hosts::Hosts;
 use holdfast_node_admin::{
-    self as admin, BrokerHandle, CurrentTls, HttpAccess, LiveReaders, PasswordHasher, Setup,
+    self as admin, ApiState, BrokerHandle, CurrentTls, HttpAccess, LiveReaders, PasswordHasher,
 };
 use holdfast_node_api::secret::{OPERATOR_KEY_FILE, SecretDigest, write_operator_key};
 use holdfast_node_base::clock::{Clock, SystemClock};
@@ -210,7 +210,7 @@ impl Node {
         let broker = broker(Arc::clone(&inbox), Arc::clone(&history));
         let (operator_key, backup) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
         let integrations = integrations::setup(config, http.local_addr().into_iter().chain([cluster]));
-        let setup = Setup {
+        let setup = ApiState {
             broker,
             metrics,
             answer_max: ANSWER_MAX,

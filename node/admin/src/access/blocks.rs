@@ -86,18 +86,18 @@ pub(super) struct StoredBlock {
     changed: Time,
 }
 
-async fn list(State(setup): Shared, url: Url<ListQuery>) -> Result<Json<PageAnswer<StoredBlock>>, Problem> {
-    list_rows(&setup, KIND, url, item).await
+async fn list(State(api): Shared, url: Url<ListQuery>) -> Result<Json<PageAnswer<StoredBlock>>, Problem> {
+    list_rows(&api, KIND, url, item).await
 }
 
-async fn get_one(State(setup): Shared, place: Place) -> Result<Versioned<StoredBlock>, Problem> {
+async fn get_one(State(api): Shared, place: Place) -> Result<Versioned<StoredBlock>, Problem> {
     let name = row_name(place)?;
-    let row = setup.row(KIND, &name).await?.ok_or_else(missing)?;
+    let row = api.row(KIND, &name).await?.ok_or_else(missing)?;
     Ok(Versioned::new(row.version, item(&row)))
 }
 
 async fn put(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     place: Place,
     block: Body<BlockBody>,
@@ -109,17 +109,17 @@ async fn put(
     if text.len() > KIND.document_bytes_max() {
         return Err(Problem::bad_request("the reason is too long".into()));
     }
-    setup.change(Some(&author), vec![AccessChange::new(KIND, name, Some(text))]).await
+    api.change(Some(&author), vec![AccessChange::new(KIND, name, Some(text))]).await
 }
 
 async fn delete(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     place: Place,
 ) -> Result<AccessAnswer, Problem> {
     let name = row_name(place)?;
-    setup.row(KIND, &name).await?.ok_or_else(missing)?;
-    setup.change(Some(&author), vec![AccessChange::new(KIND, name, None)]).await
+    api.row(KIND, &name).await?.ok_or_else(missing)?;
+    api.change(Some(&author), vec![AccessChange::new(KIND, name, None)]).await
 }
 
 fn row_name(place: Place) -> Result<String, Problem> {

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use super::users::{self, CredentialBody};
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::TextBody;
 use crate::openapi::Operation;
@@ -74,11 +74,11 @@ struct LineError {
 }
 
 async fn import(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     body: TextBody<String>,
 ) -> Result<Json<Imported>, Problem> {
-    users::begin_credentials(&setup, &author).await?;
+    users::begin_credentials(&api, &author).await?;
     let (mut written, mut errors) = (0_u64, Vec::new());
     let lines: Vec<(usize, &str)> =
         (1..).zip(body.text.lines()).filter(|(_, line)| !line.trim().is_empty()).collect();
@@ -87,7 +87,7 @@ async fn import(
         for (number, line) in part {
             match credential(line) {
                 Ok((id, new)) => {
-                    under_way.spawn(write(Arc::clone(&setup), author.clone(), (id, new), *number));
+                    under_way.spawn(write(Arc::clone(&api), author.clone(), (id, new), *number));
                 }
                 Err(error) => errors.push((*number, error)),
             }
@@ -107,15 +107,15 @@ async fn import(
 }
 
 async fn write(
-    setup: Arc<Setup>,
+    api: Arc<ApiState>,
     author: Author,
     (id, new): (CredentialId, CredentialBody),
     number: usize,
 ) -> Result<(), (usize, String)> {
     let failed = |problem: Problem| (number, problem.detail().to_owned());
-    let change = users::replacement(&setup, &id, new).await.map_err(failed)?;
+    let change = users::replacement(&api, &id, new).await.map_err(failed)?;
     let op = AccessOp { changes: vec![change], author: Some(author), actions: Vec::new() };
-    let answer = setup.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await;
+    let answer = api.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await;
     answer.map_err(failed)?.map_err(|error| failed(error.into()))?;
     Ok(())
 }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::auth::changes::{document_change, expected_version};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Verbatim, Versioned};
 use crate::openapi::{Describe, Operation};
@@ -91,40 +91,40 @@ impl Describe for LimitsChanged {
     }
 }
 
-async fn stored(setup: &Setup) -> Result<StoredLimits, Problem> {
-    let row = setup.row(AccessKind::Setting, LIMITS_SETTING).await?;
+async fn stored(api: &ApiState) -> Result<StoredLimits, Problem> {
+    let row = api.row(AccessKind::Setting, LIMITS_SETTING).await?;
     let (version, text) = row.map_or((0, "{}".into()), |row| (row.version, row.document));
     let document = serde_json::from_str(&text).unwrap_or_else(|_| json!({}));
     Ok(StoredLimits { version, document })
 }
 
 /// Answers with the limits in force on this node.
-async fn get(State(setup): Shared) -> Result<Versioned<Limits>, Problem> {
+async fn get(State(api): Shared) -> Result<Versioned<Limits>, Problem> {
     // The version is read first: a change in between makes it too old, so that the next change by it is refused.
-    let version = stored(&setup).await?.version;
-    in_force(&setup, version).await
+    let version = stored(&api).await?.version;
+    in_force(&api, version).await
 }
 
 /// `ETag` is the version of the stored limits. There is none if the cluster stores none.
-async fn in_force(setup: &Setup, version: u64) -> Result<Versioned<Limits>, Problem> {
-    let limits = setup.ask(|reply| Query::Limits { reply }).await?;
+async fn in_force(api: &ApiState, version: u64) -> Result<Versioned<Limits>, Problem> {
+    let limits = api.ask(|reply| Query::Limits { reply }).await?;
     Ok(Versioned { version: (version > 0).then_some(version), body: Limits::clone(&limits) })
 }
 
 /// Replaces the stored limits.
 async fn put(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     Preconditions(headers): Preconditions,
     limits: Body<Verbatim<Limits>>,
 ) -> Result<LimitsChanged, Problem> {
     let limits = parse(checked_body(limits)?.json)?;
-    change(&setup, &author, &limits, expected_version(&headers)?).await
+    change(&api, &author, &limits, expected_version(&headers)?).await
 }
 
 /// Changes the stored limits by a JSON merge patch (RFC 7396): `null` returns to the settings.
 async fn patch(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     Preconditions(headers): Preconditions,
     patch: Body<Verbatim<Limits>>,
@@ -132,10 +132,10 @@ async fn patch(
     let (patch, expected) = (checked_body(patch)?.json, expected_version(&headers)?);
     let mut attempt = 1;
     loop {
-        let StoredLimits { version, mut document } = stored(&setup).await?;
+        let StoredLimits { version, mut document } = stored(&api).await?;
         merge(&mut document, &patch);
         let limits = parse(document)?;
-        let result = change(&setup, &author, &limits, Some(expected.unwrap_or(version))).await;
+        let result = change(&api, &author, &limits, Some(expected.unwrap_or(version))).await;
         let is_outdated =
             result.as_ref().is_err_and(|problem| problem.status() == StatusCode::PRECONDITION_FAILED);
         if !is_outdated || expected.is_some() || attempt == ATTEMPTS_MAX {
@@ -151,15 +151,15 @@ fn parse(document: Value) -> Result<Limits, Problem> {
 
 /// Stores limits, and answers with them when they are in force on all nodes; with 202 if some have not confirmed it.
 async fn change(
-    setup: &Setup,
+    api: &ApiState,
     author: &Author,
     limits: &Limits,
     expected: Option<u64>,
 ) -> Result<LimitsChanged, Problem> {
     let change = document_change(AccessKind::Setting, LIMITS_SETTING, limits).expecting(expected);
-    let answer = setup.change(Some(author), vec![change]).await?;
+    let answer = api.change(Some(author), vec![change]).await?;
     if answer.pending.is_empty() {
-        return in_force(setup, answer.version).await.map(|limits| LimitsChanged::InForce(Box::new(limits)));
+        return in_force(api, answer.version).await.map(|limits| LimitsChanged::InForce(Box::new(limits)));
     }
     Ok(LimitsChanged::Pending(answer))
 }

@@ -13,7 +13,7 @@ use super::rows::{ListQuery, Stored, list_rows};
 use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked_id};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, TextBody, Versioned};
 use crate::openapi::Operation;
@@ -79,79 +79,76 @@ pub(super) fn add(routes: &mut Routes) {
 }
 
 async fn list(
-    State(setup): Shared,
+    State(api): Shared,
     url: Url<ListQuery>,
 ) -> Result<Json<PageAnswer<Stored<ProviderDocument>>>, Problem> {
-    list_rows(&setup, PROVIDER, url, Stored::of).await
+    list_rows(&api, PROVIDER, url, Stored::of).await
 }
 
-async fn get_one(State(setup): Shared, id: Id) -> Result<Versioned<Stored<ProviderDocument>>, Problem> {
-    show(&setup, PROVIDER, id).await
+async fn get_one(State(api): Shared, id: Id) -> Result<Versioned<Stored<ProviderDocument>>, Problem> {
+    show(&api, PROVIDER, id).await
 }
 
 async fn put(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
     body: TextBody<ProviderDocument>,
 ) -> Result<AccessAnswer, Problem> {
     ProviderDocument::parse(&body.text).map_err(|fault| Problem::bad_request(fault.to_string()))?;
-    store(&setup, &author, (PROVIDER, id), &headers, Some(body.text)).await
+    store(&api, &author, (PROVIDER, id), &headers, Some(body.text)).await
 }
 
 async fn delete(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
-    store(&setup, &author, (PROVIDER, id), &headers, None).await
+    store(&api, &author, (PROVIDER, id), &headers, None).await
 }
 
 async fn list_rules(
-    State(setup): Shared,
+    State(api): Shared,
     url: Url<ListQuery>,
 ) -> Result<Json<PageAnswer<Stored<CertificateRuleDocument>>>, Problem> {
-    list_rows(&setup, RULE, url, Stored::of).await
+    list_rows(&api, RULE, url, Stored::of).await
 }
 
-async fn get_rule(
-    State(setup): Shared,
-    id: Id,
-) -> Result<Versioned<Stored<CertificateRuleDocument>>, Problem> {
-    show(&setup, RULE, id).await
+async fn get_rule(State(api): Shared, id: Id) -> Result<Versioned<Stored<CertificateRuleDocument>>, Problem> {
+    show(&api, RULE, id).await
 }
 
 async fn put_rule(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
     body: TextBody<CertificateRuleDocument>,
 ) -> Result<AccessAnswer, Problem> {
     CertificateRuleDocument::parse(&body.text).map_err(Problem::bad_request)?;
-    store(&setup, &author, (RULE, id), &headers, Some(body.text)).await
+    store(&api, &author, (RULE, id), &headers, Some(body.text)).await
 }
 
 async fn delete_rule(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
-    store(&setup, &author, (RULE, id), &headers, None).await
+    store(&api, &author, (RULE, id), &headers, None).await
 }
 
-async fn show<T>(setup: &Setup, kind: AccessKind, id: Id) -> Result<Versioned<Stored<T>>, Problem> {
+async fn show<T>(api: &ApiState, kind: AccessKind, id: Id) -> Result<Versioned<Stored<T>>, Problem> {
     let name = checked_id(id)?;
-    let row = setup.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
+    let row = api.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
     Ok(Versioned::new(row.version, Stored::of(&row)))
 }
 
 /// Stores or deletes a row.
 async fn store(
-    setup: &Setup,
+    api: &ApiState,
     author: &Author,
     (kind, id): (AccessKind, Id),
     headers: &HeaderMap,
@@ -168,11 +165,11 @@ async fn store(
     }
     let mut expected = expected_version(headers)?;
     if document.is_none() {
-        let row = setup.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
+        let row = api.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
         expected = expected.or(Some(row.version));
     }
     let change = AccessChange::new(kind, name, document).expecting(expected);
-    setup.change(Some(author), vec![change]).await
+    api.change(Some(author), vec![change]).await
 }
 
 fn missing(name: &str) -> Problem {

@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::nodes::NodeQuestion;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -82,8 +82,8 @@ struct ShownReason {
 }
 
 /// Answers with the refusals of all nodes, the last one first.
-async fn list(State(setup): Shared) -> Result<Json<Refusals>, Problem> {
-    let found = setup.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: false }).await?;
+async fn list(State(api): Shared) -> Result<Json<Refusals>, Problem> {
+    let found = api.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: false }).await?;
     let mut items = Vec::new();
     for (node, refusals) in found.answers {
         items.extend(refusals.into_iter().map(|refusal| RefusalAtNode { refusal, node }));
@@ -93,8 +93,8 @@ async fn list(State(setup): Shared) -> Result<Json<Refusals>, Problem> {
 }
 
 /// Empties the lists of all nodes that answer.
-async fn forget(State(setup): Shared) -> Result<StatusCode, Problem> {
-    setup.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: true }).await?;
+async fn forget(State(api): Shared) -> Result<StatusCode, Problem> {
+    api.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: true }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -102,8 +102,8 @@ async fn forget(State(setup): Shared) -> Result<StatusCode, Problem> {
 ///
 /// # Errors
 /// [`Problem`] with status 503 if the broker does not answer.
-pub(crate) async fn of_this_node(setup: &Setup, forget: bool) -> Result<Vec<ShownRefusal>, Problem> {
-    let found = setup.ask(|reply| Query::Refusals { forget, reply }).await?;
+pub(crate) async fn of_this_node(api: &ApiState, forget: bool) -> Result<Vec<ShownRefusal>, Problem> {
+    let found = api.ask(|reply| Query::Refusals { forget, reply }).await?;
     let mut bytes = 0;
     let fits = |item: &ShownRefusal| {
         bytes += serde_json::to_vec(item).expect("it has no maps").len();

@@ -46,20 +46,20 @@ pub(super) fn add(routes: &mut Routes) {
 }
 
 async fn list(
-    State(setup): Shared,
+    State(api): Shared,
     url: Url<ListQuery>,
 ) -> Result<Json<PageAnswer<Stored<RoleDocument>>>, Problem> {
-    list_rows(&setup, KIND, url, Stored::of).await
+    list_rows(&api, KIND, url, Stored::of).await
 }
 
-async fn get_one(State(setup): Shared, id: Id) -> Result<Versioned<Stored<RoleDocument>>, Problem> {
+async fn get_one(State(api): Shared, id: Id) -> Result<Versioned<Stored<RoleDocument>>, Problem> {
     let name = checked_id(id)?;
-    let row = setup.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
+    let row = api.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
     Ok(Versioned::new(row.version, Stored::of(&row)))
 }
 
 async fn put(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
@@ -72,24 +72,24 @@ async fn put(
         return Err(Problem::bad_request("the role is larger than 64 KiB".into()));
     }
     let change = AccessChange::new(KIND, name, Some(text)).expecting(expected_version(&headers)?);
-    setup.change(Some(&author), vec![change]).await
+    api.change(Some(&author), vec![change]).await
 }
 
 async fn delete(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     let name = checked_id(id)?;
-    let row = setup.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
+    let row = api.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
     if name == ANONYMOUS_ROLE {
         let detail = "without this role clients without a user name may do everything; store it without rules to take their \
                       rights away";
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("anonymous_role"));
     }
     let version = expected_version(&headers)?.or(Some(row.version));
-    setup.change(Some(&author), vec![AccessChange::new(KIND, name, None).expecting(version)]).await
+    api.change(Some(&author), vec![AccessChange::new(KIND, name, None).expecting(version)]).await
 }
 
 fn missing(name: &str) -> Problem {

@@ -14,7 +14,7 @@ use utoipa::openapi::{AllOfBuilder, RefOr, Schema};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
 use crate::context::input::{Url, checked, page_query};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Query of a list.
@@ -34,7 +34,7 @@ pub(crate) struct ListQuery {
 
 /// One page of rows. `item` is the response for a row.
 pub(super) async fn list_rows<T>(
-    setup: &Setup,
+    api: &ApiState,
     kind: AccessKind,
     url: Url<ListQuery>,
     item: impl Fn(&AccessDocument) -> T,
@@ -42,7 +42,7 @@ pub(super) async fn list_rows<T>(
     let url = checked(url)?;
     let page = page_query(url.limit, url.cursor.as_deref())?;
     let query = |page, reply| Query::AccessRows { kind, prefix: url.prefix.clone(), page, reply };
-    let found = setup.page(page, query).await?.unwrap_or_default();
+    let found = api.page(page, query).await?.unwrap_or_default();
     Ok(Json(Page { items: found.items.iter().map(item).collect(), next: found.next }.into()))
 }
 

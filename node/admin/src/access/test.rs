@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -60,19 +60,19 @@ pub(super) struct Decision {
     rule: Option<RuleDocument>,
 }
 
-async fn test(State(setup): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
+async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
     let question = checked_body(question)?;
     let names = match question.roles.clone() {
         Some(roles) => roles,
         None if question.role.is_some() => Vec::new(),
-        None => roles_of(&setup, question.user.as_deref(), &question.client_id).await?,
+        None => roles_of(&api, question.user.as_deref(), &question.client_id).await?,
     };
     if names.len() > ROLES_MAX {
         return Err(Problem::bad_request(format!("a question has at most {ROLES_MAX} roles")));
     }
     let mut roles: Vec<(Box<str>, RoleDocument)> = Vec::new();
     for name in names {
-        let row = setup.row(AccessKind::Role, &name).await?;
+        let row = api.row(AccessKind::Role, &name).await?;
         let role = row.and_then(|row| serde_json::from_str(&row.document).ok());
         roles.extend(role.map(|role| (name, role)));
     }
@@ -96,9 +96,9 @@ async fn test(State(setup): Shared, question: Body<Question>) -> Result<Json<Dec
 }
 
 /// Roles of the credential that a client would authenticate by.
-async fn roles_of(setup: &Setup, user: Option<&str>, client_id: &str) -> Result<Vec<Box<str>>, Problem> {
+async fn roles_of(api: &ApiState, user: Option<&str>, client_id: &str) -> Result<Vec<Box<str>>, Problem> {
     for id in CredentialId::candidates(user, client_id) {
-        let row = setup.row(AccessKind::Credential, &id.row_name()).await?.filter(|row| row.version > 0);
+        let row = api.row(AccessKind::Credential, &id.row_name()).await?.filter(|row| row.version > 0);
         if let Some(credential) = row.and_then(|row| serde_json::from_str::<Credential>(&row.document).ok()) {
             return Ok(credential.roles);
         }

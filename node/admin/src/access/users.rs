@@ -19,7 +19,7 @@ use super::rows::{ListQuery, list_rows};
 use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Versioned};
 use crate::openapi::Operation;
@@ -153,155 +153,122 @@ pub(super) struct CredentialBody {
     pub(super) note: Option<String>,
 }
 
-async fn list(
-    State(setup): Shared,
-    url: Url<ListQuery>,
-) -> Result<Json<PageAnswer<ShownCredential>>, Problem> {
-    list_rows(&setup, KIND, url, |row| {
+async fn list(State(api): Shared, url: Url<ListQuery>) -> Result<Json<PageAnswer<ShownCredential>>, Problem> {
+    list_rows(&api, KIND, url, |row| {
         ShownCredential::of(row).unwrap_or_else(|| ShownCredential::names_of(row))
     })
     .await
 }
 
-async fn get_user(State(setup): Shared, id: Id) -> Result<Versioned<ShownCredential>, Problem> {
-    get(&setup, &CredentialId::of_user(&checked_id(id)?)).await
+async fn get_user(State(api): Shared, id: Id) -> Result<Versioned<ShownCredential>, Problem> {
+    get(&api, &CredentialId::of_user(&checked_id(id)?)).await
 }
 
-async fn get_client(State(setup): Shared, id: Id) -> Result<Versioned<ShownCredential>, Problem> {
-    get(&setup, &of_client(checked_id(id)?)).await
+async fn get_client(State(api): Shared, id: Id) -> Result<Versioned<ShownCredential>, Problem> {
+    get(&api, &of_client(checked_id(id)?)).await
 }
 
-async fn get_both(State(setup): Shared, id: Both) -> Result<Versioned<ShownCredential>, Problem> {
-    get(&setup, &of_both(id)?).await
+async fn get_both(State(api): Shared, id: Both) -> Result<Versioned<ShownCredential>, Problem> {
+    get(&api, &of_both(id)?).await
 }
 
 async fn put_user(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = CredentialId::of_user(&checked_id(id)?);
-    write(
-        &setup,
-        author,
-        Write { id, merge: false, expected: expected_version(&headers)? },
-        checked_body(new)?,
-    )
-    .await
+    write(&api, author, Write { id, merge: false, expected: expected_version(&headers)? }, checked_body(new)?)
+        .await
 }
 
 async fn put_client(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = of_client(checked_id(id)?);
-    write(
-        &setup,
-        author,
-        Write { id, merge: false, expected: expected_version(&headers)? },
-        checked_body(new)?,
-    )
-    .await
+    write(&api, author, Write { id, merge: false, expected: expected_version(&headers)? }, checked_body(new)?)
+        .await
 }
 
 async fn put_both(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Both,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = of_both(id)?;
-    write(
-        &setup,
-        author,
-        Write { id, merge: false, expected: expected_version(&headers)? },
-        checked_body(new)?,
-    )
-    .await
+    write(&api, author, Write { id, merge: false, expected: expected_version(&headers)? }, checked_body(new)?)
+        .await
 }
 
 async fn patch_user(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = CredentialId::of_user(&checked_id(id)?);
-    write(
-        &setup,
-        author,
-        Write { id, merge: true, expected: expected_version(&headers)? },
-        checked_body(new)?,
-    )
-    .await
+    write(&api, author, Write { id, merge: true, expected: expected_version(&headers)? }, checked_body(new)?)
+        .await
 }
 
 async fn patch_client(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = of_client(checked_id(id)?);
-    write(
-        &setup,
-        author,
-        Write { id, merge: true, expected: expected_version(&headers)? },
-        checked_body(new)?,
-    )
-    .await
+    write(&api, author, Write { id, merge: true, expected: expected_version(&headers)? }, checked_body(new)?)
+        .await
 }
 
 async fn patch_both(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Both,
     Preconditions(headers): Preconditions,
     new: Body<CredentialBody>,
 ) -> Result<CredentialChanged, Problem> {
     let id = of_both(id)?;
-    write(
-        &setup,
-        author,
-        Write { id, merge: true, expected: expected_version(&headers)? },
-        checked_body(new)?,
-    )
-    .await
+    write(&api, author, Write { id, merge: true, expected: expected_version(&headers)? }, checked_body(new)?)
+        .await
 }
 
 async fn delete_user(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
-    delete(&setup, author, CredentialId::of_user(&checked_id(id)?), expected_version(&headers)?).await
+    delete(&api, author, CredentialId::of_user(&checked_id(id)?), expected_version(&headers)?).await
 }
 
 async fn delete_client(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
-    delete(&setup, author, of_client(checked_id(id)?), expected_version(&headers)?).await
+    delete(&api, author, of_client(checked_id(id)?), expected_version(&headers)?).await
 }
 
 async fn delete_both(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Both,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
-    delete(&setup, author, of_both(id)?, expected_version(&headers)?).await
+    delete(&api, author, of_both(id)?, expected_version(&headers)?).await
 }
 
 fn of_client(client_id: String) -> CredentialId {
@@ -313,22 +280,22 @@ fn of_both(id: Both) -> Result<CredentialId, Problem> {
     Ok(CredentialId { user: Some(user.into()), client_id: Some(client_id.into()) })
 }
 
-async fn get(setup: &Setup, id: &CredentialId) -> Result<Versioned<ShownCredential>, Problem> {
-    let row = setup.row(KIND, &id.row_name()).await?.ok_or_else(|| missing(id))?;
+async fn get(api: &ApiState, id: &CredentialId) -> Result<Versioned<ShownCredential>, Problem> {
+    let row = api.row(KIND, &id.row_name()).await?.ok_or_else(|| missing(id))?;
     let value = ShownCredential::of(&row)
         .ok_or_else(|| Problem::unavailable("this version cannot read the credential"))?;
     Ok(Versioned::new(row.version, value))
 }
 
 async fn delete(
-    setup: &Setup,
+    api: &ApiState,
     author: Author,
     id: CredentialId,
     expected: Option<u64>,
 ) -> Result<AccessAnswer, Problem> {
-    let row = setup.row(KIND, &id.row_name()).await?.ok_or_else(|| missing(&id))?;
+    let row = api.row(KIND, &id.row_name()).await?.ok_or_else(|| missing(&id))?;
     let change = AccessChange::new(KIND, id.row_name(), None).expecting(expected.or(Some(row.version)));
-    setup.change(Some(&author), vec![change]).await
+    api.change(Some(&author), vec![change]).await
 }
 
 /// A credential that is to be written.
@@ -340,41 +307,41 @@ struct Write {
 }
 
 async fn write(
-    setup: &Setup,
+    api: &ApiState,
     author: Author,
     write: Write,
     new: CredentialBody,
 ) -> Result<CredentialChanged, Problem> {
     let Write { id, merge, expected } = write;
     check_name(&id)?;
-    let (version, old) = stored(setup, &id).await?;
+    let (version, old) = stored(api, &id).await?;
     if merge && old.is_none() {
         return Err(missing(&id));
     }
     let (credential, password) = merged(old.as_ref(), new, merge).await?;
-    check_roles(setup, &credential.roles).await?;
-    begin_credentials(setup, &author).await?;
+    check_roles(api, &credential.roles).await?;
+    begin_credentials(api, &author).await?;
     // Without a condition of the client the row must still be the one that was read, because its secret may be kept.
     let change = change(&id, &credential, expected.or(Some(version)))?;
-    let answer = setup.change(Some(&author), vec![change]).await?;
+    let answer = api.change(Some(&author), vec![change]).await?;
     Ok(CredentialChanged { version: answer.version, password, pending: answer.pending })
 }
 
 /// The change that replaces a credential by one with another hash, or stores a new one. With the same hash its clients stay.
 pub(super) async fn replacement(
-    setup: &Setup,
+    api: &ApiState,
     id: &CredentialId,
     new: CredentialBody,
 ) -> Result<AccessChange, Problem> {
     check_name(id)?;
-    let (version, old) = stored(setup, id).await?;
+    let (version, old) = stored(api, id).await?;
     let (credential, _) = merged(old.as_ref(), new, false).await?;
     change(id, &credential, Some(version))
 }
 
 /// A stored credential and its version; 0: there is none.
-async fn stored(setup: &Setup, id: &CredentialId) -> Result<(u64, Option<Credential>), Problem> {
-    let row = setup.row(KIND, &id.row_name()).await?.filter(|row| row.version > 0);
+async fn stored(api: &ApiState, id: &CredentialId) -> Result<(u64, Option<Credential>), Problem> {
+    let row = api.row(KIND, &id.row_name()).await?.filter(|row| row.version > 0);
     let old = row.as_ref().and_then(|row| serde_json::from_str(&row.document).ok());
     Ok((row.map_or(0, |row| row.version), old))
 }
@@ -388,10 +355,10 @@ fn change(id: &CredentialId, new: &Credential, expected: Option<u64>) -> Result<
 }
 
 /// Notes that credentials are in use, before the first one is stored. From then on clients have to authenticate.
-pub(super) async fn begin_credentials(setup: &Setup, author: &Author) -> Result<(), Problem> {
-    if setup.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_none() {
+pub(super) async fn begin_credentials(api: &ApiState, author: &Author) -> Result<(), Problem> {
+    if api.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_none() {
         let change = AccessChange::new(AccessKind::Setting, CREDENTIALS_IN_USE, Some("true".into()));
-        setup.change(Some(author), vec![change]).await?;
+        api.change(Some(author), vec![change]).await?;
         tracing::info!("the first credential is stored: from now on clients have to authenticate");
     }
     Ok(())
@@ -404,9 +371,9 @@ fn check_name(id: &CredentialId) -> Result<(), Problem> {
     Ok(())
 }
 
-async fn check_roles(setup: &Setup, roles: &[Box<str>]) -> Result<(), Problem> {
+async fn check_roles(api: &ApiState, roles: &[Box<str>]) -> Result<(), Problem> {
     for role in roles {
-        if setup.row(AccessKind::Role, role).await?.is_none() {
+        if api.row(AccessKind::Role, role).await?.is_none() {
             let detail = format!("there is no role \"{role}\"");
             return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("unknown_role"));
         }

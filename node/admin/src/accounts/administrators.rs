@@ -121,24 +121,24 @@ fn shown(row: AccessDocument) -> Option<Administrator> {
 }
 
 async fn list(
-    State(setup): Shared,
+    State(api): Shared,
     url: Url<OnlyPageQuery>,
 ) -> Result<Json<PageAnswer<Administrator>>, Problem> {
     let (kind, prefix) = (AccessKind::Administrator, String::new());
     let query = |page, reply| Query::AccessRows { kind, prefix: prefix.clone(), page, reply };
-    let Page { items, next } = setup.page(checked_page(url)?, query).await?.unwrap_or_default();
+    let Page { items, next } = api.page(checked_page(url)?, query).await?.unwrap_or_default();
     Ok(Json(Page { items: items.into_iter().filter_map(shown).collect(), next }.into()))
 }
 
-async fn show(State(setup): Shared, name: Id) -> Result<Versioned<Administrator>, Problem> {
+async fn show(State(api): Shared, name: Id) -> Result<Versioned<Administrator>, Problem> {
     let name = checked_id(name)?;
-    let row = setup.row(AccessKind::Administrator, &name).await?;
+    let row = api.row(AccessKind::Administrator, &name).await?;
     let found = row.and_then(shown).ok_or_else(|| unknown(&name))?;
     Ok(Versioned::new(found.version, found))
 }
 
 async fn put(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     name: Id,
     Preconditions(headers): Preconditions,
@@ -148,9 +148,9 @@ async fn put(
     let AdministratorBody { role, payloads, password } = checked_body(body)?;
     let mut expected = expected_version(&headers)?;
     let password = match password {
-        Some(password) => setup.access.passwords.hash(password).await?,
+        Some(password) => api.access.passwords.hash(password).await?,
         None => {
-            let row = setup.row(AccessKind::Administrator, &name).await?;
+            let row = api.row(AccessKind::Administrator, &name).await?;
             let Some((row, found)) = row.and_then(|row| Some((row.version, document(&row)?))) else {
                 let detail = "a new administrator needs a password";
                 return Err(Problem::bad_request(detail.to_owned()).with_code("password"));
@@ -163,8 +163,8 @@ async fn put(
     let stored = AdministratorDocument { role, payloads, password };
     let mut changes = vec![document_change(AccessKind::Administrator, &name, &stored).expecting(expected)];
     // Somebody who did not have to authenticate must not create a second administrator: there may be a first one by now.
-    let is_first = matches!(requester.proof, Proof::None)
-        || setup.row(AccessKind::Setting, ADMINISTERED).await?.is_none();
+    let is_first =
+        matches!(requester.proof, Proof::None) || api.row(AccessKind::Setting, ADMINISTERED).await?.is_none();
     if is_first {
         if role != AdminRole::Admin {
             let detail = "the first administrator needs the role `admin`";
@@ -172,27 +172,27 @@ async fn put(
         }
         changes.push(first_administrator());
     }
-    setup.change(Some(&requester.author), changes).await
+    api.change(Some(&requester.author), changes).await
 }
 
 async fn remove(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     name: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     let name = checked_id(name)?;
     let expected = expected_version(&headers)?;
-    if setup.row(AccessKind::Administrator, &name).await?.is_none() {
+    if api.row(AccessKind::Administrator, &name).await?.is_none() {
         return Err(unknown(&name));
     }
     let change = AccessChange::new(AccessKind::Administrator, name, None).expecting(expected);
-    setup.change(Some(&author), vec![change]).await
+    api.change(Some(&author), vec![change]).await
 }
 
 /// Changes the password of the administrator who is logged in. That ends all logins of the administrator.
 async fn change_password(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     Extension(peer): Extension<Peer>,
     body: Body<PasswordBody>,
@@ -200,21 +200,21 @@ async fn change_password(
     let PasswordBody { current, new } = checked_body(body)?;
     let name = &requester.author.name;
     let row = match requester.proof {
-        Proof::Login(_) => setup.row(AccessKind::Administrator, name).await?,
+        Proof::Login(_) => api.row(AccessKind::Administrator, name).await?,
         Proof::None | Proof::Token | Proof::TopicToken(_) => None,
     };
     let Some((version, found)) = row.and_then(|row| Some((row.version, document(&row)?))) else {
         let detail = "only an administrator who is logged in has a password";
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("password"));
     };
-    if !setup.access.passwords.verify(Some(found.password.clone()), current, peer.address.ip()).await? {
+    if !api.access.passwords.verify(Some(found.password.clone()), current, peer.address.ip()).await? {
         let detail = "the current password is another one";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("password"));
     }
-    let password = setup.access.passwords.hash(new).await?;
+    let password = api.access.passwords.hash(new).await?;
     let stored = AdministratorDocument { password, ..found };
     let change = document_change(AccessKind::Administrator, name, &stored).expecting(Some(version));
-    setup.change(Some(&requester.author), vec![change]).await
+    api.change(Some(&requester.author), vec![change]).await
 }
 
 fn unknown(name: &str) -> Problem {

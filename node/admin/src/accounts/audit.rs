@@ -96,8 +96,8 @@ impl From<AuditEntry> for Record {
     }
 }
 
-async fn list(State(setup): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Record>>, Problem> {
+async fn list(State(api): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Record>>, Problem> {
     let query = |page, reply| Query::Audit { page, reply };
-    let Page { items, next } = setup.page(checked_page(url)?, query).await?.unwrap_or_default();
+    let Page { items, next } = api.page(checked_page(url)?, query).await?.unwrap_or_default();
     Ok(Json(Page { items: items.into_iter().map(Record::from).collect(), next }.into()))
 }

@@ -9,7 +9,7 @@ use holdfast_node_state::access::{AccessKind, Author};
 
 use crate::auth::changes::{document_change, first_administrator};
 use crate::auth::requester::{ADMINISTERED, AdministratorDocument};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Name of the administrator that a password file creates.
@@ -19,13 +19,13 @@ const RETRY: Duration = Duration::from_millis(250);
 
 /// Waits until the node serves. If the cluster has no administrator then, creates one or says in the log how to do it.
 /// `is_reachable`: other machines can reach the HTTP server.
-pub(crate) async fn create(setup: Arc<Setup>, is_reachable: bool) {
-    if setup.access.first_password.is_none() && !is_reachable {
+pub(crate) async fn create(api: Arc<ApiState>, is_reachable: bool) {
+    if api.access.first_password.is_none() && !is_reachable {
         return;
     }
     let mut last = String::new();
     loop {
-        match attempt(&setup).await {
+        match attempt(&api).await {
             Ok(true) => return,
             Ok(false) => {}
             // For example because nodes of an earlier version have to be upgraded first.
@@ -40,15 +40,15 @@ pub(crate) async fn create(setup: Arc<Setup>, is_reachable: bool) {
 }
 
 /// Returns whether nothing is left to do.
-async fn attempt(setup: &Setup) -> Result<bool, Problem> {
-    let is_ready = setup.ask(|reply| Query::Ready { reply }).await.is_ok_and(|reasons| reasons.is_empty());
+async fn attempt(api: &ApiState) -> Result<bool, Problem> {
+    let is_ready = api.ask(|reply| Query::Ready { reply }).await.is_ok_and(|reasons| reasons.is_empty());
     if !is_ready {
         return Ok(false);
     }
-    if setup.row(AccessKind::Setting, ADMINISTERED).await?.is_some() {
+    if api.row(AccessKind::Setting, ADMINISTERED).await?.is_some() {
         return Ok(true);
     }
-    let Some(password) = setup.access.first_password.clone() else {
+    let Some(password) = api.access.first_password.clone() else {
         tracing::warn!(
             "the cluster has no administrator, so other machines cannot use its admin API; create one on this machine with \
              `holdfast admin add NAME`, and users for MQTT clients with `holdfast role set ROLE --allow '#'` and \
@@ -56,11 +56,11 @@ async fn attempt(setup: &Setup) -> Result<bool, Problem> {
         );
         return Ok(true);
     };
-    let password = setup.access.passwords.hash(password).await?;
+    let password = api.access.passwords.hash(password).await?;
     let stored = AdministratorDocument { role: AdminRole::Admin, payloads: true, password };
     let change = document_change(AccessKind::Administrator, NAME, &stored).expecting(Some(0));
     let author = Author { name: "access.admin_password_file".to_owned(), address: String::new() };
-    match setup.change(Some(&author), vec![change, first_administrator()]).await {
+    match api.change(Some(&author), vec![change, first_administrator()]).await {
         Ok(_) => tracing::info!(
             "created the administrator `{NAME}` with the password of access.admin_password_file"
         ),

@@ -108,15 +108,15 @@ async fn show(Extension(requester): Extension<Requester>) -> Json<Identity> {
 }
 
 async fn login(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(peer): Extension<Peer>,
     body: Body<LoginBody>,
 ) -> Result<(SetCookie, Json<Identity>), Problem> {
-    peer.check_password_transport(setup.access.plain_login)?;
+    peer.check_password_transport(api.access.plain_login)?;
     let LoginBody { name, password } = checked_body(body)?;
-    let found: Option<AdministratorDocument> = setup.document(AccessKind::Administrator, &name).await?;
+    let found: Option<AdministratorDocument> = api.document(AccessKind::Administrator, &name).await?;
     let hash = found.as_ref().map(|found| found.password.clone());
-    let is_right = setup.access.passwords.verify(hash, password, peer.address.ip()).await?;
+    let is_right = api.access.passwords.verify(hash, password, peer.address.ip()).await?;
     let Some(found) = found.filter(|_| is_right) else {
         // The name may be a password in the wrong field.
         tracing::warn!(address = %peer.address, "a login with a wrong name or password is refused");
@@ -130,7 +130,7 @@ async fn login(
         expires: now_ms() + u64::try_from(LOGIN_TIME.as_millis()).unwrap_or(u64::MAX),
     };
     let change = document_change(AccessKind::Login, &SecretDigest::of(&cookie).to_hex(), &stored);
-    setup.change(None, vec![change]).await?;
+    api.change(None, vec![change]).await?;
     tracing::info!(administrator = name, address = %peer.address, "logged in");
     let rights = Rights { role: found.role, payloads: found.payloads };
     Ok((set_cookie(&cookie, LOGIN_TIME, peer), Json(Identity::new(&name, rights))))
@@ -138,7 +138,7 @@ async fn login(
 
 /// Ends the login on every node.
 async fn logout(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(peer): Extension<Peer>,
     Extension(requester): Extension<Requester>,
 ) -> Result<(SetCookie, LoggedOut), Problem> {
@@ -147,7 +147,7 @@ async fn logout(
         return Ok((end, LoggedOut(None)));
     };
     let change = AccessChange::new(AccessKind::Login, digest.to_hex(), None);
-    Ok((end, LoggedOut(Some(setup.change(None, vec![change]).await?))))
+    Ok((end, LoggedOut(Some(api.change(None, vec![change]).await?))))
 }
 
 /// Scripts cannot read the cookie, and browsers send it only with requests of the node's own pages.

@@ -19,7 +19,7 @@ use crate::auth::routes::Routes;
 use crate::context::input::{
     Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_name, checked_page,
 };
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::Created;
 use crate::openapi::Operation;
@@ -103,31 +103,31 @@ fn shown(row: AccessDocument) -> Option<Token> {
     Some(Token { id: row.name, name, role, payloads, topic_roles, expires: expires.map(Time), token: None })
 }
 
-async fn list(State(setup): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Token>>, Problem> {
+async fn list(State(api): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Token>>, Problem> {
     let (kind, prefix) = (AccessKind::Token, String::new());
     let query = |page, reply| Query::AccessRows { kind, prefix: prefix.clone(), page, reply };
-    let Page { items, next } = setup.page(checked_page(url)?, query).await?.unwrap_or_default();
+    let Page { items, next } = api.page(checked_page(url)?, query).await?.unwrap_or_default();
     Ok(Json(Page { items: items.into_iter().filter_map(shown).collect(), next }.into()))
 }
 
-async fn show(State(setup): Shared, id: Id) -> Result<Json<Token>, Problem> {
+async fn show(State(api): Shared, id: Id) -> Result<Json<Token>, Problem> {
     let id = checked_id(id)?;
-    let row = setup.row(AccessKind::Token, &id).await?;
+    let row = api.row(AccessKind::Token, &id).await?;
     row.and_then(shown).map(Json).ok_or_else(|| unknown(&id))
 }
 
 async fn create(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     body: Body<TokenBody>,
 ) -> Result<Created<Token>, Problem> {
     let TokenBody { name, role, payloads, topic_roles, expires_in } = checked_body(body)?;
     let name = checked_name(name)?;
-    if setup.row(AccessKind::Setting, ADMINISTERED).await?.is_none() {
+    if api.row(AccessKind::Setting, ADMINISTERED).await?.is_none() {
         let detail = "create an administrator first: until there is one, nobody needs a token";
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("no_administrator"));
     }
-    check_topic_roles(&setup, &topic_roles).await?;
+    check_topic_roles(&api, &topic_roles).await?;
     let secret = generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))?;
     let digest = SecretDigest::of(&secret);
     let expires = expires_in.map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
@@ -143,18 +143,18 @@ async fn create(
         expires,
     };
     let change = document_change(AccessKind::Token, &id, &stored).expecting(Some(0));
-    setup.change(Some(&author), vec![change]).await?;
+    api.change(Some(&author), vec![change]).await?;
     let token =
         Token { id, name, role, payloads, topic_roles, expires: expires.map(Time), token: Some(secret) };
     Ok(Created(token))
 }
 
-async fn check_topic_roles(setup: &Setup, roles: &[Box<str>]) -> Result<(), Problem> {
+async fn check_topic_roles(api: &ApiState, roles: &[Box<str>]) -> Result<(), Problem> {
     if roles.len() > TOPIC_ROLES_MAX {
         return Err(Problem::bad_request(format!("a token has at most {TOPIC_ROLES_MAX} topic roles")));
     }
     for role in roles {
-        if setup.row(AccessKind::Role, role).await?.is_none() {
+        if api.row(AccessKind::Role, role).await?.is_none() {
             return Err(Problem::bad_request(format!("there is no role \"{role}\"")));
         }
     }
@@ -162,15 +162,15 @@ async fn check_topic_roles(setup: &Setup, roles: &[Box<str>]) -> Result<(), Prob
 }
 
 async fn remove(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
 ) -> Result<AccessAnswer, Problem> {
     let id = checked_id(id)?;
-    if setup.row(AccessKind::Token, &id).await?.is_none() {
+    if api.row(AccessKind::Token, &id).await?.is_none() {
         return Err(unknown(&id));
     }
-    setup.change(Some(&author), vec![AccessChange::new(AccessKind::Token, id, None)]).await
+    api.change(Some(&author), vec![AccessChange::new(AccessKind::Token, id, None)]).await
 }
 
 fn unknown(id: &str) -> Problem {

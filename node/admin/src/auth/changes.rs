@@ -9,13 +9,13 @@ use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessOutc
 use serde::Serialize;
 
 use super::requester::ADMINISTERED;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Time that a change may take. The broker itself waits five seconds for nodes that do not confirm it.
 const CHANGE_MAX: Duration = Duration::from_secs(20);
 
-impl Setup {
+impl ApiState {
     /// Writes an audit record of actions that change no row. A cluster of a feature level without audit records writes none.
     ///
     /// # Errors
@@ -40,7 +40,7 @@ impl Setup {
         self.propose(AccessOp { changes, author: author.cloned(), actions: Vec::new() }).await
     }
 
-    /// Like [`Setup::change`], for a whole operation.
+    /// Like [`ApiState::change`], for a whole operation.
     pub(crate) async fn propose(&self, op: AccessOp) -> Result<AccessAnswer, Problem> {
         Ok(self.ask_within(CHANGE_MAX, |reply| Query::ChangeAccess { op, confirm: true, reply }).await??)
     }

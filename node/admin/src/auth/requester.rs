@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::topic_access::TopicRoles;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 
@@ -122,7 +122,7 @@ impl Shown {
     }
 }
 
-impl Setup {
+impl ApiState {
     /// Finds out who sends a request.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 use holdfast_node_api::rights::{Least, METRICS};
 
 use super::requester::{COOKIE, Requester, Shown};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::openapi::{self, DescribeHandler, Operation};
@@ -30,8 +30,8 @@ const WITH_TOPIC_ACCESS: [&str; 5] = [
 
 /// Routes, and the rights that they need.
 pub(crate) struct Routes {
-    setup: Arc<Setup>,
-    router: Router<Arc<Setup>>,
+    api: Arc<ApiState>,
+    router: Router<Arc<ApiState>>,
     declared: Vec<Declared>,
 }
 
@@ -45,29 +45,29 @@ struct Declared {
 /// What the check of a route knows.
 #[derive(Clone)]
 struct Guard {
-    setup: Arc<Setup>,
+    api: Arc<ApiState>,
     least: Least,
     path: &'static str,
 }
 
 impl Routes {
-    pub(crate) fn new(setup: Arc<Setup>) -> Self {
-        Self { setup, router: Router::new(), declared: Vec::new() }
+    pub(crate) fn new(api: Arc<ApiState>) -> Self {
+        Self { api, router: Router::new(), declared: Vec::new() }
     }
 
     /// Adds a route. Its handler runs only for those who have the least rights, and can take them as
     /// `Extension<Author>` or `Extension<Requester>`.
     pub(crate) fn add<H, T: 'static, Arguments>(&mut self, handler: H, operation: Operation)
     where
-        H: Handler<T, Arc<Setup>> + DescribeHandler<Arguments>,
+        H: Handler<T, Arc<ApiState>> + DescribeHandler<Arguments>,
     {
         let filter = MethodFilter::try_from(operation.method.clone()).expect("a standard method");
         self.add_guarded(on(filter, handler), Declared { operation, describe: H::describe });
     }
 
-    fn add_guarded(&mut self, handler: MethodRouter<Arc<Setup>>, declared: Declared) {
+    fn add_guarded(&mut self, handler: MethodRouter<Arc<ApiState>>, declared: Declared) {
         let Operation { path, least, .. } = declared.operation;
-        let guard = Guard { setup: Arc::clone(&self.setup), least, path };
+        let guard = Guard { api: Arc::clone(&self.api), least, path };
         self.router =
             std::mem::take(&mut self.router).route(path, handler.layer(from_fn_with_state(guard, check)));
         self.declared.push(declared);
@@ -94,10 +94,10 @@ impl Routes {
     /// The router. Other paths are answered by `no_path`, other methods by `no_method`.
     pub(crate) fn finish<P: 'static, M: 'static>(
         self,
-        no_path: impl Handler<P, Arc<Setup>>,
-        no_method: impl Handler<M, Arc<Setup>>,
+        no_path: impl Handler<P, Arc<ApiState>>,
+        no_method: impl Handler<M, Arc<ApiState>>,
     ) -> Router {
-        self.router.fallback(no_path).method_not_allowed_fallback(no_method).with_state(self.setup)
+        self.router.fallback(no_path).method_not_allowed_fallback(no_method).with_state(self.api)
     }
 }
 
@@ -130,10 +130,10 @@ async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> 
 
 impl Guard {
     async fn admit(&self, shown: Option<Shown>, peer: Peer) -> Result<Requester, Problem> {
-        let may_be_open = self.least == METRICS && self.setup.access.open_metrics;
-        let requester = self.setup.requester(shown, peer, may_be_open).await?;
+        let may_be_open = self.least == METRICS && self.api.access.open_metrics;
+        let requester = self.api.requester(shown, peer, may_be_open).await?;
         if self.least != METRICS && self.path != OVERVIEW && requester.may_be_withdrawn() {
-            self.setup.check_lease().await?;
+            self.api.check_lease().await?;
         }
         if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {
             let detail = "a token with topic roles may only read and publish messages";

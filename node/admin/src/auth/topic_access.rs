@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use holdfast_node_access::{Action, Grant, Principal, Proof, Rights, SecurityContext};
 use holdfast_node_channel::query::Query;
 
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
 /// The MQTT roles of a token.
@@ -22,7 +22,7 @@ pub(crate) struct TopicRoles {
 #[derive(Clone, Debug)]
 pub(crate) struct TopicAccess(pub(crate) Option<Arc<SecurityContext>>);
 
-impl Setup {
+impl ApiState {
     /// The rules that these roles have now.
     ///
     /// # Errors

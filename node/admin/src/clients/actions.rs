@@ -21,7 +21,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked, checked_body, checked_id};
 use crate::context::nodes::NodeQuestion;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -106,13 +106,13 @@ struct Disconnected {
 }
 
 async fn disconnect_one(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     url: Url<DisconnectQuery>,
 ) -> Result<StatusCode, Problem> {
     let body = DisconnectBody { client_ids: [checked_id(id)?].into(), forget: checked(url)?.forget };
-    let result = to_the_end(disconnect(setup, author, body)).await?;
+    let result = to_the_end(disconnect(api, author, body)).await?;
     match result.unknown.first() {
         Some(client_id) => Err(Problem::no_client(client_id)),
         None if result.done.is_empty() => {
@@ -123,7 +123,7 @@ async fn disconnect_one(
 }
 
 async fn disconnect_several(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     body: Body<DisconnectBody>,
 ) -> Result<Json<Disconnected>, Problem> {
@@ -131,11 +131,11 @@ async fn disconnect_several(
     if body.client_ids.len() > CLIENTS_MAX {
         return Err(Problem::bad_request(format!("a request names at most {CLIENTS_MAX} clients")));
     }
-    to_the_end(disconnect(setup, author, body)).await.map(Json)
+    to_the_end(disconnect(api, author, body)).await.map(Json)
 }
 
 async fn disconnect(
-    setup: Arc<Setup>,
+    api: Arc<ApiState>,
     author: Author,
     body: DisconnectBody,
 ) -> Result<Disconnected, Problem> {
@@ -147,11 +147,11 @@ async fn disconnect(
     // All are sent before the first answer, so that they share commits.
     let send = |client_id: String| {
         let (reply, answer) = tokio::sync::oneshot::channel();
-        (setup.broker.send)(Query::Disconnect { client_id: client_id.clone(), forget, reply });
+        (api.broker.send)(Query::Disconnect { client_id: client_id.clone(), forget, reply });
         (client_id, answer)
     };
     let answers: Vec<_> = client_ids.into_iter().map(send).collect();
-    let (mut result, deadline) = (Disconnected::default(), Instant::now() + setup.answer_max);
+    let (mut result, deadline) = (Disconnected::default(), Instant::now() + api.answer_max);
     for (client_id, answer) in answers {
         match tokio::time::timeout_at(deadline, answer).await {
             Ok(Ok(true)) => result.done.push(client_id),
@@ -160,7 +160,7 @@ async fn disconnect(
         }
     }
     let kind = if forget { "forget" } else { "disconnect" };
-    audit(&setup, &author, result.done.iter().map(|id| AuditedAction::new(kind, id, None)).collect()).await;
+    audit(&api, &author, result.done.iter().map(|id| AuditedAction::new(kind, id, None)).collect()).await;
     Ok(result)
 }
 
@@ -204,13 +204,13 @@ impl SubscribeBody {
 
 /// The client gets only what its own rules allow, so a subscription shows no payloads that it could not ask for itself.
 async fn subscribe(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     body: Body<SubscribeBody>,
 ) -> Result<StatusCode, Problem> {
     let (client_id, body) = (checked_id(id)?, checked_body(body)?);
-    let mqtt = &setup.node.get()?.config.mqtt;
+    let mqtt = &api.node.get()?.config.mqtt;
     let topic_levels_max = u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX);
     let options = body.options(&Limits { topic_levels_max, ..Limits::default() });
     let change = SubscriptionChange {
@@ -220,7 +220,7 @@ async fn subscribe(
         id: body.subscription_id,
         subscriptions_max: mqtt.subscriptions_max as u64,
     };
-    to_the_end(change_subscription(setup, author, change)).await
+    to_the_end(change_subscription(api, author, change)).await
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -232,7 +232,7 @@ struct UnsubscribeQuery {
 }
 
 async fn unsubscribe(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     url: Url<UnsubscribeQuery>,
@@ -242,11 +242,11 @@ async fn unsubscribe(
         return Err(Problem::bad_request("`filter` is no valid topic filter".to_owned()));
     }
     let change = SubscriptionChange { client_id, filter, ..SubscriptionChange::default() };
-    to_the_end(change_subscription(setup, author, change)).await
+    to_the_end(change_subscription(api, author, change)).await
 }
 
 async fn change_subscription(
-    setup: Arc<Setup>,
+    api: Arc<ApiState>,
     author: Author,
     change: SubscriptionChange,
 ) -> Result<StatusCode, Problem> {
@@ -257,11 +257,11 @@ async fn change_subscription(
             "this session belongs to an integration; change its `topics` instead",
         );
     }
-    match change_at_owner(&setup, &change).await? {
+    match change_at_owner(&api, &change).await? {
         SubscriptionOutcome::Done => {
             let kind = if change.options.is_some() { "subscribe" } else { "unsubscribe" };
             let action = AuditedAction::new(kind, &change.filter, Some(&change.client_id));
-            audit(&setup, &author, vec![action]).await;
+            audit(&api, &author, vec![action]).await;
             Ok(StatusCode::NO_CONTENT)
         }
         SubscriptionOutcome::NoSession => Err(Problem::no_client(&change.client_id)),
@@ -288,16 +288,18 @@ async fn change_subscription(
 }
 
 /// Makes the change where the client is. The client may connect, leave or move meanwhile.
-async fn change_at_owner(setup: &Setup, change: &SubscriptionChange) -> Result<SubscriptionOutcome, Problem> {
+async fn change_at_owner(
+    api: &ApiState,
+    change: &SubscriptionChange,
+) -> Result<SubscriptionOutcome, Problem> {
     let deadline = Instant::now() + CHANGE_MAX;
     // An attempt without an answer may have made the change.
     let mut was_unanswered = false;
     loop {
-        let mut outcome = change_here(setup, change.clone()).await.ok();
+        let mut outcome = change_here(api, change.clone()).await.ok();
         if let Some(SubscriptionOutcome::ConnectedTo(node)) = outcome {
             let question = NodeQuestion::ChangeSubscription(change.clone());
-            outcome =
-                setup.ask_members(Some(node), &question).await?.answers.pop().map(|(_, outcome)| outcome);
+            outcome = api.ask_members(Some(node), &question).await?.answers.pop().map(|(_, outcome)| outcome);
         }
         was_unanswered |= outcome.is_none();
         match outcome.unwrap_or(SubscriptionOutcome::Busy) {
@@ -315,17 +317,17 @@ async fn change_at_owner(setup: &Setup, change: &SubscriptionChange) -> Result<S
 /// # Errors
 /// [`Problem`] with status 503 if it does not answer, for example because the client has left.
 pub(crate) async fn change_here(
-    setup: &Setup,
+    api: &ApiState,
     change: SubscriptionChange,
 ) -> Result<SubscriptionOutcome, Problem> {
-    setup.ask(|reply| Query::ChangeSubscription(Box::new(SubscriptionRequest { change, reply }))).await
+    api.ask(|reply| Query::ChangeSubscription(Box::new(SubscriptionRequest { change, reply }))).await
 }
 
 /// Writes the audit records of actions that are done. If the cluster cannot store them, they go to the log of this node.
-async fn audit(setup: &Setup, author: &Author, actions: Vec<AuditedAction>) {
+async fn audit(api: &ApiState, author: &Author, actions: Vec<AuditedAction>) {
     let mut is_stored = true;
     for actions in actions.chunks(ACTIONS_MAX) {
-        is_stored = is_stored && setup.audit(author, actions.to_vec()).await.is_ok();
+        is_stored = is_stored && api.audit(author, actions.to_vec()).await.is_ok();
         if !is_stored {
             tracing::warn!(target: "audit", ?author, ?actions, "the cluster has not stored an audit record");
         }

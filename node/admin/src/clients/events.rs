@@ -55,11 +55,11 @@ struct ShownEvent {
 }
 
 async fn client_events(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     id: Id,
 ) -> Result<Json<ClientEventList>, Problem> {
-    let found = setup.ask_nodes::<Vec<ClientLogEvent>>(&NodeQuestion::ClientEvents(checked_id(id)?)).await?;
+    let found = api.ask_nodes::<Vec<ClientLogEvent>>(&NodeQuestion::ClientEvents(checked_id(id)?)).await?;
     let mut items = Vec::new();
     for (node, events) in found.answers {
         for mut event in events {

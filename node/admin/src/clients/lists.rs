@@ -81,7 +81,7 @@ enum Order {
     Backlog,
 }
 
-async fn clients(State(setup): Shared, url: Url<ClientsQuery>) -> Result<Json<PageAnswer<Client>>, Problem> {
+async fn clients(State(api): Shared, url: Url<ClientsQuery>) -> Result<Json<PageAnswer<Client>>, Problem> {
     let url = checked(url)?;
     let page = page_query(url.limit, url.cursor.as_deref())?;
     let ClientsQuery { state, prefix, user, address, node, order, .. } = url;
@@ -91,27 +91,27 @@ async fn clients(State(setup): Shared, url: Url<ClientsQuery>) -> Result<Json<Pa
             let detail = "the list of those that are furthest behind has no other filters";
             return Err(Problem::bad_request(detail.to_owned()));
         }
-        return paged(setup.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?);
+        return paged(api.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?);
     }
     let query = |page, reply| Query::Clients { filter: filter.clone(), page, reply };
-    let mut found = setup.page(page, query).await?.unwrap_or_default();
-    setup.complete_clients(&mut found.items).await?;
+    let mut found = api.page(page, query).await?.unwrap_or_default();
+    api.complete_clients(&mut found.items).await?;
     Ok(Json(found.into()))
 }
 
-async fn client(State(setup): Shared, id: Id) -> Result<Json<SessionStatus>, Problem> {
-    Ok(Json(setup.session(&checked_id(id)?, None).await?))
+async fn client(State(api): Shared, id: Id) -> Result<Json<SessionStatus>, Problem> {
+    Ok(Json(api.session(&checked_id(id)?, None).await?))
 }
 
 async fn client_subscriptions(
-    State(setup): Shared,
+    State(api): Shared,
     id: Id,
     url: Url<OnlyPageQuery>,
 ) -> Result<Json<PageAnswer<Subscription>>, Problem> {
     let client_id = checked_id(id)?;
     let page = checked_page(url)?;
     let search = SubscriptionSearch { client_id: Some(client_id.clone()), ..SubscriptionSearch::default() };
-    let found = setup.subscriptions(&search, page).await?;
+    let found = api.subscriptions(&search, page).await?;
     found.map(|page| Json(page.into())).ok_or_else(|| Problem::no_client(&client_id))
 }
 
@@ -131,12 +131,12 @@ struct SubscriptionsQuery {
 }
 
 async fn subscriptions(
-    State(setup): Shared,
+    State(api): Shared,
     url: Url<SubscriptionsQuery>,
 ) -> Result<Json<PageAnswer<Subscription>>, Problem> {
     let SubscriptionsQuery { limit, cursor, filter, topic } = checked(url)?;
     let page = page_query(limit, cursor.as_deref())?;
-    paged(setup.subscriptions(&SubscriptionSearch { client_id: None, filter, topic }, page).await?)
+    paged(api.subscriptions(&SubscriptionSearch { client_id: None, filter, topic }, page).await?)
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -153,13 +153,13 @@ struct RetainedQuery {
 }
 
 async fn retained(
-    State(setup): Shared,
+    State(api): Shared,
     url: Url<RetainedQuery>,
 ) -> Result<Json<PageAnswer<Retained>>, Problem> {
     let RetainedQuery { limit, cursor, filter } = checked(url)?;
     let page = page_query(limit, cursor.as_deref())?;
     let query = |page, reply| Query::Retained { filter: filter.clone(), page, reply };
-    paged(setup.page_of_large_items(page, |one: &Retained| one.payload.0.len(), query).await?)
+    paged(api.page_of_large_items(page, |one: &Retained| one.payload.0.len(), query).await?)
 }
 
 fn paged<T>(page: Option<Page<T>>) -> Result<Json<PageAnswer<T>>, Problem> {

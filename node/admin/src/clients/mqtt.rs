@@ -54,13 +54,13 @@ pub(super) fn add(routes: &mut Routes) {
 }
 
 async fn upgrade(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(peer): Extension<Peer>,
     Extension(requester): Extension<Requester>,
     mut request: Request,
 ) -> Result<Response, Problem> {
-    peer.check_password_transport(setup.access.plain_login)?;
-    let node = setup.node.get()?;
+    peer.check_password_transport(api.access.plain_login)?;
+    let node = api.node.get()?;
     if !node.is_open_to(peer) && !ADMIN.is_met_by(requester.rights) {
         let detail = "no MQTT listener of this node accepts your address without a client certificate, so MQTT on \
                       the HTTP port needs the role `admin`";
@@ -69,7 +69,7 @@ async fn upgrade(
     let allows_anonymous = match node.config.access.anonymous {
         AnonymousClients::Allowed => true,
         AnonymousClients::AllowedWithoutCredentials => {
-            setup.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_none()
+            api.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_none()
         }
         AnonymousClients::Refused => false,
     };

@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, checked_id};
 use crate::context::nodes::NodeQuestion;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::monitor::{ClientStep, STEP};
 use crate::openapi::Operation;
@@ -89,22 +89,22 @@ struct ShownStep {
     delivered: Option<f64>,
 }
 
-async fn client_rates(State(setup): Shared, id: Id) -> Result<Json<ClientProgress>, Problem> {
+async fn client_rates(State(api): Shared, id: Id) -> Result<Json<ClientProgress>, Problem> {
     let client_id = checked_id(id)?;
-    let mut session = setup.session(&client_id, None).await?;
+    let mut session = api.session(&client_id, None).await?;
     session.cursor.subscriptions.sort_by(|one, other| one.filter.cmp(&other.filter));
     let (client, cursor) = (&session.client, &session.cursor);
-    let (count, arriving) = tokio::try_join!(setup.count_waiting(client, cursor), setup.arriving(cursor))?;
+    let (count, arriving) = tokio::try_join!(api.count_waiting(client, cursor), api.arriving(cursor))?;
     let is_cut = client.subscriptions > SessionCursor::SUBSCRIPTIONS_MAX as u64;
     let waiting_is_more = count.is_partial || is_cut && client.backlog > 0;
     let question =
         NodeQuestion::ClientSteps { client_id, waiting: (!waiting_is_more).then_some(count.total) };
-    let found = setup.ask_nodes::<Vec<ClientStep>>(&question).await?;
+    let found = api.ask_nodes::<Vec<ClientStep>>(&question).await?;
     let mut steps: Vec<ClientStep> = found.answers.into_iter().flat_map(|(_, steps)| steps).collect();
     // Of the steps with one time the last one stays: that of the node with the connection.
     steps.sort_by_key(|step| (step.delivered, step.behind));
     let steps: BTreeMap<u64, ClientStep> = steps.into_iter().map(|step| (step.time(), step)).collect();
-    let now = setup.monitor.state().sample.time;
+    let now = api.monitor.state().sample.time;
     let recent = steps.range(now.saturating_sub(2 * STEP).max(client.since.0)..);
     let delivered = recent.rev().find_map(|(_, step)| step.delivered).map(u64::from);
     let own = cursor.subscriptions.iter().zip(&arriving).filter(|(one, _)| !one.is_shared());
@@ -142,7 +142,7 @@ impl From<ClientStep> for ShownStep {
     }
 }
 
-impl Setup {
+impl ApiState {
     /// Counts the messages after a cursor that match its subscriptions.
     async fn count_waiting(&self, client: &Client, cursor: &SessionCursor) -> Result<MatchCount, Problem> {
         if client.backlog == 0 {

@@ -21,7 +21,7 @@ use utoipa::IntoParams;
 
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -57,7 +57,7 @@ struct GroupsQuery {
 }
 
 async fn backup(
-    State(setup): Shared,
+    State(api): Shared,
     part: Result<Path<BackupPart>, PathRejection>,
     url: Url<GroupsQuery>,
 ) -> Result<Response, Problem> {
@@ -65,14 +65,14 @@ async fn backup(
     let ids = checked(url)?.ids.map(|ids| ids.split(',').map(str::parse).collect()).transpose();
     let ids: Option<Vec<u32>> =
         ids.map_err(|_| Problem::bad_request("ids must be numbers, separated by commas".to_owned()))?;
-    if setup.backup.get().is_none() {
+    if api.backup.get().is_none() {
         return Err(Problem::unavailable("this node does not serve; ask another one"));
     }
     if let Some(ids) = &ids {
-        check_ids(&setup, part, ids).await?;
+        check_ids(&api, part, ids).await?;
     }
     let (pieces, mut rest) = mpsc::channel(PIECES_MAX);
-    let source = Arc::clone(&setup.backup);
+    let source = Arc::clone(&api.backup);
     let read = move || {
         let read = source.get().expect("it is never taken away");
         if let Err(error) = read(&BackupRequest { part, ids }, &mut |piece| send(&pieces, piece)) {
@@ -94,8 +94,8 @@ async fn backup(
 }
 
 /// Refuses a number that no group of the part has, with status 400: no other node has it either.
-async fn check_ids(setup: &Setup, part: BackupPart, ids: &[u32]) -> Result<(), Problem> {
-    let cluster = setup.ask(|reply| Query::Cluster { reply }).await?;
+async fn check_ids(api: &ApiState, part: BackupPart, ids: &[u32]) -> Result<(), Problem> {
+    let cluster = api.ask(|reply| Query::Cluster { reply }).await?;
     let count = match part {
         BackupPart::Sessions => cluster.session_groups.len(),
         BackupPart::Partitions => cluster.partitions.len(),

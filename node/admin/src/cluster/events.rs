@@ -15,7 +15,7 @@ use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked, page_query};
 use crate::context::nodes::NodeQuestion;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::monitor::{ClusterEvent, EVENTS_MAX, Subject};
 use crate::openapi::Operation;
@@ -76,13 +76,13 @@ struct ShownEvent {
 }
 
 async fn cluster_events(
-    State(setup): Shared,
+    State(api): Shared,
     url: Url<EventsQuery>,
 ) -> Result<Json<ClusterEventList>, Problem> {
     let EventsQuery { since, limit } = checked(url)?;
     let (since, page) = (checked_since(since.as_deref())?, page_query(limit.or(Some(EVENTS_MAX)), None)?);
-    let missing_nodes = setup.fetch_reports().await?;
-    let events = &setup.monitor.state().events;
+    let missing_nodes = api.fetch_reports().await?;
+    let events = &api.monitor.state().events;
     let mut found: Vec<&ClusterEvent> = events.since(since).collect();
     found.sort_by_key(|event| std::cmp::Reverse((event.from, &event.subject)));
     let items = found.into_iter().take(page.limit);
@@ -96,7 +96,7 @@ pub(crate) fn checked_since(since: Option<&str>) -> Result<u64, Problem> {
     since.ok_or_else(|| Problem::bad_request("`since` is a time as -10m or 2026-12-31T12:00:00Z".to_owned()))
 }
 
-impl Setup {
+impl ApiState {
     /// Merges the rates and events of the other nodes into the monitor. Returns the nodes that have not answered.
     pub(crate) async fn fetch_reports(&self) -> Result<Vec<u64>, Problem> {
         let question = NodeQuestion::Monitor(self.monitor.state().reported.clone());

@@ -14,7 +14,7 @@ use holdfast_node_channel::query::Query;
 use super::attention::needs_attention;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -28,11 +28,11 @@ pub(super) fn add(routes: &mut Routes) {
     );
 }
 
-async fn health(State(setup): Shared) -> Result<Json<Health>, Problem> {
-    Ok(Json(setup.health().await?))
+async fn health(State(api): Shared) -> Result<Json<Health>, Problem> {
+    Ok(Json(api.health().await?))
 }
 
-impl Setup {
+impl ApiState {
     /// The health of the cluster, as this node sees it.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use utoipa::IntoParams;
 
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::integrations;
 use crate::openapi::Operation;
@@ -107,30 +107,30 @@ struct ClusterQuery {
     partitions: Option<bool>,
 }
 
-async fn cluster(State(setup): Shared, url: Url<ClusterQuery>) -> Result<Json<Cluster>, Problem> {
-    let mut cluster = setup.cluster().await?;
+async fn cluster(State(api): Shared, url: Url<ClusterQuery>) -> Result<Json<Cluster>, Problem> {
+    let mut cluster = api.cluster().await?;
     if checked(url)?.partitions == Some(false) {
         cluster.partitions.clear();
         cluster.session_groups.clear();
     }
-    Ok(Json(Cluster { integration_files_differ: integrations::differing_files(&setup), ..cluster }))
+    Ok(Json(Cluster { integration_files_differ: integrations::differing_files(&api), ..cluster }))
 }
 
-async fn hand_over(State(setup): Shared) -> Result<StatusCode, Problem> {
-    setup.ask(|reply| Query::HandOver { reply }).await?;
+async fn hand_over(State(api): Shared) -> Result<StatusCode, Problem> {
+    api.ask(|reply| Query::HandOver { reply }).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
-async fn drain(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
-    run_action(&setup, node, NodeAction::Drain { on: true }).await
+async fn drain(State(api): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&api, node, NodeAction::Drain { on: true }).await
 }
 
-async fn undrain(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
-    run_action(&setup, node, NodeAction::Drain { on: false }).await
+async fn undrain(State(api): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&api, node, NodeAction::Drain { on: false }).await
 }
 
-async fn replace(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
-    run_action(&setup, node, NodeAction::Replace).await
+async fn replace(State(api): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&api, node, NodeAction::Replace).await
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -143,24 +143,24 @@ struct MaintenanceQuery {
 }
 
 async fn begin_maintenance(
-    State(setup): Shared,
+    State(api): Shared,
     node: Number,
     url: Url<MaintenanceQuery>,
 ) -> Result<StatusCode, Problem> {
     let length = std::time::Duration::from_secs(checked(url)?.seconds.get().into());
-    run_action(&setup, node, NodeAction::Maintain { length }).await
+    run_action(&api, node, NodeAction::Maintain { length }).await
 }
 
-async fn end_maintenance(State(setup): Shared, node: Number) -> Result<StatusCode, Problem> {
-    run_action(&setup, node, NodeAction::Maintain { length: std::time::Duration::ZERO }).await
+async fn end_maintenance(State(api): Shared, node: Number) -> Result<StatusCode, Problem> {
+    run_action(&api, node, NodeAction::Maintain { length: std::time::Duration::ZERO }).await
 }
 
-async fn pause_moves(State(setup): Shared) -> Result<StatusCode, Problem> {
-    accepted(setup.ask(|reply| Query::PauseMoves { paused: true, reply }).await?)
+async fn pause_moves(State(api): Shared) -> Result<StatusCode, Problem> {
+    accepted(api.ask(|reply| Query::PauseMoves { paused: true, reply }).await?)
 }
 
-async fn resume_moves(State(setup): Shared) -> Result<StatusCode, Problem> {
-    accepted(setup.ask(|reply| Query::PauseMoves { paused: false, reply }).await?)
+async fn resume_moves(State(api): Shared) -> Result<StatusCode, Problem> {
+    accepted(api.ask(|reply| Query::PauseMoves { paused: false, reply }).await?)
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -172,14 +172,14 @@ struct RemoveQuery {
     force: bool,
 }
 
-async fn remove(State(setup): Shared, node: Number, url: Url<RemoveQuery>) -> Result<StatusCode, Problem> {
-    run_action(&setup, node, NodeAction::Remove { force: checked(url)?.force }).await
+async fn remove(State(api): Shared, node: Number, url: Url<RemoveQuery>) -> Result<StatusCode, Problem> {
+    run_action(&api, node, NodeAction::Remove { force: checked(url)?.force }).await
 }
 
 /// Responds with 202 when the action is committed. The cluster carries it out afterwards.
-async fn run_action(setup: &Setup, node: Number, action: NodeAction) -> Result<StatusCode, Problem> {
+async fn run_action(api: &ApiState, node: Number, action: NodeAction) -> Result<StatusCode, Problem> {
     let Path(node) = node.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
-    accepted(setup.ask(|reply| Query::Node { node, action, reply }).await?)
+    accepted(api.ask(|reply| Query::Node { node, action, reply }).await?)
 }
 
 fn accepted(result: Result<(), NodeRefusal>) -> Result<StatusCode, Problem> {

@@ -62,16 +62,16 @@ impl Describe for Ready {
     }
 }
 
-async fn readyz(State(setup): Shared) -> Ready {
-    let reasons = match setup.ask(|reply| Query::Ready { reply }).await {
+async fn readyz(State(api): Shared) -> Ready {
+    let reasons = match api.ask(|reply| Query::Ready { reply }).await {
         Ok(reasons) => reasons,
         Err(_) => vec![Reason { code: "no_answer".into(), detail: "the broker does not answer".into() }],
     };
     Ready { ready: reasons.is_empty(), reasons }
 }
 
-async fn metrics(State(setup): Shared) -> Result<Response, Problem> {
-    let Some(metrics) = &setup.metrics else {
+async fn metrics(State(api): Shared) -> Result<Response, Problem> {
+    let Some(metrics) = &api.metrics else {
         return Err(Problem::new(StatusCode::NOT_FOUND, "metrics are off (metrics.enabled)"));
     };
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];

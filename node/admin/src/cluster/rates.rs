@@ -21,7 +21,7 @@ use super::events::checked_since;
 use crate::auth::requester::Shown;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::http::readers::STREAMS_MAX;
@@ -137,11 +137,11 @@ impl From<ClusterStep> for Step {
     }
 }
 
-async fn rates(State(setup): Shared, url: Url<RatesQuery>) -> Result<Json<Rates>, Problem> {
-    Ok(Json(setup.rates(checked_since(checked(url)?.since.as_deref())?)))
+async fn rates(State(api): Shared, url: Url<RatesQuery>) -> Result<Json<Rates>, Problem> {
+    Ok(Json(api.rates(checked_since(checked(url)?.since.as_deref())?)))
 }
 
-impl Setup {
+impl ApiState {
     fn rates(&self, since: u64) -> Rates {
         let steps: Vec<Step> = self.monitor.state().rates.since(since).into_iter().map(Step::from).collect();
         let missing_nodes = steps.last().map(|last| last.missing_nodes.clone()).unwrap_or_default();
@@ -151,7 +151,7 @@ impl Setup {
 
 /// A reader, and what it was sent last.
 struct Reader {
-    setup: Arc<Setup>,
+    api: Arc<ApiState>,
     events: Events,
     /// Secret of its request.
     shown: Option<Shown>,
@@ -163,11 +163,11 @@ struct Reader {
 }
 
 async fn stream(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let Some(permit) = setup.live.admit_stream() else {
+    let Some(permit) = api.live.admit_stream() else {
         let detail = format!("{STREAMS_MAX} others read the stream of this node; ask another one");
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
@@ -175,7 +175,7 @@ async fn stream(
     let (events, response) = Events::new();
     let shown = Shown::find(&headers);
     let since = last.unwrap_or(0);
-    let reader = Reader { setup, events, shown, peer, since, health: None, cluster: None };
+    let reader = Reader { api, events, shown, peer, since, health: None, cluster: None };
     tokio::spawn(async move {
         // The stream ends, and the reader connects again.
         let _ = reader.follow().await;
@@ -193,7 +193,7 @@ impl Reader {
             let now = interval.tick().await;
             if now >= checked_at + CHECK_INTERVAL {
                 checked_at = now;
-                let requester = self.setup.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
+                let requester = self.api.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
                 if !VIEWER.is_met_by(requester.rights) {
                     return Ok(());
                 }
@@ -203,16 +203,16 @@ impl Reader {
     }
 
     async fn send_changes(&mut self) -> Result<(), Gone> {
-        let rates = self.setup.rates(self.since);
+        let rates = self.api.rates(self.since);
         if let Some(last) = rates.steps.last() {
             self.since = last.time.0;
             self.events.send_numbered("rates", self.since, &rates).await?;
         }
         // All readers share one sample, so their number does not concern the hub.
-        let latest = self.setup.monitor.state().latest.clone();
+        let latest = self.api.monitor.state().latest.clone();
         let latest = match latest {
             Some(latest) => latest,
-            None => Arc::new(tokio::try_join!(self.setup.health(), self.setup.cluster()).map_err(|_| Gone)?),
+            None => Arc::new(tokio::try_join!(self.api.health(), self.api.cluster()).map_err(|_| Gone)?),
         };
         let (health, cluster) = &*latest;
         if self.health.as_ref() != Some(health) {

@@ -89,10 +89,10 @@ struct NodeValue {
     origin: Option<String>,
 }
 
-async fn settings(State(setup): Shared) -> Result<Json<Settings>, Problem> {
-    let found = setup.ask_nodes::<NodeDescription>(&NodeQuestion::Description).await?;
+async fn settings(State(api): Shared) -> Result<Json<Settings>, Problem> {
+    let found = api.ask_nodes::<NodeDescription>(&NodeQuestion::Description).await?;
     let mut stored = Vec::new();
-    if let Some(limits) = setup.document::<Value>(AccessKind::Setting, LIMITS_SETTING).await? {
+    if let Some(limits) = api.document::<Value>(AccessKind::Setting, LIMITS_SETTING).await? {
         add_limits("limits", &limits, &mut stored);
     }
     let mut by_key: BTreeMap<&str, BTreeMap<u64, &Setting>> = BTreeMap::new();
@@ -171,18 +171,18 @@ struct NodeListeners {
     ca: bool,
 }
 
-async fn listeners(State(setup): Shared) -> Result<Json<Listeners>, Problem> {
-    let found = setup.ask_nodes::<NodeDescription>(&NodeQuestion::Description).await?;
+async fn listeners(State(api): Shared) -> Result<Json<Listeners>, Problem> {
+    let found = api.ask_nodes::<NodeDescription>(&NodeQuestion::Description).await?;
     let nodes =
         found.answers.into_iter().map(|(node, NodeDescription { listeners, host, http_url, ca, .. })| {
             NodeListeners { node, host, http_url, listeners, ca }
         });
-    let ca = setup.node.get().is_ok_and(|node| node.description.ca);
+    let ca = api.node.get().is_ok_and(|node| node.description.ca);
     Ok(Json(Listeners { nodes: nodes.collect(), missing_nodes: found.missing, ca }))
 }
 
-async fn authority(State(setup): Shared) -> Result<Response, Problem> {
-    let Some(path) = setup.node.get()?.config.http.ca.clone() else {
+async fn authority(State(api): Shared) -> Result<Response, Problem> {
+    let Some(path) = api.node.get()?.config.http.ca.clone() else {
         return Err(Problem::new(StatusCode::NOT_FOUND, "this node names no authority in tls.ca"));
     };
     let failed = |error: String| Problem::unavailable(&format!("cannot read the file of tls.ca: {error}"));

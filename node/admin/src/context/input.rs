@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use utoipa::IntoParams;
 
-use super::state::Setup;
+use super::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Default number of items of a page.
@@ -19,8 +19,8 @@ const LIMIT: usize = 100;
 /// Maximum number of items of a page. It limits the memory of one answer.
 const LIMIT_MAX: usize = 1000;
 
-/// Settings of the server, for handlers.
-pub(crate) type Shared = State<Arc<Setup>>;
+/// State of the server, for handlers.
+pub(crate) type Shared = State<Arc<ApiState>>;
 /// The query of a request.
 pub(crate) type Url<T> = Result<Query<T>, QueryRejection>;
 /// The only variable part of a path.

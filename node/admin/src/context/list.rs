@@ -6,7 +6,7 @@ use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_channel::query::Query;
 use tokio::sync::oneshot;
 
-use super::state::Setup;
+use super::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Maximum number of answers for one page. A filter that matches little leads to a page with few or no items, and a
@@ -19,7 +19,7 @@ const SEARCH_TIME: Duration = Duration::from_millis(15);
 /// Bytes of large items after which a page asks no more.
 const BYTES_MAX: usize = 1 << 20;
 
-impl Setup {
+impl ApiState {
     /// Sends queries until the page is full, the list ends, or its time has passed. `None` if the
     /// object of the list does not exist.
     ///
@@ -33,7 +33,7 @@ impl Setup {
         self.page_of_large_items(wanted, |_| 0, query).await
     }
 
-    /// Like [`Setup::page`]; the page also ends when the `bytes` of its items add up to a megabyte.
+    /// Like [`ApiState::page`]; the page also ends when the `bytes` of its items add up to a megabyte.
     pub(crate) async fn page_of_large_items<T, R: Into<Option<Page<T>>>>(
         &self,
         wanted: PageQuery,
@@ -47,7 +47,7 @@ impl Setup {
         .await
     }
 
-    /// Like [`Setup::page_of_large_items`]; `fetch` gets each part of the page.
+    /// Like [`ApiState::page_of_large_items`]; `fetch` gets each part of the page.
     pub(crate) async fn collect_page<T, F: Future<Output = Result<Option<Page<T>>, Problem>>>(
         &self,
         mut wanted: PageQuery,

@@ -11,7 +11,7 @@ use holdfast_node_state::session::op::SubscriptionChange;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::state::Setup;
+use super::state::ApiState;
 use crate::http::problem::Problem;
 
 /// A question to a node. Its JSON form goes over the link. A node that does not know a question counts as missing.
@@ -46,7 +46,7 @@ pub(crate) enum NodeQuestion {
     IntegrationFiles,
 }
 
-impl Setup {
+impl ApiState {
     /// Asks all members, this node included. Answers and missing nodes are in the order of their numbers.
     ///
     /// # Errors
@@ -58,7 +58,7 @@ impl Setup {
         self.ask_members(None, question).await
     }
 
-    /// Like [`Setup::ask_nodes`]; with `only` it asks just this node.
+    /// Like [`ApiState::ask_nodes`]; with `only` it asks just this node.
     pub(crate) async fn ask_members<T: DeserializeOwned>(
         &self,
         only: Option<u64>,

@@ -13,14 +13,14 @@ use holdfast_node_channel::query::subscription::{
 use tokio::sync::mpsc;
 
 use super::nodes::NodeQuestion;
-use super::state::Setup;
+use super::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Connections of one query, so that no turn of the hub or of a worker takes long.
 const CONNECTIONS_MAX: usize = 256;
 
 /// All functions return a [`Problem`] with status 503 if the broker of this node or a leader does not answer.
-impl Setup {
+impl ApiState {
     /// Sessions as the session groups know them. With a topic, their cursors have only the subscriptions that match.
     pub(crate) async fn recorded_sessions(
         &self,

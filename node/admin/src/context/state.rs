@@ -30,8 +30,8 @@ pub struct BrokerHandle {
 /// Function that returns the TLS configuration for a new connection.
 pub type CurrentTls = Box<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
-/// Settings of the HTTP server.
-pub struct Setup {
+/// State of the HTTP server, which all handlers share.
+pub struct ApiState {
     /// Handle of the broker.
     pub broker: BrokerHandle,
     /// Metrics for `/metrics`; `None`: it returns 404.
@@ -73,7 +73,7 @@ pub struct HttpAccess {
     pub passwords: PasswordHasher,
 }
 
-impl Setup {
+impl ApiState {
     /// Asks a question about the messages in the log, and waits for the answer.
     ///
     /// # Errors
@@ -105,7 +105,7 @@ impl Setup {
         self.ask_within(self.answer_max, query).await
     }
 
-    /// Like [`Setup::ask`], with a time limit of its own.
+    /// Like [`ApiState::ask`], with a time limit of its own.
     ///
     /// # Errors
     /// [`Problem`] with status 503 if the broker is stopping or does not answer in time.

@@ -25,7 +25,7 @@ use super::schemas::SeekTarget;
 use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -72,13 +72,13 @@ pub(super) fn add(routes: &mut Routes) {
     );
 }
 
-async fn pause(State(setup): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
-    update(&setup, &author, &checked_id(id)?, "pause", set_paused(true)).await
+async fn pause(State(api): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
+    update(&api, &author, &checked_id(id)?, "pause", set_paused(true)).await
 }
 
 /// An integration that is not paused starts anew, so it tries a failed target at once.
-async fn resume(State(setup): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
-    update(&setup, &author, &checked_id(id)?, "resume", set_paused(false)).await
+async fn resume(State(api): Shared, Extension(author): Extension<Author>, id: Id) -> Changed {
+    update(&api, &author, &checked_id(id)?, "resume", set_paused(false)).await
 }
 
 fn set_paused(paused: bool) -> impl Fn(&mut StoredIntegration) -> Result<(), Problem> {
@@ -105,27 +105,22 @@ pub(super) struct Seek {
     to: Value,
 }
 
-async fn seek(
-    State(setup): Shared,
-    Extension(author): Extension<Author>,
-    id: Id,
-    body: Body<Seek>,
-) -> Changed {
+async fn seek(State(api): Shared, Extension(author): Extension<Author>, id: Id, body: Body<Seek>) -> Changed {
     let offsets = match checked_body(body)?.to {
-        Value::String(position) => (0..).zip(offsets_at(&setup, &position).await?).collect(),
-        other => checked_offsets(&setup, other).await?,
+        Value::String(position) => (0..).zip(offsets_at(&api, &position).await?).collect(),
+        other => checked_offsets(&api, other).await?,
     };
-    let offsets = hold_logs(&setup, offsets).await?;
-    update(&setup, &author, &checked_id(id)?, "seek", add_command(CursorCommand::Seek(offsets))).await
+    let offsets = hold_logs(&api, offsets).await?;
+    update(&api, &author, &checked_id(id)?, "seek", add_command(CursorCommand::Seek(offsets))).await
 }
 
-async fn checked_offsets(setup: &Setup, to: Value) -> Result<BTreeMap<u32, u64>, Problem> {
+async fn checked_offsets(api: &ApiState, to: Value) -> Result<BTreeMap<u32, u64>, Problem> {
     let offsets: BTreeMap<u32, u64> = serde_json::from_value(to).unwrap_or_default();
     if offsets.is_empty() {
         let detail = "`to` is `now`, `earliest`, a time, or offsets by partition such as {\"3\": 1200}";
         return Err(Problem::bad_request(detail.to_owned()));
     }
-    let bounds = log_bounds(setup).await?;
+    let bounds = log_bounds(api).await?;
     for (partition, offset) in &offsets {
         let detail = match bounds.get(*partition as usize) {
             None => format!("there is no partition {partition}"),
@@ -140,24 +135,24 @@ async fn checked_offsets(setup: &Setup, to: Value) -> Result<BTreeMap<u32, u64>,
 }
 
 async fn skip(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     body: Body<MessagePosition>,
 ) -> Changed {
-    let (name, position) = (existing(&setup, &checked_id(id)?).await?.name, checked_body(body)?);
-    if !is_unfinished(&setup, &name, position).await? {
+    let (name, position) = (existing(&api, &checked_id(id)?).await?.name, checked_body(body)?);
+    if !is_unfinished(&api, &name, position).await? {
         let detail = "this is no unfinished message of the integration; its status names the oldest one";
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("not_unfinished"));
     }
     let action = format!("skip/{}/{}", position.partition, position.offset);
-    update(&setup, &author, &name, &action, add_command(CursorCommand::Skip(position))).await
+    update(&api, &author, &name, &action, add_command(CursorCommand::Skip(position))).await
 }
 
 /// Whether the committed window has a message. The runner can name one before it commits its window, so it waits a second.
-async fn is_unfinished(setup: &Setup, name: &str, position: MessagePosition) -> Result<bool, Problem> {
+async fn is_unfinished(api: &ApiState, name: &str, position: MessagePosition) -> Result<bool, Problem> {
     for _ in 0..10 {
-        if session(setup, name).await?.unfinished.contains(&position) {
+        if session(api, name).await?.unfinished.contains(&position) {
             return Ok(true);
         }
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
@@ -183,31 +178,31 @@ pub(super) struct Retried {
 
 /// Copies dead letters to the topic that only their integration reads. So the retry is as durable as any message.
 async fn retry(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     body: Body<Retry>,
 ) -> Result<Json<Retried>, Problem> {
-    let (name, Retry { from, to }) = (existing(&setup, &checked_id(id)?).await?.name, checked_body(body)?);
+    let (name, Retry { from, to }) = (existing(&api, &checked_id(id)?).await?.name, checked_body(body)?);
     let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
     let (from, to) = (bound(from, HistoryPosition::default())?, bound(to, last)?);
-    setup.audit(&author, vec![audited(&name, "dead_letters/retry")]).await?;
+    api.audit(&author, vec![audited(&name, "dead_letters/retry")]).await?;
     let mut query = HistoryQuery {
         filter: HistoryFilter::topics(&format!("{TOPIC_PREFIX}{name}")),
         from: HistoryPosition::before(from.time).into(),
         until: to.time,
         // A message that fails again is a new dead letter, which this request must not find.
-        below: offsets_at(&setup, "now").await?,
+        below: offsets_at(&api, "now").await?,
         messages_max: 1_024,
         bytes_max: 1 << 20,
         read_max: 16 << 20,
-        time_max: setup.answer_max / 5,
+        time_max: api.answer_max / 5,
     };
     let mut retried = 0;
     loop {
-        let mut page = setup.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
+        let mut page = api.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
         page.messages.retain(|message| (from..=to).contains(&message.position()));
-        if tokio::time::timeout(setup.answer_max, publish(&setup, &name, &page.messages)).await != Ok(true) {
+        if tokio::time::timeout(api.answer_max, publish(&api, &name, &page.messages)).await != Ok(true) {
             let detail =
                 format!("the log takes no messages now; at least {retried} dead letters are sent again");
             return Err(Problem::unavailable(&detail));
@@ -228,12 +223,12 @@ fn bound(text: Option<String>, open: HistoryPosition) -> Result<HistoryPosition,
 }
 
 /// Stores the retries of dead letters. Returns whether the log has all.
-async fn publish(setup: &Setup, name: &str, letters: &[LoggedMessage]) -> bool {
+async fn publish(api: &ApiState, name: &str, letters: &[LoggedMessage]) -> bool {
     let mut outcomes = Vec::new();
     for letter in letters {
         let (reply, outcome) = oneshot::channel();
         let record = encode_retry(name, letter.record());
-        (setup.broker.send)(Query::Integration(IntegrationQuery::Publish { record, reply }));
+        (api.broker.send)(Query::Integration(IntegrationQuery::Publish { record, reply }));
         outcomes.push(outcome);
     }
     for outcome in outcomes {

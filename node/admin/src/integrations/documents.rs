@@ -22,7 +22,7 @@ use crate::auth::changes::{document_change, expected_version};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::typed::{Preconditions, Verbatim, Versioned};
 use crate::openapi::Operation;
@@ -62,11 +62,11 @@ pub(super) struct ShownIntegration {
 }
 
 async fn get(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     id: Id,
 ) -> Result<Versioned<ShownIntegration>, Problem> {
-    let stored = existing(&setup, &checked_id(id)?).await?;
+    let stored = existing(&api, &checked_id(id)?).await?;
     let mut shown = stored.row.settings.clone();
     mask(&mut shown);
     if !ADMIN.is_met_by(requester.rights) {
@@ -88,7 +88,7 @@ fn mask_possible_keys(settings: &mut Map<String, Value>) {
 }
 
 async fn put(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
@@ -96,34 +96,34 @@ async fn put(
 ) -> Result<AccessAnswer, Problem> {
     let (name, body) = (checked_id(id)?, checked_body(body)?.json);
     check_name(&name)?;
-    let old = find(&setup, &name).await?;
-    let version = changeable_version(&setup, &name, old.as_ref(), &headers).await?;
-    let new = NewSettings::of_request(&setup, body, old.as_ref())?;
-    IntegrationRole::of(&name, &new.parsed, facts(&setup).await?.policy)
+    let old = find(&api, &name).await?;
+    let version = changeable_version(&api, &name, old.as_ref(), &headers).await?;
+    let new = NewSettings::of_request(&api, body, old.as_ref())?;
+    IntegrationRole::of(&name, &new.parsed, facts(&api).await?.policy)
         .map_err(|reason| InvalidSetting::new("role", reason))?;
-    let row = IntegrationRow { in_file: false, ..new.into_row(&setup, old.as_ref()).await? };
-    setup.change(Some(&author), vec![document_change(KIND, &name, &row).expecting(Some(version))]).await
+    let row = IntegrationRow { in_file: false, ..new.into_row(&api, old.as_ref()).await? };
+    api.change(Some(&author), vec![document_change(KIND, &name, &row).expecting(Some(version))]).await
 }
 
 async fn delete(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
-    let old = existing(&setup, &checked_id(id)?).await?;
-    let version = changeable_version(&setup, &old.name, Some(&old), &headers).await?;
-    setup.change(Some(&author), vec![AccessChange::new(KIND, old.name, None).expecting(Some(version))]).await
+    let old = existing(&api, &checked_id(id)?).await?;
+    let version = changeable_version(&api, &old.name, Some(&old), &headers).await?;
+    api.change(Some(&author), vec![AccessChange::new(KIND, old.name, None).expecting(Some(version))]).await
 }
 
 /// The version that a request may replace; 0: there is no row.
 async fn changeable_version(
-    setup: &Setup,
+    api: &ApiState,
     name: &str,
     old: Option<&StoredIntegration>,
     headers: &HeaderMap,
 ) -> Result<u64, Problem> {
-    if old.is_some_and(|old| old.row.in_file) && has_file(setup, name).await? {
+    if old.is_some_and(|old| old.row.in_file) && has_file(api, name).await? {
         let detail =
             format!("{name}.toml in `integrations.dir` has this integration; change or remove the file");
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("in_file"));

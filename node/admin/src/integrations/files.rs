@@ -22,7 +22,7 @@ use super::rows::{KIND, NewSettings, StoredIntegration, all, check_name, facts, 
 use crate::auth::changes::document_change;
 use crate::context::integration_state::FileDigests;
 use crate::context::nodes::NodeQuestion;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
 /// Interval between two reads of the directory.
@@ -77,32 +77,32 @@ impl MissingFiles {
 }
 
 /// The answer of this node.
-pub(crate) fn local_files(setup: &Setup) -> NodeFiles {
-    let own = &setup.integrations;
+pub(crate) fn local_files(api: &ApiState) -> NodeFiles {
+    let own = &api.integrations;
     let files = own.files.lock().unwrap_or_else(PoisonError::into_inner).clone();
     NodeFiles { has_dir: own.dir.is_some(), files, addresses: own.addresses.clone() }
 }
 
 /// Nodes whose files differed from the rows at the last check.
-pub(crate) fn differing_files(setup: &Setup) -> Vec<u64> {
-    setup.integrations.differing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+pub(crate) fn differing_files(api: &ApiState) -> Vec<u64> {
+    api.integrations.differing.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
 /// Whether a node that answers may have the file of an integration.
-pub(super) async fn has_file(setup: &Setup, name: &str) -> Result<bool, Problem> {
-    let nodes = setup.ask_nodes::<NodeFiles>(&NodeQuestion::IntegrationFiles).await?;
+pub(super) async fn has_file(api: &ApiState, name: &str) -> Result<bool, Problem> {
+    let nodes = api.ask_nodes::<NodeFiles>(&NodeQuestion::IntegrationFiles).await?;
     Ok(nodes.answers.iter().any(|(_, node)| node.may_have(name)))
 }
 
 /// Follows the files and the addresses of the nodes, from when this node serves. It never returns.
-pub(crate) async fn watch(setup: Arc<Setup>) {
-    let own = &setup.integrations;
+pub(crate) async fn watch(api: Arc<ApiState>) {
+    let own = &api.integrations;
     own.reload.notified().await;
     let (mut logged, mut missing) = (BTreeSet::new(), MissingFiles::default());
     loop {
         let mut faults = BTreeSet::new();
         let interval =
-            check(&setup, &mut missing, &mut faults).await.map_or(RETRY_INTERVAL, |()| CHECK_INTERVAL);
+            check(&api, &mut missing, &mut faults).await.map_or(RETRY_INTERVAL, |()| CHECK_INTERVAL);
         faults.difference(&logged).for_each(|fault| tracing::error!("integrations.dir: {fault}"));
         logged = faults;
         own.checked.store(true, std::sync::atomic::Ordering::Release);
@@ -112,27 +112,27 @@ pub(crate) async fn watch(setup: Arc<Setup>) {
 
 /// Reads the files and changes the rows. `faults` gets the mistakes that an operator has to correct.
 async fn check(
-    setup: &Setup,
+    api: &ApiState,
     missing: &mut MissingFiles,
     faults: &mut BTreeSet<String>,
 ) -> Result<(), Problem> {
-    let files = read_files(setup, faults).await;
+    let files = read_files(api, faults).await;
     let digest_of = |(name, new): (&String, &Option<NewSettings>)| {
         (name.clone(), new.as_ref().map(|new| digest(&new.document)))
     };
     let digests = files.as_ref().map(|files| files.iter().map(digest_of).collect());
-    *setup.integrations.files.lock().unwrap_or_else(PoisonError::into_inner) = digests;
+    *api.integrations.files.lock().unwrap_or_else(PoisonError::into_inner) = digests;
     // The rows come first: the node that has written one of them had its file before.
-    let rows = all(setup).await?;
-    let nodes = setup.ask_nodes::<NodeFiles>(&NodeQuestion::IntegrationFiles).await?;
-    set_own_addresses(setup, &nodes).await?;
+    let rows = all(api).await?;
+    let nodes = api.ask_nodes::<NodeFiles>(&NodeQuestion::IntegrationFiles).await?;
+    set_own_addresses(api, &nodes).await?;
     if let Some(files) = files {
         let author = Author { name: "integrations.dir".to_owned(), address: String::new() };
-        let mut changes = changes(setup, files, &rows, &nodes).await?;
+        let mut changes = changes(api, files, &rows, &nodes).await?;
         missing.delay_deletions(&mut changes);
         for change in changes {
             let name = change.name.clone();
-            match setup.change(Some(&author), vec![change]).await {
+            match api.change(Some(&author), vec![change]).await {
                 Err(problem) if problem.status() == StatusCode::CONFLICT => {
                     faults.insert(format!("{name}.toml: {}", problem.detail()));
                 }
@@ -143,17 +143,17 @@ async fn check(
             }
         }
     }
-    let in_files = all(setup).await?.into_iter().filter(|stored| stored.row.in_file);
+    let in_files = all(api).await?.into_iter().filter(|stored| stored.row.in_file);
     let stored = Some(in_files.map(|stored| (stored.name, Some(digest(&stored.row.settings)))).collect());
     let differing = nodes.answers.iter().filter(|(_, node)| node.has_dir && node.files != stored);
-    *setup.integrations.differing.lock().unwrap_or_else(PoisonError::into_inner) =
+    *api.integrations.differing.lock().unwrap_or_else(PoisonError::into_inner) =
         differing.map(|(number, _)| *number).collect();
     Ok(())
 }
 
 /// The changes of rows that this node has to make.
 async fn changes(
-    setup: &Setup,
+    api: &ApiState,
     files: BTreeMap<String, Option<NewSettings>>,
     rows: &[StoredIntegration],
     nodes: &NodeAnswers<NodeFiles>,
@@ -175,8 +175,8 @@ async fn changes(
             .iter()
             .filter_map(|(_, node)| *node.files.as_ref()?.get(&name)?)
             .all(|other| other == own);
-        if is_agreed || facts(setup).await?.leads_meta {
-            let row = IntegrationRow { in_file: true, ..new.into_row(setup, old).await? };
+        if is_agreed || facts(api).await?.leads_meta {
+            let row = IntegrationRow { in_file: true, ..new.into_row(api, old).await? };
             changes
                 .push(document_change(KIND, &name, &row).expecting(Some(old.map_or(0, |old| old.version))));
         }
@@ -190,14 +190,14 @@ fn digest(settings: &Map<String, Value>) -> u64 {
 
 /// The settings in each file, or `None` for an invalid file. `None` as a whole: there is no directory to read.
 async fn read_files(
-    setup: &Setup,
+    api: &ApiState,
     faults: &mut BTreeSet<String>,
 ) -> Option<BTreeMap<String, Option<NewSettings>>> {
-    let dir = setup.integrations.dir.clone()?;
+    let dir = api.integrations.dir.clone()?;
     let texts = tokio::task::spawn_blocking(move || read_dir(&dir)).await.ok()?;
     let texts = texts.map_err(|error| faults.insert(format!("cannot read the directory: {error}"))).ok()?;
     let files = texts.into_iter().map(|(name, text)| {
-        let parsed = text.map_err(|error| error.to_string()).and_then(|text| parse(setup, &name, &text));
+        let parsed = text.map_err(|error| error.to_string()).and_then(|text| parse(api, &name, &text));
         let parsed = parsed.map_err(|fault| faults.insert(format!("{name}.toml is not used: {fault}")));
         (name, parsed.ok())
     });
@@ -217,7 +217,7 @@ fn read_dir(dir: &Path) -> std::io::Result<Vec<(String, std::io::Result<String>)
     Ok(files)
 }
 
-fn parse(setup: &Setup, name: &str, text: &str) -> Result<NewSettings, String> {
+fn parse(api: &ApiState, name: &str, text: &str) -> Result<NewSettings, String> {
     // The full text of the error quotes the line, which may have a secret.
     let mut table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
         let before = text.bytes().take(error.span().map_or(0, |span| span.start));
@@ -227,14 +227,14 @@ fn parse(setup: &Setup, name: &str, text: &str) -> Result<NewSettings, String> {
         table.insert("start".to_owned(), time.to_string().into());
     }
     let document = table.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
-    let checked = check_name(name).and_then(|()| NewSettings::check(setup, document, None));
+    let checked = check_name(name).and_then(|()| NewSettings::check(api, document, None));
     checked.map_err(|problem| problem.detail().to_owned())
 }
 
 /// Tells the connections to targets the addresses of all nodes. Those of a node that does not answer stay.
-async fn set_own_addresses(setup: &Setup, nodes: &NodeAnswers<NodeFiles>) -> Result<(), Problem> {
-    let (cluster, outbound) = (setup.ask(|reply| Query::Cluster { reply }).await?, outbound(setup)?);
-    let mut own = BTreeSet::from_iter(setup.integrations.addresses.iter().copied());
+async fn set_own_addresses(api: &ApiState, nodes: &NodeAnswers<NodeFiles>) -> Result<(), Problem> {
+    let (cluster, outbound) = (api.ask(|reply| Query::Cluster { reply }).await?, outbound(api)?);
+    let mut own = BTreeSet::from_iter(api.integrations.addresses.iter().copied());
     own.extend(outbound.own_addresses().into_iter().filter(|_| !nodes.missing.is_empty()));
     for member in cluster.nodes.iter().filter(|member| member.id != cluster.node_id) {
         let resolved = tokio::time::timeout(RESOLVE_MAX, tokio::net::lookup_host(&member.address)).await;

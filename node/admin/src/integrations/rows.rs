@@ -25,7 +25,7 @@ use utoipa::ToSchema;
 
 use crate::auth::changes::document_change;
 use crate::auth::requester::now_ms;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
 pub(super) const KIND: AccessKind = AccessKind::Integration;
@@ -80,50 +80,49 @@ impl From<InvalidSetting> for Problem {
     }
 }
 
-pub(super) async fn find(setup: &Setup, name: &str) -> Result<Option<StoredIntegration>, Problem> {
-    Ok(setup.row(KIND, name).await?.map(Into::into))
+pub(super) async fn find(api: &ApiState, name: &str) -> Result<Option<StoredIntegration>, Problem> {
+    Ok(api.row(KIND, name).await?.map(Into::into))
 }
 
 /// The row with this name, or a problem with status 404.
-pub(super) async fn existing(setup: &Setup, name: &str) -> Result<StoredIntegration, Problem> {
+pub(super) async fn existing(api: &ApiState, name: &str) -> Result<StoredIntegration, Problem> {
     let missing = || Problem::new(StatusCode::NOT_FOUND, format!("there is no integration \"{name}\""));
-    find(setup, name).await?.ok_or_else(missing)
+    find(api, name).await?.ok_or_else(missing)
 }
 
 /// All rows in the order of their names.
-pub(super) async fn all(setup: &Setup) -> Result<Vec<StoredIntegration>, Problem> {
+pub(super) async fn all(api: &ApiState) -> Result<Vec<StoredIntegration>, Problem> {
     let page = PageQuery { limit: KIND.rows_max(), after: None };
-    let found =
-        setup.ask(|reply| Query::AccessRows { kind: KIND, prefix: String::new(), page, reply }).await?;
+    let found = api.ask(|reply| Query::AccessRows { kind: KIND, prefix: String::new(), page, reply }).await?;
     Ok(found.items.into_iter().map(Into::into).collect())
 }
 
-pub(super) async fn facts(setup: &Setup) -> Result<IntegrationFacts, Problem> {
-    setup.ask(|reply| Query::Integration(IntegrationQuery::Facts { reply })).await
+pub(super) async fn facts(api: &ApiState) -> Result<IntegrationFacts, Problem> {
+    api.ask(|reply| Query::Integration(IntegrationQuery::Facts { reply })).await
 }
 
 /// The session of an integration, or a problem with status 503 if its group has no leader.
-pub(super) async fn session(setup: &Setup, name: &str) -> Result<IntegrationSession, Problem> {
-    setup.ask(|reply| Query::Integration(IntegrationQuery::Session { name: name.to_owned(), reply })).await
+pub(super) async fn session(api: &ApiState, name: &str) -> Result<IntegrationSession, Problem> {
+    api.ask(|reply| Query::Integration(IntegrationQuery::Session { name: name.to_owned(), reply })).await
 }
 
-pub(super) fn outbound(setup: &Setup) -> Result<&Outbound, Problem> {
-    setup.integrations.outbound.get().ok_or_else(|| Problem::unavailable("this node is starting"))
+pub(super) fn outbound(api: &ApiState) -> Result<&Outbound, Problem> {
+    api.integrations.outbound.get().ok_or_else(|| Problem::unavailable("this node is starting"))
 }
 
 /// The offsets that the log has, by partition.
-pub(super) async fn log_bounds(setup: &Setup) -> Result<Vec<Range<u64>>, Problem> {
-    setup.ask(|reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply })).await
+pub(super) async fn log_bounds(api: &ApiState) -> Result<Vec<Range<u64>>, Problem> {
+    api.ask(|reply| Query::Status(StatusQuery::LogBounds { hold: Vec::new(), reply })).await
 }
 
 /// Lets the leaders keep the logs from these offsets until an integration has them as its cursor. Returns the offsets by
 /// partition, raised to the start of their logs.
 pub(super) async fn hold_logs(
-    setup: &Setup,
+    api: &ApiState,
     offsets: BTreeMap<u32, u64>,
 ) -> Result<BTreeMap<u32, u64>, Problem> {
     let hold = offsets.iter().map(|(&partition, &next)| Position { partition, next }).collect();
-    let bounds = setup.ask(|reply| Query::Status(StatusQuery::LogBounds { hold, reply })).await?;
+    let bounds = api.ask(|reply| Query::Status(StatusQuery::LogBounds { hold, reply })).await?;
     Ok((0..)
         .zip(bounds)
         .filter_map(|(number, has)| Some((number, has.start.max(*offsets.get(&number)?))))
@@ -131,16 +130,16 @@ pub(super) async fn hold_logs(
 }
 
 /// The offset of each partition at `now`, `earliest` or a time.
-pub(super) async fn offsets_at(setup: &Setup, position: &str) -> Result<Vec<u64>, Problem> {
+pub(super) async fn offsets_at(api: &ApiState, position: &str) -> Result<Vec<u64>, Problem> {
     match (position, parse_time(position, now_ms())) {
-        ("now", _) => Ok(log_bounds(setup).await?.iter().map(|bounds| bounds.end).collect()),
-        ("earliest", _) => Ok(log_bounds(setup).await?.iter().map(|bounds| bounds.start).collect()),
+        ("now", _) => Ok(log_bounds(api).await?.iter().map(|bounds| bounds.end).collect()),
+        ("earliest", _) => Ok(log_bounds(api).await?.iter().map(|bounds| bounds.start).collect()),
         // The clock of the operator may be a minute ahead.
         (_, Some(time)) if time > now_ms() + 60_000 => {
             Err(Problem::bad_request(format!("{position} is in the future")))
         }
         (_, Some(time)) => {
-            setup.read(|reply| HistoryRequest::Offsets(HistoryPosition::before(time), reply)).await
+            api.read(|reply| HistoryRequest::Offsets(HistoryPosition::before(time), reply)).await
         }
         _ => Err(Problem::bad_request("a position is `now`, `earliest` or a time".to_owned())),
     }
@@ -166,15 +165,11 @@ pub(super) struct NewSettings {
 impl NewSettings {
     /// Seals and checks the settings that replace those of `old`.
     pub(super) fn check(
-        setup: &Setup,
+        api: &ApiState,
         mut document: Map<String, Value>,
         old: Option<&StoredIntegration>,
     ) -> Result<Self, Problem> {
-        seal(
-            &mut document,
-            old.map_or(&Map::new(), |old| &old.row.settings),
-            outbound(setup)?.sealing_key(),
-        )?;
+        seal(&mut document, old.map_or(&Map::new(), |old| &old.row.settings), outbound(api)?.sealing_key())?;
         if Value::from(document.clone()).to_string().len() > KIND.document_bytes_max() {
             return Err(Problem::bad_request(format!(
                 "settings may have {} bytes",
@@ -186,33 +181,33 @@ impl NewSettings {
 
     /// The same for the body of a request, which may be an earlier answer.
     pub(super) fn of_request(
-        setup: &Setup,
+        api: &ApiState,
         mut body: Map<String, Value>,
         old: Option<&StoredIntegration>,
     ) -> Result<Self, Problem> {
         body.retain(|field, _| !ADDED_FIELDS.contains(&field.as_str()));
-        Self::check(setup, body, old)
+        Self::check(api, body, old)
     }
 
     /// The row with these settings. It keeps pause and cursor of `old`.
     pub(super) async fn into_row(
         self,
-        setup: &Setup,
+        api: &ApiState,
         old: Option<&StoredIntegration>,
     ) -> Result<IntegrationRow, Problem> {
         let starts = match old {
             None => {
-                let starts = (0..).zip(offsets_at(setup, &self.parsed.start).await?).collect();
-                hold_logs(setup, starts).await?.into_values().collect()
+                let starts = (0..).zip(offsets_at(api, &self.parsed.start).await?).collect();
+                hold_logs(api, starts).await?.into_values().collect()
             }
             // The session has still to begin there.
             Some(old)
-                if session(setup, &old.name).await?.configured < Some(old.version)
+                if session(api, &old.name).await?.configured < Some(old.version)
                     && !old.row.starts.is_empty() =>
             {
                 old.row.starts.clone()
             }
-            Some(_) => offsets_at(setup, "now").await?,
+            Some(_) => offsets_at(api, "now").await?,
         };
         Ok(IntegrationRow {
             settings: self.document,
@@ -229,7 +224,7 @@ pub(super) fn audited(name: &str, action: &str) -> AuditedAction {
 
 /// Changes an existing row for an `action` of an operator. It begins again if another change comes in between.
 pub(super) async fn update(
-    setup: &Setup,
+    api: &ApiState,
     author: &Author,
     name: &str,
     action: &str,
@@ -237,9 +232,9 @@ pub(super) async fn update(
 ) -> Result<AccessAnswer, Problem> {
     let mut attempts = 1..ATTEMPTS_MAX;
     loop {
-        let mut stored = existing(setup, name).await?;
+        let mut stored = existing(api, name).await?;
         // While the session group has no leader, all commands stay.
-        let configured = session(setup, name).await.unwrap_or_default().configured;
+        let configured = session(api, name).await.unwrap_or_default().configured;
         stored.row.commands.retain(|after, _| Some(*after) >= configured);
         change(&mut stored)?;
         let row = document_change(KIND, name, &stored.row).expecting(Some(stored.version));
@@ -248,7 +243,7 @@ pub(super) async fn update(
             author: Some(author.clone()),
             actions: vec![audited(name, action)],
         };
-        match setup.propose(op).await {
+        match api.propose(op).await {
             Err(problem)
                 if problem.status() == StatusCode::PRECONDITION_FAILED && attempts.next().is_some() => {}
             other => return other,

@@ -118,12 +118,12 @@ struct ShownError {
 }
 
 async fn list(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
 ) -> Result<Json<PageAnswer<IntegrationSummary>>, Problem> {
-    let rows = all(&setup).await?;
+    let rows = all(&api).await?;
     let question = NodeQuestion::IntegrationStatus(None);
-    let answers = if rows.is_empty() { Vec::new() } else { setup.ask_nodes(&question).await?.answers };
+    let answers = if rows.is_empty() { Vec::new() } else { api.ask_nodes(&question).await?.answers };
     let items = rows.iter().map(|stored| {
         let filters = IntegrationSettings::parse(&stored.row.settings).map(|settings| settings.filters);
         IntegrationSummary {
@@ -137,12 +137,12 @@ async fn list(
 }
 
 async fn get(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     id: Id,
 ) -> Result<Json<IntegrationStatus>, Problem> {
-    let stored = existing(&setup, &checked_id(id)?).await?;
-    let found = setup.ask_nodes(&NodeQuestion::IntegrationStatus(Some(stored.name.clone()))).await?;
+    let stored = existing(&api, &checked_id(id)?).await?;
+    let found = api.ask_nodes(&NodeQuestion::IntegrationStatus(Some(stored.name.clone()))).await?;
     Ok(Json(merge(&stored, &found.answers, &requester)))
 }
 

@@ -35,7 +35,7 @@ use super::schemas::Integration;
 use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -119,17 +119,17 @@ struct MatchingRates {
 
 /// The settings of the request, else the saved ones, and the context of a target that has no epoch.
 async fn prepare(
-    setup: &Setup,
+    api: &ApiState,
     id: Id,
     unsaved: Option<Map<String, Value>>,
 ) -> Result<(IntegrationSettings, TargetContext), Problem> {
     let name = checked_id(id)?;
     check_name(&name)?;
     let settings = match unsaved {
-        Some(body) => NewSettings::of_request(setup, body, find(setup, &name).await?.as_ref())?.parsed,
-        None => IntegrationSettings::parse(&existing(setup, &name).await?.row.settings)?,
+        Some(body) => NewSettings::of_request(api, body, find(api, &name).await?.as_ref())?.parsed,
+        None => IntegrationSettings::parse(&existing(api, &name).await?.row.settings)?,
     };
-    let cluster = setup.ask(|reply| Query::Cluster { reply }).await?;
+    let cluster = api.ask(|reply| Query::Cluster { reply }).await?;
     let (node, messages_max) = (cluster.node_id, settings.schedule.messages_max);
     Ok((
         settings,
@@ -138,22 +138,22 @@ async fn prepare(
 }
 
 async fn test(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(author): Extension<Author>,
     id: Id,
     body: Body<TestRequest>,
 ) -> Result<Json<IntegrationTest>, Problem> {
     let TestRequest { settings, send } = checked_body(body)?;
-    let (settings, context) = prepare(&setup, id, settings).await?;
+    let (settings, context) = prepare(&api, id, settings).await?;
     // A test shows secrets to the server that its settings name.
-    setup.audit(&author, vec![audited(&context.integration, "test")]).await?;
+    api.audit(&author, vec![audited(&context.integration, "test")]).await?;
     let (node, sample) = (context.node, test_message(&settings));
     let name = Some("test");
     let message = Message { client_id: name, user: name, common_name: name, ..for_target(&sample) };
     let steps = match &settings.kind {
-        KindSettings::Mqtt(bridge) => probe::test(bridge, outbound(&setup)?, send).await,
+        KindSettings::Mqtt(bridge) => probe::test(bridge, outbound(&api)?, send).await,
         KindSettings::Target(target) => {
-            Target::new(target, context, outbound(&setup)?)?.test(send.then_some(message)).await
+            Target::new(target, context, outbound(&api)?)?.test(send.then_some(message)).await
         }
     };
     Ok(Json(IntegrationTest { ok: steps.iter().all(|step| step.error.is_none()), node, steps }))
@@ -174,12 +174,12 @@ fn test_message(settings: &IntegrationSettings) -> LoggedMessage {
 const NO_PARTITION: Partition = Partition::new(u16::MAX);
 
 async fn preview(
-    State(setup): Shared,
+    State(api): Shared,
     id: Id,
     body: Body<PreviewRequest>,
 ) -> Result<Json<IntegrationPreview>, Problem> {
-    let (settings, context) = prepare(&setup, id, checked_body(body)?.settings).await?;
-    let policy = facts(&setup).await?.policy;
+    let (settings, context) = prepare(&api, id, checked_body(body)?.settings).await?;
+    let policy = facts(&api).await?.policy;
     let role = IntegrationRole::of(&context.integration, &settings, policy);
     let rights = role.map_err(|reason| InvalidSetting::new("role", reason))?.map(|role| role.context());
     let selects = |record: &Record<'_>| {
@@ -187,8 +187,8 @@ async fn preview(
             && rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, record.topic))
     };
     let mut newest = Newest { selects: &selects, messages: BTreeMap::new() };
-    tokio::time::timeout(SEARCH_MAX, search_log(&setup, &settings, &mut newest)).await.unwrap_or(Ok(()))?;
-    let [qos0, qos1, qos2] = sample(&setup, &settings, &mut newest).await?;
+    tokio::time::timeout(SEARCH_MAX, search_log(&api, &settings, &mut newest)).await.unwrap_or(Ok(()))?;
+    let [qos0, qos1, qos2] = sample(&api, &settings, &mut newest).await?;
     let messages: Vec<_> = newest.messages.values().map(for_target).collect();
     let rendered: Vec<_> = match &settings.kind {
         KindSettings::Mqtt(bridge) => newest
@@ -197,7 +197,7 @@ async fn preview(
             .map(|one| probe::preview(bridge, &context.cluster, &one.record()))
             .collect(),
         KindSettings::Target(target) => {
-            let target = Target::new(target, context, outbound(&setup)?)?;
+            let target = Target::new(target, context, outbound(&api)?)?;
             messages.iter().map(|message| target.preview(message)).collect()
         }
     };
@@ -227,11 +227,11 @@ impl Newest<'_> {
 }
 
 async fn search_log(
-    setup: &Setup,
+    api: &ApiState,
     settings: &IntegrationSettings,
     newest: &mut Newest<'_>,
 ) -> Result<(), Problem> {
-    let bounds = log_bounds(setup).await?;
+    let bounds = log_bounds(api).await?;
     let mut below: Vec<u64> = bounds.iter().map(|has| has.end).collect();
     for depth in DEPTHS {
         let starts: Vec<u64> =
@@ -247,9 +247,9 @@ async fn search_log(
                     messages_max: 1_024,
                     bytes_max: 1 << 20,
                     read_max: 16 << 20,
-                    time_max: setup.answer_max / 5,
+                    time_max: api.answer_max / 5,
                 };
-                let page = setup.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
+                let page = api.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
                 page.messages.into_iter().for_each(|message| newest.add(message));
                 next = page.next;
             }
@@ -265,17 +265,17 @@ async fn search_log(
 /// Watches the filters for a second. Returns the matching messages a second by QoS, and adds those that the log lacks.
 /// A reader sees only the first messages of a second; the others are assumed to be like them.
 async fn sample(
-    setup: &Setup,
+    api: &ApiState,
     settings: &IntegrationSettings,
     newest: &mut Newest<'_>,
 ) -> Result<[u64; 3], Problem> {
     let _permit =
-        setup.live.admit().ok_or_else(|| Problem::unavailable("too many readers of live messages"))?;
+        api.live.admit().ok_or_else(|| Problem::unavailable("too many readers of live messages"))?;
     let mut readers = Vec::new();
     for (filter, _) in &settings.filters {
         let ((feed, messages), skipped) = (mpsc::channel(256), Arc::new(AtomicU64::new(0)));
         readers.push((messages, Arc::clone(&skipped)));
-        (setup.broker.send)(Query::Watch(Watch {
+        (api.broker.send)(Query::Watch(Watch {
             filter: HistoryFilter::topics(filter),
             feed,
             skipped,

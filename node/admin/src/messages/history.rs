@@ -31,7 +31,7 @@ use crate::auth::requester::{Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::auth::topic_access::TopicAccess;
 use crate::context::input::{Shared, Url, checked, page_query};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -238,18 +238,18 @@ struct DensityStep {
 }
 
 async fn messages(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     url: Url<MessagesQuery>,
 ) -> Result<Json<MessagePage>, Problem> {
     let url = checked(url)?;
-    let rules = setup.topic_access(requester.topic_roles()).await?;
+    let rules = api.topic_access(requester.topic_roles()).await?;
     let page = page_query(url.limit, url.cursor.as_deref())?;
     let now = now_ms();
     let from = match (page.after, url.partition, url.offset) {
         (Some(cursor), ..) => cursor.parse::<HistoryCursor>().ok(),
         (None, Some(partition), Some(offset)) if url.from.is_none() => {
-            let first = setup.message(Ok(Path((partition, offset))), &rules).await?;
+            let first = api.message(Ok(Path((partition, offset))), &rules).await?;
             Some(first.position().previous().into())
         }
         (None, Some(_), _) | (None, _, Some(_)) => {
@@ -269,7 +269,7 @@ async fn messages(
         return Err(Problem::bad_request(detail.to_owned()));
     };
     let query = HistoryQuery {
-        filter: setup.history_filter(url.filter, url.contains, url.client_id, rules).await?,
+        filter: api.history_filter(url.filter, url.contains, url.client_id, rules).await?,
         from,
         until,
         below: Vec::new(),
@@ -278,16 +278,16 @@ async fn messages(
         read_max: READ_BYTES,
         time_max: READ_TIME,
     };
-    let found = setup.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
+    let found = api.read(|reply| HistoryRequest::Page(Box::new(query), reply)).await?;
     let publishers = found.messages.iter().map(|message| message.record().publisher);
-    let names = setup.publisher_names(publishers.collect()).await?;
+    let names = api.publisher_names(publishers.collect()).await?;
     Ok(Json(MessagePage {
         items: found.messages.iter().map(|message| Message::of(message, &names, LISTED_BYTES)).collect(),
         next_cursor: found.next.map(|next| cursor(&next.to_string())),
         lost: found.lost,
         looked_until: found.looked_until.map(Time),
         complete_since: found.complete_since.map(Time),
-        retention: setup.kept(),
+        retention: api.kept(),
     }))
 }
 
@@ -300,45 +300,45 @@ fn checked_filter(filter: Option<String>) -> Result<String, Problem> {
     Err(Problem::bad_request(format!("`{filter}` is no topic filter")))
 }
 
-async fn density(State(setup): Shared, url: Url<DensityQuery>) -> Result<Json<Density>, Problem> {
+async fn density(State(api): Shared, url: Url<DensityQuery>) -> Result<Json<Density>, Problem> {
     let step = (checked(url)?.step == StepLength::Hour).then_some(3_600_000);
-    let found = setup.read(|reply| HistoryRequest::Density(step, reply)).await?;
+    let found = api.read(|reply| HistoryRequest::Density(step, reply)).await?;
     let steps = (0u64..).zip(found.counts);
     let steps =
         steps.map(|(at, messages)| DensityStep { time: Time(found.first + at * found.step), messages });
     Ok(Json(Density {
         step_seconds: found.step / 1_000,
         items: steps.collect(),
-        retention: setup.kept(),
+        retention: api.kept(),
         complete_since: found.complete_since.map(Time),
     }))
 }
 
 async fn message(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     place: Place,
 ) -> Result<Json<WholeMessage>, Problem> {
-    let rules = setup.topic_access(requester.topic_roles()).await?;
-    let found = setup.message(place, &rules).await?;
-    let names = setup.publisher_names([found.record().publisher].into()).await?;
+    let rules = api.topic_access(requester.topic_roles()).await?;
+    let found = api.message(place, &rules).await?;
+    let names = api.publisher_names([found.record().publisher].into()).await?;
     let properties = Properties::of(&found.record());
     let (receivers, more_receivers) = match requester.topic_roles() {
         // No rule lets a client see the subscriptions of others.
         Some(_) => (Vec::new(), true),
-        None => setup.receivers(&found, names.values().next()).await?,
+        None => api.receivers(&found, names.values().next()).await?,
     };
     let message = Message::of(&found, &names, SHOWN_BYTES);
     Ok(Json(WholeMessage { message, properties, receivers, more_receivers }))
 }
 
 async fn payload(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     place: Place,
 ) -> Result<Response, Problem> {
-    let rules = setup.topic_access(requester.topic_roles()).await?;
-    let found = setup.message(place, &rules).await?;
+    let rules = api.topic_access(requester.topic_roles()).await?;
+    let found = api.message(place, &rules).await?;
     // A browser saves it: a payload that is a web page must not run as one of this node.
     let head = [
         (header::CONTENT_TYPE, "application/octet-stream"),
@@ -348,7 +348,7 @@ async fn payload(
     Ok((head, Bytes::copy_from_slice(found.record().payload)).into_response())
 }
 
-impl Setup {
+impl ApiState {
     /// The filter of a request.
     pub(crate) async fn history_filter(
         &self,

@@ -24,7 +24,7 @@ use crate::auth::requester::{Requester, Shown};
 use crate::auth::routes::Routes;
 use crate::auth::topic_access::TopicRoles;
 use crate::context::input::{Shared, Url, checked};
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::http::readers::READERS_MAX;
@@ -76,7 +76,7 @@ struct Skipped {
 
 /// A reader, and what it was sent.
 struct Reader {
-    setup: Arc<Setup>,
+    api: Arc<ApiState>,
     events: Events,
     /// Secret of its request.
     shown: Option<Shown>,
@@ -85,26 +85,26 @@ struct Reader {
 }
 
 async fn live(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(peer): Extension<Peer>,
     Extension(requester): Extension<Requester>,
     headers: HeaderMap,
     url: Url<LiveQuery>,
 ) -> Result<Response, Problem> {
     let LiveQuery { filter, contains, client_id } = checked(url)?;
-    let rules = setup.topic_access(requester.topic_roles()).await?;
-    let filter = setup.history_filter(filter, contains, client_id, rules).await?;
-    let Some(permit) = setup.live.admit() else {
+    let rules = api.topic_access(requester.topic_roles()).await?;
+    let filter = api.history_filter(filter, contains, client_id, rules).await?;
+    let Some(permit) = api.live.admit() else {
         let detail = format!("{READERS_MAX} others read live messages on this node; ask another one");
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
     let (feed, messages) = mpsc::channel(FEED_MAX);
     let skipped = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&skipped);
-    setup.ask(|reply| Query::Watch(Watch { filter, feed, skipped: counted, started: Some(reply) })).await?;
+    api.ask(|reply| Query::Watch(Watch { filter, feed, skipped: counted, started: Some(reply) })).await?;
     let (events, response) = Events::new();
     let topic_roles = requester.topic_roles().cloned();
-    let reader = Reader { setup, events, shown: Shown::find(&headers), peer, topic_roles };
+    let reader = Reader { api, events, shown: Shown::find(&headers), peer, topic_roles };
     tokio::spawn(async move {
         // The stream ends, and the reader connects again.
         let _ = reader.follow(messages, &skipped).await;
@@ -150,9 +150,9 @@ impl Reader {
             }
             if now >= checked_at + CHECK_INTERVAL {
                 checked_at = now;
-                let requester = self.setup.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
+                let requester = self.api.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
                 if requester.may_be_withdrawn() {
-                    self.setup.check_lease().await.map_err(|_| Gone)?;
+                    self.api.check_lease().await.map_err(|_| Gone)?;
                 }
                 if !Least::Payloads.is_met_by(requester.rights) {
                     return Ok(());
@@ -165,13 +165,13 @@ impl Reader {
         let records = batch.iter().filter_map(|message| Some((message, Record::decode(&message.record)?.0)));
         let records: Vec<_> = records.collect();
         // The worker has the rules with which the stream began. If a right is withdrawn, the reader has to connect again.
-        let rules = self.setup.topic_access(self.topic_roles.as_ref()).await.map_err(|_| Gone)?;
+        let rules = self.api.topic_access(self.topic_roles.as_ref()).await.map_err(|_| Gone)?;
         if !records.iter().all(|(_, record)| rules.allow(Action::Subscribe, record.topic)) {
             return Err(Gone);
         }
         let hashes: BTreeSet<u64> = records.iter().map(|(_, record)| record.publisher).collect();
         // The stream goes on without names while a session group has no leader.
-        let names = self.setup.publisher_names(hashes).await.unwrap_or_default();
+        let names = self.api.publisher_names(hashes).await.unwrap_or_default();
         for (watched, record) in &records {
             let message = Message::watched(watched, record, &names);
             self.events.send("message", &message).await?;

@@ -87,22 +87,22 @@ fn at_least_once() -> u8 {
 }
 
 async fn publish(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     body: Body<Message>,
 ) -> Result<StatusCode, Problem> {
     let message = message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
-    check_limits(&message, &setup.node.get()?.config).map_err(Problem::bad_request)?;
-    setup.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
+    check_limits(&message, &api.node.get()?.config).map_err(Problem::bad_request)?;
+    api.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
     let mut counted = TopicBatch::default();
     counted.add(&message.topic, &message.payload, now_ms(), 1);
     // A token with topic roles acts as a client. Its messages would push the actions of operators out of the audit records.
     if requester.topic_roles().is_none() {
-        setup.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
+        api.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;
     }
-    match setup.ask(|reply| Query::Publish { message: Box::new(message), reply }).await? {
+    match api.ask(|reply| Query::Publish { message: Box::new(message), reply }).await? {
         PublishOutcome::Stored => {
-            setup.count_topics(counted);
+            api.count_topics(counted);
             Ok(StatusCode::NO_CONTENT)
         }
         PublishOutcome::Full => {

@@ -46,10 +46,10 @@ pub(super) fn add(routes: &mut Routes) {
 }
 
 async fn list(
-    State(setup): Shared,
+    State(api): Shared,
     url: Url<OnlyPageQuery>,
 ) -> Result<Json<PageAnswer<SharedSubscription>>, Problem> {
-    let found = setup.page(checked_page(url)?, |page, reply| Query::SharedSubscriptions { page, reply });
+    let found = api.page(checked_page(url)?, |page, reply| Query::SharedSubscriptions { page, reply });
     Ok(Json(found.await?.unwrap_or_default().into()))
 }
 
@@ -61,7 +61,7 @@ struct Reset {
 }
 
 async fn reset(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     name: Id,
     body: Body<Reset>,
@@ -76,12 +76,12 @@ async fn reset(
                 "`to` is now, first, a time as -1h or 2026-12-31T12:00:00Z, or the position of a message";
             return Err(Problem::bad_request(detail.to_owned()));
         };
-        let offsets = setup.read(|reply| HistoryRequest::Offsets(after, reply)).await?;
+        let offsets = api.read(|reply| HistoryRequest::Offsets(after, reply)).await?;
         (0..).zip(offsets).map(|(partition, next)| Position { partition, next }).collect()
     };
-    setup.audit(&requester.author, vec![AuditedAction::new("reset", &share, None)]).await?;
+    api.audit(&requester.author, vec![AuditedAction::new("reset", &share, None)]).await?;
     let asked = share.clone();
-    match setup.ask(|reply| Query::ResetShare { share: asked, next, reply }).await? {
+    match api.ask(|reply| Query::ResetShare { share: asked, next, reply }).await? {
         ResetOutcome::Sent => Ok(StatusCode::ACCEPTED),
         ResetOutcome::Unknown => {
             let detail = format!("there is no shared subscription \"{share}\"; its name begins with $share/");

@@ -20,7 +20,7 @@ use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked, page_query};
 use crate::context::nodes::NodeQuestion;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -107,7 +107,7 @@ struct Topic {
 }
 
 async fn topics(
-    State(setup): Shared,
+    State(api): Shared,
     Extension(requester): Extension<Requester>,
     url: Url<TopicsQuery>,
 ) -> Result<Json<TopicPage>, Problem> {
@@ -119,7 +119,7 @@ async fn topics(
     let question =
         TopicsQuestion { under: under.clone(), order, after: page.after, limit: page.limit, prefix };
     let NodeAnswers { answers, missing } =
-        setup.ask_nodes::<TopicsAnswer>(&NodeQuestion::Topics(question)).await?;
+        api.ask_nodes::<TopicsAnswer>(&NodeQuestion::Topics(question)).await?;
     let count = answers.iter().map(|(_, answer)| answer.count).max().unwrap_or(0);
     let mut others = TopicLevel::default();
     answers.iter().for_each(|(_, answer)| others.add(answer.others.clone()));
@@ -135,7 +135,7 @@ async fn topics(
     let more = count.max(levels.len()).saturating_sub(page.limit);
     let continues = order == TopicOrder::Name && more > 0;
     levels.truncate(page.limit);
-    let subscribers = setup.subscribers(&under, &levels).await?;
+    let subscribers = api.subscribers(&under, &levels).await?;
     let next_cursor = levels.last().filter(|_| continues).map(|last| cursor(&last.name));
     let shows_values = Least::Payloads.is_met_by(requester.rights);
     let items = levels.into_iter().map(|level| Topic::of(level, &subscribers, shows_values));
@@ -143,7 +143,7 @@ async fn topics(
     Ok(Json(TopicPage { items: items.collect(), next_cursor, more, others, missing_nodes: missing }))
 }
 
-impl Setup {
+impl ApiState {
     /// Number of subscribers of each level that is a topic.
     async fn subscribers(
         &self,

@@ -22,7 +22,7 @@ use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked, checked_id};
 use crate::context::sessions::is_unrecorded;
-use crate::context::state::Setup;
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -226,7 +226,7 @@ fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool
     }
 }
 
-async fn trace(State(setup): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<Trace>, Problem> {
+async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<Trace>, Problem> {
     let client_id = checked_id(id)?;
     let TraceQuery { topic, at } = checked(url)?;
     let now = now_ms();
@@ -238,8 +238,8 @@ async fn trace(State(setup): Shared, id: Id, url: Url<TraceQuery>) -> Result<Jso
     // The clocks of nodes and operators differ a little, and the last message is meant.
     let until = if at.is_some() { until } else { u64::MAX };
     let (found, complete) =
-        setup.read(|reply| HistoryRequest::Last { topic: topic.clone(), until, reply }).await?;
-    let session = setup.session(&client_id, Some(&topic)).await?;
+        api.read(|reply| HistoryRequest::Last { topic: topic.clone(), until, reply }).await?;
+    let session = api.session(&client_id, Some(&topic)).await?;
     let mut trace = Trace::default();
     let Some(found) = found else {
         if complete {
@@ -255,19 +255,19 @@ async fn trace(State(setup): Shared, id: Id, url: Url<TraceQuery>) -> Result<Jso
     (trace.position, trace.time) = (Some(found.position().to_string()), Some(time));
     let (publisher, qos) = (found.record().publisher, found.record().qos.get());
     (trace.client_id, trace.qos) =
-        (setup.publisher_names([publisher].into()).await?.remove(&publisher), Some(qos));
+        (api.publisher_names([publisher].into()).await?.remove(&publisher), Some(qos));
     let by = trace.client_id.as_ref().map_or_else(String::new, |publisher| format!(" by {publisher}"));
     trace.add("published", Some(true), format!("The message was published{by} with QoS {qos} at {time}."));
     let (partition, offset) = (found.partition.get(), found.offset);
     trace.add("committed", Some(true), format!("It is stored in partition {partition} at offset {offset}."));
     if let Some(subscription) = trace.add_subscription(&session, &found) {
-        let (passed, detail) = setup.delivery(&session, subscription, &found).await?;
+        let (passed, detail) = api.delivery(&session, subscription, &found).await?;
         trace.add("delivered", passed, detail);
     }
     Ok(Json(trace))
 }
 
-impl Setup {
+impl ApiState {
     /// Result and sentence of the step `delivered`.
     async fn delivery(
         &self,

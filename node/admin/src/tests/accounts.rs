@@ -52,17 +52,17 @@ impl Rows {
     }
 }
 
-fn node(access: HttpAccess) -> Setup {
+fn node(access: HttpAccess) -> ApiState {
     let rows = Rows::default();
-    Setup { access, ..setup(Box::new(move |query| rows.answer(query))) }
+    ApiState { access, ..setup(Box::new(move |query| rows.answer(query))) }
 }
 
-async fn ask(setup: &Setup, address: &str, may_be_open: bool) -> Result<Requester, Problem> {
+async fn ask(setup: &ApiState, address: &str, may_be_open: bool) -> Result<Requester, Problem> {
     let peer = Peer { address: address.parse::<SocketAddr>().expect("an address"), is_secure: false };
     setup.requester(None, peer, may_be_open).await
 }
 
-async fn add_administrator(setup: &Setup) {
+async fn add_administrator(setup: &ApiState) {
     let document = AdministratorDocument { role: AdminRole::Admin, payloads: true, password: "x".to_owned() };
     let change = document_change(AccessKind::Administrator, "ann", &document);
     setup.change(None, vec![change, first_administrator()]).await.expect("it is the first");

@@ -325,8 +325,8 @@ fn local_node() -> LocalNodeCell {
     cell
 }
 
-fn setup(send: Box<dyn Fn(Query) + Send + Sync>) -> Setup {
-    Setup {
+fn setup(send: Box<dyn Fn(Query) + Send + Sync>) -> ApiState {
+    ApiState {
         access: HttpAccess::default(),
         tls: None,
         broker: BrokerHandle { send, read: Box::new(read) },
