@@ -1,4 +1,6 @@
-//! Rows on a node's disk, read without its engine. The keys are those of ARCHITECTURE.md: entries `1 group index`;
+//! Rows on a node's disk, read without its engine.
+//!
+//! The keys are those of docs/internals/storage.md: entries `1 group index`;
 //! term, vote and commit `3 group`; applied index `5 group`; derived state `6 group ...`; marker of a snapshot `9 group`.
 
 use holdfast_node::log::StoreError;

@@ -12,7 +12,7 @@ fn messages_are_delivered_again_after_the_leader_was_killed() {
         kills: 2,
         rate: 50,
         seed: 1,
-        // Generous, for busy machines. The measured times of an idle machine are in docs/benchmarks.md.
+        // Generous, for busy machines. `holdfast-chaos failover` measures the times of an idle one.
         patience: 60,
         dir: None,
         json: None,

@@ -1,4 +1,4 @@
-"""MQTT.js in Chromium, by the lines of the README, over WebSocket and secure WebSocket."""
+"""MQTT.js in Chromium, by the lines of docs/tls.md, over WebSocket and secure WebSocket."""
 
 import functools
 import http.server
@@ -17,8 +17,8 @@ from broker import Broker
 from matrix import TOOLS, open_listeners
 
 WAIT_SECONDS = 30
-README = pathlib.Path(__file__).parents[3] / "README.md"
-# What a page of the README takes from elsewhere, and where it finds the node.
+MANUAL = pathlib.Path(__file__).parents[3] / "docs/tls.md"
+# What a page of docs/tls.md takes from elsewhere, and where it finds the node.
 SCRIPT, ADDRESS = "https://unpkg.com/mqtt@5/dist/mqtt.min.js", "ws://localhost:8084/mqtt"
 
 
@@ -84,7 +84,7 @@ def site(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def browser(site, tmp_path_factory):
-    """A browser that trusts the authority of the broker, by the commands of docs/security.md."""
+    """A browser that trusts the authority of the broker, by the commands of docs/tls.md."""
     home = tmp_path_factory.mktemp("home")
     store = home / ".pki/nssdb"
     store.mkdir(parents=True)
@@ -99,7 +99,7 @@ def browser(site, tmp_path_factory):
 @pytest.mark.parametrize("scheme", ["ws", "wss"])
 def test_a_page_with_mqtt_js_gets_and_sends_messages(site, browser, connect, scheme):
     broker, pages, url = site
-    page = re.search(r"```html\n(.*?)```", README.read_text(), re.DOTALL)[1]
+    page = re.search(r"```html\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1]
     assert SCRIPT in page and ADDRESS in page
     page = page.replace(SCRIPT, "mqtt.min.js").replace(ADDRESS, f"{scheme}://localhost:{broker.addresses[scheme][0]}/mqtt")
     (pages / f"{scheme}.html").write_text(page)

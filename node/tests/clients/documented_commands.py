@@ -9,7 +9,7 @@ import pytest
 from broker import holdfast
 
 ROOT = pathlib.Path(__file__).parents[3]
-PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
+PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
 # What stands before the arguments. Users, containers and namespaces are called holdfast too.
 PROGRAM = re.compile(
