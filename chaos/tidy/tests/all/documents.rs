@@ -1,8 +1,8 @@
-//! The tests and files that documents name exist.
+//! The tests and files that documents name exist, and the pages stay short.
 
 use std::collections::BTreeSet;
 
-use crate::source::{Source, none, tree};
+use crate::source::{Source, none, root, tree};
 
 /// Texts between single backticks in a line.
 fn quoted(line: &str) -> impl Iterator<Item = &str> {
@@ -62,12 +62,16 @@ fn documents_name_tests_that_exist() {
         found.unwrap_or_else(|| panic!("{path} is missing")).text.as_str()
     };
     let invariant = |line: &str| line.starts_with("- ");
-    let shown = |line: &str| line.starts_with("Shown by:");
     // A row of the table begins with its number.
     let failure =
         |line: &str| line.strip_prefix("| ").is_some_and(|row| row.starts_with(|c: char| c.is_ascii_digit()));
-    let mut faults = unproved("docs/invariants.md", text("docs/invariants.md"), &tests, invariant);
-    faults.extend(unproved("docs/guarantees.md", text("docs/guarantees.md"), &tests, shown));
+    let invariants = "docs/internals/invariants.md";
+    let mut faults = unproved(invariants, text(invariants), &tests, invariant);
+    // Each numbered promise has a line there.
+    let headings = text("docs/guarantees.md").lines().filter_map(|line| line.strip_prefix("## "));
+    let promises = headings.filter_map(|heading| heading.split(' ').next()?.parse::<u32>().ok());
+    let untested = promises.filter(|number| !text(invariants).contains(&format!("\n- Promise {number}, ")));
+    faults.extend(untested.map(|number| format!("{invariants} lacks promise {number}")));
     faults.extend(unproved("docs/failures.md", text("docs/failures.md"), &tests, failure));
     none(faults);
 }
@@ -84,21 +88,59 @@ fn an_invariant_without_its_test_is_detected() {
     assert_eq!(check("| 3 | crash | X #1 | |"), 1);
 }
 
-#[test]
-fn architecture_names_files_that_exist() {
-    const LINES_MAX: usize = 500;
-    let sources = tree();
-    let map = sources.iter().find(|source| source.path == "ARCHITECTURE.md").expect("ARCHITECTURE.md exists");
+/// Whether a quoted text is the path of a file or folder of the source. Topics and routes have slashes too.
+fn is_source_path(name: &str) -> bool {
+    const FOLDERS: [&str; 8] =
+        ["chaos/", "codec/", "cluster/src", "docs/", "log/src", "node/", "packaging/", "scripts/"];
+    let is_rust = name.ends_with(".rs") && name.contains('/');
+    let is_one_path = !name.contains([' ', '*', '{']);
+    is_one_path && (is_rust || FOLDERS.iter().any(|folder| name.starts_with(folder)))
+}
+
+/// Source paths that a page names and that do not exist.
+fn missing_paths(page: &Source) -> Vec<String> {
     let mut faults = Vec::new();
-    if map.text.lines().count() > LINES_MAX {
-        faults.push(format!("ARCHITECTURE.md is longer than {LINES_MAX} lines"));
+    for (number, line) in (1..).zip(page.text.lines()) {
+        let missing = quoted(line).filter(|name| is_source_path(name) && !root().join(name).exists());
+        faults
+            .extend(missing.map(|name| format!("{}:{number} names {name}, which does not exist", page.path)));
     }
-    for (number, line) in (1..).zip(map.text.lines()) {
-        let files = quoted(line).filter(|name| name.ends_with(".rs") && name.contains('/'));
-        let missing = files.filter(|name| !sources.iter().any(|source| source.path == *name));
-        faults.extend(
-            missing.map(|name| format!("ARCHITECTURE.md:{number} names {name}, which does not exist")),
-        );
+    faults
+}
+
+#[test]
+fn pages_name_source_paths_that_exist() {
+    none(tree().iter().filter(|source| source.path.ends_with(".md")).flat_map(missing_paths).collect());
+}
+
+#[test]
+fn a_missing_source_path_is_detected() {
+    let check = |text: &str| missing_paths(&Source { path: "x".to_owned(), text: text.to_owned() }).len();
+    assert_eq!(check("`log/src/lib.rs`, `node/web`, `kelp/forest`, `cluster/events`"), 0);
+    assert_eq!(check("`log/src/gone.rs`, `node/gone/`, `src/lib.rs`"), 3);
+}
+
+/// Bytes of a page, at most. A page that outgrows its limit has more than one subject.
+fn bytes_max(path: &str) -> usize {
+    match path {
+        "README.md" => 8_000,
+        "CHANGELOG.md" => 10_000,
+        "docs/benchmarks.md" => 14_000,
+        // Lists of tests, which nobody reads from top to bottom.
+        "docs/failures.md" | "docs/internals/invariants.md" => 32_000,
+        "docs/mqtt.md" => 80_000,
+        _ => 20_000,
     }
-    none(faults);
+}
+
+#[test]
+fn no_page_exceeds_its_byte_limit() {
+    let pages = tree().into_iter().filter(|source| source.path.ends_with(".md"));
+    let long = pages.filter(|page| page.text.len() > bytes_max(&page.path));
+    none(
+        long.map(|page| {
+            format!("{} has {} bytes, and may have {}", page.path, page.text.len(), bytes_max(&page.path))
+        })
+        .collect(),
+    );
 }

@@ -5,6 +5,7 @@ mod dashboards;
 mod documents;
 mod files;
 mod layers;
+mod links;
 mod structure;
 
 mod source;
