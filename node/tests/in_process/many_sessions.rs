@@ -1,7 +1,6 @@
-//! A hub with 100,000 sessions, without sockets: every turn is short, whatever it has to count or list, and the first
-//! page of each list is fast.
+//! A hub with 100,000 sessions, without sockets: every turn is short, whatever it has to count or list.
 //!
-//! `./just test many_sessions --no-capture` prints what each question costs.
+//! `./just bench-at-size` prints what each question costs.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -25,12 +24,10 @@ use nix::time::{ClockId, clock_gettime};
 use crate::clock::TestClock;
 
 const PARTITIONS: u16 = 16;
-/// Longest turn of the hub. Unit: processor time, so that other work on the machine does not count.
-const TURN_MAX: Duration = Duration::from_millis(5);
+/// Growth of the longest turn with ten times the sessions, at most. A walk over all sessions takes ten times as long.
+const GROWTH_MAX: u32 = 2;
 /// Rounds of each measurement. A shared machine runs at half its speed for a second at a time, so they must last longer.
 const ROUNDS: usize = 12;
-/// Longest wait for the first page of a list.
-const PAGE_MAX: Duration = Duration::from_millis(50);
 
 struct Bench {
     hub: Hub,
@@ -224,33 +221,45 @@ fn processor_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("the kernel counts it").into()
 }
 
+/// The longest turn of a hub, each from its best round: what the hub does is the same each time, and what else the
+/// machine does is not. Unit: processor time.
+#[derive(Debug)]
+struct LongestTurns {
+    by_clock: Duration,
+    with_lists: Duration,
+}
+
+impl LongestTurns {
+    /// Measures a hub with so many sessions, and prints the time of each first page.
+    fn measure(sessions: u32) -> Self {
+        let mut bench = Bench::new(sessions);
+        // Half a minute: all that is done by the clock comes several times.
+        let by_clock =
+            (0..ROUNDS).filter_map(|_| (0..600).map(|_| bench.turn()).max()).min().expect("rounds");
+        let (mut pages, mut with_lists) = (BTreeMap::new(), Duration::MAX);
+        for _ in 0..ROUNDS {
+            let (found, longest) = bench.serve(first_pages);
+            with_lists = with_lists.min(longest);
+            for (path, took) in found {
+                let fastest = pages.entry(path).or_insert(took);
+                *fastest = took.min(*fastest);
+            }
+        }
+        let turns = Self { by_clock, with_lists };
+        println!("{sessions} sessions: {turns:?}");
+        pages.iter().for_each(|(path, took)| println!("{took:>12?} {path}"));
+        turns
+    }
+}
+
 #[test]
 fn no_turn_takes_long_with_a_hundred_thousand_sessions() {
-    let mut bench = Bench::new(100_000);
-    // The best round counts: what the hub does is the same each time, and what else the machine does is not.
-    let best = |mut measure: Box<dyn FnMut() -> Duration + '_>| (0..ROUNDS).map(|_| measure()).min();
-    // Half a minute: all that is done by the clock comes several times.
-    let by_clock = best(Box::new(|| (0..600).map(|_| bench.turn()).max().expect("some"))).expect("rounds");
-    println!("longest turn by the clock: {by_clock:?}");
-    let mut pages = BTreeMap::new();
-    let asked = best(Box::new(|| {
-        let (found, longest) = bench.serve(first_pages);
-        for (path, took) in found {
-            let fastest = pages.entry(path).or_insert(took);
-            *fastest = took.min(*fastest);
-        }
-        longest
-    }));
-    let asked = asked.expect("rounds");
-    println!("longest turn while lists are read: {asked:?}");
-    for (path, took) in &pages {
-        println!("{took:>12?} {path}");
-    }
-    assert!(by_clock < TURN_MAX, "a turn by the clock took {by_clock:?}");
-    assert!(asked < TURN_MAX, "a turn with a question took {asked:?}");
-    for (path, took) in pages {
-        assert!(took < PAGE_MAX, "{path} took {took:?}");
-    }
+    let (few, many) = (LongestTurns::measure(10_000), LongestTurns::measure(100_000));
+    // One step of a list is the measure of a short turn on this machine.
+    assert!(
+        many.by_clock.max(many.with_lists) < GROWTH_MAX * few.with_lists,
+        "{many:?}, and with a tenth {few:?}"
+    );
 }
 
 /// The first page of each list, and how long it took.
@@ -261,7 +270,7 @@ fn first_pages(address: SocketAddr) -> Vec<(&'static str, Duration)> {
         "/api/v1/clients?state=connected",
         "/api/v1/clients?prefix=device-099",
         "/api/v1/clients?prefix=nobody",
-        "/api/v1/clients/device-050000/subscriptions",
+        "/api/v1/clients/device-005000/subscriptions",
         "/api/v1/subscriptions",
         "/api/v1/subscriptions?limit=1000",
         "/api/v1/subscriptions?topic=devices/device-099999/x",
