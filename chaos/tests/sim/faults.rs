@@ -1,6 +1,5 @@
 //! Tests of the checkers: a fault in the node's code breaks each promise, and its checker has to find it in
-//! simulations. `./just test find_each_fault --no-capture` prints the number of seeds that each
-//! needed.
+//! simulations. `./just test find_each_fault --no-capture` prints the seed that reveals each.
 
 #![cfg(debug_assertions)]
 
@@ -12,34 +11,35 @@ use holdfast_node::config::Fault;
 
 use crate::parts::in_parts;
 
-/// Fault, broken promise, number of nodes.
-const FAULTS: &[(Fault, &str, u8)] = &[
-    (Fault::AckBeforeSync, "acked_is_delivered", 1),
-    (Fault::ForgetCursor, "acked_is_delivered", 3),
-    (Fault::FloorIgnoresSession, "acked_is_delivered", 3),
-    (Fault::ForgetTokens, "qos2_once", 3),
-    (Fault::ReverseBatch, "order_per_publisher", 3),
-    (Fault::SkipFence, "order_per_publisher", 3),
-    (Fault::SkipOneFence, "order_per_publisher", 3),
-    (Fault::KeepRetained, "retained_converges", 3),
-    (Fault::KeepRetained, "retained_never_goes_back", 3),
-    (Fault::SkipReadIndex, "nothing_from_the_minority", 3),
-    (Fault::AcceptFormerFeed, "acked_is_delivered", 3),
-    (Fault::DenySession, "session_present_is_honest", 3),
-    (Fault::IgnoreFilter, "intact", 3),
-    (Fault::LoseShared, "shared_loses_none", 3),
-    (Fault::ShareTwice, "shared_once", 3),
-    (Fault::DropWill, "will_once", 3),
-    (Fault::WillTwice, "will_once", 3),
-    (Fault::KeepOldOwner, "one_owner", 3),
-    (Fault::NeverSync, "offsets_never_change", 1),
-    (Fault::LiveTwice, "qos0_once", 3),
-    (Fault::AckAlone, "nothing_from_the_minority", 3),
-    (Fault::VoteTwice, "election_safety", 3),
-    (Fault::VoteBlindly, "leader_completeness", 3),
-    (Fault::VoteBlindly, "log_matching", 3),
-    (Fault::AppendBlindly, "log_matching", 3),
-    (Fault::SkipApply, "state_machine_safety", 3),
+/// Fault, broken promise, number of nodes, and the seed to try first. If a change has spoilt that seed, the search
+/// only takes longer; the test prints the new one.
+const FAULTS: &[(Fault, &str, u8, u64)] = &[
+    (Fault::AckBeforeSync, "acked_is_delivered", 1, 21),
+    (Fault::ForgetCursor, "acked_is_delivered", 3, 1),
+    (Fault::FloorIgnoresSession, "acked_is_delivered", 3, 13),
+    (Fault::ForgetTokens, "qos2_once", 3, 2),
+    (Fault::ReverseBatch, "order_per_publisher", 3, 1),
+    (Fault::SkipFence, "order_per_publisher", 3, 41),
+    (Fault::SkipOneFence, "order_per_publisher", 3, 41),
+    (Fault::KeepRetained, "retained_converges", 3, 1),
+    (Fault::KeepRetained, "retained_never_goes_back", 3, 3),
+    (Fault::SkipReadIndex, "nothing_from_the_minority", 3, 21),
+    (Fault::AcceptFormerFeed, "acked_is_delivered", 3, 6),
+    (Fault::DenySession, "session_present_is_honest", 3, 1),
+    (Fault::IgnoreFilter, "intact", 3, 1),
+    (Fault::LoseShared, "shared_loses_none", 3, 4),
+    (Fault::ShareTwice, "shared_once", 3, 1),
+    (Fault::DropWill, "will_once", 3, 1),
+    (Fault::WillTwice, "will_once", 3, 1),
+    (Fault::KeepOldOwner, "one_owner", 3, 1),
+    (Fault::NeverSync, "offsets_never_change", 1, 1),
+    (Fault::LiveTwice, "qos0_once", 3, 1),
+    (Fault::AckAlone, "nothing_from_the_minority", 3, 14),
+    (Fault::VoteTwice, "election_safety", 3, 2),
+    (Fault::VoteBlindly, "leader_completeness", 3, 1),
+    (Fault::VoteBlindly, "log_matching", 3, 1),
+    (Fault::AppendBlindly, "log_matching", 3, 7),
+    (Fault::SkipApply, "state_machine_safety", 3, 1),
 ];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
@@ -51,14 +51,14 @@ in_parts! {
     #[test]
     fn simulations_find_each_fault_by_the_checker_of_the_promise_that_it_breaks(part) {
         let mut missed = Vec::new();
-        for &(fault, promise, nodes) in part.of(FAULTS) {
+        for &(fault, promise, nodes, first_seed) in part.of(FAULTS) {
             let found = |seed: &u64| {
                 let ignore_local_replicas = WITHOUT_REPLICAS.contains(&fault);
                 let sim = Sim { fault: Some(fault), ignore_local_replicas, ..Sim::new(*seed, nodes) };
                 sim.run().broken.contains(promise)
             };
-            match (1..=SEEDS_MAX).find(found) {
-                Some(seeds) => println!("| `{}` | `{promise}` | {nodes} | {seeds} |", fault.name()),
+            match [first_seed].into_iter().chain(1..=SEEDS_MAX).find(found) {
+                Some(seed) => println!("| `{}` | `{promise}` | {nodes} | {seed} |", fault.name()),
                 None => missed.push(format!("{} is not found by {promise}", fault.name())),
             }
         }
@@ -68,7 +68,7 @@ in_parts! {
 
 #[test]
 fn every_promise_and_every_fault_is_tested() {
-    let promises: BTreeSet<&str> = FAULTS.iter().map(|(_, promise, _)| *promise).collect();
+    let promises: BTreeSet<&str> = FAULTS.iter().map(|(_, promise, ..)| *promise).collect();
     assert_eq!(promises, PROMISES.iter().map(|promise| promise.name).collect());
     let faults: BTreeSet<&str> = FAULTS.iter().map(|(fault, ..)| fault.name()).collect();
     assert_eq!(faults, Fault::ALL.iter().map(|(name, _)| *name).collect());
