@@ -2,11 +2,10 @@
 # Tries a rolling upgrade under load: three and five nodes of an earlier commit become nodes of this one, and one goes back in
 # between. Run it through scripts/env.sh.
 #
-#   scripts/upgrade-test.sh [COMMIT]    a commit or tag (default: the last tag; without one, the one that announced the link's version)
+#   scripts/upgrade-test.sh [COMMIT]    a commit or tag (default: the last release)
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
-commit=${1:-$(git -C "$root" describe --tags --abbrev=0 HEAD~ 2>/dev/null ||
-    git -C "$root" log -1 --format=%H -G'link between nodes has version' -- CHANGELOG.md)}
+commit=${1:-80d465c}
 # Outside of this clone, whose settings of cargo would count twice. The target folder is that of this clone, so that the
 # dependencies are compiled only once.
 work=$(mktemp -d)
