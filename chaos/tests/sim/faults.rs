@@ -58,7 +58,7 @@ in_parts! {
                 sim.run().broken.contains(promise)
             };
             match [first_seed].into_iter().chain(1..=SEEDS_MAX).find(found) {
-                Some(seed) => println!("| `{}` | `{promise}` | {nodes} | {seed} |", fault.name()),
+                Some(seed) => eprintln!("| `{}` | `{promise}` | {nodes} | {seed} |", fault.name()),
                 None => missed.push(format!("{} is not found by {promise}", fault.name())),
             }
         }

@@ -246,8 +246,8 @@ impl LongestTurns {
             }
         }
         let turns = Self { by_clock, with_lists };
-        println!("{sessions} sessions: {turns:?}");
-        pages.iter().for_each(|(path, took)| println!("{took:>12?} {path}"));
+        eprintln!("{sessions} sessions: {turns:?}");
+        pages.iter().for_each(|(path, took)| eprintln!("{took:>12?} {path}"));
         turns
     }
 }
