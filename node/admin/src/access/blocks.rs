@@ -66,6 +66,7 @@ pub(super) fn add(routes: &mut Routes) {
 #[schema(as = Block)]
 pub(super) struct BlockBody {
     /// RFC 3339.
+    #[schema(format = DateTime)]
     until: Option<String>,
     reason: String,
     discard_will: bool,

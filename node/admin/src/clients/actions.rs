@@ -89,6 +89,7 @@ struct DisconnectQuery {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct DisconnectBody {
+    #[schema(value_type = Vec<String>, max_items = 1000)]
     client_ids: BTreeSet<String>,
     /// Also removes the sessions.
     #[serde(default)]

@@ -138,7 +138,7 @@ struct Kept {
 /// A message as lists show it.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Message {
-    /// `None`, as the two fields below, for a message of QoS 0, which is not stored.
+    /// `None`, as `offset` and `position`, for a message of QoS 0, which is not stored.
     #[schema(required)]
     partition: Option<u16>,
     /// Offset in the partition.

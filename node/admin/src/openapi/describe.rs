@@ -2,7 +2,7 @@
 
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
 use holdfast_node_channel::query::access_answer::{AccessAnswer, Pending};
@@ -85,7 +85,11 @@ impl<T: IntoParams> Describe for Result<Query<T>, QueryRejection> {
 impl Describe for Preconditions {
     fn describe(operation: &mut Operation) {
         operation.add_request_header("If-Match", "ETag of the version that is to be changed.");
-        operation.add_request_header("If-None-Match", "`*`: only if there is none yet.");
+        if operation.method == Method::PUT {
+            let (description, schema) =
+                ("`*`: only if there is none yet.", json!({ "type": "string", "enum": ["*"] }));
+            operation.add_parameter(json!({ "name": "If-None-Match", "in": "header", "description": description, "schema": schema }));
+        }
     }
 }
 

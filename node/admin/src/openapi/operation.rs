@@ -64,9 +64,14 @@ impl Operation {
         self
     }
 
-    /// Names the body of status 200, if it is no JSON.
+    /// Names the body of status 200, if the handler's type does not say it.
     pub(crate) fn answers_with(mut self, media_type: &str, description: &str) -> Self {
-        self.add_response(200, description)["content"][media_type] = json!({});
+        let schema = match media_type {
+            JSON => json!({ "type": "object" }),
+            "application/octet-stream" => json!({ "type": "string", "format": "binary" }),
+            _ => json!({ "type": "string" }),
+        };
+        self.add_response(200, description)["content"][media_type]["schema"] = schema;
         self
     }
 

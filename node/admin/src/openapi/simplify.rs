@@ -15,6 +15,8 @@ pub(super) fn components(schemas: &Schemas) -> Schemas {
 /// Simplifies all schemas below a value.
 pub(super) fn simplify(value: &mut Value, schemas: &Schemas) {
     match value {
+        // Descriptions are comments of Rust.
+        Value::String(text) => *text = text.replace("`None`", "`null`"),
         Value::Array(items) => items.iter_mut().for_each(|item| simplify(item, schemas)),
         Value::Object(fields) => {
             fields.values_mut().for_each(|field| simplify(field, schemas));
@@ -95,7 +97,7 @@ mod tests {
     fn a_flattened_struct_becomes_one_object_and_an_optional_enum_takes_null() {
         let level = json!({ "oneOf": [{ "type": "null" }, { "$ref": "#/components/schemas/Level" }] });
         let schemas = serde_json::from_value(json!({
-            "Level": { "type": "string", "enum": ["good"] },
+            "Level": { "type": "string", "enum": ["good"], "description": "`None`: unknown." },
             "Part": { "type": "object", "required": ["level"], "properties": { "level": level }, "additionalProperties": false },
             "Whole": { "allOf": [
                 { "$ref": "#/components/schemas/Part" },
@@ -109,7 +111,7 @@ mod tests {
             "required": ["level", "kind"],
             "additionalProperties": false,
             "properties": {
-                "level": { "type": ["string", "null"], "enum": ["good", null] },
+                "level": { "type": ["string", "null"], "enum": ["good", null], "description": "`null`: unknown." },
                 "kind": { "type": "string", "enum": ["a", "b"] },
             },
         });
