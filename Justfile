@@ -66,6 +66,7 @@ check:
     @scripts/tools.sh linters
     cargo fmt --all --check
     scripts/lint/lint.py
+    cargo tree --locked --quiet --manifest-path node/fuzz/Cargo.toml >/dev/null
     {{env}} scripts/deny.sh check bans licenses sources
     {{env}} cargo clippy --workspace --all-targets -- -D warnings
 

@@ -35,7 +35,7 @@ main() {
     inside apt-get install -qq -y --no-install-recommends faketime >/dev/null
     # Python and rustdoc do not run under faketime: the Rust tests do.
     timed "the Rust tests 45 days from now" inside env FAKETIME_DONT_FAKE_MONOTONIC=1 faketime -f +45d \
-        scripts/env.sh cargo test --workspace --lib --bins --tests
+        scripts/env.sh cargo nextest run --workspace
 }
 
 say() { echo "fresh: $*" >&2; }

@@ -3,5 +3,7 @@
 # build. The machine should be idle.
 set -eu
 for workload in "none matches" "connect with events"; do
-    "$1/holdfast-chaos" bench --only "$workload" --rounds "${ROUNDS:-5}" | grep '% of without'
+    "$1/holdfast-chaos" bench --only "$workload" --rounds "${ROUNDS:-5}" | awk '
+        /% of without/ { print; measured = !/failed/ }
+        END { exit !measured }'
 done

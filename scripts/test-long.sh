@@ -14,12 +14,12 @@ run_step() {
     sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-10} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
     rust)
         export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-4096}"
-        export STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
+        export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
         export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-10000}"
         export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
         # The other tests of real nodes have neither a seed nor a size.
         cargo nextest run --workspace --profile long -E 'not (binary(sim) | binary(process))
-            | binary(process) & (test(/^(authentication|storm|storm_of_three)::/) | test(an_idle_client_costs)
+            | binary(process) & (test(/^(authentication|kill|storm|storm_of_three)::/) | test(an_idle_client_costs)
                 | test(transports::any_cut))'
         ;;
     clients)
