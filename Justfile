@@ -83,7 +83,7 @@ fix:
 
 # Build the release binaries
 build: rocksdb
-    {{env}} cargo build --release --workspace --bins
+    {{env}} cargo build --release -p holdfast-node -p holdfast-chaos --bins
 
 # Make a release of the tagged version in dist/: archive, Debian package, container image, checksums, SBOM, notes
 release *args:

@@ -1,4 +1,4 @@
-//! The MQTT bridge: its settings, the mapping of messages, and the login at the other broker, which is its target.
+//! The MQTT bridge: its settings, and the mapping of messages.
 
 pub mod mapping;
 pub mod settings;
