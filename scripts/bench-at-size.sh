@@ -8,5 +8,5 @@ HISTORY_SESSIONS=100000 HISTORY_MESSAGES=10000000 INTEGRATIONS_FULL_SIZE=1 scrip
     -k 'history_at_size or a_target_that_is_down_costs_disk or when_the_runner_is_killed_or_stopped'
 RETURNING_CLIENTS=10000 IMPORTED_CREDENTIALS=1000000 cargo test -p holdfast-chaos --test process -- --nocapture --test-threads 1 \
     come_back_without_another_slow_hash credentials_are_imported
-cargo test -p holdfast-node --test in_process -- --nocapture no_turn_takes_long
+cargo test -p holdfast-node --test in_process --test process -- --nocapture no_turn_takes_long half_handshakes
 scripts/integration-cost.sh "$CARGO_TARGET_DIR/release"

@@ -54,10 +54,11 @@ fn address(node: &Node, kind: &str) -> SocketAddr {
     text.and_then(|text| text.parse().ok()).expect("it is in the line")
 }
 
-/// 99th percentile of the time from a publish to its delivery, in the best of some runs: what else the machine does only
-/// makes it worse.
-fn p99(client: &mut Client) -> Duration {
-    let run = |client: &mut Client| {
+/// Processor time of the node from a publish to its delivery, in the best of some runs. The latency is only printed, for
+/// `./just bench-at-size`: it includes the wait for a core.
+fn cpu_per_message(node: &Node, client: &mut Client, case: &str) -> Duration {
+    let run = |_| {
+        let before = node.cpu_time();
         let mut times: Vec<Duration> = (0..300)
             .map(|_| {
                 let start = Instant::now();
@@ -67,9 +68,11 @@ fn p99(client: &mut Client) -> Duration {
             })
             .collect();
         times.sort_unstable();
-        times[297]
+        let cpu = (node.cpu_time() - before) / 300;
+        eprintln!("{case}: p99 {:?}, {cpu:?} of processor time for a message", times[297]);
+        cpu
     };
-    (0..5).map(|_| run(client)).min().expect("some runs")
+    (0..5).map(run).min().expect("some runs")
 }
 
 #[test]
@@ -79,7 +82,7 @@ fn half_handshakes_cost_little_and_end_while_others_are_served() {
     let node = home.start();
     let mut client = node.clean(5, "bystander");
     client.subscribe("t", 0);
-    let alone = p99(&mut client);
+    let alone = cpu_per_message(&node, &mut client, "alone");
     let before = node.rss();
     let mut hanging = Vec::new();
     for (kind, bytes) in [("mqtts", &HALF_HELLO[..]), ("ws", HEAD)] {
@@ -96,8 +99,8 @@ fn half_handshakes_cost_little_and_end_while_others_are_served() {
     }
     let grown = node.rss().saturating_sub(before);
     assert!(grown < 4_000 * 16 * 1024, "{grown} bytes");
-    let beside = p99(&mut client);
-    assert!(beside < 2 * alone + Duration::from_millis(1), "{beside:?} instead of {alone:?}");
+    let beside = cpu_per_message(&node, &mut client, "beside 4,000 half handshakes");
+    assert!(beside < 2 * alone + Duration::from_micros(250), "{beside:?} instead of {alone:?}");
     for mut stranger in hanging {
         assert_eq!(stranger.next(), None);
     }
