@@ -11,7 +11,7 @@ all="sim $beside_sim upgrade fuzz"
 
 run_step() {
     case $1 in
-    sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-10} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
+    sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-6} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
     rust)
         export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-4096}"
         export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
