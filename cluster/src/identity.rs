@@ -294,7 +294,7 @@ pub(crate) fn write_temp_file<T: Serialize>(
 ) -> Result<PathBuf, IdentityError> {
     let temp_file = dir.join(format!("{file}.new"));
     let failed = |source| IdentityError::Io { path: temp_file.clone(), source };
-    fs::create_dir_all(dir).map_err(failed)?;
+    holdfast_log::store::create_dir_synced(dir).map_err(failed)?;
     let text = serde_json::to_vec_pretty(value).expect("plain fields");
     let mut made = File::create(&temp_file).map_err(failed)?;
     made.write_all(&text).and_then(|()| made.sync_all()).map_err(failed)?;

@@ -8,6 +8,7 @@
 
 mod startup;
 mod recover;
+mod lost_tail;
 mod copy;
 mod engine;
 mod reader;

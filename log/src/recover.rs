@@ -153,6 +153,15 @@ impl Recovery {
         Ok(Self { store, node, batch, reports, ends, created, deleted })
     }
 
+    /// As [`Recovery::plan`], for a store that has lost its last writes. The state may be ahead of the logs, which are changed
+    /// to fit it.
+    #[doc(hidden)]
+    pub fn plan_after_cut(store: Arc<dyn Store>, node: NodeId) -> Result<Self, LogError> {
+        load::check_format(&*store)?;
+        crate::lost_tail::replace_lost_entries(&*store)?;
+        Self::plan(store, node)
+    }
+
     /// The data of each group that has a replica in the directory.
     pub fn reports(&self) -> &[GroupReport] {
         &self.reports

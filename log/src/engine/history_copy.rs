@@ -208,7 +208,8 @@ impl HistoryCopies {
         copy.rotation.answered();
         if part.next.0 <= copy.record.end.0 {
             batch.put(Space::Meta, &key::history::key(group), copy.record.encode());
-            self.journal.store().write_log(&batch, false)?;
+            // Only the last write may be unsynced, or a start could not tell a power cut from damage.
+            self.journal.store().write_log(&batch, true)?;
             if !entries.values.is_empty() {
                 out.extend(copy.next_request(group, self.chunk_bytes, peers));
             }

@@ -79,7 +79,7 @@ fn numbered_key(kind: u8, group: GroupId, number: u64) -> [u8; 13] {
 }
 
 /// The number at the end of a thirteen-byte key.
-fn number_of(key: &[u8]) -> Option<u64> {
+pub(crate) fn number_of(key: &[u8]) -> Option<u64> {
     let tail = key.get(5..13)?;
     Some(u64::from_be_bytes(tail.try_into().expect("eight bytes were taken")))
 }

@@ -29,6 +29,14 @@ pub enum StoreError {
         /// Message of the database, with file and offset if known.
         detail: String,
     },
+    /// Synced writes of the write-ahead log are damaged or missing. The directory was not changed.
+    #[error("{} is damaged: {detail}; `holdfast recover --data-dir DIR` names the ways out", path.display())]
+    WalDamaged {
+        /// The directory.
+        path: PathBuf,
+        /// File and position of the damage.
+        detail: String,
+    },
     /// Written by a version that this one does not know.
     #[error("{} has format {found}, this version knows {known}", path.display())]
     Format {

@@ -16,7 +16,7 @@ pub mod suite;
 pub use batch::{Batch, Key, Op, Space};
 pub use error::StoreError;
 pub use memory::MemoryStore;
-pub use rocks::{RocksConfig, RocksStore, StoreView};
+pub use rocks::{RocksConfig, RocksStore, StoreView, create_dir_synced};
 
 use bytes::Bytes;
 

@@ -139,7 +139,7 @@ fn a_flipped_bit_in_the_write_ahead_log_is_refused_and_the_file_is_named() {
         flip(&wal, whole.len() * part / 20);
         forget_state(dir.path());
         let error = open(dir.path()).err().expect("it is refused");
-        assert!(matches!(error, LogError::Store(StoreError::Damaged { .. })), "{part}: {error:?}");
+        assert!(matches!(error, LogError::Store(StoreError::WalDamaged { .. })), "{part}: {error:?}");
         assert!(chain(&error).contains("/log"), "{part}: {}", chain(&error));
         fs::write(&wal, &whole).unwrap();
     }
@@ -156,6 +156,11 @@ fn a_torn_end_of_the_write_ahead_log_is_dropped() {
     let wal = files(dir.path(), "log").pop().unwrap();
     let whole = fs::read(&wal).unwrap();
     fs::write(&wal, &whole[..whole.len() - 100]).unwrap();
+    assert!(
+        matches!(open(dir.path()), Err(LogError::Store(StoreError::WalDamaged { .. }))),
+        "the write was synced"
+    );
+    fs::remove_file(wal.with_file_name("SYNCED")).unwrap();
     let error = open(dir.path()).err().expect("the flushed state knows of more");
     assert!(matches!(error, LogError::Damaged { .. }), "{error:?}");
     forget_state(dir.path());

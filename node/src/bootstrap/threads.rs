@@ -9,7 +9,7 @@ use holdfast_cluster::Identity;
 use holdfast_log::{ReadError, RocksStore, Store};
 use holdfast_node_access::FileAccess;
 use holdfast_node_base::clock::Clock;
-use holdfast_node_base::metrics::Counters;
+use holdfast_node_base::metrics::{Counters, count_torn_writes};
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::backup::BackupReader;
 use holdfast_node_channel::{Event, Mailbox, ReadRequest, Request};
@@ -94,6 +94,10 @@ impl NodeChannels {
     ) -> Result<OpenedHub, NodeError> {
         let Resources { seed, store_files, access, backup } = resources;
         let store = Arc::new(RocksStore::open(&config.data_dir, &store_config(config, store_files))?);
+        for file in store.torn_files() {
+            tracing::warn!(file = %file.display(), "dropped an unfinished write, which was never acknowledged");
+        }
+        count_torn_writes(store.torn_files().len() as u64);
         Identity::mark_started(&config.data_dir)?;
         let Membership { identity, members, joined, net, answer, advertised, .. } = membership;
         let source = BackupSource::new(&store, Arc::clone(&self.inbox), identity.clone());

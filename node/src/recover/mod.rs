@@ -5,6 +5,7 @@
 //! Only an operator starts this, who confirms that the other nodes are lost. The cluster gets a new id, so nodes of the
 //! old cluster cannot connect to it.
 
+mod damaged_wal;
 mod in_place;
 mod plan;
 mod list;
@@ -79,6 +80,16 @@ pub enum RecoverError {
         /// Name of the group.
         group: String,
     },
+    /// What precedes the damage of the write-ahead log lacks a group.
+    #[error(
+        "before its damage, {path} has no replica of {group}; recover from the other nodes, or restore a backup"
+    )]
+    IncompleteAfterCut {
+        /// The directory.
+        path: PathBuf,
+        /// Name of the group.
+        group: String,
+    },
     /// No directory has a group.
     #[error("{0} cannot continue from any of the directories; nothing was changed")]
     Missing(String),
@@ -108,6 +119,7 @@ impl RecoverError {
         match self {
             Self::Blank { .. } | Self::Identity(_) | Self::InUse { .. } | Self::Alone { .. } => true,
             Self::Elsewhere { .. } | Self::OtherCluster(_) | Self::NotEmpty(_) | Self::List(_) => true,
+            Self::IncompleteAfterCut { .. } => false,
             Self::Missing(_) | Self::Copy(_) | Self::Store(_) | Self::Log(_) | Self::NoMeta { .. } => false,
         }
     }
@@ -118,7 +130,12 @@ impl RecoverError {
 /// # Errors
 /// [`RecoverError`] if the directory has no data, or cannot be read. The command prints it.
 pub fn report(dir: &Path) -> Result<RecoveryReport, RecoverError> {
-    let Directory { record, recovery, .. } = open(dir)?;
+    let Directory { record, recovery, .. } = match open(dir) {
+        Err(RecoverError::Store(StoreError::WalDamaged { detail, .. })) => {
+            return damaged_wal::report(dir, &detail);
+        }
+        opened => opened?,
+    };
     let table = GroupTable::new(&record, recovery.reports());
     let mut text = table.text(&record.identity, dir);
     if table.elsewhere().is_some() {
@@ -137,7 +154,12 @@ pub fn report(dir: &Path) -> Result<RecoveryReport, RecoverError> {
 /// # Errors
 /// [`RecoverError`] if the directory has no data, cannot be read or written, or could not serve. The command prints it.
 pub fn recover_as_single_node(dir: &Path) -> Result<RecoveryReport, RecoverError> {
-    let Directory { record, recovery, .. } = open(dir)?;
+    let Directory { record, recovery, .. } = match open(dir) {
+        Err(RecoverError::Store(StoreError::WalDamaged { detail, .. })) => {
+            return damaged_wal::recover(dir, &detail);
+        }
+        opened => opened?,
+    };
     let table = GroupTable::new(&record, recovery.reports());
     if let Some(group) = table.elsewhere() {
         return Err(RecoverError::Elsewhere { path: dir.to_owned(), group: name(group) });
@@ -203,6 +225,8 @@ pub(crate) enum Source {
     RemainingNodes,
     /// Session groups were copied first, so only they may lack such entries.
     Backup,
+    /// All groups may lack their last entries.
+    DamagedWal,
 }
 
 /// Makes copied groups the only member of a new cluster. `identity` is that of the node whose meta group was copied.
@@ -244,6 +268,7 @@ fn make_single_node(
         let may_lack_entries = match source {
             Source::RemainingNodes => kept(&report).is_some_and(|kept| !kept.alone),
             Source::Backup => is_session_group,
+            Source::DamagedWal => true,
         };
         recovery.keep(
             report.group,
@@ -297,7 +322,7 @@ struct Directory {
     store: Arc<RocksStore>,
 }
 
-fn open(dir: &Path) -> Result<Directory, RecoverError> {
+fn read_record(dir: &Path) -> Result<ClusterRecord, RecoverError> {
     let record = match DirectoryState::read(dir)? {
         DirectoryState::Founded(record) if Identity::was_started(dir) => record,
         DirectoryState::Founded(_) | DirectoryState::Promised(_) | DirectoryState::Blank { .. } => {
@@ -305,6 +330,11 @@ fn open(dir: &Path) -> Result<Directory, RecoverError> {
         }
     };
     Identity::check_log(dir)?;
+    Ok(record)
+}
+
+fn open(dir: &Path) -> Result<Directory, RecoverError> {
+    let record = read_record(dir)?;
     let store = RocksStore::open(dir, &RocksConfig::default()).map_err(|error| match error {
         StoreError::InUse { .. } => RecoverError::InUse { path: dir.to_owned() },
         error => error.into(),

@@ -5,8 +5,10 @@
 
 mod blob_files;
 mod errors;
+mod open;
 mod options;
 mod unfinished_blobs;
+mod wal;
 mod write_buffer;
 
 #[cfg(test)]
@@ -26,7 +28,10 @@ use rocksdb::{
 use super::{Batch, HalfFigures, Op, Range, Space, Store, StoreError, Usage, Visit};
 use blob_files::BlobFiles;
 use errors::{io_error, store_error};
+use open::FolderLock;
+pub use open::create_dir_synced;
 pub use options::RocksConfig;
+use wal::SyncedFile;
 use write_buffer::WriteBuffer;
 
 /// Bytes that RocksDB adds to an operation in a batch, and bytes of the header of a batch, at most.
@@ -49,50 +54,13 @@ pub struct RocksStore {
     blob_gc_cutoff: Mutex<f64>,
     /// Size at which a blob file ends.
     blob_file_bytes: u64,
+    synced: SyncedFile,
+    torn_files: Vec<PathBuf>,
+    /// The last field, so it is released after the databases are closed.
+    lock: FolderLock,
 }
 
 impl RocksStore {
-    /// Opens the data directory, and creates it if it is missing. An unfinished record at the very end of the
-    /// log is dropped: it was never acknowledged.
-    ///
-    /// # Errors
-    ///
-    /// [`StoreError`] if another process has the directory open, or the log is damaged before its end.
-    pub fn open(path: &Path, config: &RocksConfig) -> Result<Self, StoreError> {
-        let make = |name: &str| {
-            let dir = path.join(name);
-            std::fs::create_dir_all(&dir).map_err(|error| io_error(&dir, &error))?;
-            Ok::<_, StoreError>(dir)
-        };
-        let (log_path, state_path) = (make("log")?, make("state")?);
-        let (cache, blobs) = (options::cache(config), unfinished_blobs::list(&log_path));
-        let log =
-            DB::open_cf_descriptors(&options::log(config), &log_path, options::log_spaces(config, &cache))
-                .map_err(|error| store_error(&log_path, &error))?;
-        if let Some(entries) = log.cf_handle(options::name(Space::Entry))
-            && let Ok(Some(tables)) = log.property_value_cf(entries, c"rocksdb.sstables")
-        {
-            unfinished_blobs::delete(&blobs, &tables);
-        }
-        let state = DB::open_cf_descriptors(
-            &options::state(config),
-            &state_path,
-            options::state_spaces(config, &cache),
-        )
-        .map_err(|error| store_error(&state_path, &error))?;
-        let path = path.to_owned();
-        Ok(Self {
-            path,
-            log,
-            state,
-            buffer: Mutex::default(),
-            sync: config.sync,
-            stopped: AtomicBool::new(false),
-            blob_gc_cutoff: Mutex::new(0.0),
-            blob_file_bytes: config.log_memtable_bytes as u64,
-        })
-    }
-
     /// The store as it is now, whatever is written later. Both halves are of the same moment only if nobody writes
     /// meanwhile. While it exists, [`Store::reclaim`] must not be called: it deletes files that the view needs.
     ///
@@ -154,6 +122,8 @@ impl RocksStore {
             match op {
                 Op::Put(_, key, value) => out.put_cf(cf, key, value),
                 Op::Delete(_, key) => out.delete_cf(cf, key),
+                // It would use a sequence number that no table records, and so look like a lost write.
+                Op::DeleteRange(_, from, to) if from == to => {}
                 Op::DeleteRange(_, from, to) => out.delete_range_cf(cf, from.as_slice(), to.as_slice()),
             }
         }
@@ -317,7 +287,15 @@ impl Store for RocksStore {
         let mut options = WriteOptions::default();
         options.set_sync(sync && self.sync);
         options.set_memtable_insert_hint_per_batch(true);
-        self.log.write_opt(self.translate(batch), &options).map_err(|error| self.fatal(&error))
+        self.log.write_opt(self.translate(batch), &options).map_err(|error| self.fatal(&error))?;
+        if sync
+            && self.sync
+            && let Err(error) = self.synced.write(self.log.latest_sequence_number())
+        {
+            self.stopped.store(true, Ordering::Release);
+            return Err(io_error(&self.path, &error));
+        }
+        Ok(())
     }
 
     fn write_state(&self, batch: &Batch) -> Result<(), StoreError> {

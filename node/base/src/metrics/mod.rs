@@ -14,6 +14,7 @@ mod cluster;
 mod totals;
 mod activity;
 mod counter;
+mod health;
 mod integration;
 mod process;
 
@@ -26,6 +27,7 @@ pub use cluster::{
     set_cluster_gauges, set_peer,
 };
 pub use counter::{Closed, Connect, Counters, Dropped, Limited};
+pub use health::count_torn_writes;
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use table::{METRICS, Metric, Sort};
 pub use totals::{COUNTS, Count, Counts, NodeTotals};

@@ -181,6 +181,10 @@ pub const METRICS: &[Metric] = &[
         "Bytes of Raft messages, snapshots and history, by kind and direction (in, out).",
     ),
     total("holdfast_forwarded_messages_total", "QoS 0 messages between nodes, by direction (in, out)."),
+    total(
+        "holdfast_log_torn_writes_total",
+        "Unfinished writes that the start of this node has dropped. None was acknowledged.",
+    ),
     level("holdfast_peer_up", "1 while the other node is connected, by peer."),
     metric("holdfast_peer_rtt_seconds", Sort::Gauge, Unit::Seconds, "Round trip to the other node, by peer."),
     bytes("holdfast_peer_window_bytes", Sort::Gauge, "Congestion window to the other node, by peer."),

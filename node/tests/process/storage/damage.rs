@@ -74,10 +74,9 @@ fn a_damaged_write_ahead_log_is_named_and_nothing_is_dropped() {
     for part in [0.1, 0.5] {
         std::fs::write(&path, &good).expect("written");
         flip(&path, part);
-        // RocksDB does not say which file it is, only its own trace beside it does.
         let half = format!("{} is damaged", home.data().join("log").display());
         assert_refused(&home, &half);
-        assert_refused(&home, &half);
+        assert_refused(&home, &name(&path));
     }
     std::fs::write(&path, &good).expect("written");
     let node = home.start();

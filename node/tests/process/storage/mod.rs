@@ -7,3 +7,4 @@ mod full_disk;
 mod recover;
 mod restart;
 mod retention;
+mod wal_end;
