@@ -2,8 +2,9 @@
 groups:
   - name: holdfast
     rules:
+      # The job of the ServiceMonitor is the name of its service.
       - alert: HoldfastNodeDown
-        expr: up{job="holdfast"} == 0
+        expr: up{job=~"holdfast(-nodes)?"} == 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -71,6 +72,18 @@ groups:
         annotations:
           summary: "syncs of {{ $labels.instance }} take {{ $value | humanizeDuration }} at the 99th percentile"
           description: "Every acknowledgement waits for a sync on a majority of the nodes."
+      - alert: HoldfastStalled
+        expr: holdfast_stall_seconds > 6
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has been stalled for {{ $value | humanizeDuration }}"
+          description: "Check its disk. The node ends by itself after storage.stall_timeout."
+      - alert: HoldfastCertificateEnds
+        expr: holdfast_certificate_end_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "a certificate in {{ $labels.file }} of {{ $labels.instance }} has less than 14 days left"
+          description: "Replace the file; the node reads it without a restart."
       - alert: HoldfastGapOfRetention
         expr: sum(rate(holdfast_messages_dropped_total{reason="retention_gap"}[5m])) > 0
         labels: {severity: critical}

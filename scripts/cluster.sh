@@ -32,7 +32,7 @@ for node in 1 2 3; do
         --mqtt "127.0.0.1:188$node" --http "127.0.0.1:808$node" "$@" >"$pipes/$node" 2>&1 &
     pids="$pids $!"
 done
-trap 'kill -TERM $pids 2>/dev/null || true' INT TERM
+trap 'kill -TERM $pids 2>/dev/null || true' INT TERM HUP
 code=0
 for pid in $pids; do
     wait "$pid" && ended=0 || ended=$?

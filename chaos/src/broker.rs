@@ -224,13 +224,13 @@ impl Launcher {
             command.env("HOLDFAST_TLS_CERT", folder.join("server.pem"));
             command.env("HOLDFAST_TLS_KEY", folder.join("server.key"));
         }
-        let child = command
+        command
             .envs(instance.variables.iter().cloned())
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
+            .stderr(log);
+        let child = crate::children::spawn(&mut command)
             .map_err(|e| io::Error::new(e.kind(), format!("{program}: {e}")))?;
         Ok(Broker { child })
     }

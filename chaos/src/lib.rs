@@ -23,6 +23,8 @@ pub mod endpoint;
 mod http;
 pub mod transport;
 pub mod process;
+#[doc(hidden)]
+pub mod children;
 pub mod seed;
 pub mod wire;
 mod wait;

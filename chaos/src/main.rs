@@ -77,7 +77,7 @@ struct KillArgs {
 }
 
 fn main() -> ExitCode {
-    let outcome = match Cli::parse().command {
+    let outcome = holdfast_chaos::children::kill_at_signal().and_then(|()| match Cli::parse().command {
         Command::Load(args) => args.run().and_then(|report| print(&report)).map(|()| true),
         Command::Kill(args) => kill(args),
         Command::Storm(args) => args.run(&mut io::stderr(), &mut io::stdout()),
@@ -86,7 +86,7 @@ fn main() -> ExitCode {
         Command::Moves(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Scale(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Bench(args) => args.run().and_then(|table| print(&table)).map(|()| true),
-    };
+    });
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

@@ -2,27 +2,26 @@
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use holdfast_cluster::link::cert::{self, CertError};
 use holdfast_log::NodeId;
 use holdfast_node::admin::{self, AccessCommandError, ApiArgs, ApiClient, CallError, UserChange};
-use holdfast_node::bootstrap::{Node, NodeError, certificate_faults, chain};
+use holdfast_node::bootstrap::{Node, certificate_faults, chain};
 use holdfast_node::cli::{
     AccessCommand, BackupArgs, BlockCommand, CertCommand, Cli, Command, MovesAction, PlacementCommand,
     RecoverArgs, RoleCommand, UserCommand, cert_text, client_cert_text, completions, server_cert_text,
     version_text, write_manual,
 };
-use holdfast_node::config::{Config, ListenerKind, LogFormat};
+use holdfast_node::config::Config;
 use holdfast_node::passwd::{self, Change, PasswdError};
-use holdfast_node::service_manager::{ServiceState, notify};
 use holdfast_node::{backup, recover};
 use serde_json::json;
 
+mod start;
 mod log_filter;
+mod processor;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -35,10 +34,17 @@ const FAILED: u8 = 1;
 const MISUSED: u8 = 2;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    ExitCode::from(match cli.command {
+    if let Some(missing) = processor::missing_instructions() {
+        return print_misuse(&format_args!("this processor lacks {missing}. {}", processor::ADVICE)).into();
+    }
+    ExitCode::from(run(Cli::parse().command))
+}
+
+/// Runs a command, and returns its exit code.
+fn run(command: Command) -> u8 {
+    match command {
         Command::Start(args) => match Config::load(&args.sources()) {
-            Ok(config) => start(&config),
+            Ok(config) => start::run(&config),
             Err(mistakes) => print_misuse(&mistakes),
         },
         Command::CheckConfig { config } => match Config::check_file(&config) {
@@ -98,7 +104,7 @@ fn main() -> ExitCode {
             print_line(&version_text(holdfast_cluster::FORMAT, holdfast_node::state::meta::LEVEL));
             SUCCESS
         }
-    })
+    }
 }
 
 fn user(api: &ApiClient, command: UserCommand) -> Result<String, AccessCommandError> {
@@ -174,148 +180,6 @@ fn access(api: &ApiClient, command: AccessCommand) -> Result<String, AccessComma
             admin::import_tbmq(api, &tbmq_csv.expect("clap asks for one of the files"))
         }
     }
-}
-
-fn start(config: &Config) -> u8 {
-    trace(config.log_format);
-    // Messages, hashes and keys in the data directory are for the user of the node only.
-    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
-    for warning in &config.warnings {
-        tracing::warn!("{warning}");
-    }
-    let (sender, events) = std::sync::mpsc::channel();
-    let stopping = Arc::new(AtomicBool::new(false));
-    let has_files = config.access.is_configured()
-        || config.access.secrets_dir.is_some()
-        || config.integrations.dir.is_some();
-    if let Err(error) = signals(sender.clone(), Arc::clone(&stopping), has_files) {
-        return print_misuse(&error);
-    }
-    let failed = Arc::new(move |error| drop(sender.send(MainEvent::Failed(error))));
-    let node = match Node::start(config, failed, &stopping) {
-        Ok(node) => node,
-        Err(NodeError::Stopped) => {
-            tracing::info!("stopped before the node served clients");
-            return SUCCESS;
-        }
-        Err(error) => {
-            let wrong = matches!(
-                error,
-                NodeError::Listen { .. }
-                    | NodeError::FewFiles { .. }
-                    | NodeError::Identity(_)
-                    | NodeError::Alone { .. }
-                    | NodeError::Join(_)
-                    | NodeError::NoAdvertise(_)
-                    | NodeError::OtherCluster { .. }
-                    | NodeError::Certificate { .. }
-                    | NodeError::ListenerCertificate { .. }
-                    | NodeError::Access(_)
-                    | NodeError::Form(_)
-                    | NodeError::Link(_)
-            );
-            print_misuse(&chain(&error));
-            return if wrong { MISUSED } else { FAILED };
-        }
-    };
-    log_ready(&node, config);
-    report_state(ServiceState::Ready);
-    loop {
-        match events.recv() {
-            Ok(MainEvent::CheckFiles) => node.check_access_files(),
-            Ok(MainEvent::Failed(error)) => {
-                tracing::error!("{}", chain(&error));
-                node.close_store();
-                return FAILED;
-            }
-            Ok(MainEvent::Stop) | Err(_) => break,
-        }
-    }
-    tracing::info!("stopping");
-    report_state(ServiceState::Stopping);
-    match node.stop() {
-        Ok(()) => SUCCESS,
-        Err(error) => print_error(&chain(&error), FAILED),
-    }
-}
-
-/// Logs `ready` with the bound addresses. Kinds without listeners are left out.
-fn log_ready(node: &Node, config: &Config) {
-    let addresses = |kind| {
-        let texts: Vec<String> = node.mqtt(kind).iter().map(ToString::to_string).collect();
-        Some(texts.join(",")).filter(|text| !text.is_empty()).map(tracing::field::display)
-    };
-    tracing::info!(
-        mqtt = addresses(ListenerKind::Mqtt),
-        mqtts = addresses(ListenerKind::Mqtts),
-        ws = addresses(ListenerKind::Ws),
-        wss = addresses(ListenerKind::Wss),
-        http = %node.http(),
-        cluster = %node.cluster(),
-        data_dir = %config.data_dir.display(),
-        console = %console_url(node.http(), config),
-        "ready"
-    );
-}
-
-/// Address of the console for a browser on this machine.
-fn console_url(http: std::net::SocketAddr, config: &Config) -> String {
-    let scheme = if config.http.tls.is_some() { "https" } else { "http" };
-    if http.ip().is_unspecified() {
-        format!("{scheme}://localhost:{}/", http.port())
-    } else {
-        format!("{scheme}://{http}/")
-    }
-}
-
-/// Reports a state to the service manager, if one has started this process.
-fn report_state(state: ServiceState) {
-    if let Err(error) = notify(state) {
-        tracing::warn!("cannot report to the service manager (NOTIFY_SOCKET): {error}");
-    }
-}
-
-/// Events for the main thread.
-enum MainEvent {
-    /// The node has failed.
-    Failed(NodeError),
-    /// The process has to stop.
-    Stop,
-    /// The files of users and rules may have changed.
-    CheckFiles,
-}
-
-/// Starts the thread that handles signals. SIGTERM and SIGINT stop the node gracefully. With `has_files`, SIGHUP checks
-/// the files of users, rules and secrets; otherwise it ends the process, as when its terminal is closed.
-fn signals(
-    sender: std::sync::mpsc::Sender<MainEvent>,
-    stopping: Arc<AtomicBool>,
-    has_files: bool,
-) -> std::io::Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        runtime.block_on(async {
-            let term = signal(SignalKind::terminate());
-            let int = signal(SignalKind::interrupt());
-            let mut hangup = has_files.then(|| signal(SignalKind::hangup()).ok()).flatten();
-            let mut hung_up = async || match &mut hangup {
-                Some(hangup) => hangup.recv().await,
-                None => std::future::pending().await,
-            };
-            let (Ok(mut term), Ok(mut int)) = (term, int) else { return };
-            loop {
-                tokio::select! {
-                    _ = term.recv() => break,
-                    _ = int.recv() => break,
-                    _ = hung_up() => drop(sender.send(MainEvent::CheckFiles)),
-                }
-            }
-            stopping.store(true, Ordering::Release);
-            drop(sender.send(MainEvent::Stop));
-        });
-    })?;
-    Ok(())
 }
 
 fn certificates(command: &CertCommand) -> u8 {
@@ -439,19 +303,6 @@ fn recover(args: RecoverArgs) -> u8 {
         }
         Err(error) if error.is_misuse() => print_misuse(&chain(&error)),
         Err(error) => print_error(&chain(&error), FAILED),
-    }
-}
-
-fn trace(format: LogFormat) {
-    use tracing_subscriber::EnvFilter;
-    let filter = std::env::var("HOLDFAST_LOG")
-        .ok()
-        .and_then(|text| EnvFilter::try_new(log_filter::translate(&text)).ok());
-    let filter = filter.unwrap_or_else(|| EnvFilter::new("info"));
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    match format {
-        LogFormat::Human => subscriber.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init(),
-        LogFormat::Json => subscriber.json().init(),
     }
 }
 

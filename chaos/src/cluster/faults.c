@@ -91,10 +91,11 @@ time_t time(time_t *out)
 
 static void delay_sync(void)
 {
-    int64_t micros = slot(1);
-    struct timespec wait = { micros / 1000000, micros % 1000000 * 1000 };
-    if (micros > 0)
+    /* In steps, so that a sync which hangs ends with the fault. */
+    for (int64_t waited = 0, left; (left = slot(1) - waited) > 0; waited += 100000) {
+        struct timespec wait = { 0, (left < 100000 ? left : 100000) * 1000 };
         nanosleep(&wait, NULL);
+    }
 }
 
 int fdatasync(int file)

@@ -114,14 +114,15 @@ impl Process {
             state.child = None;
         }
         let log = OpenOptions::new().create(true).append(true).open(self.log_path())?;
-        let child = Command::new(&self.binary)
+        let mut command = Command::new(&self.binary);
+        command
             .args(&self.arguments)
             .args(state.id.iter().flat_map(|id| ["--node-id".to_owned(), id.to_string()]))
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
+            .stderr(log);
+        let child = crate::children::spawn(&mut command)
             .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", self.binary.display())))?;
         state.child = Some(child);
         state.starts += 1;

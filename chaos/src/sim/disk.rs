@@ -23,6 +23,8 @@ struct DiskFaults {
     failed: bool,
     /// Time of a sync, in microseconds.
     sync_micros: u64,
+    /// Additional time of the next sync.
+    stall_micros: u64,
     full: bool,
     /// Number of writes to the log since the last sync.
     unsynced: usize,
@@ -77,6 +79,11 @@ impl SimDisk {
 
     pub(super) fn set_sync_micros(&self, micros: u64) {
         self.with(|faults| faults.sync_micros = micros);
+    }
+
+    /// Lets the next sync take this much longer.
+    pub(super) fn stall_next_sync(&self, micros: u64) {
+        self.with(|faults| faults.stall_micros = micros);
     }
 
     /// Whether a fault of the disk explains that the node ends by itself.
@@ -140,7 +147,7 @@ impl SimDisk {
 impl Store for SimDisk {
     fn write_log(&self, batch: &Batch, sync: bool) -> Result<(), StoreError> {
         if sync {
-            let micros = self.with(|faults| faults.sync_micros);
+            let micros = self.with(|faults| faults.sync_micros + std::mem::take(&mut faults.stall_micros));
             match &self.time {
                 Some(time) => time.advance(micros),
                 None => drop(self.sync_wait.fetch_add(micros, Ordering::Relaxed)),

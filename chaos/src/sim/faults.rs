@@ -11,6 +11,8 @@ const JUMP_MS: u64 = 5 * 3_600_000;
 const DURATIONS_MICROS: [u64; 4] = [50_000, 600_000, 3_000_000, 10_000_000];
 /// Longest sync of a slow disk, in microseconds.
 const SLOW_SYNC_MICROS: u64 = 300_000;
+/// Longest time of a stalled sync: two leases and a half.
+const STALL_MICROS: u64 = 15_000_000;
 
 /// Expected number of each fault in a storm, drawn from the seed. Some storms have faults of one kind only.
 pub(super) struct FaultRates {
@@ -34,6 +36,7 @@ enum StormFault {
     FailSync,
     DiskFull,
     SlowDisk,
+    StalledDisk,
     /// The process is frozen.
     Freeze,
     /// The wall clock jumps.
@@ -58,7 +61,7 @@ enum StormFault {
     ClientLeaves,
 }
 
-const FAULTS: [(StormFault, u64); 17] = [
+const FAULTS: [(StormFault, u64); 18] = [
     (StormFault::Kill, 8),
     (StormFault::KillAll, 1),
     (StormFault::CutWrites, 6),
@@ -76,6 +79,7 @@ const FAULTS: [(StormFault, u64); 17] = [
     (StormFault::Reorder, 3),
     (StormFault::Disconnect, 15),
     (StormFault::ClientLeaves, 200),
+    (StormFault::StalledDisk, 2),
 ];
 
 impl FaultRates {
@@ -121,6 +125,7 @@ impl StormFault {
             StormFault::CutWrites | StormFault::FailSync | StormFault::DiskFull | StormFault::SlowDisk => {
                 self.inject_disk_fault(world, one)
             }
+            StormFault::StalledDisk => world.stall_disk(one),
             StormFault::Freeze => world.freeze(one, until),
             StormFault::ClockJump => world.jump_clock(),
             StormFault::Isolate => world.isolate(1 << one, until),
@@ -230,6 +235,17 @@ impl World {
             self.record_fault(format!("node {} stands still until {} us", host + 1, until));
             self.hosts[host].frozen_until = until;
             network.freeze(host, true);
+            self.move_clients_away(host);
+        }
+    }
+
+    /// The next sync of a node hangs, while its workers go on.
+    fn stall_disk(&mut self, host: usize) {
+        if self.hosts[host].is_running() {
+            let micros = self.seed.below(STALL_MICROS);
+            self.hosts[host].environment.disk.stall_next_sync(micros);
+            self.counts.add("stalled disks");
+            self.record_fault(format!("the next sync of node {} hangs for {micros} us", host + 1));
             self.move_clients_away(host);
         }
     }
@@ -370,6 +386,7 @@ impl World {
             host.start_at = host.start_at.min(now);
             let environment = &host.environment;
             environment.disk.set_sync_micros(0);
+            environment.disk.stall_next_sync(0);
             environment.clock.heal();
             if environment.disk.may_fail() {
                 // The requested failure has not happened yet.

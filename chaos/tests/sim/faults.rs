@@ -32,6 +32,7 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::DropWill, "will_once", 3, 1),
     (Fault::WillTwice, "will_once", 3, 1),
     (Fault::KeepOldOwner, "one_owner", 3, 1),
+    (Fault::IgnoreLease, "one_owner", 3, 1),
     (Fault::NeverSync, "offsets_never_change", 1, 1),
     (Fault::LiveTwice, "qos0_once", 3, 1),
     (Fault::AckAlone, "nothing_from_the_minority", 3, 14),

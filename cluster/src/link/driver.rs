@@ -50,18 +50,20 @@ pub(super) async fn run(
 /// Settings for incoming connections.
 pub(super) fn server_config(credentials: &Credentials) -> quinn::ServerConfig {
     let mut config = quinn::ServerConfig::with_crypto(credentials.server.clone());
-    config.transport_config(handshake::transport_config()).migration(false);
+    // A NAT may give the dialing node another port at any time.
+    config.transport_config(handshake::transport_config()).migration(true);
     config
 }
 
-fn reload_certificates(shared: &Shared, file_versions: &mut FileVersions) {
+pub(super) fn reload_certificates(shared: &Shared, file_versions: &mut FileVersions) {
     let now = shared.certificates.file_versions();
     if now == *file_versions {
         return;
     }
-    *file_versions = now;
     match shared.certificates.load() {
         Ok(credentials) => {
+            // After a failure the next check tries again: new rights of a file change neither its time nor its size.
+            *file_versions = now;
             shared.endpoint.set_server_config(Some(server_config(&credentials)));
             shared.set_client(credentials.client);
             info!("cluster link: loaded the new certificates");

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Engine;
 use crate::config::Config;
@@ -12,12 +13,15 @@ use crate::error::LogError;
 use crate::group::StateBatch;
 use crate::id::{GroupId, Index, Term};
 use crate::journal::{Journal, JournalError};
-use crate::key::{self, origin::Origin};
+use crate::key;
+use crate::key::origin::Origin;
 use crate::progress::KeptRecords;
 use crate::store::{Batch, Range, Space, Store, StoreError};
 
 /// Bytes of log that make a flush due, as a multiple of `Config::state_flush_bytes`.
 const LOG_BYTES_FACTOR: u64 = 4;
+/// Pause after a compaction that found no room. Each attempt flushes the state.
+const COMPACTION_RETRY: Duration = Duration::from_secs(60);
 
 /// Cuts of logs whose disk space is not free yet.
 #[derive(Default)]
@@ -33,6 +37,8 @@ pub(super) struct Cuts {
     retired: BTreeSet<GroupId>,
     /// Whether a group was retired since the last request.
     has_new_retired: bool,
+    /// Time from which the retired groups are tried again whose compaction found no room.
+    retry_at: Option<Duration>,
 }
 
 impl Cuts {
@@ -55,7 +61,7 @@ impl Cuts {
 
     /// Adds the whole logs of all retired groups to the request.
     fn request_retired(&mut self) {
-        self.has_new_retired = false;
+        (self.has_new_retired, self.retry_at) = (false, None);
         let whole_logs = std::mem::take(&mut self.retired).into_iter();
         self.requested.extend(whole_logs.map(|group| (group, Index::new(u64::MAX).before())));
     }
@@ -129,6 +135,9 @@ impl Engine {
     pub fn flush_end(&mut self, flushed: FinishedFlush) {
         self.cuts.compacted.retain(|group, _| !flushed.skipped.contains(group));
         self.cuts.retired.extend(flushed.skipped.iter().filter(|group| self.groups.spec(**group).is_none()));
+        if !flushed.skipped.is_empty() {
+            self.cuts.retry_at = Some(self.ticked_until + COMPACTION_RETRY);
+        }
         for (group, index) in flushed.kept {
             // A group that is installing a snapshot gets its flushed index from the snapshot.
             if let Some(replica) = self.groups.running_mut(group) {
@@ -190,10 +199,10 @@ impl Engine {
         Ok(())
     }
 
-    /// Lets the next flush free the disk space of all retired groups, if one was retired since the last request. That may rewrite
-    /// the logs of the other groups.
+    /// Lets the next flush free the disk space of all retired groups, if one was retired since the last request, or that request
+    /// found no room a minute ago. That may rewrite the logs of the other groups.
     pub fn request_retired_compaction(&mut self) {
-        if self.cuts.has_new_retired {
+        if self.cuts.has_new_retired || self.cuts.retry_at.is_some_and(|at| at <= self.ticked_until) {
             self.cuts.request_retired();
         }
     }

@@ -30,6 +30,8 @@ pub(super) struct RaftNode {
     receiving_snapshot: BTreeMap<ReplicaId, u32>,
     /// Term and index of the last response that accepted an append.
     acknowledged: Option<(Term, Index)>,
+    /// Number of the last request for a read index. It begins with the seed, so that another start uses others.
+    read_attempt: u64,
     sabotage: Option<Sabotage>,
 }
 
@@ -52,6 +54,7 @@ impl RaftNode {
             election_timeouts,
             receiving_snapshot,
             acknowledged: None,
+            read_attempt: seed,
             sabotage: config.sabotage,
         };
         raft.set_election_timeout();
@@ -190,8 +193,11 @@ impl RaftNode {
         }
     }
 
-    /// Requests a read index. `context` comes back with the answer.
-    pub(super) fn read_index(&mut self, context: Vec<u8>) {
+    /// Requests a read index. The context of the answer begins with `context`.
+    pub(super) fn read_index(&mut self, mut context: Vec<u8>) {
+        // With the same context, a late response to an earlier attempt would confirm this one at a deposed leader.
+        self.read_attempt = self.read_attempt.wrapping_add(1);
+        context.extend(self.read_attempt.to_le_bytes());
         self.node.read_index(context);
     }
 

@@ -350,6 +350,10 @@ fn the_compaction_of_a_retired_group_is_requested_again_if_it_found_no_room() {
         assert!(!node.engine.wants_flush(), "no further group was retired");
         node.engine.request_compaction();
         assert_eq!(node.engine.wants_flush(), is_full);
+        node.engine.flush_state().unwrap();
+        node.engine.tick(std::time::Duration::from_secs(600));
+        node.engine.request_retired_compaction();
+        assert_eq!(node.engine.wants_flush(), is_full, "later it needs no full disk");
     }
 }
 

@@ -41,6 +41,7 @@ pub use http::local_node::{ConnectToWorker, LocalNode, LocalNodeCell, WorkerConn
 pub use http::passwords::PasswordHasher;
 pub use http::readers::LiveReaders;
 pub use monitor::Monitor;
+pub use monitor::stall::Stall;
 
 #[cfg(test)]
 mod tests;

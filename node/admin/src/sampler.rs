@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_node_api::answer::{Client, NodeState};
 use holdfast_node_api::findings::Level;
 use holdfast_node_api::page::PageQuery;
-use holdfast_node_base::metrics::IntegrationState;
+use holdfast_node_base::metrics::{IntegrationState, set_certificate_end};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::query::status::{NodeSample, SlowConsumerSearch, StatusQuery};
@@ -42,6 +42,8 @@ pub(crate) async fn run(api: Arc<ApiState>) {
 /// Takes one sample, and returns its time.
 async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
     let mut sample = api.ask(|reply| Query::Status(StatusQuery::Sample { reply })).await?;
+    // A node that has no state of the meta group keeps what it knew.
+    let _ = crate::auth::scrapers::remember(api).await;
     for node in sample.cluster.nodes.iter().filter(|node| node.state == NodeState::Alive) {
         sample.slow.extend(api.monitor.state().slow.get(&node.id).into_iter().flatten().cloned());
     }
@@ -71,7 +73,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
 
 /// Fetches the last step from the other nodes, when they have had time to end it.
 async fn complete_step(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(), Problem> {
-    let first_end = api.monitor.certificates.iter().filter_map(|path| certificate_end(path)).min();
+    let first_end = api.monitor.certificates.iter().filter_map(|path| sample_certificates(path)).min();
     api.monitor.state().certificates.insert(sample.cluster.node_id, first_end);
     tokio::time::sleep(Duration::from_millis(INTERVAL.saturating_sub(sample.time % STEP))).await;
     api.fetch_reports().await?;
@@ -98,11 +100,14 @@ async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Proble
     Ok(())
 }
 
-/// End of the first certificate of a file; `None` if it cannot be read now.
-fn certificate_end(path: &Path) -> Option<CertificateEnd> {
+/// Finds the first end of a certificate in a file, and shows it in the metrics.
+fn sample_certificates(path: &Path) -> Option<CertificateEnd> {
     let text = std::fs::read(path).ok()?;
-    let pem = Pem::iter_from_buffer(&text).map_while(Result::ok).find(|pem| pem.label == "CERTIFICATE")?;
-    let seconds = u64::try_from(pem.parse_x509().ok()?.validity().not_after.timestamp()).unwrap_or(0);
+    let certificates =
+        Pem::iter_from_buffer(&text).map_while(Result::ok).filter(|pem| pem.label == "CERTIFICATE");
+    let ends = certificates.filter_map(|pem| Some(pem.parse_x509().ok()?.validity().not_after.timestamp()));
+    let seconds = u64::try_from(ends.min()?).unwrap_or(0);
+    set_certificate_end(path.display().to_string(), seconds);
     Some(CertificateEnd { time: seconds * 1_000, file: path.file_name()?.to_string_lossy().into_owned() })
 }
 

@@ -39,9 +39,7 @@ pub enum Level {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Finding {
     /// Name of the kind, for programs.
-    #[schema(
-        pattern = "^(copies_missing|refusals|messages_dropped|certificate_ends|not_serving|no_leader|disk_full|messages_lost|node_down|node_joining|node_draining|client_behind|integration_failing|versions_differ|unsafe_fsync)$"
-    )]
+    #[schema(pattern = "^[a-z_]+$", example = "node_down")]
     pub code: String,
     /// How bad it is.
     pub level: Level,

@@ -53,11 +53,13 @@ pub enum Fault {
     AppendBlindly,
     /// Node 2 does not apply some entries.
     SkipApply,
+    /// A worker keeps its clients after the end of the lease, until the hub tells it.
+    IgnoreLease,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 24] = [
+    pub const ALL: [(&str, Fault); 25] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -82,6 +84,7 @@ impl Fault {
         ("vote-blindly", Fault::VoteBlindly),
         ("append-blindly", Fault::AppendBlindly),
         ("skip-apply", Fault::SkipApply),
+        ("ignore-lease", Fault::IgnoreLease),
     ];
 
     /// The fault with this name.

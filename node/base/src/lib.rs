@@ -5,6 +5,7 @@ pub mod routing;
 pub mod clock;
 pub mod fault;
 pub mod networks;
+pub mod offsets;
 pub mod units;
 pub mod limits;
 pub mod events;

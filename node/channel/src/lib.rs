@@ -18,6 +18,7 @@ pub mod sys_topics;
 pub mod history;
 pub mod topic_rates;
 pub mod shared_state;
+pub mod liveness;
 pub mod demand;
 pub mod client_log;
 pub mod sockets;

@@ -124,6 +124,8 @@ pub enum Request {
     },
     /// The derived state has been written out.
     Flushed(FlushResult),
+    /// A worker has closed its clients, because the lease of this boot epoch had ended by its clock.
+    LeaseEnded(u64),
     /// Syncs the log, then ends the hub.
     Stop,
 }
@@ -133,7 +135,7 @@ impl Request {
     pub fn needs_boot(&self) -> bool {
         match self {
             Self::Qos0(_) | Self::Interest(_) | Self::Query(_) | Self::Flushed(_) | Self::Stop => false,
-            Self::AccessFiles(_) | Self::AccessInForce { .. } => false,
+            Self::AccessFiles(_) | Self::AccessInForce { .. } | Self::LeaseEnded(_) => false,
             // The hub checks each of these messages by itself.
             Self::ShareMessage { .. } | Self::MembersReported(_) | Self::Fetch(_) => false,
             Self::Publish(_)

@@ -16,6 +16,7 @@ use holdfast_node_base::routing::{META, Partition, Routing};
 
 use crate::client_log::ClientLog;
 use crate::demand::SharedDemand;
+use crate::liveness::Liveness;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
 const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -97,6 +98,9 @@ pub struct SharedState {
     pub client_log: Arc<ClientLog>,
     limits: SharedLimits,
     demand: SharedDemand,
+    /// The lease, and the progress of the hub.
+    #[doc(hidden)]
+    pub liveness: Liveness,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +134,7 @@ impl SharedState {
             client_log: Arc::default(),
             limits: SharedLimits::default(),
             demand: SharedDemand::default(),
+            liveness: Liveness::default(),
         }
     }
 

@@ -382,6 +382,8 @@ pub struct Storage {
     pub memory: StorageMemory,
     /// Time for which a message stays in the tail cache.
     pub tail_cache_age: Duration,
+    /// Time without progress of the hub after which the process ends.
+    pub stall_timeout: Duration,
     /// Whether writes are synced before they are acknowledged.
     pub fsync: Fsync,
 }

@@ -58,10 +58,10 @@ fn limit_of_groups(root: &Path, group: &str) -> u64 {
     let read = |file: &Path| std::fs::read_to_string(file).ok()?.trim().parse::<u64>().ok();
     let limits = group.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
+        let (root, files) = match controllers {
+            "" => (root.to_owned(), &["memory.max", "memory.high"][..]),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), "memory.limit_in_bytes")
+                (root.join("memory"), &["memory.limit_in_bytes"][..])
             }
             _ => return None,
         };
@@ -69,7 +69,8 @@ fn limit_of_groups(root: &Path, group: &str) -> u64 {
         let own = root.join(path.trim_start_matches('/'));
         own.ancestors()
             .take_while(|folder| folder.starts_with(&root))
-            .filter_map(|at| read(&at.join(file)))
+            .flat_map(|at| files.iter().map(|file| at.join(file)))
+            .filter_map(|file| read(&file))
             .min()
     });
     limits.min().unwrap_or(u64::MAX)
@@ -98,6 +99,8 @@ mod tests {
         std::fs::write(root.path().join("a/memory.max"), "1000\n").expect("written");
         std::fs::write(inner.join("memory.max"), "max\n").expect("written");
         assert_eq!(limit_of_groups(root.path(), "0::/a/b\n"), 1_000);
+        std::fs::write(inner.join("memory.high"), "700\n").expect("written");
+        assert_eq!(limit_of_groups(root.path(), "0::/a/b\n"), 700);
         assert_eq!(limit_of_groups(root.path(), "0::/elsewhere\n"), u64::MAX);
         std::fs::create_dir_all(root.path().join("memory/a")).expect("a folder");
         std::fs::write(root.path().join("memory/a/memory.limit_in_bytes"), "500").expect("written");

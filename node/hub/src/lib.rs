@@ -162,9 +162,10 @@ impl Hub {
     /// As [`Hub::run`].
     pub fn turn(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
         let start = self.clock.monotonic();
-        let any = !requests.is_empty();
         self.clock.update(self.groups.node, self.groups.meta().count());
         self.receive_from_peers()?;
+        // After a pause of the process, no request may be answered under the old lease.
+        self.check_lease();
         for request in requests.drain(..) {
             self.handle_request(request)?;
         }
@@ -199,9 +200,7 @@ impl Hub {
         feeds::send_batches(self);
         results::send(&self.groups, &mut self.peers);
         let answered = query_kinds::answer_ready(self);
-        if any {
-            self.groups.latencies.commit.record(self.clock.monotonic() - start);
-        }
+
         self.finish_reads();
         watermarks::advance(self);
         integrations::advance(self);
@@ -263,6 +262,7 @@ impl Hub {
         let collected = self.clock.monotonic();
         let syncs = self.groups.engine.figures().syncs;
         self.groups.engine.commit(&mut effects)?;
+        self.groups.leaders.shared().liveness.count_commit();
         let synced = self.clock.monotonic();
         if self.groups.engine.figures().syncs > syncs {
             let Latencies { append, fsync, .. } = &self.groups.latencies;
@@ -304,6 +304,15 @@ impl Hub {
         effects.clear();
         self.groups.effects = effects;
         Ok(())
+    }
+
+    /// Extends the lease by the renewals that count, and stops serving if it is over.
+    fn check_lease(&mut self) {
+        self.lease.count_renewals(|| self.groups.applied(META));
+        self.lease.publish_end(self.boot(), &self.groups.leaders.shared().liveness);
+        if self.lease.is_over(self.clock.monotonic()) {
+            self.stop_serving(membership::lease::LEASE_ENDED);
+        }
     }
 
     /// Begins to serve: all earlier boots of this node are closed.

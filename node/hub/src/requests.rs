@@ -15,6 +15,7 @@ use crate::access::quotas::QuotaView;
 use crate::delivery::barriers::{self, Waiter};
 use crate::groups::error::HubError;
 use crate::membership::leadership;
+use crate::membership::lease::LEASE_ENDED;
 use crate::membership::members::{node_operation, placement_operation};
 use crate::peers::peer_message::{
     self, AppFrame, ChangeConfirmed, ConfirmChange, NodeStatus, PeerMessageKind,
@@ -84,6 +85,9 @@ impl Hub {
                 self.groups.engine.flush_end(flushed.0?);
                 self.maintenance.flush_ended();
             }
+            // Also if a renewal has come since: the worker has forgotten what it had sent.
+            Request::LeaseEnded(boot) if self.boot() == Some(boot) => self.stop_serving(LEASE_ENDED),
+            Request::LeaseEnded(_) => {}
             Request::Stop => self.stop = StopPhase::Stopping,
         }
         Ok(())

@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use holdfast_node_base::metrics::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
+use holdfast_node_base::offsets::messages_between;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -160,7 +161,7 @@ impl StatusRecorder {
 
     /// Counts messages that retention has removed. A gap right behind another one extends it.
     pub fn gap(&self, gap: Gap) {
-        self.count(MessageResult::Lost, gap.to - gap.from);
+        self.count(MessageResult::Lost, messages_between(gap.from, gap.to));
         let gaps = &mut self.lock().gaps;
         let touches = |old: &&mut Gap| old.partition == gap.partition && old.to == gap.from;
         if let Some(old) = gaps.iter_mut().find(touches) {

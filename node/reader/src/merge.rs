@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use holdfast_node_access::authorize;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::history::{HistoryCursor, HistoryError, HistoryPage, HistoryQuery};
 
@@ -109,7 +110,7 @@ impl Merge {
         let order = partitions.iter().enumerate();
         let order = order.filter_map(|(at, head)| Some(Reverse((head.position()?, at)))).collect();
         let asked = partitions.iter().zip(&query.from.next);
-        let removed = asked.map(|(head, asked)| head.next.min(head.below).saturating_sub(*asked)).sum();
+        let removed = asked.map(|(head, asked)| messages_between(*asked, head.next.min(head.below))).sum();
         let page = HistoryPage { complete_since, removed, ..HistoryPage::default() };
         Ok(Self { partitions, order, draft: PageDraft { page, began: now, ..PageDraft::default() }, query })
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_log::{Entry, Offset, ReadError, Reader, Stamp};
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::records;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::history::HistoryFilter;
@@ -209,12 +210,12 @@ impl PartitionReader {
                 Ok(!entries.is_empty())
             }
             Err(ReadError::Truncated { first }) => {
-                answer.removed += first.get().min(question.below).saturating_sub(answer.next);
+                answer.removed += messages_between(answer.next, first.get().min(question.below));
                 answer.next = first.get();
                 Ok(true)
             }
             Err(ReadError::Lost { next }) => {
-                answer.lost += next.get().min(question.below).saturating_sub(answer.next);
+                answer.lost += messages_between(answer.next, next.get().min(question.below));
                 answer.next = next.get();
                 Ok(true)
             }

@@ -143,6 +143,11 @@ impl Open {
             .collect()
     }
 
+    /// Checks the files of the certificates at once.
+    pub(super) fn check_certificates(&self) {
+        self.watcher.iter().for_each(Watcher::wake);
+    }
+
     /// Stops accepting clients.
     pub(super) fn close(self) {
         for (_, listener) in self.listeners {

@@ -3,13 +3,15 @@
 mod foreign_cluster;
 mod descriptors;
 mod formation;
+mod watchdog;
+mod ports;
 mod listeners;
 mod integrations;
 mod access;
 mod threads;
 mod settings;
 
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -37,8 +39,9 @@ use access::{AccessFiles, AccessThreads};
 use foreign_cluster::ForeignClusterCheck;
 use formation::FormationContext;
 use integrations::IntegrationThread;
-use listeners::Reserved;
+use ports::Ports;
 use threads::{NodeChannels, Resources, Threads};
+use watchdog::Watchdog;
 
 pub use access::AccessFileError;
 pub use listeners::certificate_faults;
@@ -164,6 +167,9 @@ pub enum NodeError {
     /// A thread that the node needs has ended.
     #[error("{0}")]
     Ended(String),
+    /// The hub has made no progress for this long.
+    #[error("the node has been stalled for {} s (storage.stall_timeout); check the disk of its data directory", .0.as_secs())]
+    Stalled(Duration),
     /// A thread ended by a panic.
     #[error("the thread {0} panicked")]
     Panicked(&'static str),
@@ -184,6 +190,8 @@ pub struct Node {
     integrations: IntegrationThread,
     stop: Arc<AtomicBool>,
     grace: Duration,
+    /// The watchdog runs while this exists.
+    _watchdog: std::sync::mpsc::Sender<()>,
 }
 
 impl Node {
@@ -198,11 +206,7 @@ impl Node {
         let shares = descriptors::share(config.workers)?;
         // The addresses come first, so that a port in use changes nothing on the disk.
         let hosts = Hosts::new(&config.http.hosts, config.cluster.hosts());
-        let mut reserved = Reserved::new(config, &hosts)?;
-        let failed_at = |listener, address| move |source| NodeError::Listen { listener, address, source };
-        let (http, cluster) = (config.listeners.http, config.listeners.cluster);
-        let http = TcpListener::bind(http).map_err(failed_at("http", http))?;
-        let socket = UdpSocket::bind(cluster).map_err(failed_at("cluster", cluster))?;
+        let Ports { mqtt: mut reserved, http, cluster: socket } = Ports::bind(config, &hosts, stopping)?;
         let cluster = socket.local_addr().unwrap_or(config.listeners.cluster);
         let metrics = config.metrics.then(Metrics::install).transpose();
         let metrics = metrics.map_err(|error| NodeError::Metrics(error.to_string()))?;
@@ -224,6 +228,7 @@ impl Node {
             live: LiveReaders::default(),
             integrations: Arc::clone(&integrations),
         };
+        let stall = setup.monitor.stall.clone();
         // Opened first: operators may ask why there is no cluster yet.
         let admin = admin::open(http, setup).map_err(NodeError::Thread)?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::off_by(config.pretence.clock_ms));
@@ -248,6 +253,7 @@ impl Node {
         let access = AccessThreads::start(config, &files, &channels, &opened.shared)?;
         let integrations =
             IntegrationThread::start(config, integrations, &channels, &opened.shared, &failed)?;
+        let _watchdog = Watchdog::new(config, &channels, &opened.shared, stall, &failed).start()?;
         let threads = channels.spawn(config, opened, &access.verifiers, &failed)?;
         let threads = channels.wait_until_serving(threads, &serving, stopping, &mut foreign_check)?;
         integrations.load_files();
@@ -267,6 +273,7 @@ impl Node {
             access,
             stop: channels.stop,
             grace: config.shutdown_grace,
+            _watchdog,
         })
     }
 
@@ -285,10 +292,11 @@ impl Node {
         self.cluster
     }
 
-    /// Checks at once whether the files of users, rules and integrations have changed.
+    /// Checks at once whether the files of users, rules, integrations and the listeners' certificates have changed.
     pub fn check_access_files(&self) {
         self.access.check_files();
         self.integrations.check_files();
+        self.listeners.check_certificates();
     }
 
     /// Stops the node: it accepts no more connections, disconnects its clients, and syncs everything.
@@ -319,9 +327,10 @@ impl Node {
         self.http_server.close().map_err(NodeError::Thread)
     }
 
-    /// Ends the threads that use the store, after one of them has failed. A process that ends while the store is open may be
-    /// ended by a signal, and not with its exit code. A thread that waits for the disk is left alone.
+    /// Closes the listeners, and ends the threads that use the store, after one of them has failed. A process that ends while the
+    /// store is open may be ended by a signal, and not with its exit code. A thread that waits for the disk is left alone.
     pub fn close_store(self) {
+        self.listeners.close();
         self.stop.store(true, Ordering::Release);
         let threads = &self.threads;
         let is_closed =

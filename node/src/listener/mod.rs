@@ -175,10 +175,15 @@ pub(crate) fn watch(mut listeners: Vec<(String, Certificates)>) -> std::io::Resu
 }
 
 impl Watcher {
+    /// Lets the thread check the files at once.
+    pub(crate) fn wake(&self) {
+        self.thread.thread().unpark();
+    }
+
     /// Ends the thread.
     pub(crate) fn close(self) {
         self.stop.store(true, Ordering::Release);
-        self.thread.thread().unpark();
+        self.wake();
         let _ = self.thread.join();
     }
 }

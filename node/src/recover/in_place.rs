@@ -18,7 +18,7 @@ lost ones with `holdfast remove`.";
 
 const MEANING: &str = "\
 These groups have lost their majority. What they acknowledged after the last entry is lost, and their other replicas are
-deleted. All other groups stay as they are. Each session that reads a recovered partition counts a gap as lost.";
+deleted. All other groups stay as they are.";
 
 const ADVICE: &str = "\
 Nothing was changed. If a lost node can still be started, start it instead. Otherwise make a copy of each remaining directory.

@@ -22,14 +22,12 @@ use holdfast_log::{
     Recovery, RecoveryOutcome, RocksConfig, RocksStore, Standing, StoreError, read_groups,
 };
 use holdfast_node_api::answer::Time;
+use holdfast_node_base::offsets::RECOVERY_GAP;
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_cli::commands::status::columns;
 
 pub use in_place::{recover_in_place, report_in_place, write_list};
 pub use list::ListError;
-
-/// Amount by which a recovered group advances its offsets and counters. Its lost entries are assumed to have used fewer.
-const GAP: u64 = 1 << 32;
 
 /// Report for the operator.
 #[derive(Debug)]
@@ -272,7 +270,7 @@ fn make_single_node(
         };
         recovery.keep(
             report.group,
-            Continuation { gap: may_lack_entries.then_some(GAP), ..Continuation::default() },
+            Continuation { gap: may_lack_entries.then_some(RECOVERY_GAP), ..Continuation::default() },
         );
     }
     recovery.accept_data_loss()?;
@@ -289,7 +287,7 @@ fn make_single_node(
 const MEANING: &str = "\
 The directory has all data up to the last entry. Entries after the committed one, and offsets from the safe one on,
 may differ from what was acknowledged. Data that was acknowledged after the last entry is lost, unless another remaining
-directory has it. A recovered partition continues 2^32 offsets later, and each session that reads it counts that gap as lost.";
+directory has it. A recovered partition continues 2^32 offsets later, so no offset is used twice.";
 
 const ADVICE: &str = "\
 Nothing was changed. If a majority of the nodes can still be started, start them instead: no data is lost. Otherwise run

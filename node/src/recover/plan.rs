@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_cluster::Member;
 use holdfast_log::{GroupId, ReplicaId};
+use holdfast_node_base::offsets::RECOVERY_GAP;
 use holdfast_node_base::routing::META;
 
-use super::GAP;
 use super::list::{ListError, ListedReplica, ReplicaList};
 
 /// The gap of a group without any replica, for each recovery of the cluster. Its last offset and its counter are unknown.
@@ -74,7 +74,9 @@ impl Plan {
             }
             let highest = lists.iter().filter_map(|list| list.groups[at].highest_replica).max();
             let (node, replica, gap) = match best(&replicas) {
-                Some((node, replica)) => (node, Some(replica.clone()), GAP * (1 + missed_recoveries(node))),
+                Some((node, replica)) => {
+                    (node, Some(replica.clone()), RECOVERY_GAP * (1 + missed_recoveries(node)))
+                }
                 None => {
                     empty_groups += 1;
                     (lists[empty_groups % lists.len()].member.node, None, empty_gap)
@@ -261,12 +263,12 @@ mod tests {
         let plan = Plan::new(&lists, &[1, 2, 9]).expect("the lists fit");
         assert_eq!((plan.groups[0].group, plan.lost_nodes), (META, vec![1, 2, 9]));
         assert_eq!(plan.former_cluster_ids, ["reef", "atoll"]);
-        assert_eq!(plan.groups[0].gap, GAP);
+        assert_eq!(plan.groups[0].gap, RECOVERY_GAP);
         let [three, four, five] = lists;
         let sibling = ReplicaList { cluster_id: "bank".into(), member: four.member, ..five.clone() };
         let ahead = ReplicaList { groups: list(3, Some(voter(3, 2, 20))).groups, ..three };
         let plan = Plan::new(&[ahead.clone(), sibling, five.clone()], &[1, 2]).expect("the lists fit");
-        assert_eq!((plan.former_cluster_ids.len(), plan.groups[1].gap), (3, 3 * GAP));
+        assert_eq!((plan.former_cluster_ids.len(), plan.groups[1].gap), (3, 3 * RECOVERY_GAP));
         let without_three = ReplicaList { lost_nodes: vec![3], ..five };
         assert_eq!(Plan::new(&[ahead, without_three], &[1, 2, 4]), Err(ListError::GivenUp(3)));
     }

@@ -3,6 +3,7 @@
 mod clock;
 mod disk_full;
 mod disk_slow;
+mod disk_stall;
 mod join_leave;
 mod kill;
 mod leader_hunt;
@@ -37,7 +38,7 @@ pub(super) struct Nemesis {
 }
 
 /// All kinds of faults.
-pub(super) const ALL: [Nemesis; 13] = [
+pub(super) const ALL: [Nemesis; 14] = [
     Nemesis {
         name: "kill",
         description: "a node is killed with SIGKILL and restarted",
@@ -85,6 +86,12 @@ pub(super) const ALL: [Nemesis; 13] = [
         description: "disk syncs are slow",
         unavailable: needs_injection,
         inject: disk_slow::inject,
+    },
+    Nemesis {
+        name: "disk-stall",
+        description: "a disk sync hangs for longer than a lease",
+        unavailable: needs_injection,
+        inject: disk_stall::inject,
     },
     Nemesis {
         name: "clock",

@@ -349,3 +349,13 @@ fn the_bulk_connection_opens_on_demand_and_again_after_a_loss() {
     }
     assert_eq!(two.frame(), (1, Bytes::from_static(b"second")));
 }
+
+#[test]
+fn a_connection_outlives_a_new_port_of_the_node_that_dials() {
+    let (mut one, mut two) = pair();
+    one.link.runtime.block_on(async { one.link.shared.endpoint.rebind(socket()) }).expect("another port");
+    one.link.send(NodeId::new(2), Lane::Rpc, &app("moved")).expect("up");
+    assert_eq!(two.frame(), (1, Bytes::from_static(b"moved")));
+    two.link.send(NodeId::new(1), Lane::Rpc, &app("found")).expect("up");
+    assert_eq!(one.frame(), (2, Bytes::from_static(b"found")));
+}

@@ -50,3 +50,17 @@ fn invalid_new_certificates_leave_the_old_ones_in_use() {
     two.up(1);
     one.up(2);
 }
+
+#[test]
+fn certificates_that_could_not_be_loaded_still_count_as_new() {
+    let dir = tempfile::tempdir().expect("a folder");
+    cert::write_files(dir.path(), 1).expect("made");
+    let node = Node::open(socket(), files(dir.path(), 1), local_node("cluster", 1, 1));
+    let (shared, path) = (&node.link.shared, dir.path().join("node-1.key"));
+    let (key, mut in_use) = (fs::read(&path).expect("there"), Default::default());
+    for (bytes, is_loaded) in [(Vec::new(), false), (key, true)] {
+        fs::write(&path, bytes).expect("written");
+        crate::link::driver::reload_certificates(shared, &mut in_use);
+        assert_eq!(in_use == shared.certificates.file_versions(), is_loaded);
+    }
+}

@@ -91,6 +91,14 @@ pub(crate) enum Shown {
     Cookie(SecretDigest),
 }
 
+impl TokenDocument {
+    /// Whether this is the token that was shown, and it has not expired.
+    pub(super) fn is_valid_for(&self, digest: SecretDigest) -> bool {
+        digest.is(self.sha256.trim_start_matches(TOPIC_TOKEN_PREFIX))
+            && self.expires.is_none_or(|expires| expires > now_ms())
+    }
+}
+
 impl Requester {
     /// The MQTT roles whose rules apply; `None`: all topics may be used.
     pub(crate) fn topic_roles(&self) -> Option<&TopicRoles> {
@@ -175,10 +183,7 @@ impl ApiState {
             return Ok(Some((OPERATOR_KEY.to_owned(), Rights::ALL, Proof::Token)));
         }
         let token: Option<TokenDocument> = self.document(AccessKind::Token, &token_id(digest)).await?;
-        let token = token.filter(|token| {
-            digest.is(token.sha256.trim_start_matches(TOPIC_TOKEN_PREFIX))
-                && token.expires.is_none_or(|expires| expires > now_ms())
-        });
+        let token = token.filter(|token| token.is_valid_for(digest));
         Ok(token.map(|token| {
             let rights = Rights { role: token.role, payloads: token.payloads };
             let roles = TopicRoles { token: token.name.as_str().into(), roles: token.topic_roles.into() };

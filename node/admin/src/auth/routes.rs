@@ -3,30 +3,15 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
-use axum::response::{IntoResponse, Response};
+use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodFilter, MethodRouter, on};
-use holdfast_node_api::rights::{Least, METRICS};
+use holdfast_node_api::rights::Least;
 
-use super::requester::{COOKIE, Requester, Shown};
+use super::admission::{Guard, check};
+use super::requester::COOKIE;
 use crate::context::state::ApiState;
-use crate::http::peer::Peer;
-use crate::http::problem::Problem;
 use crate::openapi::{self, DescribeHandler, Operation};
-
-/// Path that also answers holders of tokens while the node is cut off, because operators need it then.
-const OVERVIEW: &str = "/api/v1/cluster";
-/// Routes whose handlers apply topic roles. A token with topic roles may use no others.
-const WITH_TOPIC_ACCESS: [&str; 5] = [
-    "/api/v1/messages",
-    "/api/v1/messages/live",
-    "/api/v1/messages/{partition}/{offset}",
-    "/api/v1/messages/{partition}/{offset}/payload",
-    "/api/v1/publish",
-];
 
 /// Routes, and the rights that they need.
 pub(crate) struct Routes {
@@ -40,14 +25,6 @@ struct Declared {
     operation: Operation,
     /// Adds what the types of the handler say. It runs only when somebody asks for the description.
     describe: fn(&mut Operation),
-}
-
-/// What the check of a route knows.
-#[derive(Clone)]
-struct Guard {
-    api: Arc<ApiState>,
-    least: Least,
-    path: &'static str,
 }
 
 impl Routes {
@@ -98,52 +75,5 @@ impl Routes {
         no_method: impl Handler<M, Arc<ApiState>>,
     ) -> Router {
         self.router.fallback(no_path).method_not_allowed_fallback(no_method).with_state(self.api)
-    }
-}
-
-/// Lets a request pass to its handler if its sender has the rights.
-async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
-    if guard.least == Least::Anyone {
-        return next.run(request).await;
-    }
-    let Some(peer) = request.extensions().get::<Peer>().copied() else {
-        return Problem::new(StatusCode::FORBIDDEN, "the address of the client is not known").into_response();
-    };
-    let shown = Shown::find(request.headers());
-    match guard.admit(shown, peer).await {
-        Ok(requester) => {
-            request.extensions_mut().insert(requester.author.clone());
-            request.extensions_mut().insert(requester);
-            next.run(request).await
-        }
-        Err(problem) => {
-            let status = problem.status();
-            let mut response = problem.into_response();
-            if status == StatusCode::UNAUTHORIZED {
-                let scheme = header::HeaderValue::from_static("Bearer");
-                response.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
-            }
-            response
-        }
-    }
-}
-
-impl Guard {
-    async fn admit(&self, shown: Option<Shown>, peer: Peer) -> Result<Requester, Problem> {
-        let may_be_open = self.least == METRICS && self.api.access.open_metrics;
-        let requester = self.api.requester(shown, peer, may_be_open).await?;
-        if self.least != METRICS && self.path != OVERVIEW && requester.may_be_withdrawn() {
-            self.api.check_lease().await?;
-        }
-        if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {
-            let detail = "a token with topic roles may only read and publish messages";
-            return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
-        }
-        if self.least.is_met_by(requester.rights) {
-            return Ok(requester);
-        }
-        let least = self.least.names().join("` and the right `");
-        let detail = format!("this needs at least the role `{least}`");
-        Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"))
     }
 }

@@ -17,9 +17,10 @@ use holdfast_node_api::rights::{ADMIN, Least, OPERATOR, VIEWER};
 use holdfast_node_state::access::{AccessKind, CREDENTIALS_IN_USE};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
+use crate::auth::admission::{Admission, IDLE_CHECK};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
@@ -57,6 +58,7 @@ async fn upgrade(
     State(api): Shared,
     Extension(peer): Extension<Peer>,
     Extension(requester): Extension<Requester>,
+    Extension(admission): Extension<Admission>,
     mut request: Request,
 ) -> Result<Response, Problem> {
     peer.check_password_transport(api.access.plain_login)?;
@@ -90,7 +92,7 @@ async fn upgrade(
     worker.write_all(&head).await.map_err(closed)?;
     let response = read_response(&mut worker).await?;
     tokio::spawn(async move {
-        copy(upgraded, worker).await;
+        copy(upgraded, worker, &admission).await;
         drop(permits);
     });
     Ok(response)
@@ -132,23 +134,40 @@ async fn read_response(worker: &mut BufReader<UnixStream>) -> Result<Response, P
 }
 
 /// Copies bytes until the client or the worker ends the connection.
-async fn copy(upgraded: OnUpgrade, worker: BufReader<UnixStream>) {
+async fn copy(upgraded: OnUpgrade, worker: BufReader<UnixStream>, admission: &Admission) {
     let Ok(client) = upgraded.await else { return };
     let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
     let (mut from_worker, mut to_worker) = tokio::io::split(worker);
     // An error ends a direction as its end does. The worker counts and logs the lost connection.
     let inbound = async {
-        let _ = tokio::io::copy(&mut from_client, &mut to_worker).await;
+        let _ = copy_while_admitted(&mut from_client, &mut to_worker, admission).await;
         let _ = to_worker.shutdown().await;
         tokio::time::sleep(LINGER).await;
     };
     let outbound = async {
-        let _ = tokio::io::copy(&mut from_worker, &mut to_client).await;
+        let _ = copy_while_admitted(&mut from_worker, &mut to_client, admission).await;
         let _ = to_client.shutdown().await;
         tokio::time::sleep(LINGER).await;
     };
     tokio::select! {
         () = inbound => {}
         () = outbound => {}
+    }
+}
+
+/// Copies one direction, until it ends or the login does.
+async fn copy_while_admitted(
+    from: &mut (impl AsyncRead + Unpin),
+    to: &mut (impl AsyncWrite + Unpin),
+    admission: &Admission,
+) -> io::Result<()> {
+    let mut buffer = vec![0; 64 * 1024];
+    loop {
+        let read = tokio::time::timeout(IDLE_CHECK, from.read(&mut buffer)).await.ok().transpose()?;
+        if read == Some(0) || !admission.is_valid().await {
+            return Ok(());
+        }
+        to.write_all(&buffer[..read.unwrap_or(0)]).await?;
+        to.flush().await?;
     }
 }

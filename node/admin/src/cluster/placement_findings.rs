@@ -1,5 +1,7 @@
 //! Findings about the placement of replicas. They need somebody, or explain what the cluster is doing.
 
+use std::collections::BTreeSet;
+
 use holdfast_node_api::answer::{Cluster, Moves, Node, NodeState};
 use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::format::{counted, duration};
@@ -21,6 +23,7 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
         let advice = "Add a node, or free disk space (storage.low).";
         findings.push(finding("no_node_for_replica", Level::Warn, detail, advice));
     }
+    findings.extend(few_zones(cluster));
     if has_spare && partitions < 2 * nodes {
         let detail =
             format!("The cluster has {} for {nodes} nodes.", counted(partitions as u64, "partition"));
@@ -76,6 +79,17 @@ fn of_node(node: &Node, has_spare: bool) -> Vec<Finding> {
         add("node_replaced", Level::Plain, detail, "Start it again, or remove it with `holdfast remove`.");
     }
     findings
+}
+
+/// Warns if groups must have several replicas in one zone. A node without a zone is a zone of its own.
+fn few_zones(cluster: &Cluster) -> Option<Finding> {
+    let nodes = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed);
+    let replicas = nodes.clone().count().min(cluster.replicas as usize);
+    let zones = nodes.map(|node| node.placement.zone.as_ref().ok_or(node.id)).collect::<BTreeSet<_>>().len();
+    let detail = format!("The cluster has {} for {replicas} replicas.", counted(zones as u64, "zone"));
+    let advice =
+        "The loss of a zone takes several replicas of a group. Add a node in another zone (cluster.zone).";
+    (zones < replicas).then(|| finding("few_zones", Level::Warn, detail, advice))
 }
 
 #[cfg(test)]

@@ -15,13 +15,16 @@ use crate::context::input::Shared;
 use crate::http::problem::Problem;
 use crate::openapi::{Describe, Operation};
 
+const STALLED: &str = "disk_stalled";
+
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
     routes.add(
         healthz,
         Operation::new(Method::GET, "/healthz", Least::Anyone)
             .named("healthz", "Whether the process serves.")
-            .answers_with("text/plain", "It does."),
+            .answers_with("text/plain", "It does.")
+            .fails(503, "It has been stalled for longer than a lease."),
     );
     routes.add(
         readyz,
@@ -37,8 +40,11 @@ pub(super) fn add(routes: &mut Routes) {
     );
 }
 
-async fn healthz() -> &'static str {
-    "ok\n"
+async fn healthz(State(api): Shared) -> Result<&'static str, Problem> {
+    let stall = &api.monitor.stall;
+    stall
+        .beyond(stall.healthy_max)
+        .map_or(Ok("ok\n"), |detail| Err(Problem::unavailable(&detail).with_code(STALLED)))
 }
 
 /// Whether this node serves clients, and why not.
@@ -63,6 +69,9 @@ impl Describe for Ready {
 }
 
 async fn readyz(State(api): Shared) -> Ready {
+    if let Some(detail) = api.monitor.stall.beyond(api.monitor.stall.ready_max) {
+        return Ready { ready: false, reasons: vec![Reason { code: STALLED.into(), detail }] };
+    }
     let reasons = match api.ask(|reply| Query::Ready { reply }).await {
         Ok(reasons) => reasons,
         Err(_) => vec![Reason { code: "no_answer".into(), detail: "the broker does not answer".into() }],

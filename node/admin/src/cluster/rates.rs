@@ -4,25 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
-use axum::{Extension, Json};
 use holdfast_node_api::answer::{Cluster, NodeLoad, SessionCounts, Time};
 use holdfast_node_api::findings::Health;
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::metrics::Count;
 use holdfast_node_channel::topic_rates::per_second;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval};
 use utoipa::{IntoParams, ToSchema};
 
 use super::events::checked_since;
-use crate::auth::requester::Shown;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
 use crate::context::state::ApiState;
-use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::http::readers::STREAMS_MAX;
 use crate::http::sse::{Events, Gone};
@@ -31,8 +29,6 @@ use crate::openapi::Operation;
 
 /// Interval between two looks for changes.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Interval of the check whether the reader still has the right to read.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Header with the last event that a reader has got.
 const LAST_EVENT: &str = "last-event-id";
 
@@ -153,29 +149,21 @@ impl ApiState {
 struct Reader {
     api: Arc<ApiState>,
     events: Events,
-    /// Secret of its request.
-    shown: Option<Shown>,
-    peer: Peer,
     /// End of the last step, ms since 1970.
     since: u64,
     health: Option<Health>,
     cluster: Option<Cluster>,
 }
 
-async fn stream(
-    State(api): Shared,
-    Extension(peer): Extension<Peer>,
-    headers: HeaderMap,
-) -> Result<Response, Problem> {
+async fn stream(State(api): Shared, headers: HeaderMap) -> Result<Response, Problem> {
     let Some(permit) = api.live.admit_stream() else {
         let detail = format!("{STREAMS_MAX} others read the stream of this node; ask another one");
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
     let last = headers.get(LAST_EVENT).and_then(|last| last.to_str().ok()?.parse().ok());
     let (events, response) = Events::new();
-    let shown = Shown::find(&headers);
     let since = last.unwrap_or(0);
-    let reader = Reader { api, events, shown, peer, since, health: None, cluster: None };
+    let reader = Reader { api, events, since, health: None, cluster: None };
     tokio::spawn(async move {
         // The stream ends, and the reader connects again.
         let _ = reader.follow().await;
@@ -188,16 +176,8 @@ impl Reader {
     async fn follow(mut self) -> Result<(), Gone> {
         let mut interval = interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut checked_at = Instant::now();
         loop {
-            let now = interval.tick().await;
-            if now >= checked_at + CHECK_INTERVAL {
-                checked_at = now;
-                let requester = self.api.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
-                if !VIEWER.is_met_by(requester.rights) {
-                    return Ok(());
-                }
-            }
+            interval.tick().await;
             self.send_changes().await?;
         }
     }

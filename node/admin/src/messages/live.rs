@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
-use axum::http::{HeaderMap, Method, StatusCode};
+use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use holdfast_node_access::Action;
 use holdfast_node_api::rights::Least;
@@ -20,12 +20,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use utoipa::IntoParams;
 
 use super::history::Message;
-use crate::auth::requester::{Requester, Shown};
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::auth::topic_access::TopicRoles;
 use crate::context::input::{Shared, Url, checked};
 use crate::context::state::ApiState;
-use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 use crate::http::readers::READERS_MAX;
 use crate::http::sse::{Events, Gone};
@@ -36,8 +35,6 @@ const FEED_MAX: usize = 256;
 /// Interval in which messages are sent together.
 const INTERVAL: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
-/// Interval of the check whether the reader still has the right to read.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after which a silent stream sends a comment.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
@@ -78,17 +75,12 @@ struct Skipped {
 struct Reader {
     api: Arc<ApiState>,
     events: Events,
-    /// Secret of its request.
-    shown: Option<Shown>,
-    peer: Peer,
     topic_roles: Option<TopicRoles>,
 }
 
 async fn live(
     State(api): Shared,
-    Extension(peer): Extension<Peer>,
     Extension(requester): Extension<Requester>,
-    headers: HeaderMap,
     url: Url<LiveQuery>,
 ) -> Result<Response, Problem> {
     let LiveQuery { filter, contains, client_id } = checked(url)?;
@@ -104,7 +96,7 @@ async fn live(
     api.ask(|reply| Query::Watch(Watch { filter, feed, skipped: counted, started: Some(reply) })).await?;
     let (events, response) = Events::new();
     let topic_roles = requester.topic_roles().cloned();
-    let reader = Reader { api, events, shown: Shown::find(&headers), peer, topic_roles };
+    let reader = Reader { api, events, topic_roles };
     tokio::spawn(async move {
         // The stream ends, and the reader connects again.
         let _ = reader.follow(messages, &skipped).await;
@@ -122,7 +114,7 @@ impl Reader {
         let mut interval = interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let began = Instant::now();
-        let (mut counted_at, mut checked_at, mut sent_at) = (began, began, began);
+        let (mut counted_at, mut sent_at) = (began, began);
         self.events.keep_open().await?;
         loop {
             let now = interval.tick().await;
@@ -147,16 +139,6 @@ impl Reader {
             if now >= sent_at + SILENCE_MAX {
                 sent_at = now;
                 self.events.keep_open().await?;
-            }
-            if now >= checked_at + CHECK_INTERVAL {
-                checked_at = now;
-                let requester = self.api.requester(self.shown, self.peer, false).await.map_err(|_| Gone)?;
-                if requester.may_be_withdrawn() {
-                    self.api.check_lease().await.map_err(|_| Gone)?;
-                }
-                if !Least::Payloads.is_met_by(requester.rights) {
-                    return Ok(());
-                }
             }
         }
     }

@@ -11,6 +11,7 @@ use holdfast_node_api::format::counted;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::topic::is_wildcard;
 use holdfast_node_channel::history::{HistoryRequest, MatchRange};
 use holdfast_node_channel::query::Query;
@@ -366,8 +367,11 @@ impl ApiState {
         let mut receivers = sessions.into_iter().filter_map(|SessionStatus { client, cursor, .. }| {
             let (how, subscription) = best_match(&cursor, message, publisher == Some(&client.client_id))?;
             let (state, next) = state(&cursor, subscription, message);
-            let receiver =
-                Receiver { client_id: client.client_id, state, before: message.offset.saturating_sub(next) };
+            let receiver = Receiver {
+                client_id: client.client_id,
+                state,
+                before: messages_between(next, message.offset),
+            };
             (how <= Match::Replayed && cursor.allowed != Some(false)).then_some(receiver)
         });
         let first = receivers.by_ref().take(RECEIVERS_MAX).collect();

@@ -6,6 +6,7 @@
 mod clients;
 mod events;
 mod rates;
+pub(crate) mod stall;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use holdfast_node_api::answer::{Client, Cluster};
 use holdfast_node_api::findings::Health;
+use holdfast_node_channel::query::AccessDocument;
 use holdfast_node_channel::query::status::NodeSample;
 use holdfast_node_config::Config;
 use serde::{Deserialize, Serialize};
@@ -40,6 +42,9 @@ pub struct Monitor {
     pub(crate) is_https: bool,
     /// `retention.age`.
     pub(crate) retention_age: Duration,
+    /// The stall of the hub.
+    #[doc(hidden)]
+    pub stall: stall::Stall,
 }
 
 impl Monitor {
@@ -47,13 +52,14 @@ impl Monitor {
     pub fn new(config: &Config) -> Self {
         let listeners = &config.listeners.mqtt;
         let tls = listeners.iter().filter_map(|listener| listener.tls.as_ref()).chain(&config.http.tls);
-        let link = config.cluster.tls.iter().map(|tls| &tls.cert);
+        let link = config.cluster.tls.iter().flat_map(|tls| [&tls.cert, &tls.ca]);
         Self {
             state: Mutex::default(),
             certificates: tls.flat_map(|tls| &tls.pairs).map(|(cert, _)| cert).chain(link).cloned().collect(),
             transports: listeners.iter().map(|one| (one.name.clone(), one.kind.name())).collect(),
             is_https: config.http.tls.is_some(),
             retention_age: config.retention.age,
+            stall: stall::Stall::new(config.cluster.election_timeout_max, config.cluster.lease),
         }
     }
 
@@ -99,6 +105,8 @@ pub(crate) struct MonitorState {
     pub(crate) integrations: BTreeMap<u64, BTreeMap<String, FailingIntegration>>,
     /// Time at which something needed attention last, ms since 1970.
     pub(crate) last_finding: Option<u64>,
+    /// Who could read the metrics at the last sample.
+    pub(crate) scrapers: Option<Scrapers>,
     /// Time of the last report of each node.
     pub(crate) reported: BTreeMap<u64, u64>,
 }
@@ -149,6 +157,14 @@ impl MonitorState {
         self.integrations.insert(node, report.integrations);
         self.last_finding = self.last_finding.max(report.last_finding);
     }
+}
+
+/// The accounts by which `/metrics` is answered while the hub is stalled.
+#[derive(Debug)]
+pub(crate) struct Scrapers {
+    pub(crate) has_administrator: bool,
+    /// The rows of the API tokens.
+    pub(crate) tokens: Vec<AccessDocument>,
 }
 
 #[cfg(test)]

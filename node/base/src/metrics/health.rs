@@ -1,8 +1,26 @@
 //! Series about the process and its files, which other threads than the hub write.
 
-use metrics::counter;
+use std::time::Duration;
+
+use metrics::{counter, gauge};
 
 /// Counts unfinished writes that the start has dropped.
 pub fn count_torn_writes(writes: u64) {
     counter!("holdfast_log_torn_writes_total").increment(writes);
+}
+
+/// Sets the time for which the hub has made no progress.
+pub fn set_stall(time: Duration) {
+    gauge!("holdfast_stall_seconds").set(time);
+}
+
+/// Shows the end of the lease, which a stalled hub cannot do.
+pub fn set_lease_ended() {
+    gauge!("holdfast_serving").set(0);
+    gauge!("holdfast_lease_left_seconds").set(0);
+}
+
+/// Sets the first end of a certificate in a file. Unit: seconds since 1970.
+pub fn set_certificate_end(file: String, end: u64) {
+    gauge!("holdfast_certificate_end_timestamp_seconds", "file" => file).set(end as f64);
 }

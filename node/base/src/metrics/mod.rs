@@ -27,7 +27,7 @@ pub use cluster::{
     set_cluster_gauges, set_peer,
 };
 pub use counter::{Closed, Connect, Counters, Dropped, Limited};
-pub use health::count_torn_writes;
+pub use health::{count_torn_writes, set_certificate_end, set_lease_ended, set_stall};
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use table::{METRICS, Metric, Sort};
 pub use totals::{COUNTS, Count, Counts, NodeTotals};
@@ -67,7 +67,7 @@ impl Metrics {
 
     /// All series in the text format of Prometheus, with the current figures of the process.
     pub fn render(&self) -> String {
-        let mut text = self.handle.render();
+        let mut text = without_ended(&self.handle.render());
         process::render(&mut text);
         text
     }
@@ -76,6 +76,17 @@ impl Metrics {
     pub fn upkeep(&self) {
         self.handle.run_upkeep();
     }
+}
+
+/// Leaves out the series that have ended. The recorder cannot remove one, so it has the value NaN. The series of a peer end with
+/// its `holdfast_peer_up`.
+fn without_ended(text: &str) -> String {
+    let peers: Vec<&str> = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("holdfast_peer_up{")?.strip_suffix("} NaN"))
+        .collect();
+    let is_ended = |line: &str| line.ends_with(" NaN\n") || peers.iter().any(|label| line.contains(label));
+    text.split_inclusive('\n').filter(|line| !is_ended(line)).collect()
 }
 
 fn recorder() -> Result<PrometheusRecorder, BuildError> {

@@ -111,7 +111,7 @@ pub const METRICS: &[Metric] = &[
     ),
     seconds(
         "holdfast_commit_seconds",
-        "Time from taking in a batch of requests to having it committed and applied.",
+        "Time from proposing messages or changes of sessions to their commit, with the wait for other nodes.",
     ),
     seconds("holdfast_apply_seconds", "Time to apply one batch of committed entries."),
     seconds(
@@ -184,6 +184,18 @@ pub const METRICS: &[Metric] = &[
     total(
         "holdfast_log_torn_writes_total",
         "Unfinished writes that the start of this node has dropped. None was acknowledged.",
+    ),
+    metric(
+        "holdfast_stall_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Time for which the node has made no progress, as when a sync hangs.",
+    ),
+    metric(
+        "holdfast_certificate_end_timestamp_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "First end of a certificate of the listeners, the link or its authority, by file.",
     ),
     level("holdfast_peer_up", "1 while the other node is connected, by peer."),
     metric("holdfast_peer_rtt_seconds", Sort::Gauge, Unit::Seconds, "Round trip to the other node, by peer."),

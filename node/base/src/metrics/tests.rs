@@ -152,3 +152,22 @@ fn figures_of_the_process_are_real() {
     assert!(value(&text, "holdfast_process_max_fds") >= 64.0);
     assert!(value(&text, "holdfast_process_cpu_seconds_total") >= 0.0);
 }
+
+#[test]
+fn the_series_of_a_removed_node_and_of_a_moved_partition_end() {
+    let recorder = recorder().unwrap();
+    metrics::with_local_recorder(&recorder, || {
+        for peer in ["3", "30"] {
+            gauge!("holdfast_peer_up", "peer" => peer).set(1);
+            gauge!("holdfast_peer_queue_bytes", "peer" => peer, "lane" => "rpc").set(1);
+        }
+        set_partition(7, &PartitionLevels::default());
+        forget_peer(holdfast_log::NodeId::new(3));
+        forget_partition(7);
+    });
+    let text = Metrics { handle: recorder.handle() }.render();
+    assert_eq!(
+        ["peer=\"3\"", "peer=\"30\"", "partition=", "NaN"].map(|part| text.matches(part).count()),
+        [0, 2, 0, 0]
+    );
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_node_api::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
 use holdfast_node_api::findings::Health;
+use holdfast_node_base::offsets::messages_between;
 use serde::Deserialize;
 
 use crate::client::{ApiClient, CallError};
@@ -102,7 +103,7 @@ fn partition_row(partition: &Partition) -> Vec<String> {
         partition.id.to_string(),
         partition.leader.map_or("none".into(), |node| node.to_string()),
         partition.term.to_string(),
-        partition.next_offset.saturating_sub(partition.first_offset).to_string(),
+        messages_between(partition.first_offset, partition.next_offset).to_string(),
         partition.committed.to_string(),
         replicas.collect::<Vec<_>>().join(", "),
     ]

@@ -153,6 +153,7 @@ fn storage(layers: &Layers, workers: usize) -> Option<Storage> {
         low_percent: layers.number("storage.low")?,
         memory,
         tail_cache_age: layers.time("storage.tail_cache_age")?,
+        stall_timeout: layers.time("storage.stall_timeout")?,
         fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },
     })
 }

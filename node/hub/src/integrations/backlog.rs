@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use holdfast_log::{GroupId, Offset, Stamp};
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_integration::settings::IntegrationSettings;
@@ -228,7 +229,7 @@ fn bytes_from(groups: &Groups, group: GroupId, offset: u64) -> Option<u64> {
         |bytes| groups.engine.log_start_for(group, Stamp::new(0), bytes).is_none_or(|at| at.get() <= offset);
     if keeps(0) {
         let (first, next) = (status.first_offset.get(), status.next_offset.get());
-        return Some(high / next.saturating_sub(first).max(1) * next.saturating_sub(offset.max(first)));
+        return Some(high / messages_between(first, next).max(1) * messages_between(offset.max(first), next));
     }
     while low < high {
         let middle = low.midpoint(high);

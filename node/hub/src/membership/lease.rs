@@ -18,6 +18,7 @@ use std::time::Duration;
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::{BootEpoch, Index, Proposal, Refusal, Sequence, Stamp};
 use holdfast_node_base::routing::META;
+use holdfast_node_channel::liveness::Liveness;
 use holdfast_node_channel::query::{NodeRefusal, NodeReply};
 use holdfast_node_state::meta::ExpireBoot;
 
@@ -28,6 +29,8 @@ use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::proposals::queue::meta_command;
 
+/// The reason that the log names when the lease has ended by the clock.
+pub(crate) const LEASE_ENDED: &str = "its lease has ended";
 /// Time that the first request for a boot epoch waits for its answer. Each further one waits twice as long.
 const REQUEST_RETRY: Duration = Duration::from_millis(500);
 const REQUEST_RETRY_MAX: Duration = Duration::from_secs(4);
@@ -134,6 +137,18 @@ impl BootLease {
         self.serving.store(self.serving(), Ordering::Release);
     }
 
+    /// Whether the end of the last lease has passed.
+    pub(crate) fn is_over(&self, now: Duration) -> bool {
+        !self.single_node && now > self.ends_at
+    }
+
+    /// Tells the other threads when the lease of this boot epoch ends.
+    pub(crate) fn publish_end(&self, boot: Option<u64>, liveness: &Liveness) {
+        if let Some(boot) = boot.filter(|_| !self.single_node) {
+            liveness.set_lease(boot, millis(self.ends_at));
+        }
+    }
+
     /// Rest of the lease. `None` on a single node.
     pub(crate) fn remaining(&self, now: Duration) -> Option<Duration> {
         let left = if self.serving() { self.ends_at.saturating_sub(now) } else { Duration::ZERO };
@@ -150,8 +165,8 @@ impl BootLease {
         if self.state == BootState::Requesting {
             return if view.may_request { vec![LeaseAction::Request] } else { Vec::new() };
         }
-        if !self.single_node && now > self.ends_at {
-            return vec![LeaseAction::StopServing("its lease has ended")];
+        if self.is_over(now) {
+            return vec![LeaseAction::StopServing(LEASE_ENDED)];
         }
         let mut actions = Vec::new();
         if self.state == BootState::ClosingEarlier && view.earlier_closed {

@@ -43,7 +43,7 @@ impl LeaderQuery for RenewLease {
 
 /// Requests, renews and checks leases.
 pub(crate) fn advance_lease(hub: &mut Hub) {
-    hub.lease.count_renewals(|| hub.groups.applied(META));
+    hub.check_lease();
     if hub.lease.is_undraining() {
         hub.lease.answer_undrain(hub.groups.meta().member_state(hub.node()));
     }

@@ -4,4 +4,5 @@ pub(crate) mod results;
 pub(crate) mod publishes;
 pub(crate) mod confirmations;
 pub(crate) mod queue;
+mod commit_times;
 pub(crate) mod on_commit;

@@ -16,6 +16,7 @@ use holdfast_node_state::producer::{HighestEpochs, ProducerEpoch};
 use holdfast_node_state::session::op::{Kind, Op, Ops, OutboxDone};
 use prost::Message;
 
+use super::commit_times::CommitTimes;
 use super::on_commit::{OnApplied, OnCommit, RecordRun, runs};
 use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
@@ -27,6 +28,7 @@ use crate::worker_queues::WorkerQueues;
 #[derive(Debug)]
 pub(crate) struct ProposalQueue {
     pending: Proposals<OnCommit>,
+    times: CommitTimes,
     partitions: Vec<Vec<EntryBuilder>>,
     /// Partitions with an entry that is packed in this turn.
     touched: Vec<Partition>,
@@ -53,6 +55,7 @@ impl ProposalQueue {
         Self {
             pending: Proposals::new(node, BootEpoch::new(boot)),
             partitions: route.all_partitions().map(|_| Vec::new()).collect(),
+            times: CommitTimes::new(),
             touched: Vec::new(),
             ops: BTreeMap::new(),
             deferred: BTreeMap::new(),
@@ -258,6 +261,7 @@ impl ProposalQueue {
                 let body = Body::Records { count: records.count(), bytes: records.into_payload().into() };
                 self.pending.push(partition.group(), body, OnCommit::Publishes(parts));
             }
+            self.times.begin(partition.group(), &self.pending, now.monotonic);
         }
         for (group, (ops, tags)) in std::mem::take(&mut self.ops) {
             let (mut tags, received) = (tags.into_iter(), self.pending.completed(group).get());
@@ -266,6 +270,7 @@ impl ProposalQueue {
                 let body = Body::Command(Bytes::from(Ops { received, ..ops }.encode_to_vec()));
                 self.pending.push(group, body, OnCommit::Ops(tags));
             }
+            self.times.begin(group, &self.pending, now.monotonic);
         }
         let stamp = Stamp::new(now.group);
         self.pending.send(stamp, now.monotonic, |proposal| peers.route(groups, gate.pass(proposal)?))?;
@@ -279,7 +284,9 @@ impl ProposalQueue {
         entry: &CommittedEntry,
         now: Now,
     ) -> (Option<OnCommit>, Vec<RecordRun>) {
-        match self.pending.committed(entry, now.monotonic) {
+        let tag = self.pending.committed(entry, now.monotonic);
+        self.times.record(entry.entry().group, &self.pending, now.monotonic);
+        match tag {
             Some(OnCommit::WithSettled(tag, runs)) => (Some(*tag), runs),
             tag => (tag, Vec::new()),
         }
@@ -292,7 +299,9 @@ impl ProposalQueue {
         through: Sequence,
         now: Now,
     ) -> Option<PendingProposal<OnCommit>> {
-        self.pending.take_committed(group, through, now.monotonic)
+        let proposal = self.pending.take_committed(group, through, now.monotonic);
+        self.times.record(group, &self.pending, now.monotonic);
+        proposal
     }
 
     /// Handles the refusal of a leader on another node. Returns whether this boot is closed.

@@ -1,5 +1,6 @@
 //! Backlog: messages between the committed cursors and the ends of the partitions.
 
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Cover, Routing};
 use smallvec::SmallVec;
 
@@ -54,7 +55,7 @@ impl SessionRecord {
         let mut lag = Vec::with_capacity(firsts.len());
         lag.extend(firsts.into_iter().filter_map(|(partition, first)| {
             let next = self.window.next.get(partition).unwrap_or(first).max(first);
-            Some((partition, ends.get(partition as usize)?.saturating_sub(next)))
+            Some((partition, messages_between(next, *ends.get(partition as usize)?)))
         }));
         lag
     }
@@ -63,7 +64,7 @@ impl SessionRecord {
 impl Share {
     /// Number of messages after the cursor, whether they match or not. `ends` are the next offsets of the partitions.
     pub fn lag(&self, ends: &[u64]) -> u64 {
-        let behind = |at: &Position| Some(ends.get(at.partition as usize)?.saturating_sub(at.next));
+        let behind = |at: &Position| Some(messages_between(at.next, *ends.get(at.partition as usize)?));
         self.window.next.iter().filter_map(behind).sum()
     }
 }

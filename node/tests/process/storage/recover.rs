@@ -300,7 +300,7 @@ fn only_groups_without_a_majority_are_recovered_and_no_session_skips_new_message
     let recovered = remaining.recover_and_start(&mut cluster);
     let node = cluster.node(remaining.nodes[0]);
     assert_eq!(exchange(node, 3), CLIENTS);
-    assert!(metric(node, "holdfast_messages_dropped_total{reason=\"retention_gap\"}") > 1 << 31);
+    assert_eq!(metric(node, "holdfast_messages_dropped_total{reason=\"retention_gap\"}"), 0);
     let (_, view) = request(node, "GET", "/api/v1/cluster", "");
     let partitions = view["partitions"].as_array().expect("partitions").iter();
     let has_gap: Vec<bool> = partitions.map(|one| one["next_offset"].as_u64() > Some(1 << 32)).collect();

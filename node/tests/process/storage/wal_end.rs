@@ -55,7 +55,13 @@ fn a_shortened_log_is_refused_until_the_operator_accepts_the_loss() {
         let (code, text) = recover(&home, &["--i-accept-data-loss"]);
         assert!(code == 0 && text.contains("was cut"), "{text}");
         home.start().stop();
-        expect_backlog(&home.start(), 10);
+        let node = home.start();
+        // Only a state that was ahead knows of the ten lost messages.
+        assert_eq!(
+            common::request(&node, "GET", "/api/v1/clients/durable", "").1["backlog"],
+            if stops { 20 } else { 10 }
+        );
+        expect_backlog(&node, 10);
     }
 }
 

@@ -24,7 +24,7 @@ use super::{
 impl Worker {
     /// Handles one event.
     pub fn event(&mut self, event: Event) {
-        self.conns.env.now = self.now;
+        self.follow_clock();
         let (conns, delivery) = (&mut self.conns, &mut self.delivery);
         let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
         match event {
@@ -160,6 +160,10 @@ impl Worker {
 
     /// The oldest `count` publishes for a partition are settled.
     fn publishes_settled(&mut self, partition: Partition, count: u32, refused: Option<Refused>) {
+        // The lease has ended here before the hub knew it, and the publishes are forgotten.
+        if self.conns.env.context.boot == 0 {
+            return;
+        }
         self.conns.env.settle_times.settled(
             partition,
             count,
@@ -361,7 +365,7 @@ impl Worker {
         self.close_all(|_| true, ReasonCode::ServerShuttingDown);
     }
 
-    fn close_all(&mut self, which: impl Fn(&Conn) -> bool, reason: ReasonCode) {
+    pub(super) fn close_all(&mut self, which: impl Fn(&Conn) -> bool, reason: ReasonCode) {
         let keys = self.conns.iter().filter(|(_, conn)| which(conn)).map(|(key, _)| key);
         for key in keys.collect::<Vec<_>>() {
             self.close(key, Close::ByBroker(reason));
@@ -374,24 +378,10 @@ impl Worker {
         self.close_all(is, ReasonCode::UseAnotherServer);
     }
 
-    /// The node serves under another boot epoch, or under none: open requests and publishes are not answered any more.
-    fn boot_changed(&mut self, boot: u64) {
-        if self.conns.env.context.boot == boot {
-            return;
-        }
-        self.close_all(|_| true, ReasonCode::UseAnotherServer);
-        self.conns.env.context.boot = boot;
-        self.publisher.clear();
-        self.conns.env.settle_times.clear();
-        self.requests.clear();
-        self.closing.clear();
-        self.delivery.remove_watchers(&self.conns.env, true);
-    }
-
     /// Handles the timers: Keep Alive, deadlines of CONNECT, and commits. `unread` tells whether bytes of a client wait
     /// in its socket.
     pub fn tick(&mut self, unread: impl Fn(ConnectionKey) -> bool) {
-        self.conns.env.now = self.now;
+        self.follow_clock();
         let second = self.conns.env.second();
         self.conns.free_buffers();
         let mut due = Vec::new();

@@ -17,7 +17,7 @@ impl Worker {
     /// Handles the packets at the front of `bytes`. Returns the number of bytes that were used. The rest is a part of a
     /// packet, or must wait because reading is paused.
     pub fn input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {
-        self.conns.env.now = self.now;
+        self.follow_clock();
         self.conns.env.update_demand();
         let used = self.handle_input(key, bytes);
         self.conns.input_handled(key);

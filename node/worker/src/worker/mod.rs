@@ -57,8 +57,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_codec::{Disconnect, ReasonCode, Version};
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::{Connect, Count};
-use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::{ConnectionKey, Request};
 use holdfast_node_state::session::op::Detach;
 
 use authentication::Authentication;
@@ -185,7 +186,7 @@ impl Worker {
 
     /// Ends a turn. The batches are put into `outgoing`, which must be empty.
     pub fn end_turn(&mut self, outgoing: &mut Outgoing) {
-        self.conns.env.now = self.now;
+        self.follow_clock();
         for key in self.conns.take_unanswerable() {
             self.close(key, Close::ByBroker(ReasonCode::PacketTooLarge));
         }
@@ -209,6 +210,36 @@ impl Worker {
         std::mem::swap(&mut env.out, outgoing);
     }
 
+    /// Takes over [`Worker::now`], and closes all clients if the lease has ended by then. The driver reads the clock after a
+    /// socket, so no byte counts that came later than the end of the lease.
+    #[inline]
+    fn follow_clock(&mut self) {
+        let env = &mut self.conns.env;
+        let before = std::mem::replace(&mut env.now, self.now);
+        if before.monotonic != self.now.monotonic
+            && env.context.shared.liveness.has_lease_ended(env.context.boot, self.now.monotonic)
+            && !Fault::IgnoreLease.is_in(env.settings.fault)
+        {
+            // First, so that the hub drops all that follows from the closes.
+            env.out.requests.push(Request::LeaseEnded(env.context.boot));
+            self.boot_changed(0);
+        }
+    }
+
+    /// The node serves under another boot epoch, or under none: open requests and publishes are not answered any more.
+    fn boot_changed(&mut self, boot: u64) {
+        if self.conns.env.context.boot == boot {
+            return;
+        }
+        self.close_all(|_| true, ReasonCode::UseAnotherServer);
+        self.conns.env.context.boot = boot;
+        self.publisher.clear();
+        self.conns.env.settle_times.clear();
+        self.requests.clear();
+        self.closing.clear();
+        self.delivery.remove_watchers(&self.conns.env, true);
+    }
+
     /// The parts that publishes pass through.
     fn publishing(&mut self) -> (&mut Publisher, &mut Connections, Qos0Path<'_>) {
         let (router, delivery, dispatcher) = (&mut self.qos0, &mut self.delivery, &mut self.dispatcher);
@@ -217,7 +248,7 @@ impl Worker {
 
     /// Adds an accepted connection.
     pub fn accept(&mut self, peer: SocketAddr) -> ConnectionKey {
-        self.conns.env.now = self.now;
+        self.follow_clock();
         self.conns.env.context.shared.totals().add(Count::Sockets, 1);
         let key = self.conns.insert(peer);
         // The wheel counts whole seconds, and the current one has begun.

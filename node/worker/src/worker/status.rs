@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node_api::answer::Subscription;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_channel::query::status::{
     Connection, ConnectionStatus, CursorSubscription, SessionCursor, SlowConsumerSearch,
 };
@@ -81,7 +82,7 @@ pub(super) fn find_slow_consumers(conns: &mut Connections, tails: &Tails, search
 
 /// Messages after the cursor of a session, whether they match or not.
 fn behind(session: &Session, tails: &Tails) -> u64 {
-    session.outbound.lags.iter().map(|lag| tails.next(lag.partition).saturating_sub(lag.next)).sum()
+    session.outbound.lags.iter().map(|lag| messages_between(lag.next, tails.next(lag.partition))).sum()
 }
 
 fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<ConnectionStatus> {

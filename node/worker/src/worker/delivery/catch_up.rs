@@ -6,6 +6,7 @@ use std::sync::Arc;
 use holdfast_codec::ReasonCode;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer, ReadRequest};
 
@@ -212,16 +213,17 @@ pub(in crate::worker) fn log_read(
     let Some(lag) = session.outbound.lag(partition) else { return Ok(()) };
     lag.reading = false;
     let (mut next, requested_to) = (lag.next, lag.requested_to);
-    if answer.truncated > next {
+    let missed = messages_between(next, answer.truncated);
+    if missed > 0 {
         count_lost(conns, key.slot, partition, next..answer.truncated);
-        add_drops(conns, key.slot, Dropped::RetentionGap, answer.truncated - next);
+        add_drops(conns, key.slot, Dropped::RetentionGap, missed);
         if !durable {
             // The hard limit of retention applies. The client notices the gap, because its session ends.
             return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
         }
-        tracing::warn!(missed = answer.truncated - next, %answer.partition, "a session lost messages that the log no longer has");
-        next = answer.truncated;
+        tracing::warn!(missed, %answer.partition, "a session lost messages that the log no longer has");
     }
+    next = next.max(answer.truncated);
     // Entries that this worker has not received yet come through its tail.
     let tail = delivery.tails.next(partition).min(requested_to);
     let mut budget = usize::MAX;

@@ -8,6 +8,7 @@ use holdfast_codec::Qos;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::MessageResult;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::FeedMessage;
 use holdfast_node_integration::logged::is_wanted;
@@ -107,7 +108,7 @@ pub(super) fn count_expired(conns: &mut Connections, slot: u32) {
 
 /// Counts offsets that retention removed before a session read them, also for its integration if it is one.
 pub(super) fn count_lost(conns: &mut Connections, slot: u32, partition: u16, offsets: Range<u64>) {
-    conns.env.counters.lost_to_retention(offsets.end - offsets.start);
+    conns.env.counters.lost_to_retention(messages_between(offsets.start, offsets.end));
     let gap = Gap { partition, from: offsets.start, to: offsets.end, time: conns.env.now.wall };
     if let Some(own) = conns.session_at(slot).and_then(|session| session.client.integration.as_ref()) {
         own.assignment.status.gap(gap);

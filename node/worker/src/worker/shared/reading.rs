@@ -8,6 +8,7 @@ use holdfast_codec::Qos;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{Excerpt, Record, records};
 use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, ReadAnswer, ReadRequest};
@@ -251,7 +252,7 @@ impl SharedSubscription {
         lag.reading = false;
         let mut next = lag.next;
         if answer.truncated > next {
-            env.counters.lost_to_retention(answer.truncated - next);
+            env.counters.lost_to_retention(messages_between(next, answer.truncated));
             next = answer.truncated;
             self.cursor.truncated(partition, next);
         }

@@ -1,0 +1,131 @@
+//! Admits a request to a route, and again to each part of an answer that lasts: a stream ends with the right to it.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use futures_util::{StreamExt, stream};
+use holdfast_node_api::rights::{Least, METRICS, Rights};
+use tokio::time::timeout;
+
+use super::requester::{Requester, Shown};
+use super::scrapers;
+use crate::context::state::ApiState;
+use crate::http::peer::Peer;
+use crate::http::problem::Problem;
+
+/// Path that also answers holders of tokens while the node is cut off, because operators need it then.
+const OVERVIEW: &str = "/api/v1/cluster";
+
+/// Routes whose handlers apply topic roles. A token with topic roles may use no others.
+const WITH_TOPIC_ACCESS: [&str; 5] = [
+    "/api/v1/messages",
+    "/api/v1/messages/live",
+    "/api/v1/messages/{partition}/{offset}",
+    "/api/v1/messages/{partition}/{offset}/payload",
+    "/api/v1/publish",
+];
+/// Time that a scrape of the metrics waits for the hub.
+const SCRAPE_WAIT: Duration = Duration::from_millis(500);
+/// Interval between two checks of a stream that has nothing to send.
+pub(crate) const IDLE_CHECK: Duration = Duration::from_secs(2);
+/// Parts of a stream that share a check, if they are ready at once.
+const PARTS_MAX: usize = 16;
+
+/// What the check of a route knows.
+#[derive(Clone)]
+pub(super) struct Guard {
+    pub(super) api: Arc<ApiState>,
+    pub(super) least: Least,
+    pub(super) path: &'static str,
+}
+
+/// Lets a request pass to its handler if its sender has the rights.
+pub(super) async fn check(State(guard): State<Guard>, mut request: Request, next: Next) -> Response {
+    if guard.least == Least::Anyone {
+        return next.run(request).await;
+    }
+    let Some(peer) = request.extensions().get::<Peer>().copied() else {
+        return Problem::new(StatusCode::FORBIDDEN, "the address of the client is not known").into_response();
+    };
+    let shown = Shown::find(request.headers());
+    let mut admitting = pin!(guard.admit(shown, peer));
+    let admitted = match timeout(SCRAPE_WAIT, &mut admitting).await {
+        Ok(admitted) => admitted,
+        Err(_) if guard.path == "/metrics" && scrapers::was_admitted(&guard.api, shown, peer) => {
+            return next.run(request).await;
+        }
+        Err(_) => admitting.await,
+    };
+    match admitted {
+        Ok(requester) => {
+            request.extensions_mut().insert(requester.author.clone());
+            let admission = Admission { guard: guard.clone(), shown, peer, rights: requester.rights };
+            request.extensions_mut().insert(requester);
+            request.extensions_mut().insert(admission.clone());
+            next.run(request)
+                .await
+                .map(|body| if body.size_hint().exact().is_some() { body } else { admission.guard(body) })
+        }
+        Err(problem) => {
+            let status = problem.status();
+            let mut response = problem.into_response();
+            if status == StatusCode::UNAUTHORIZED {
+                let scheme = header::HeaderValue::from_static("Bearer");
+                response.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
+            }
+            response
+        }
+    }
+}
+
+impl Guard {
+    async fn admit(&self, shown: Option<Shown>, peer: Peer) -> Result<Requester, Problem> {
+        let may_be_open = self.least == METRICS && self.api.access.open_metrics;
+        let requester = self.api.requester(shown, peer, may_be_open).await?;
+        if self.least != METRICS && self.path != OVERVIEW && requester.may_be_withdrawn() {
+            self.api.check_lease().await?;
+        }
+        if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {
+            let detail = "a token with topic roles may only read and publish messages";
+            return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
+        }
+        if self.least.is_met_by(requester.rights) {
+            return Ok(requester);
+        }
+        let least = self.least.names().join("` and the right `");
+        let detail = format!("this needs at least the role `{least}`");
+        Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"))
+    }
+}
+
+/// How a request was admitted.
+#[derive(Clone)]
+pub(crate) struct Admission {
+    guard: Guard,
+    shown: Option<Shown>,
+    peer: Peer,
+    rights: Rights,
+}
+
+impl Admission {
+    /// Whether it would be admitted again, with the same rights. Not if the node cannot tell.
+    pub(crate) async fn is_valid(&self) -> bool {
+        self.guard.admit(self.shown, self.peer).await.is_ok_and(|requester| requester.rights == self.rights)
+    }
+
+    /// Ends `body` with this admission. A part is checked after it was made, so none is newer than the right to it.
+    fn guard(self, body: Body) -> Body {
+        let source = body.into_data_stream().ready_chunks(PARTS_MAX);
+        let checked = stream::unfold((self, source), |(admission, mut source)| async move {
+            let parts = timeout(IDLE_CHECK, source.next()).await.unwrap_or(Some(Vec::new()))?;
+            admission.is_valid().await.then_some((stream::iter(parts), (admission, source)))
+        });
+        Body::from_stream(checked.flatten())
+    }
+}

@@ -1,0 +1,85 @@
+//! The thread that notices a stalled hub, shows it, and at last ends the node.
+//!
+//! Invariant: it touches neither the disk nor the log, which may be stalled too. It counts its own ticks, so a pause of the whole
+//! machine is no stall.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use holdfast_node_admin::Stall;
+use holdfast_node_base::clock::Clock;
+use holdfast_node_base::metrics::{set_lease_ended, set_stall};
+use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::{Event, Mailbox};
+use holdfast_node_config::Config;
+
+use super::NodeError;
+use super::threads::{Failed, NodeChannels, named};
+use crate::service_manager::KeepAlive;
+
+const TICK: Duration = Duration::from_millis(200);
+
+/// What the thread watches, and whom it tells.
+pub(super) struct Watchdog {
+    shared: Arc<SharedState>,
+    clock: Arc<dyn Clock>,
+    workers: Vec<Arc<Mailbox<Event>>>,
+    stall: Stall,
+    /// `storage.stall_timeout`.
+    timeout: Duration,
+    failed: Failed,
+}
+
+impl Watchdog {
+    pub(super) fn new(
+        config: &Config,
+        channels: &NodeChannels,
+        shared: &Arc<SharedState>,
+        stall: Stall,
+        failed: &Failed,
+    ) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            clock: Arc::clone(&channels.clock),
+            workers: channels.workers.clone(),
+            stall,
+            timeout: config.storage.stall_timeout,
+            failed: Arc::clone(failed),
+        }
+    }
+
+    /// Starts the thread. It ends when the result is dropped.
+    pub(super) fn start(self) -> Result<Sender<()>, NodeError> {
+        let (running, stopped) = mpsc::channel();
+        named("watchdog", move || {
+            let (mut commits, mut stalled, mut keep_alive) = (0, Duration::ZERO, KeepAlive::new());
+            self.show(stalled);
+            while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                if std::mem::replace(&mut commits, self.shared.liveness.commits()) == commits {
+                    stalled += TICK;
+                } else {
+                    stalled = Duration::ZERO;
+                    keep_alive.send_if_due();
+                }
+                self.show(stalled);
+                if stalled >= self.timeout {
+                    // A process that waits for the disk cannot finish its exit, and would keep its sockets open.
+                    self.workers.iter().for_each(|worker| worker.send_one(Event::Stop));
+                    return (self.failed)(NodeError::Stalled(self.timeout));
+                }
+            }
+        })?;
+        Ok(running)
+    }
+
+    fn show(&self, stalled: Duration) {
+        self.stall.set(stalled);
+        set_stall(stalled);
+        if !stalled.is_zero()
+            && self.shared.liveness.has_last_lease_ended(self.clock.monotonic().as_millis() as u64)
+        {
+            set_lease_ended();
+        }
+    }
+}

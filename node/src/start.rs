@@ -1,0 +1,182 @@
+//! `holdfast start`: runs a node until a signal or a failure ends it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use holdfast_node::bootstrap::{Node, NodeError, chain};
+use holdfast_node::config::{Config, ListenerKind, LogFormat};
+use holdfast_node::service_manager::{ServiceState, notify};
+use serde_json::json;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::{FAILED, MISUSED, SUCCESS, log_filter, print_error, print_misuse};
+
+/// Time for closing listeners and clients after a stall.
+const CLOSE_TIME: Duration = Duration::from_secs(1);
+
+/// Returns the exit code.
+pub(crate) fn run(config: &Config) -> u8 {
+    trace(config.log_format);
+    // Messages, hashes and keys in the data directory are for the user of the node only.
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    let (sender, events) = std::sync::mpsc::channel();
+    let stopping = Arc::new(AtomicBool::new(false));
+    if let Err(error) = signals(sender.clone(), Arc::clone(&stopping)) {
+        return print_misuse(&error);
+    }
+    let failed = Arc::new(move |error| {
+        if matches!(error, NodeError::Stalled(_)) {
+            drop(sender.send(MainEvent::Stalled));
+            exit_stalled(&error);
+        }
+        drop(sender.send(MainEvent::Failed(error)));
+    });
+    let node = match Node::start(config, failed, &stopping) {
+        Ok(node) => node,
+        Err(NodeError::Stopped) => {
+            tracing::info!("stopped before the node served clients");
+            return SUCCESS;
+        }
+        Err(error) => {
+            let wrong = matches!(
+                error,
+                NodeError::Listen { .. }
+                    | NodeError::FewFiles { .. }
+                    | NodeError::Identity(_)
+                    | NodeError::Alone { .. }
+                    | NodeError::Join(_)
+                    | NodeError::NoAdvertise(_)
+                    | NodeError::OtherCluster { .. }
+                    | NodeError::Certificate { .. }
+                    | NodeError::ListenerCertificate { .. }
+                    | NodeError::Access(_)
+                    | NodeError::Form(_)
+                    | NodeError::Link(_)
+            );
+            print_misuse(&chain(&error));
+            return if wrong { MISUSED } else { FAILED };
+        }
+    };
+    log_ready(&node, config);
+    report_state(ServiceState::Ready);
+    serve(node, &events)
+}
+
+/// Handles events until one ends the node. Returns the exit code.
+fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>) -> u8 {
+    loop {
+        match events.recv() {
+            Ok(MainEvent::CheckFiles) => {
+                tracing::info!(
+                    "SIGHUP: reloading users, rules, secrets, certificates and integrations; settings need a restart"
+                );
+                node.check_access_files();
+            }
+            Ok(MainEvent::Stalled) => {
+                node.close_store();
+                return FAILED;
+            }
+            Ok(MainEvent::Failed(error)) => {
+                tracing::error!("{}", chain(&error));
+                node.close_store();
+                return FAILED;
+            }
+            Ok(MainEvent::Stop) | Err(_) => break,
+        }
+    }
+    tracing::info!("stopping");
+    report_state(ServiceState::Stopping);
+    match node.stop() {
+        Ok(()) => SUCCESS,
+        Err(error) => print_error(&chain(&error), FAILED),
+    }
+}
+
+/// Logs `ready` with the bound addresses. Kinds without listeners are left out.
+fn log_ready(node: &Node, config: &Config) {
+    let addresses = |kind| {
+        let texts: Vec<String> = node.mqtt(kind).iter().map(ToString::to_string).collect();
+        Some(texts.join(",")).filter(|text| !text.is_empty()).map(tracing::field::display)
+    };
+    tracing::info!(
+        mqtt = addresses(ListenerKind::Mqtt),
+        mqtts = addresses(ListenerKind::Mqtts),
+        ws = addresses(ListenerKind::Ws),
+        wss = addresses(ListenerKind::Wss),
+        http = %node.http(),
+        cluster = %node.cluster(),
+        data_dir = %config.data_dir.display(),
+        console = %console_url(node.http(), config),
+        "ready"
+    );
+}
+
+/// Address of the console for a browser on this machine.
+fn console_url(http: std::net::SocketAddr, config: &Config) -> String {
+    let scheme = if config.http.tls.is_some() { "https" } else { "http" };
+    if http.ip().is_unspecified() {
+        format!("{scheme}://localhost:{}/", http.port())
+    } else {
+        format!("{scheme}://{http}/")
+    }
+}
+
+/// Reports a state to the service manager, if one has started this process.
+fn report_state(state: ServiceState) {
+    if let Err(error) = notify(state) {
+        tracing::warn!("cannot report to the service manager (NOTIFY_SOCKET): {error}");
+    }
+}
+
+/// Events for the main thread.
+enum MainEvent {
+    /// The node has failed.
+    Failed(NodeError),
+    /// The node is stalled, and another thread is about to end the process.
+    Stalled,
+    /// The process has to stop.
+    Stop,
+    /// The files of users and rules may have changed.
+    CheckFiles,
+}
+
+/// Starts the thread that handles signals. SIGTERM and SIGINT stop the node gracefully, and SIGHUP reloads its files.
+fn signals(sender: std::sync::mpsc::Sender<MainEvent>, stopping: Arc<AtomicBool>) -> std::io::Result<()> {
+    let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
+    std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+        for signal in &mut signals {
+            stopping.fetch_or(signal != SIGHUP, Ordering::Release);
+            drop(sender.send(if signal == SIGHUP { MainEvent::CheckFiles } else { MainEvent::Stop }));
+        }
+    })?;
+    Ok(())
+}
+
+/// Ends the process after a stall, whatever the other threads wait for. The usual exit waits for the threads of RocksDB.
+fn exit_stalled(error: &NodeError) -> ! {
+    let text = chain(error);
+    // The log may be on the stalled disk.
+    drop(std::thread::Builder::new().name("last-log".to_owned()).spawn(move || tracing::error!("{text}")));
+    std::thread::park_timeout(CLOSE_TIME);
+    signal_hook::low_level::exit(FAILED.into())
+}
+
+fn trace(format: LogFormat) {
+    use tracing_subscriber::EnvFilter;
+    let filter = std::env::var("HOLDFAST_LOG")
+        .ok()
+        .and_then(|text| EnvFilter::try_new(log_filter::translate(&text)).ok());
+    let filter = filter.unwrap_or_else(|| EnvFilter::new("info"));
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // A node outlives its terminal, and the report of a failed write would panic.
+    let subscriber = subscriber.log_internal_errors(false);
+    match format {
+        LogFormat::Human => subscriber.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init(),
+        LogFormat::Json => subscriber.json().init(),
+    }
+}
