@@ -78,6 +78,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been stalled for {{ $value | humanizeDuration }}"
           description: "Check its disk. The node ends by itself after storage.stall_timeout."
+      - alert: HoldfastMemoryLow
+        expr: holdfast_memory_low == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is near its memory limit"
+          description: "The cluster refuses new durable sessions, subscriptions and retained messages."
       - alert: HoldfastCertificateEnds
         expr: holdfast_certificate_end_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

@@ -17,9 +17,11 @@ use holdfast_node::cli::{
 use holdfast_node::config::Config;
 use holdfast_node::passwd::{self, Change, PasswdError};
 use holdfast_node::{backup, recover};
+use holdfast_node_api::format::printable_lines;
 use serde_json::json;
 
 mod start;
+mod log_output;
 mod log_filter;
 mod processor;
 
@@ -253,7 +255,8 @@ fn with_api<E: std::error::Error + From<CallError>>(
     args: &ApiArgs,
     run: impl FnOnce(&ApiClient) -> Result<String, E>,
 ) -> u8 {
-    match ApiClient::new(args).map_err(E::from).and_then(|api| run(&api)) {
+    match ApiClient::new(args).map(ApiClient::asking_on_a_terminal).map_err(E::from).and_then(|api| run(&api))
+    {
         Ok(text) if text.is_empty() => SUCCESS,
         Ok(text) => {
             print_line(&text);
@@ -313,7 +316,7 @@ fn print_misuse(what: &dyn std::fmt::Display) -> u8 {
 fn print_error(what: &dyn std::fmt::Display, code: u8) -> u8 {
     use std::io::Write;
     // Nothing can be reported if standard error is closed.
-    let _ = writeln!(std::io::stderr(), "holdfast: {what}");
+    let _ = writeln!(std::io::stderr(), "holdfast: {}", printable_lines(&what.to_string()));
     code
 }
 
@@ -327,5 +330,5 @@ fn print_bytes(what: &[u8]) -> u8 {
 fn print_line(what: &str) {
     use std::io::Write;
     // The reader may have closed standard output.
-    let _ = writeln!(std::io::stdout(), "{}", what.trim_end());
+    let _ = writeln!(std::io::stdout(), "{}", printable_lines(what.trim_end()));
 }

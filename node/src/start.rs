@@ -5,20 +5,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_node::bootstrap::{Node, NodeError, chain};
-use holdfast_node::config::{Config, ListenerKind, LogFormat};
+use holdfast_node::config::{Config, ListenerKind};
 use holdfast_node::service_manager::{ServiceState, notify};
-use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::{FAILED, MISUSED, SUCCESS, log_filter, print_error, print_misuse};
+use crate::{FAILED, MISUSED, SUCCESS, log_output, print_error, print_misuse};
 
 /// Time for closing listeners and clients after a stall.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the exit code.
 pub(crate) fn run(config: &Config) -> u8 {
-    trace(config.log_format);
+    log_output::install(config.log_format);
     // Messages, hashes and keys in the data directory are for the user of the node only.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     for warning in &config.warnings {
@@ -164,19 +163,4 @@ fn exit_stalled(error: &NodeError) -> ! {
     drop(std::thread::Builder::new().name("last-log".to_owned()).spawn(move || tracing::error!("{text}")));
     std::thread::park_timeout(CLOSE_TIME);
     signal_hook::low_level::exit(FAILED.into())
-}
-
-fn trace(format: LogFormat) {
-    use tracing_subscriber::EnvFilter;
-    let filter = std::env::var("HOLDFAST_LOG")
-        .ok()
-        .and_then(|text| EnvFilter::try_new(log_filter::translate(&text)).ok());
-    let filter = filter.unwrap_or_else(|| EnvFilter::new("info"));
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // A node outlives its terminal, and the report of a failed write would panic.
-    let subscriber = subscriber.log_internal_errors(false);
-    match format {
-        LogFormat::Human => subscriber.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init(),
-        LogFormat::Json => subscriber.json().init(),
-    }
 }

@@ -185,6 +185,15 @@ impl SecurityContext {
         }
     }
 
+    /// The quotas of its roles.
+    #[doc(hidden)]
+    pub fn quotas(&self) -> crate::quotas::Quotas {
+        match &self.rules {
+            ClientRules::Roles(roles) => roles.quotas(),
+            ClientRules::None | ClientRules::File { .. } => Default::default(),
+        }
+    }
+
     /// Who the client is.
     pub fn principal(&self) -> &Principal {
         &self.principal

@@ -17,6 +17,8 @@ mod credential;
 mod blocks;
 mod document;
 mod template;
+mod placeholders;
+mod quotas;
 mod role;
 mod patterns;
 mod action;
@@ -36,8 +38,9 @@ pub use provider::{
     BasicSettings, CertificateRuleDocument, CertificateSettings, ClientCertificate, ClusterSecret,
     CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer, ProviderDocument,
     ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service, ServiceSettings,
-    Shown, TokenPlace, TokenSettings, Tokens, check_secret_name,
+    Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_private_key,
 };
+pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};
 pub use stored::{
     ANONYMOUS_ROLE, ActionsName, ExplainFault, Explanation, PatternsDocument, RoleDocument, RoleFault,

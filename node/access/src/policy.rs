@@ -181,6 +181,12 @@ impl Policy {
         self.stored.role(name).is_some()
     }
 
+    /// The stored roles with text that looks like a placeholder, in no order.
+    #[doc(hidden)]
+    pub fn ambiguous_roles(&self) -> impl Iterator<Item = &str> {
+        self.stored.ambiguous_roles()
+    }
+
     /// The blocked clients.
     pub fn blocks(&self) -> &Blocks {
         self.stored.blocks()

@@ -13,7 +13,9 @@ use crate::action::{Action, Actions};
 use crate::blocks::Blocks;
 use crate::document::StoredDocument;
 use crate::patterns::{PatternFault, Patterns, filter_of};
+use crate::placeholders::{has_escapes, other_reading, translate, unescape};
 use crate::provider::{CertificateRule, ClusterSecret, Provider, Secrets};
+use crate::quotas::Quotas;
 use crate::role::{FilterVerdict, Role, Rule, Verdict, decide, decide_filter};
 use crate::template::{Marks, Names, Template, UnusableName};
 
@@ -41,6 +43,9 @@ pub struct RoleDocument {
     /// Rate limits of each client with the role.
     #[serde(default, skip_serializing_if = "ClientLimits::is_empty")]
     pub limits: ClientLimits,
+    /// Limits of the state that its clients keep.
+    #[serde(default, skip_serializing_if = "Quotas::is_empty")]
+    pub quotas: Quotas,
 }
 
 /// A rule: either `allow` or `deny` is there.
@@ -56,6 +61,9 @@ pub struct RuleDocument {
     pub deny: Option<ActionsName>,
     /// Topic Filter, which may contain placeholders.
     pub topic: String,
+    /// Whether `${$}` and `${%}` in the topic stand for `$` and `%`. The node sets it when the role is saved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub escapes: bool,
 }
 
 /// Actions of a rule.
@@ -102,6 +110,14 @@ pub enum RoleFault {
     /// A rule has no valid Topic Filter.
     #[error("rule {0}: \"{1}\" is no Topic Filter")]
     Filter(usize, String),
+    /// A rule has an unknown placeholder.
+    #[error(
+        "rule {0}: {1} is no placeholder; use ${{user}}, ${{client_id}} or ${{cn}}, or ${{$}} for a literal $"
+    )]
+    Placeholder(usize, String),
+    /// A quota is too high.
+    #[error("quotas.retained_messages may be {} at most", Quotas::RETAINED_MESSAGES_MAX)]
+    Quota,
     /// There are too many rules.
     #[error("a role may have {RULES_MAX} rules")]
     TooMany,
@@ -118,6 +134,11 @@ pub struct StoredRole {
     role: Role,
     /// Rules with placeholders.
     templates: Vec<Template>,
+    /// What its `deny` rules may also mean. They do not concern a client that lacks a name in them.
+    other_readings: Vec<Template>,
+    /// Whether a rule has text that looks like a placeholder.
+    is_ambiguous: bool,
+    quotas: Quotas,
     grants_parts: bool,
     limits: ClientLimits,
     /// The JSON document, if a provider has given the rules to one client.
@@ -125,6 +146,17 @@ pub struct StoredRole {
 }
 
 impl RoleDocument {
+    /// The role as it is saved: with the placeholders of other brokers translated.
+    #[doc(hidden)]
+    pub fn translated(mut self) -> Result<Self, RoleFault> {
+        for (number, rule) in (1..).zip(&mut self.rules) {
+            rule.topic = translate(&rule.topic)
+                .map_err(|unknown| RoleFault::Placeholder(number, unknown.to_owned()))?;
+            rule.escapes = has_escapes(&rule.topic);
+        }
+        Ok(self)
+    }
+
     fn of_rule(rule: RuleDocument) -> Self {
         Self { rules: vec![rule], ..Self::default() }
     }
@@ -164,13 +196,19 @@ impl StoredRole {
         if document.rules.len() > RULES_MAX {
             return Err(RoleFault::TooMany);
         }
+        if document.quotas.retained_messages > Some(Quotas::RETAINED_MESSAGES_MAX) {
+            return Err(RoleFault::Quota);
+        }
         let (mut rules, mut templates) = (Vec::new(), Vec::new());
-        for (number, rule) in (1..).zip(&document.rules) {
-            let rule = rule.rule(number)?;
-            match Template::parse(&rule, MARKS) {
-                Some(template) => templates.push(template),
-                None => rules.push(rule),
+        let (mut other_readings, mut is_ambiguous) = (Vec::new(), false);
+        for (number, written) in (1..).zip(&document.rules) {
+            let rule = written.rule(number)?;
+            let other = other_reading(&written.topic).filter(|_| !written.escapes);
+            is_ambiguous |= other.is_some();
+            if let Some(other) = other.filter(|_| !rule.allows) {
+                compile(Rule { filter: other.into(), ..rule }, true, &mut rules, &mut other_readings);
             }
+            compile(rule, written.escapes, &mut rules, &mut templates);
         }
         let PatternsDocument { publish, subscribe } = &document.patterns;
         rules.extend(subscribe.iter().filter_map(|pattern| filter_of(pattern)).map(|filter| Rule {
@@ -181,7 +219,17 @@ impl StoredRole {
         let patterns = Patterns::new(&texts(publish), &texts(subscribe))?;
         let grants_parts = document.partial == Partial::Filter;
         let (role, limits) = (Role::new(rules, patterns), document.limits.clone());
-        Ok(Self { version, role, templates, grants_parts, limits, text: Box::default() })
+        Ok(Self {
+            version,
+            role,
+            templates,
+            other_readings,
+            is_ambiguous,
+            quotas: document.quotas,
+            grants_parts,
+            limits,
+            text: Box::default(),
+        })
     }
 
     /// The rules that a provider has given to one client.
@@ -217,6 +265,16 @@ impl StoredRole {
     }
 }
 
+/// Adds a rule to `templates` if it has placeholders, and else to `rules`.
+fn compile(rule: Rule, escapes: bool, rules: &mut Vec<Rule>, templates: &mut Vec<Template>) {
+    match Template::parse(&rule, MARKS) {
+        Some(template) if escapes => templates.push_mut(template).unescape(),
+        Some(template) => templates.push(template),
+        None if escapes => rules.push(Rule { filter: unescape(&rule.filter), ..rule }),
+        None => rules.push(rule),
+    }
+}
+
 fn texts(patterns: &[String]) -> Vec<&str> {
     patterns.iter().map(String::as_str).collect()
 }
@@ -236,7 +294,10 @@ impl ClientRoles {
     pub(crate) fn new(roles: Box<[Arc<StoredRole>]>, names: Names<'_>) -> Result<Self, UnusableName> {
         let templates = roles.iter().flat_map(|role| &role.templates);
         let filled = templates.map(|template| template.fill(names)?.ok_or(UnusableName));
-        let filled = filled.collect::<Result<_, _>>()?;
+        let others = roles.iter().flat_map(|role| &role.other_readings);
+        let filled = filled
+            .chain(others.filter_map(|template| template.fill(names).transpose()))
+            .collect::<Result<_, _>>()?;
         Ok(Self { roles, filled })
     }
 
@@ -254,6 +315,10 @@ impl ClientRoles {
     pub(crate) fn limits(&self) -> ClientLimits {
         let roles = self.roles.iter().filter(|role| !role.limits.is_empty());
         roles.fold(ClientLimits::default(), |all, role| all.and(&role.limits))
+    }
+
+    pub(crate) fn quotas(&self) -> Quotas {
+        self.roles.iter().fold(Quotas::default(), |all, role| all.and(role.quotas))
     }
 
     pub(crate) fn grants_parts(&self) -> bool {
@@ -357,6 +422,10 @@ impl Stored {
     /// The role with this name.
     pub(crate) fn role(&self, name: &str) -> Option<&Arc<StoredRole>> {
         self.roles.get(name)
+    }
+
+    pub(crate) fn ambiguous_roles(&self) -> impl Iterator<Item = &str> {
+        self.roles.iter().filter(|(_, role)| role.is_ambiguous).map(|(name, _)| &**name)
     }
 }
 

@@ -75,6 +75,15 @@ impl Template {
         Some(Self { allows: rule.allows, actions: rule.actions, pieces })
     }
 
+    /// Replaces the escapes between the placeholders.
+    pub(crate) fn unescape(&mut self) {
+        for piece in &mut self.pieces {
+            if let Piece::Text(text) = piece {
+                *text = crate::placeholders::unescape(text);
+            }
+        }
+    }
+
     /// The rule for one client. `None`: it has a name that the client lacks, so it says nothing of any topic.
     ///
     /// # Errors

@@ -67,6 +67,7 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
         NodeQuestion::IntegrationStatus(name) => {
             json(&api.ask(|reply| Query::Integration(IntegrationQuery::Status { name, reply })).await?)
         }
+        NodeQuestion::ClosedBy(change) => json(&crate::access::preview::of_this_node(api, &change).await?),
         NodeQuestion::IntegrationFiles => json(&local_files(api)),
         NodeQuestion::Subscribers(topics) => {
             json(&api.ask(|reply| Query::Subscribers { topics, reply }).await?)

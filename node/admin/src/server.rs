@@ -151,6 +151,7 @@ impl Connection {
         let Self { times, service, peer, mut stop } = self;
         let service = service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(peer);
+            unmark_dots(request.uri_mut());
             service.call(request)
         });
         let connection = http1::Builder::new()
@@ -176,6 +177,15 @@ impl Connection {
 async fn in_time(request: Request, next: Next, longest: Duration) -> Response {
     let late = || Problem::new(StatusCode::REQUEST_TIMEOUT, "the request took too long").into_response();
     tokio::time::timeout(longest, next.run(request)).await.unwrap_or_else(|_| late())
+}
+
+/// A browser cannot ask for the name `.` or `..`, so it puts `%FF` before it. No name has this byte, which is invalid in UTF-8.
+fn unmark_dots(uri: &mut hyper::Uri) {
+    if uri.path().contains("/%FF.")
+        && let Ok(plain) = uri.to_string().replace("/%FF.", "/.").parse()
+    {
+        *uri = plain;
+    }
 }
 
 #[cfg(test)]

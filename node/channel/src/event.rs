@@ -202,6 +202,17 @@ pub enum Event {
     },
     /// Count the sessions that get the messages of some topics.
     CountSubscribers(CountSubscribers),
+    /// Counts the connections that a change of access would close.
+    CountClosed(Arc<crate::CountClosed>),
+    /// Answer to a request for the retained messages of an owner.
+    OwnedRetained {
+        /// The connection that has asked.
+        connection: ConnectionKey,
+        /// The tag of its request.
+        tag: u64,
+        /// `None`: a leader has not answered.
+        found: Option<Box<holdfast_node_state::partition::OwnedRetained>>,
+    },
     /// The admin API asks for the status of connections.
     Connections(Box<ReadConnections>),
     /// The admin API looks for slow consumers.

@@ -19,11 +19,13 @@ pub mod history;
 pub mod topic_rates;
 pub mod shared_state;
 pub mod liveness;
+pub mod memory_pressure;
+pub mod retained_usage;
 pub mod demand;
 pub mod client_log;
 pub mod sockets;
 
-pub use access::AccessChanged;
+pub use access::{AccessChanged, CountClosed};
 pub use event::{
     Accepted, Event, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
     SelectedRecords,

@@ -124,6 +124,13 @@ pub enum Request {
     },
     /// The derived state has been written out.
     Flushed(FlushResult),
+    /// Lists the retained messages that count for the quota of a subject.
+    OwnedRetained {
+        /// Gets the answer.
+        from: ReplyTo,
+        /// The subject.
+        owner: String,
+    },
     /// A worker has closed its clients, because the lease of this boot epoch had ended by its clock.
     LeaseEnded(u64),
     /// Syncs the log, then ends the hub.
@@ -140,6 +147,7 @@ impl Request {
             Self::ShareMessage { .. } | Self::MembersReported(_) | Self::Fetch(_) => false,
             Self::Publish(_)
             | Self::FindCredentials { .. }
+            | Self::OwnedRetained { .. }
             | Self::SessionOp { .. }
             | Self::Reconnect(_)
             | Self::UnansweredSessionOp { .. }

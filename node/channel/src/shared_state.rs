@@ -17,6 +17,8 @@ use holdfast_node_base::routing::{META, Partition, Routing};
 use crate::client_log::ClientLog;
 use crate::demand::SharedDemand;
 use crate::liveness::Liveness;
+use crate::memory_pressure::MemoryPressure;
+use crate::retained_usage::RetainedUsages;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
 const QOS0_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -101,6 +103,12 @@ pub struct SharedState {
     /// The lease, and the progress of the hub.
     #[doc(hidden)]
     pub liveness: Liveness,
+    /// Whether new state is refused.
+    #[doc(hidden)]
+    pub memory: MemoryPressure,
+    /// Retained messages of the users with a quota.
+    #[doc(hidden)]
+    pub retained_usages: RetainedUsages,
 }
 
 #[derive(Debug, Default)]
@@ -135,6 +143,8 @@ impl SharedState {
             limits: SharedLimits::default(),
             demand: SharedDemand::default(),
             liveness: Liveness::default(),
+            memory: MemoryPressure::default(),
+            retained_usages: RetainedUsages::default(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! HTTP requests to a running node, for commands of the command line.
 
-use std::io::Read;
+use std::io::{IsTerminal, Read};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -60,6 +60,9 @@ pub struct ApiArgs {
 /// A failed request. The command prints it and ends.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
+    /// The person at the terminal has not confirmed the change.
+    #[error("not confirmed, so this change was not made")]
+    Declined,
     /// The node cannot be reached or does not answer.
     #[error("no answer from {address}: {cause}")]
     Unreachable {
@@ -112,6 +115,8 @@ pub struct ApiClient {
     address: String,
     token: Option<String>,
     tls: TlsConfig,
+    /// Whether a person confirms a change that closes many connections.
+    asks: bool,
 }
 
 impl ApiClient {
@@ -131,7 +136,26 @@ impl ApiClient {
             .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
             .build();
         let token = token(args, &address)?;
-        Ok(Self { address, token, tls })
+        Ok(Self { address, token, tls, asks: false })
+    }
+
+    /// Lets the person at the terminal, if there is one, confirm a change of access that closes many connections.
+    #[doc(hidden)]
+    pub fn asking_on_a_terminal(self) -> Self {
+        Self { asks: std::io::stdin().is_terminal() && std::io::stderr().is_terminal(), ..self }
+    }
+
+    /// Asks before a request to `path`. If there is no preview, the request itself gets the error, or the node is too old.
+    fn confirm(&self, path: &str, body: Option<&Value>) -> Result<(), CallError> {
+        let Some(path) = path.strip_prefix("/api/v1/access/").filter(|_| self.asks) else { return Ok(()) };
+        let planned = serde_json::json!({ "path": path, "body": body });
+        let preview = self.send(Method::POST, "/api/v1/access/preview", Some(&planned)).unwrap_or_default();
+        if preview["many"] != true {
+            return Ok(());
+        }
+        eprint!("This closes {} connections. Go on? [y/N] ", preview["connections"]);
+        let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+        matches!(&*answer.trim().to_lowercase(), "y" | "yes").then_some(()).ok_or(CallError::Declined)
     }
 
     /// Sends a request without a body, such as `GET /readyz`. Returns status and body of the response, whatever they are.
@@ -182,6 +206,9 @@ impl ApiClient {
 
     /// Sends a request with a JSON body, if there is one. Returns the JSON of the response; null if that is empty.
     pub(crate) fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, CallError> {
+        if matches!(method, Method::PUT | Method::PATCH | Method::DELETE) {
+            self.confirm(path, body)?;
+        }
         let body = body.map(Value::to_string).unwrap_or_default();
         self.decode_if_any(&self.exchange(self.request(method, path), body, TOTAL_MAX)?)
     }
@@ -194,6 +221,7 @@ impl ApiClient {
 
     /// Posts text, and waits for the answer as long as a large change may take.
     pub(crate) fn send_text(&self, path: &str, text: String) -> Result<Value, CallError> {
+        self.confirm(path, None)?;
         self.decode_if_any(&self.exchange(self.request(Method::POST, path), text, LARGE_MAX)?)
     }
 

@@ -170,6 +170,7 @@ pub const KEYS: &[Key] = &[
     key("limits.cluster.messages_in", Kind::Rates, ""),
     key("limits.cluster.messages_out", Kind::Rates, ""),
     key("workers", count(0, 1024), "0"),
+    key("memory_max", size(64 * MIB, PIB), ""),
     key("log.format", Kind::Choice(&["human", "json"]), "human"),
     key("shutdown.grace", seconds(0, 600), "10s"),
     // MQTT allows packets up to 256 MiB.

@@ -91,6 +91,8 @@ pub struct Config {
     pub limits: Limits,
     /// `workers`: threads that serve clients, at least one.
     pub workers: usize,
+    /// `memory_max`: memory that the process may use. Unit: bytes.
+    pub memory_max: u64,
     /// `log.format`.
     pub log_format: LogFormat,
     /// `shutdown.grace`: time for a graceful stop.

@@ -37,8 +37,13 @@ impl StorageMemory {
 }
 
 /// Default of `storage.memory`: a quarter of the memory that this process may use. Unit: bytes.
-pub(crate) fn default_memory() -> u64 {
-    (memory_of_machine().min(memory_of_container()) / 4).clamp(LEAST, PLENTY)
+pub(crate) fn default_memory(limit: u64) -> u64 {
+    (limit / 4).clamp(LEAST, PLENTY)
+}
+
+/// Default of `memory_max`. Unit: bytes.
+pub(crate) fn memory_limit() -> u64 {
+    memory_of_machine().min(memory_of_container())
 }
 
 fn memory_of_machine() -> u64 {
@@ -88,7 +93,7 @@ mod tests {
             let sum = tail_cache + workers * worker_tail + 4 * memtable + block_cache + 2 * state_flush;
             assert!(sum as u64 <= total / 4 * 3, "{parts:?}");
         }
-        assert!((LEAST..=PLENTY).contains(&default_memory()));
+        assert!((LEAST..=PLENTY).contains(&default_memory(memory_limit())));
     }
 
     #[test]

@@ -46,6 +46,7 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<crate::access::queries::ListCredentials>(),
     kind::<crate::access::queries::ListAudit>(),
     kind::<crate::sessions::session_limit::CountSessions>(),
+    kind::<crate::sessions::role_quotas::ReadUsage>(),
 ];
 
 const fn kind<Q: LeaderQuery>() -> (u32, Handler) {

@@ -24,7 +24,7 @@ use crate::proposals::confirmations::{ChangeAnswer, Confirmed};
 use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::proposals::{publishes, results};
 use crate::queries::{lookups, subscription_changes};
-use crate::sessions::takeover_driver as takeover;
+use crate::sessions::{role_quotas, takeover_driver as takeover};
 use crate::shared::exchange::member_event;
 use crate::stop_phase::StopPhase;
 use crate::{Hub, access, credentials, query_kinds};
@@ -71,6 +71,22 @@ impl Hub {
                 barriers::request(self, Waiter::Reader { worker, reader }, vec![cover])
             }
             Request::Retained(scan) => self.scan_retained(*scan),
+            Request::OwnedRetained { from, owner } => role_quotas::list_retained(
+                &mut self.peers.queries.sent,
+                self.groups.route,
+                self.clock.monotonic(),
+                owner,
+                move |hub, found| {
+                    hub.workers.send(
+                        from.worker,
+                        Event::OwnedRetained {
+                            connection: from.connection,
+                            tag: from.tag,
+                            found: found.map(Box::new),
+                        },
+                    );
+                },
+            ),
             Request::Released(released) => takeover::released(self, *released),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
             Request::Query(query) => self.answer_query(query),
@@ -142,6 +158,9 @@ impl Hub {
             Query::Publishers { hashes, reply } => lookups::publishers(self, hashes, reply),
             Query::Status(query) => lookups::answer_status(self, query),
             Query::Nodes(query) => self.node_questions.handle(query, self.groups.meta(), &mut self.peers),
+            Query::ClosedBy { changes, reply } => {
+                self.access.count_closed(&changes, self.groups.meta(), &mut self.workers, reply)
+            }
             Query::Subscribers { topics, reply } => self.workers.count_subscribers(topics, reply),
             Query::Watch(watch) if self.lease.serving() => self.workers.watch(watch),
             Query::Watch(_) => {}
@@ -359,6 +378,7 @@ impl Hub {
             leads: self.groups.leaders.announcement(),
             full: self.maintenance.space.is_full(),
             slow: self.maintenance.syncs.is_slow(),
+            memory_low: self.groups.leaders.shared().memory.is_low_here(),
             serving: boot.is_some(),
             stopping: self.stop.is_leaving(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),

@@ -64,6 +64,7 @@ pub fn encode_retry(name: &str, dead_letter: Record<'_>) -> Vec<u8> {
 fn encode_for(topic: &str, record: Record<'_>) -> Vec<u8> {
     let (mut bytes, mut buffer, old) = (Vec::new(), Vec::new(), record.extension);
     let names = ExtensionFields {
+        owner: None,
         client_id: old.client_id(),
         user: old.user(),
         common_name: old.common_name(),

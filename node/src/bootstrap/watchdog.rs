@@ -1,4 +1,4 @@
-//! The thread that notices a stalled hub, shows it, and at last ends the node.
+//! The thread that notices a stalled hub, shows it, and at last ends the node. It also measures the memory of the process.
 //!
 //! Invariant: it touches neither the disk nor the log, which may be stalled too. It counts its own ticks, so a pause of the whole
 //! machine is no stall.
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use holdfast_node_admin::Stall;
 use holdfast_node_base::clock::Clock;
-use holdfast_node_base::metrics::{set_lease_ended, set_stall};
+use holdfast_node_base::metrics::{set_lease_ended, set_memory_low, set_stall};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{Event, Mailbox};
 use holdfast_node_config::Config;
@@ -18,7 +18,7 @@ use super::NodeError;
 use super::threads::{Failed, NodeChannels, named};
 use crate::service_manager::KeepAlive;
 
-const TICK: Duration = Duration::from_millis(200);
+const TICK: Duration = Duration::from_millis(100);
 
 /// What the thread watches, and whom it tells.
 pub(super) struct Watchdog {
@@ -28,6 +28,8 @@ pub(super) struct Watchdog {
     stall: Stall,
     /// `storage.stall_timeout`.
     timeout: Duration,
+    /// `memory_max`.
+    memory_max: u64,
     failed: Failed,
 }
 
@@ -45,6 +47,7 @@ impl Watchdog {
             workers: channels.workers.clone(),
             stall,
             timeout: config.storage.stall_timeout,
+            memory_max: config.memory_max,
             failed: Arc::clone(failed),
         }
     }
@@ -63,6 +66,7 @@ impl Watchdog {
                     keep_alive.send_if_due();
                 }
                 self.show(stalled);
+                self.shared.memory.measured(anonymous_memory().unwrap_or(0), self.memory_max);
                 if stalled >= self.timeout {
                     // A process that waits for the disk cannot finish its exit, and would keep its sockets open.
                     self.workers.iter().for_each(|worker| worker.send_one(Event::Stop));
@@ -76,10 +80,18 @@ impl Watchdog {
     fn show(&self, stalled: Duration) {
         self.stall.set(stalled);
         set_stall(stalled);
+        set_memory_low(self.shared.memory.is_low_here());
         if !stalled.is_zero()
             && self.shared.liveness.has_last_lease_ended(self.clock.monotonic().as_millis() as u64)
         {
             set_lease_ended();
         }
     }
+}
+
+/// Resident memory that the kernel cannot drop, as it can the pages of files. Unit: bytes.
+fn anonymous_memory() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kibibytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.strip_suffix("kB"))?;
+    Some(kibibytes.trim().parse::<u64>().ok()? * 1024)
 }

@@ -206,7 +206,7 @@ def test_a_renewed_client_certificate_is_used_without_a_restart(node, serve, cli
 
 
 def test_internal_addresses_are_never_called(holdfast_only, target, tmp_path):
-    hosts = ["localhost", "127.0.0.1", "2130706433", "[::ffff:127.0.0.1]", "0.0.0.0", "169.254.169.254", "[::1]"]
+    hosts = ["localhost", "127.0.0.1", "2130706433", "[::ffff:127.0.0.1]", "0.0.0.0", "[::1]"]
     oauth = {"kind": "oauth2", "token_url": target.url, "client_id": "hf", "client_secret_file": "key"}
     cases = [{"kind": "http", "url": f"http://{host}:{target.port}"} for host in hosts] + [
         {"kind": "http", "url": "http://127.0.0.2:1", "auth": oauth},

@@ -17,6 +17,7 @@ const SAME_AS_NAME: &str = "${cn}";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientCertificate {
     /// Common Names of the verified chain: first that of the client, last that of the authority.
+    /// Empty if the client has several, so that it is not known who it is.
     pub names: Vec<Option<Box<str>>>,
     /// Serial number, hexadecimal.
     pub serial: Box<str>,
@@ -114,6 +115,9 @@ pub(crate) fn admit_certificate(
     certificate: &ClientCertificate,
     client_id: &str,
 ) -> ProviderAnswer {
+    if certificate.names.is_empty() {
+        return ProviderAnswer::Failure("the certificate has several Common Names".into());
+    }
     for name in certificate.names.iter().flatten() {
         let mut of_name = rules.iter().filter(|rule| rule.common_name.is_match(name)).peekable();
         if of_name.peek().is_none() {

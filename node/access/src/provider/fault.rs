@@ -16,8 +16,13 @@ pub enum ProviderFault {
     #[error("`jwt` needs exactly one of `secret_file`, `public_key` and `jwks_url`")]
     Key,
     /// The public key cannot be used.
-    #[error("`jwt.public_key` is no public key in PEM format (RSA, P-256, P-384 or Ed25519)")]
+    #[error(
+        "`jwt.public_key` is no public key in PEM format (RSA of 2048 to 8192 bits, P-256, P-384 or Ed25519)"
+    )]
     PublicKey,
+    /// The key is private.
+    #[error("`jwt.public_key` has a private key; get its public key with `openssl pkey -pubout -in FILE`")]
+    PrivateKey,
     /// An address cannot be called.
     #[error("\"{0}\" is no address of the form http://HOST/PATH or https://HOST/PATH")]
     Url(String),

@@ -2,8 +2,12 @@
 
 use std::fmt;
 
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, ParsedPublicKey, RsaParameters,
+    VerificationAlgorithm,
+};
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{DecodingKey, decode, decode_header};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, decode, decode_header};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
@@ -17,6 +21,8 @@ use crate::template::Names;
 
 /// Difference between the clock of the issuer and that of this node that is tolerated for a new token. Unit: ms.
 const CLOCK_SKEW: u64 = 60_000;
+/// The end of the year 9999, ms since 1970. A later `exp` is a mistake, such as milliseconds for seconds.
+const EXPIRY_MAX: u64 = 253_402_300_800_000;
 
 /// Settings for tokens. Exactly one key is there.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -70,6 +76,28 @@ impl fmt::Debug for Tokens {
 }
 
 impl TokenSettings {
+    /// Refuses a `public_key` that is private, or that can never verify a token. A stored provider is not checked like this:
+    /// as an unusable one it would refuse the clients of later providers too.
+    #[doc(hidden)]
+    pub fn check_new_key(&self) -> Result<(), ProviderFault> {
+        let Some(pem) = &self.public_key else { return Ok(()) };
+        if is_private_key(pem) {
+            return Err(ProviderFault::PrivateKey);
+        }
+        let key = public_key(pem)?;
+        let bytes = key.try_get_as_bytes().map_err(|_| ProviderFault::PublicKey)?;
+        let fits =
+            |algorithm: &'static dyn VerificationAlgorithm| ParsedPublicKey::new(algorithm, bytes).is_ok();
+        let can_verify = match key.family() {
+            AlgorithmFamily::Rsa => {
+                RsaParameters::public_modulus_len(bytes).is_ok_and(|bits| (2_048..=8_192).contains(&bits))
+            }
+            AlgorithmFamily::Ec => fits(&ECDSA_P256_SHA256_FIXED) || fits(&ECDSA_P384_SHA384_FIXED),
+            _ => fits(&ED25519),
+        };
+        can_verify.then_some(()).ok_or(ProviderFault::PublicKey)
+    }
+
     pub(super) fn check(&self) -> Result<(), ProviderFault> {
         match (&self.secret_file, &self.public_key, &self.jwks_url) {
             (Some(name), None, None) => check_secret_name(name),
@@ -87,6 +115,11 @@ fn public_key(pem: &str) -> Result<DecodingKey, ProviderFault> {
         .or_else(|_| DecodingKey::from_ec_pem(pem))
         .or_else(|_| DecodingKey::from_ed_pem(pem))
         .map_err(|_| ProviderFault::PublicKey)
+}
+
+/// Whether a text in PEM format has a private key.
+pub fn is_private_key(pem: &str) -> bool {
+    pem.contains("PRIVATE KEY")
 }
 
 impl Tokens {
@@ -190,6 +223,9 @@ fn expiry(claims: &Map<String, Value>, now: u64) -> Result<u64, String> {
     let time =
         |name: &str| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1_000.0) as u64);
     let expires_at = time("exp").ok_or("the token has no `exp`")?;
+    if expires_at > EXPIRY_MAX {
+        return Err("`exp` of the token is no time in seconds since 1970".to_owned());
+    }
     if expires_at <= now {
         return Err("the token has expired".to_owned());
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub(crate) use certificate::{CertificateRule, admit_certificate};
 pub use certificate::{CertificateRuleDocument, ClientCertificate};
 pub use fault::{ProviderFault, check_secret_name};
-pub use jwt::{TokenPlace, TokenSettings, Tokens};
+pub use jwt::{TokenPlace, TokenSettings, Tokens, is_private_key};
 pub use key_set::KeySet;
 pub use scram::{Mechanism, ScramExchange};
 pub use secrets::{ClusterSecret, Secrets};

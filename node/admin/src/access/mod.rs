@@ -8,6 +8,7 @@ use crate::auth::routes::Routes;
 mod blocks;
 mod import;
 mod limits;
+pub(crate) mod preview;
 mod providers;
 mod roles;
 mod test;
@@ -21,6 +22,7 @@ pub(crate) fn add(routes: &mut Routes) {
     blocks::add(routes);
     import::add(routes);
     limits::add(routes);
+    preview::add(routes);
     providers::add(routes);
     refusals::add(routes);
     roles::add(routes);

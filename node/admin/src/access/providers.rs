@@ -3,11 +3,12 @@
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_access::{CertificateRuleDocument, ProviderDocument};
-use holdfast_node_api::page::PageAnswer;
+use holdfast_node_access::{CertificateRuleDocument, ProviderDocument, TokenSettings};
+use holdfast_node_api::page::{PageAnswer, PageQuery};
 use holdfast_node_api::rights::ADMIN;
+use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
-use holdfast_node_state::access::{AccessChange, AccessKind, Author};
+use holdfast_node_state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
 
 use super::rows::{ListQuery, Stored, list_rows};
 use crate::auth::changes::expected_version;
@@ -96,7 +97,9 @@ async fn put(
     Preconditions(headers): Preconditions,
     body: TextBody<ProviderDocument>,
 ) -> Result<AccessAnswer, Problem> {
-    ProviderDocument::parse(&body.text).map_err(|fault| Problem::bad_request(fault.to_string()))?;
+    ProviderDocument::parse(&body.text)
+        .and_then(|provider| provider.jwt.iter().try_for_each(TokenSettings::check_new_key))
+        .map_err(|fault| Problem::bad_request(fault.to_string()))?;
     store(&api, &author, (PROVIDER, id), &headers, Some(body.text)).await
 }
 
@@ -169,7 +172,26 @@ async fn store(
         expected = expected.or(Some(row.version));
     }
     let change = AccessChange::new(kind, name, document).expecting(expected);
-    api.change(Some(author), vec![change]).await
+    api.change(Some(author), with_implied_provider(api, change).await?).await
+}
+
+/// Adds the provider for passwords to the first other one. It was implied so far, and stored users would be locked out without it.
+pub(super) async fn with_implied_provider(
+    api: &ApiState,
+    change: AccessChange,
+) -> Result<Vec<AccessChange>, Problem> {
+    let document = change.document.as_deref().filter(|_| change.kind() == PROVIDER);
+    let is_other =
+        document.is_some_and(|text| ProviderDocument::parse(text).is_ok_and(|new| new.basic.is_none()));
+    if is_other && api.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_some() {
+        let (prefix, page) = (String::new(), PageQuery { limit: 1, after: None });
+        if api.ask(|reply| Query::AccessRows { kind: PROVIDER, prefix, page, reply }).await?.items.is_empty()
+        {
+            let name = if change.name == "basic" { "passwords" } else { "basic" };
+            return Ok(vec![change, AccessChange::new(PROVIDER, name, Some(r#"{"basic":{}}"#.to_owned()))]);
+        }
+    }
+    Ok(vec![change])
 }
 
 fn missing(name: &str) -> Problem {

@@ -66,6 +66,7 @@ async fn put(
     role: Body<RoleDocument>,
 ) -> Result<AccessAnswer, Problem> {
     let (name, role) = (checked_id(id)?, checked_body(role)?);
+    let role = role.translated().map_err(|fault| Problem::bad_request(fault.to_string()))?;
     StoredRole::new(&role, 0).map_err(|fault| Problem::bad_request(fault.to_string()))?;
     let text = serde_json::to_string(&role).expect("it has no maps");
     if text.len() > KIND.document_bytes_max() {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::marker::PhantomData;
 
 use axum::Json;
+use holdfast_node_access::is_private_key;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_channel::query::{AccessDocument, Query};
@@ -68,8 +69,14 @@ struct RowFields {
 
 impl<T> Stored<T> {
     pub(super) fn of(row: &AccessDocument) -> Self {
+        let mut document: Map<String, Value> = serde_json::from_str(&row.document).unwrap_or_default();
+        // An earlier version stored such a key.
+        let key = document.get_mut("jwt").and_then(|jwt| jwt.get_mut("public_key"));
+        if let Some(key) = key.filter(|key| key.as_str().is_some_and(is_private_key)) {
+            *key = "(a private key, which is not shown)".into();
+        }
         Self {
-            document: serde_json::from_str(&row.document).unwrap_or_default(),
+            document,
             row: RowFields { name: row.name.clone(), version: row.version, changed: row.changed },
             schema: PhantomData,
         }

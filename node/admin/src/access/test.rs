@@ -77,6 +77,10 @@ async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decis
         roles.extend(role.map(|role| (name, role)));
     }
     let Question { user, client_id, common_name, role, action, topic, .. } = question;
+    let role = role
+        .map(RoleDocument::translated)
+        .transpose()
+        .map_err(|fault| Problem::bad_request(fault.to_string()))?;
     roles.extend(role.map(|role| ("".into(), role)));
     let action = match action {
         ActionName::Publish => Action::Publish,

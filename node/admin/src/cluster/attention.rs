@@ -1,7 +1,8 @@
 //! Findings that need somebody although the cluster serves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_node_access::Policy;
 use holdfast_node_api::answer::{Client, Cluster, NodeState, Partition};
 use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::format::{counted, duration, number};
@@ -143,6 +144,21 @@ fn versions(cluster: &Cluster, now: u64) -> Option<Finding> {
         versions.iter().map(|(version, node)| format!("node {node} runs {version}")).collect();
     let detail = format!("Versions have differed for more than a day: {}.", named.join(", "));
     (named.len() > 1).then(|| warning("versions_differ", "", detail, "Finish the upgrade."))
+}
+
+/// Names the roles that were stored with an unknown placeholder.
+pub(super) fn ambiguous_roles(policy: &Policy) -> Vec<Finding> {
+    let advice =
+        "An allow takes it as text, and a deny denies both readings. Check the role, and save it again.";
+    let finding = |name| {
+        warning(
+            "role_ambiguous",
+            name,
+            format!("A rule of the role {name} has an unknown placeholder."),
+            advice,
+        )
+    };
+    BTreeSet::from_iter(policy.ambiguous_roles()).into_iter().map(finding).collect()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use holdfast_node_api::format::listed;
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::query::Query;
 
-use super::attention::needs_attention;
+use super::attention::{ambiguous_roles, needs_attention};
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::state::ApiState;
@@ -40,8 +40,11 @@ impl ApiState {
     pub(crate) async fn health(&self) -> Result<Health, Problem> {
         let cluster = self.ask(|reply| Query::Cluster { reply }).await?;
         let reasons = self.ask(|reply| Query::Ready { reply }).await?;
+        let policy = self.ask(|reply| Query::Policy { reply }).await?;
         let state = self.monitor.state();
-        let mut health = assess(&cluster, &reasons, needs_attention(&cluster, &state));
+        let mut attention = needs_attention(&cluster, &state);
+        attention.extend(policy.iter().flat_map(|policy| ambiguous_roles(policy)));
+        let mut health = assess(&cluster, &reasons, attention);
         health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
         Ok(health)
     }
@@ -73,6 +76,10 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
     for node in cluster.nodes.iter().filter(|node| node.disk_full) {
         let (level, detail) = full_disk(cluster, node.id);
         add("disk_full", level, node.id.to_string(), detail);
+    }
+    for node in cluster.nodes.iter().filter(|node| node.placement.memory_low) {
+        let detail = format!("New state is refused: node {} is near its memory limit.", node.id);
+        add("memory_low", Level::Bad, node.id.to_string(), detail);
     }
     for node in &cluster.nodes {
         let (code, level, detail) = match node.state {
@@ -138,6 +145,7 @@ fn advice(code: &str) -> &'static str {
         "not_serving" => "Clients can connect to another node.",
         "no_leader" => "A majority of the nodes with a replica must run and reach each other.",
         "disk_full" => "Free space on its disk, or remove absent sessions that hold messages back.",
+        "memory_low" => "Remove sessions or retained messages, or add memory. Quotas of roles prevent it.",
         "node_down" => "Start it again, or replace it.",
         "unsafe_fsync" => "A loss of power may lose acknowledged messages.",
         _ => "",

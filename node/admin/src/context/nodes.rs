@@ -44,6 +44,19 @@ pub(crate) enum NodeQuestion {
     IntegrationStatus(Option<String>),
     /// Its files in `integrations.dir`, and its addresses.
     IntegrationFiles,
+    /// The number of its connections that a change of access would close.
+    ClosedBy(PlannedChange),
+}
+
+/// A request that would change access.
+#[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PlannedChange {
+    /// Its path below `/api/v1/access/`.
+    #[schema(example = "providers/tokens")]
+    pub(crate) path: String,
+    /// The body of its PUT or PATCH. Without one it is a DELETE.
+    pub(crate) body: Option<serde_json::Value>,
 }
 
 impl ApiState {

@@ -170,6 +170,7 @@ fn answer(query: Query, ready: bool) {
         Query::AccessRows { reply, .. } => drop(reply.send(Page::default())),
         Query::Audit { reply, .. } => drop(reply.send(Page::default())),
         Query::Publishers { reply, .. } => drop(reply.send(Default::default())),
+        Query::ClosedBy { reply, .. } => drop(reply.send(0)),
         Query::Policy { reply } => drop(reply.send(None)),
         Query::PublisherHash { reply, .. } => drop(reply.send(7)),
         Query::FurthestBehind { reply, .. } => drop(reply.send(Page::default())),

@@ -39,6 +39,9 @@ pub struct NodePlacement {
     /// Whether its disk is much slower than the others, so that it leads nothing.
     #[schema(required)]
     pub disk_slow: bool,
+    /// Whether it is near its memory limit, so that the cluster refuses new state.
+    #[serde(default)]
+    pub memory_low: bool,
     /// End of its maintenance. Until then it gets no replica, and is not replaced automatically.
     #[schema(required)]
     pub maintenance_until: Option<Time>,

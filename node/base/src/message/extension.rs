@@ -10,6 +10,8 @@
 use super::take_u16;
 
 const COPY: u8 = 0b1000;
+/// Bit of the owner, which follows the other names.
+const OWNER_BIT: u8 = 4;
 
 /// An encoded extension block. The default is no block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,6 +28,8 @@ pub struct ExtensionFields<'a> {
     pub common_name: Option<&'a str>,
     /// The record is the copy of a QoS 0 message, for integrations only.
     pub copy: bool,
+    /// Subject for whose quota a retained message counts. From feature level 6 on.
+    pub owner: Option<&'a str>,
 }
 
 impl ExtensionFields<'_> {
@@ -33,7 +37,9 @@ impl ExtensionFields<'_> {
     pub fn encode(self, buffer: &mut Vec<u8>) -> Extension<'_> {
         buffer.clear();
         buffer.push(if self.copy { COPY } else { 0 });
-        for (bit, name) in [self.client_id, self.user, self.common_name].into_iter().enumerate() {
+        for (bit, name) in
+            [self.client_id, self.user, self.common_name, None, self.owner].into_iter().enumerate()
+        {
             if let Some(name) = name
                 && let Ok(len) = u16::try_from(name.len())
             {
@@ -62,6 +68,12 @@ impl<'a> Extension<'a> {
         self.name(2)
     }
 
+    /// Subject for whose quota a retained message counts.
+    #[doc(hidden)]
+    pub fn owner(self) -> Option<&'a str> {
+        self.name(OWNER_BIT)
+    }
+
     #[inline]
     pub(super) fn is_copy(self) -> bool {
         self.0.first().is_some_and(|flags| flags & COPY != 0)
@@ -69,7 +81,7 @@ impl<'a> Extension<'a> {
 
     fn name(self, bit: u8) -> Option<&'a str> {
         let (flags, mut rest) = self.0.split_first()?;
-        for present in (0..=bit).filter(|one| flags & 1 << one != 0) {
+        for present in (0..=bit).filter(|one| flags & !COPY & 1 << one != 0) {
             let (len, bytes) = take_u16(rest)?;
             let (name, more) = bytes.split_at_checked(usize::from(len))?;
             if present == bit {

@@ -55,6 +55,7 @@ fn every_combination_of_names_is_decoded() {
     for set in 0..16 {
         let name = |bit: u8, name| (set & bit != 0).then_some(name);
         let fields = ExtensionFields {
+            owner: Some("ann"),
             client_id: name(1, "pump"),
             user: name(2, ""),
             common_name: name(4, "cn"),
@@ -67,6 +68,15 @@ fn every_combination_of_names_is_decoded() {
         assert_eq!(decoded, original);
         let block = decoded.extension;
         let (client_id, user, common_name) = (block.client_id(), block.user(), block.common_name());
-        assert_eq!(ExtensionFields { client_id, user, common_name, copy: decoded.is_copy() }, fields);
+        assert_eq!(
+            ExtensionFields {
+                client_id,
+                user,
+                common_name,
+                copy: decoded.is_copy(),
+                owner: decoded.extension.owner()
+            },
+            fields
+        );
     }
 }

@@ -186,10 +186,14 @@ pub enum Limited {
     ClusterIn,
     /// Messages to all clients of the cluster.
     ClusterOut,
+    /// A quota of a role.
+    Quota,
+    /// A node is near its memory limit.
+    Memory,
 }
 
 impl Limited {
-    const LABELS: [&str; 11] = [
+    const LABELS: [&str; 13] = [
         "messages_in",
         "bytes_in",
         "subscribes",
@@ -201,6 +205,8 @@ impl Limited {
         "sessions",
         "cluster_messages_in",
         "cluster_messages_out",
+        "quota",
+        "memory",
     ];
 
     /// Name of the limit.
@@ -234,7 +240,7 @@ pub struct Counters {
     pub opened: u64,
     pub(super) dropped: [u64; Dropped::LABELS.len()],
     pub(super) connects: [u64; 11],
-    limited: [u64; 11],
+    limited: [u64; 13],
     pub(super) closed: [u64; 8],
     handles: Box<Handles>,
 }
@@ -248,7 +254,7 @@ struct Handles {
     messages_out: [Counter; 3],
     dropped: [Counter; Dropped::LABELS.len()],
     connects: [Counter; 11],
-    limited: [Counter; 11],
+    limited: [Counter; 13],
     closed: [Counter; 8],
     connections: Gauge,
 }
@@ -266,7 +272,7 @@ impl Counters {
             opened: 0,
             dropped: [0; Dropped::LABELS.len()],
             connects: [0; 11],
-            limited: [0; 11],
+            limited: [0; 13],
             closed: [0; 8],
             handles: Box::new(Handles::new()),
         }

@@ -24,3 +24,8 @@ pub fn set_lease_ended() {
 pub fn set_certificate_end(file: String, end: u64) {
     gauge!("holdfast_certificate_end_timestamp_seconds", "file" => file).set(end as f64);
 }
+
+/// Sets whether this node is near its memory limit.
+pub fn set_memory_low(is_low: bool) {
+    gauge!("holdfast_memory_low").set(u8::from(is_low));
+}

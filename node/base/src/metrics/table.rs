@@ -197,6 +197,10 @@ pub const METRICS: &[Metric] = &[
         Unit::Seconds,
         "First end of a certificate of the listeners, the link or its authority, by file.",
     ),
+    level(
+        "holdfast_memory_low",
+        "1 while this node is near its memory limit, so that the cluster refuses new state.",
+    ),
     level("holdfast_peer_up", "1 while the other node is connected, by peer."),
     metric("holdfast_peer_rtt_seconds", Sort::Gauge, Unit::Seconds, "Round trip to the other node, by peer."),
     bytes("holdfast_peer_window_bytes", Sort::Gauge, "Congestion window to the other node, by peer."),

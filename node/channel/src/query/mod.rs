@@ -231,6 +231,13 @@ pub enum Query {
         /// Channel for the reply.
         reply: oneshot::Sender<u64>,
     },
+    /// Counts the connections of this node that changes of access would close.
+    ClosedBy {
+        /// The changes. Of a credential only a deletion counts.
+        changes: Vec<holdfast_node_state::access::AccessChange>,
+        /// Gets the number.
+        reply: oneshot::Sender<u64>,
+    },
     /// The users and rules in force.
     Policy {
         /// Channel for the reply; `None`: there are none.

@@ -97,7 +97,11 @@ fn sections(text: &str) -> BTreeMap<String, Vec<Value>> {
             Some((access @ ("read" | "write" | "readwrite" | "deny"), filter)) => (access, filter.trim()),
             _ => ("readwrite", rest),
         };
-        let filter = filter.replace("%c", "${client_id}").replace("%u", "${user}");
+        // For mosquitto only `%c` and `%u` of a pattern are placeholders.
+        let (client_id, user) =
+            if word == "pattern" { ("${client_id}", "${user}") } else { ("${%}c", "${%}u") };
+        let filter =
+            filter.replace("${", "${$}{").replace("%C", "${%}C").replace("%c", client_id).replace("%u", user);
         let rule = match access {
             "read" => json!({ "allow": "subscribe", "topic": filter }),
             "write" => json!({ "allow": "publish", "topic": filter }),
@@ -203,6 +207,7 @@ mod tests {
             "mosquitto:all": [{ "allow": "publish", "topic": "dev/${client_id}/${user}" }],
         });
         assert_eq!(json!(roles), expected);
+        assert_eq!(sections("topic %u/${user}")["anonymous"][0]["topic"], "${%}u/${$}{user}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use holdfast_node_api::format::printable;
 use serde_json::{Map, Value, json};
 use ureq::http::Method;
 
@@ -189,10 +190,9 @@ fn read_settings(path: &Path) -> Result<Value, CallError> {
 
 /// A value as text. Control characters are escaped, because they could change the terminal.
 fn cell(value: &Value) -> String {
-    let shown = |c: char| if c.is_control() { c.escape_debug().to_string() } else { c.to_string() };
     match value {
         Value::Null => "-".to_owned(),
-        Value::String(text) => text.chars().map(shown).collect(),
+        Value::String(text) => printable(text),
         _ if value.is_f64() => format!("{:.1}", value.as_f64().unwrap_or_default()),
         _ => value.to_string(),
     }

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use holdfast_node_api::format::printable;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
@@ -151,7 +152,7 @@ impl TraceArgs {
                 Some(false) => "no",
                 None => "?",
             };
-            format!("{mark:<3}  {}\n", step["detail"].as_str().unwrap_or_default())
+            format!("{mark:<3}  {}\n", printable(step["detail"].as_str().unwrap_or_default()))
         });
         Ok(lines.collect())
     }

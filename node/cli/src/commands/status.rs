@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_node_api::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
 use holdfast_node_api::findings::Health;
+use holdfast_node_api::format::printable;
 use holdfast_node_base::offsets::messages_between;
 use serde::Deserialize;
 
@@ -111,6 +112,8 @@ fn partition_row(partition: &Partition) -> Vec<String> {
 
 /// Formats a table with a header row.
 pub fn columns(head: &[&str], rows: Vec<Vec<String>>) -> String {
+    let rows: Vec<Vec<String>> =
+        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     let head: Vec<String> = head.iter().map(|text| (*text).to_owned()).collect();
     let width =
         |column: usize| rows.iter().chain([&head]).map(|row| row[column].chars().count()).max().unwrap_or(0);

@@ -9,7 +9,7 @@ use holdfast_node_base::fault::{Fault, Pretence};
 use holdfast_node_base::topic::RoutingRules;
 
 use crate::layers::Layers;
-use crate::memory::{StorageMemory, default_memory};
+use crate::memory::{StorageMemory, default_memory, memory_limit};
 use crate::mistake::{Mistakes, Origin};
 use crate::value::Value;
 use crate::{
@@ -36,6 +36,8 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
     check_retention(layers, mistakes);
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
     let workers = Some(wide(layers.number("workers")?)).filter(|n| *n > 0).unwrap_or_else(cores);
+    let memory_max =
+        Some(layers.number_or_zero("memory_max")?).filter(|bytes| *bytes > 0).unwrap_or_else(memory_limit);
     let (fault, pretence) = fault(sources, mistakes);
     Some(Config {
         node_id: NonZeroU64::new(layers.number_or_zero("node_id")?),
@@ -56,12 +58,13 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         integrations,
         limits: limits::finish(layers)?,
         workers,
+        memory_max,
         log_format: if layers.text("log.format")? == "json" { LogFormat::Json } else { LogFormat::Human },
         shutdown_grace: layers.time("shutdown.grace")?,
         mqtt: mqtt(layers)?,
         events,
         retention: retention(layers)?,
-        storage: storage(layers, workers)?,
+        storage: storage(layers, workers, memory_max)?,
         metrics: layers.switch("metrics.enabled")?,
         fault,
         pretence,
@@ -136,10 +139,10 @@ fn partition_bytes(layers: &Layers) -> Option<u64> {
     layers.number("retention.bytes").or_else(|| layers.number("retention.hard_bytes"))
 }
 
-fn storage(layers: &Layers, workers: usize) -> Option<Storage> {
+fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> {
     let always = layers.text("storage.fsync")? == "always";
     let given = |key| Some(Some(layers.number_or_zero(key)?).filter(|bytes| *bytes > 0));
-    let total = given("storage.memory")?.unwrap_or_else(default_memory);
+    let total = given("storage.memory")?.unwrap_or(default_memory(memory_max));
     let mut memory = StorageMemory::divide(total, workers);
     if let Some(bytes) = given("storage.tail_cache_bytes")? {
         memory.tail_cache = wide(bytes);

@@ -13,9 +13,10 @@ use holdfast_node_access::{
 };
 use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
 use holdfast_node_channel::shared_state::SharedState;
-use holdfast_node_channel::{AccessChanged, Event};
-use holdfast_node_state::access::{AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
+use holdfast_node_channel::{AccessChanged, CountClosed, Event, Tally};
+use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
 use holdfast_node_state::meta::{INTEGRATIONS_LEVEL, Meta};
+use tokio::sync::oneshot::Sender;
 
 use super::quotas::QuotaExchange;
 use crate::integrations::Integrations;
@@ -92,6 +93,43 @@ impl AccessControl {
         if !self.publish(workers) && limits_changed {
             self.send(None, &[], workers);
         }
+    }
+
+    /// Lets the workers count the connections that `changes` would close. Nothing is changed.
+    pub(crate) fn count_closed(
+        &self,
+        changes: &[AccessChange],
+        meta: &Meta,
+        workers: &mut WorkerQueues,
+        reply: Sender<u64>,
+    ) {
+        let of_kind = |kind| changes.iter().filter(move |change| change.kind() == kind);
+        let rows = |kind| {
+            let kept = documents(meta.access(), kind)
+                .filter(move |row| of_kind(kind).all(|change| change.name != row.name));
+            kept.chain(of_kind(kind).filter_map(|change| {
+                Some(StoredDocument {
+                    name: &change.name,
+                    version: u64::MAX,
+                    document: change.document.as_ref()?,
+                })
+            }))
+        };
+        let mut stored = self.stored.clone();
+        stored.set_roles(rows(AccessKind::Role));
+        stored.set_providers(rows(AccessKind::Provider), &self.files.secrets);
+        stored.set_certificate_rules(rows(AccessKind::CertificateRule));
+        stored.set_blocks(rows(AccessKind::Block));
+        if of_kind(AccessKind::Credential).next().is_some() {
+            stored.set_has_credentials(true);
+        }
+        let ended = of_kind(AccessKind::Credential).filter(|change| change.document.is_none());
+        let question = Arc::new(CountClosed {
+            policy: Arc::new(Policy::new(Arc::clone(&self.files), stored)),
+            ended: ended.filter_map(|change| CredentialId::from_row_name(&change.name)).collect(),
+            tally: Tally::new(workers.len(), 1, |sums| reply.send(sums[0]).unwrap_or_default()),
+        });
+        workers.send_to_all(|| Event::CountClosed(Arc::clone(&question)));
     }
 
     /// Puts the limits of the cluster in force, and those of the settings where the cluster has none. Returns whether they have

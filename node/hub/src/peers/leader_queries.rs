@@ -62,12 +62,22 @@ pub(crate) fn ask_all<Q: LeaderQuery>(
     timeout: Duration,
     then: impl FnOnce(&mut Hub, Option<Vec<Q::Answer>>) + Send + 'static,
 ) {
+    ask_all_until(&mut hub.peers.queries.sent, queries, hub.clock.monotonic() + timeout, then);
+}
+
+/// As [`ask_all`], with a deadline by the monotonic clock.
+pub(crate) fn ask_all_until<Q: LeaderQuery>(
+    sent: &mut SentQueries,
+    queries: Vec<(GroupId, Q)>,
+    deadline: Duration,
+    then: impl FnOnce(&mut Hub, Option<Vec<Q::Answer>>) + Send + 'static,
+) {
     let parts = queries.iter().map(|(group, query)| QueryPart::new(*group, query)).collect();
     let then: Continuation = Box::new(|hub, answers| {
         let decode = |answer: Bytes| Q::Answer::decode(answer).ok();
         then(hub, answers.and_then(|answers| answers.into_iter().map(decode).collect()));
     });
-    hub.peers.queries.sent.start(parts, hub.clock.monotonic() + timeout, then);
+    sent.start(parts, deadline, then);
 }
 
 /// Work of the hub that waits for answers.

@@ -170,6 +170,11 @@ impl Peers {
         self.statuses.keys().copied().find(|node| self.is_slow(*node))
     }
 
+    /// Whether a node is near its memory limit.
+    pub(crate) fn is_memory_low(&self, node: NodeId) -> bool {
+        self.recent_status(node).is_some_and(|status| status.memory_low)
+    }
+
     /// Whether a node leads nothing because its disk is slow.
     pub(crate) fn is_slow(&self, node: NodeId) -> bool {
         self.recent_status(node).is_some_and(|status| status.slow)

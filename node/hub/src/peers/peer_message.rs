@@ -119,6 +119,9 @@ pub(crate) struct NodeStatus {
     /// Its disk is much slower than the others, so it should lead nothing.
     #[prost(bool, tag = "10")]
     pub(crate) slow: bool,
+    /// It is near its memory limit.
+    #[prost(bool, tag = "60")]
+    pub(crate) memory_low: bool,
     /// It has a boot epoch, so it serves clients or is about to.
     #[prost(bool, tag = "3")]
     pub(crate) serving: bool,

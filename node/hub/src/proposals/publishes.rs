@@ -9,6 +9,7 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Token;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::PublishBatch;
+use holdfast_node_state::partition::PartitionState;
 
 use super::queue::reversed;
 use crate::Hub;
@@ -45,13 +46,9 @@ impl FindTokens {
     }
 
     /// Looks the tokens up in this node's replica.
-    fn find(&self, partition: Partition, hub: &Hub) -> Vec<bool> {
+    fn find(&self, partition: &PartitionState) -> Vec<bool> {
         let stored = |&[incarnation, token, lowest_open]: &[u64; 3]| {
-            hub.groups.machines.partitions[partition.index()].is_repeated(Token {
-                incarnation,
-                token,
-                lowest_open,
-            })
+            partition.is_repeated(Token { incarnation, token, lowest_open })
         };
         self.fields.as_chunks().0.iter().map(stored).collect()
     }
@@ -62,7 +59,8 @@ impl LeaderQuery for FindTokens {
     type Answer = FoundTokens;
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> FoundTokens {
-        let stored = Partition::of_group(origin.group).map(|partition| self.find(partition, hub));
+        let stored = Partition::of_group(origin.group)
+            .map(|partition| self.find(&hub.groups.machines.partitions[partition.index()]));
         FoundTokens { stored: stored.unwrap_or_default() }
     }
 }

@@ -293,6 +293,11 @@ impl ClusterView<'_> {
             disk_low: figures
                 .is_some_and(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low)),
             disk_slow,
+            memory_low: if own {
+                self.groups.leaders.shared().memory.is_low_here()
+            } else {
+                self.peers.is_memory_low(node)
+            },
             maintenance_until: table.maintenance_until(id, self.now.group).map(Time),
             replaced: self.groups.meta().is_replaced(id),
         };

@@ -4,11 +4,13 @@
 
 use holdfast_codec::ReasonCode;
 use holdfast_node_access::CredentialId;
+use holdfast_node_base::metrics::Limited;
 use holdfast_node_state::session::op::Attach;
 
-use super::session_limit;
+use super::{role_quotas, session_limit};
 use crate::Hub;
 use crate::credentials::{QUERY_TIMEOUT, ReadCredential};
+use crate::groups::table::Groups;
 use crate::peers::leader_queries;
 
 /// Checks a CONNECT. `then` gets the operation to propose, or the refusal: at once unless another leader is asked, and
@@ -18,10 +20,26 @@ pub(crate) fn check(
     attach: Attach,
     then: impl FnOnce(&mut Hub, Result<Attach, ReasonCode>) + Send + 'static,
 ) {
-    session_limit::admit(hub, attach, |hub, admitted| match admitted {
-        Some(attach) => check_subject(hub, attach, then),
-        None => then(hub, Err(ReasonCode::QuotaExceeded)),
+    if hub.groups.leaders.shared().memory.is_low() && adds_state(&attach, &hub.groups) {
+        Limited::Memory.add();
+        return then(hub, Err(ReasonCode::QuotaExceeded));
+    }
+    role_quotas::admit(hub, attach, |hub, admitted| match admitted {
+        Ok(attach) => session_limit::admit(hub, attach, |hub, admitted| match admitted {
+            Some(attach) => check_subject(hub, attach, then),
+            None => then(hub, Err(ReasonCode::QuotaExceeded)),
+        }),
+        refused => then(hub, refused),
     });
+}
+
+/// Whether a CONNECT begins a durable session, or brings a will that is neither small nor known.
+fn adds_state(attach: &Attach, groups: &Groups) -> bool {
+    const SMALL_WILL_BYTES: u64 = 1024;
+    let core = groups.sessions(&attach.client_id).get(&attach.client_id).map(|record| &record.core);
+    let known_bytes = core.and_then(|core| core.will.as_ref()).map_or(0, |will| will.bytes());
+    attach.expiry > 0 && core.is_none_or(|core| !core.durable())
+        || attach.will.as_ref().is_some_and(|will| will.bytes() > known_bytes.max(SMALL_WILL_BYTES))
 }
 
 /// Refuses the session of another user to a CONNECT, if there are users. The session of a removed user ends, so that its

@@ -5,5 +5,6 @@ pub(crate) mod takeover;
 pub(crate) mod watermarks;
 pub(crate) mod session_questions;
 mod connect_checks;
+pub(crate) mod role_quotas;
 pub(crate) mod session_limit;
 pub(crate) mod outbox;

@@ -188,16 +188,19 @@ fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Rec
     }
 }
 
-/// The names of the client of a will, if an integration reads its topic.
+/// The names of the client of a will, if an integration reads its topic or a quota counts it.
 fn will_names<'a>(client_id: &str, will: &Will, groups: &Groups, block: &'a mut Vec<u8>) -> Extension<'a> {
-    if !groups.leaders.shared().demand().index().of_topic(&will.topic, &mut Vec::new()).names {
+    let owner = will.is_owned.then_some(&*will.username);
+    if owner.is_none()
+        && !groups.leaders.shared().demand().index().of_topic(&will.topic, &mut Vec::new()).names
+    {
         return Extension::default();
     }
     let (user, common_name) = match &will.client {
         Some(client) => (client.user.as_deref(), client.common_name.as_deref()),
         None => (Some(&*will.username).filter(|user| !user.is_empty()), None),
     };
-    ExtensionFields { client_id: Some(client_id), user, common_name, copy: false }.encode(block)
+    ExtensionFields { client_id: Some(client_id), user, common_name, copy: false, owner }.encode(block)
 }
 
 /// Fields that only `connected` or only `disconnected` has.

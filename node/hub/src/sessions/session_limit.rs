@@ -31,6 +31,8 @@ type Continuation = Box<dyn FnOnce(&mut Hub, Option<Attach>) + Send>;
 pub(crate) struct NewSessions {
     /// Client ids whose CONNECT is admitted and not committed yet, with the time. They count as sessions.
     admitted: BTreeMap<String, Duration>,
+    /// The same for the quotas of roles, each with its subject.
+    admitted_by_quota: BTreeMap<String, (String, Duration)>,
     /// CONNECTs that wait for the next count.
     waiting: Vec<(Attach, Continuation)>,
     is_counting: bool,
@@ -41,6 +43,20 @@ impl NewSessions {
     /// The CONNECT of a client is committed.
     pub(crate) fn committed(&mut self, client_id: &str) {
         self.admitted.remove(client_id);
+        self.admitted_by_quota.remove(client_id);
+    }
+
+    /// Counts a new session for its user until it is committed.
+    pub(super) fn admit_for_user(&mut self, attach: &Attach, now: Duration) {
+        self.admitted_by_quota.insert(attach.client_id.clone(), (attach.username.clone(), now));
+    }
+
+    /// The client ids that are counted like this for a subject.
+    pub(super) fn admitted_for(&self, subject: &str) -> impl Iterator<Item = &str> {
+        self.admitted_by_quota
+            .iter()
+            .filter(move |(_, (user, _))| user == subject)
+            .map(|(client_id, _)| &**client_id)
     }
 }
 
@@ -73,15 +89,22 @@ pub(crate) fn admit(
         local_total(groups)
             .map_or_else(|| reported_total(groups) + REPORTED_MARGIN, |total| total + LOCAL_MARGIN)
     };
-    if try_admit(hub, &attach.client_id, at_most) {
+    if try_admit(&mut hub.access.new_sessions, &hub.groups, hub.clock.monotonic(), &attach.client_id, at_most)
+    {
         then(hub, Some(attach));
     } else {
         hub.access.new_sessions.waiting.push((attach, Box::new(then)));
     }
 }
 
-fn try_admit(hub: &mut Hub, client_id: &str, total: impl FnOnce(&Groups) -> u64) -> bool {
-    let (groups, admitted) = (&hub.groups, &mut hub.access.new_sessions.admitted);
+fn try_admit(
+    new: &mut NewSessions,
+    groups: &Groups,
+    now: Duration,
+    client_id: &str,
+    total: impl FnOnce(&Groups) -> u64,
+) -> bool {
+    let admitted = &mut new.admitted;
     let Some(max) = groups.leaders.shared().limits().get().sessions_max.filter(|max| *max > 0) else {
         return true;
     };
@@ -90,7 +113,7 @@ fn try_admit(hub: &mut Hub, client_id: &str, total: impl FnOnce(&Groups) -> u64)
     }
     let has_room = total(groups).saturating_add(admitted.len() as u64) < max;
     if has_room {
-        admitted.insert(client_id.to_owned(), hub.clock.monotonic());
+        admitted.insert(client_id.to_owned(), now);
     }
     has_room
 }
@@ -109,6 +132,7 @@ fn reported_total(groups: &Groups) -> u64 {
 /// Begins a count for the CONNECTs that wait, if it is time.
 pub(crate) fn advance(hub: &mut Hub) {
     let (boot, route, new) = (hub.boot(), hub.groups.route, &mut hub.access.new_sessions);
+    new.admitted_by_quota.retain(|_, (_, since)| hub.clock.monotonic() < *since + ADMITTED_MAX);
     if new.is_counting || new.waiting.is_empty() && new.admitted.is_empty() {
         return;
     }
@@ -132,7 +156,13 @@ pub(crate) fn advance(hub: &mut Hub) {
         let total =
             counts.map_or_else(|| reported_total(&hub.groups), |counts| counted_total(counts, &hub.groups));
         for (attach, then) in waiting {
-            let is_admitted = try_admit(hub, &attach.client_id, |_| total);
+            let is_admitted = try_admit(
+                &mut hub.access.new_sessions,
+                &hub.groups,
+                hub.clock.monotonic(),
+                &attach.client_id,
+                |_| total,
+            );
             if !is_admitted {
                 Limited::Sessions.add();
             }

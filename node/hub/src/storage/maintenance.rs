@@ -114,6 +114,11 @@ impl Maintenance {
     ) -> Result<(), HubError> {
         if now.monotonic >= self.deadlines_at {
             self.deadlines_at = now.monotonic + crate::TICK;
+            groups
+                .leaders
+                .shared()
+                .memory
+                .set_low_elsewhere(peers.connected_nodes().any(|node| peers.is_memory_low(node)));
             actions.push(MaintenanceAction::ProposeExpired);
             self.backlogs.retain(|group, _| groups.leads(*group));
             if self.retention.tick(now.monotonic, groups) {

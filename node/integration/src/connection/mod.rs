@@ -1,5 +1,7 @@
 //! Settings that all targets have: server, TLS, secrets and timeout.
 
+pub mod connector;
+pub mod addresses;
 pub mod timeout;
 pub mod tls;
 pub mod server;

@@ -31,7 +31,11 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 /// | 3 | integrations, the extension block of records, lifecycle events, actions of operators on clients |
 /// | 4 | the placement table: a node has only its share of the groups |
 /// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last serving member; the entries of a recovery |
-pub const LEVEL: u32 = 5;
+/// | 6 | quotas of roles, the owner of a retained message, and escapes in rules |
+pub const LEVEL: u32 = 6;
+
+/// Feature level from which roles have quotas, and their rules escapes.
+pub const QUOTAS_LEVEL: u32 = 6;
 
 /// Feature level from which idle groups hibernate.
 pub const HIBERNATION_LEVEL: u32 = 5;

@@ -4,6 +4,7 @@
 //! Pure: an entry changes the state and returns [`Changes`]. The state depends only on the log.
 
 mod admission;
+mod owners;
 mod scan;
 mod token;
 
@@ -19,6 +20,7 @@ use crate::changes::Changes;
 use crate::producer::{HighestEpochs, ProducerEpoch};
 
 pub use admission::{Admission, Admitted, keep_records};
+pub use owners::{OwnedRetained, topic_digest};
 pub use scan::{Bounds, Match, Step};
 pub use token::Tokens;
 
@@ -33,6 +35,7 @@ pub struct PartitionState {
     /// Group time in milliseconds at which a retained message expires, and its topic.
     deadlines: BTreeSet<(u64, Box<str>)>,
     tokens: Tokens,
+    owners: owners::Owners,
     fenced: HighestEpochs,
     retained_bytes: u64,
     /// Not stored: see [`PartitionState::retained_qos0_end`].
@@ -199,6 +202,12 @@ impl PartitionState {
         self.retained.get(topic)
     }
 
+    /// The retained messages that count for the quota of this subject.
+    #[doc(hidden)]
+    pub fn retained_of(&self, owner: &str) -> OwnedRetained {
+        self.owners.get(owner)
+    }
+
     /// A PUBLISH with RETAIN replaces the topic's retained message; an empty payload removes it [MQTT-3.3.1-6].
     fn retain(&mut self, offset: u64, stamp: u64, record: &Record<'_>, changes: &mut Changes) {
         if record.payload.is_empty() {
@@ -220,6 +229,7 @@ impl PartitionState {
         if let Some(at) = retained.expires_at() {
             self.deadlines.insert((at, topic.into()));
         }
+        self.owners.add(&retained.record());
         self.retained_bytes += retained.record.len() as u64;
         self.retained.insert(topic.into(), retained);
     }
@@ -232,6 +242,7 @@ impl PartitionState {
 
     fn take(&mut self, topic: &str) -> bool {
         let Some(old) = self.retained.remove(topic) else { return false };
+        self.owners.remove(&old.record());
         self.retained_bytes -= old.record.len() as u64;
         if let Some(at) = old.expires_at() {
             self.deadlines.remove(&(at, topic.into()));

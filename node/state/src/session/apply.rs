@@ -19,6 +19,7 @@ use super::record::{Core, SessionRecord, Subscription, Window};
 use super::share::Shares;
 use super::subscription_change::{ClientOps, client_ops};
 use super::totals::Totals;
+use super::user_counts::UserCounts;
 use super::watermarks::Watermarks;
 use super::windows::{add_replay, put_window, replace_window};
 use super::{intents, key};
@@ -37,6 +38,7 @@ pub struct Sessions {
     pub(super) sessions: BTreeMap<String, Box<SessionRecord>>,
     /// Totals of `sessions`.
     pub(super) totals: Totals,
+    pub(super) users: UserCounts,
     pub(super) publishers: PublisherIndex,
     /// Group time in milliseconds at which sessions end or wills are due, and the client id.
     pub(super) deadlines: BTreeSet<(u64, String)>,
@@ -199,7 +201,11 @@ impl Sessions {
         core.level = op.level;
         core.keep_alive = op.keep_alive;
         core.peer.clone_from(&op.peer);
+        if session_present {
+            self.users.remove(core);
+        }
         core.username.clone_from(&op.username);
+        self.users.add(core);
         core.events.clone_from(&op.events);
         if core.durable() || session_present {
             // A new block of packet identifiers: those of the last connection may still be in use.
@@ -396,6 +402,7 @@ impl Sessions {
         self.remove_deadlines(id);
         let Some(record) = self.sessions.remove(id) else { return };
         self.totals.remove(&record);
+        self.users.remove(&record.core);
         self.vectors.release_record(&record, changes);
         self.publishers.remove(id);
         if let Some(will) = record.core.will {

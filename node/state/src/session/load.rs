@@ -119,10 +119,11 @@ impl Sessions {
 
     /// Computes the state that is not stored. Called after the last row.
     pub fn finish_loading(&mut self) {
-        self.totals = Totals::default();
+        (self.totals, self.users) = Default::default();
         for (id, record) in &mut self.sessions {
             record.subscriptions.shrink_to_fit();
             self.totals.add(record);
+            self.users.add(&record.core);
             for at in [record.core.ends_at(), record.core.will_due_at()].into_iter().flatten() {
                 self.deadlines.insert((at, id.clone()));
             }
@@ -172,6 +173,12 @@ impl Sessions {
     /// Number of sessions.
     pub fn len(&self) -> usize {
         self.sessions.len()
+    }
+
+    /// Number of the sessions of a user, by its subject.
+    #[doc(hidden)]
+    pub fn count_of(&self, user: &str) -> u64 {
+        self.users.get(user)
     }
 
     /// Whether there are no sessions.

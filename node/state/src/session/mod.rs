@@ -13,6 +13,7 @@ mod windows;
 mod offset_vectors;
 mod share;
 mod totals;
+mod user_counts;
 mod publishers;
 mod previous_owners;
 pub mod outbox;

@@ -66,6 +66,17 @@ pub struct Will {
     /// Names and rights of its client. `None`: it has the rights of the ACL file.
     #[prost(message, optional, boxed, tag = "9")]
     pub client: Option<Box<WillClient>>,
+    /// Whether it counts for the quota of `username` when it is retained. From feature level 6 on.
+    #[prost(bool, tag = "10")]
+    pub is_owned: bool,
+}
+
+impl Will {
+    /// The bytes with which it counts for quotas.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> u64 {
+        (self.topic.len() + self.properties.len() + self.payload.len()) as u64
+    }
 }
 
 /// Names and rights of a client that has left a will.

@@ -393,7 +393,8 @@ fn an_http_service_decides_about_clients_and_its_faults_admit_nobody() {
         service(move |_| long.clone()),
         service(move |_| redirect.to_owned()),
         TcpListener::bind("127.0.0.1:0").and_then(|closed| closed.local_addr()).expect("a port"),
-        "169.254.169.254:80".parse().expect("an address"),
+        // This service would admit the client, but the unspecified address is not called.
+        ([0, 0, 0, 0], service(|_| response("200 OK", r#"{"result": "success"}"#)).port()).into(),
     ];
     for address in faulty {
         put(&node, "providers/service", &http(&format!("http://{address}/auth")));

@@ -37,10 +37,8 @@ export const path = (parts, ...values) => String.raw(parts, ...values.map(encode
  * @throws {Problem}
  */
 export async function request(target, options) {
-  // The browser would resolve such a name, and the request would reach another object.
-  if (/\/\.\.?([/?]|$)/.test(target)) {
-    throw new Problem(400, { detail: 'a browser cannot ask for a name of dots; the list of clients can remove such a client' });
-  }
+  // The browser would resolve a name of dots, and the request would reach another object. The node removes the mark.
+  target = target.replace(/\/(\.\.?)(?=[/?]|$)/g, '/%FF$1');
   const defaults = { cache: 'no-store', signal: AbortSignal.timeout(ANSWER_MAX_MS) };
   const response = await fetch(`api/v1/${target}`, { ...defaults, ...options }).catch(() => null);
   if (!response) throw new Problem(0, {});

@@ -1,13 +1,13 @@
 /** A list of named documents beside the form of the selected one: roles, providers, certificate rules, administrators. */
 import { useState } from 'preact/hooks';
-import { get, path, send } from 'lib/api.js';
+import { get, path } from 'lib/api.js';
 import { capital } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
 import { useLoad } from 'lib/load.js';
 import { link, route } from 'lib/router.js';
 import { needs } from './controls.js';
-import { Confirm, DocumentForm, Field } from './forms.js';
+import { Confirm, DocumentForm, Field, sendConfirmed } from './forms.js';
 import { Time } from './marks.js';
 import { Loaded } from './states.js';
 import { List } from './table.js';
@@ -63,7 +63,7 @@ export function DocumentEditor({ target, noun, stored, onDone, read, removal, ch
   const { name, version } = stored;
   const [isAsked, setAsked] = useState(false);
   const request = (values) => ({ target: target + path`/${name ?? values.name}`, body: read(values) });
-  const remove = () => send('DELETE', target + path`/${name}`, undefined, version).then(onDone);
+  const remove = () => sendConfirmed('DELETE', target + path`/${name}`, undefined, version).then(onDone);
   return html`<div class="stack">
     <${DocumentForm}
       version=${version}

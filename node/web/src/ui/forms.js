@@ -1,7 +1,8 @@
 /** Forms, and questions before an action. The fields keep what was typed, whatever the node answers. */
+import { render } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { get, send } from 'lib/api.js';
-import { capital } from 'lib/format.js';
+import { capital, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { Copy, LITERAL, pairs, useFocusInside } from './controls.js';
 import { Notice } from './states.js';
@@ -85,7 +86,7 @@ export function DocumentForm({ version, read, onSaved, children, ...rest }) {
   async function save(values) {
     const { target, body } = read(values);
     try {
-      onSaved(await send('PUT', target, body, conflict?.theirs.version ?? edited), values);
+      onSaved(await sendConfirmed('PUT', target, body, conflict?.theirs.version ?? edited), values);
     } catch (error) {
       if (error.status !== 412) throw error;
       if (!edited) throw new Error('this name is taken');
@@ -143,4 +144,32 @@ export function Dialog({ label, onClose, children }) {
     return () => dialog.close();
   }, []);
   return html`<dialog ref=${element} aria-label=${label} onClose=${onClose ?? open}>${children}</dialog>`;
+}
+
+/** As `send`, but asks first if a change of access closes many connections. */
+export async function sendConfirmed(method, target, body, version) {
+  const [, path] = /^access\/(.*)/.exec(target) ?? [];
+  // Without a preview the request itself gets the error.
+  const preview = path && (await send('POST', 'access/preview', { path, body }).catch(() => null));
+  if (preview?.many && !(await confirmClosing(preview.connections))) throw new Error('you have cancelled the change');
+  return send(method, target, body, version);
+}
+
+function confirmClosing(connections) {
+  const place = document.body.appendChild(document.createElement('div'));
+  const title = `Close ${number(connections)} connections?`;
+  const question = (answer) => html`<${Dialog} label=${title} onClose=${() => answer(false)}>
+    <div class="stack">
+      <h2>${title}</h2>
+      <p>This change disconnects these clients at once. Those that it still admits can connect again.</p>
+      <div class="actions">
+        <button onClick=${() => answer(false)}>Cancel</button>
+        <button class="primary bad" onClick=${() => answer(true)}>Close them</button>
+      </div>
+    </div>
+  <//>`;
+  return new Promise((answer) => render(question(answer), place)).finally(() => {
+    render(null, place);
+    place.remove();
+  });
 }

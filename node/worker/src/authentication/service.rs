@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,19 +13,20 @@ use std::time::{Duration, Instant};
 use holdfast_node_access::{Method, Provider, ProviderAnswer};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{ConnectionKey, Event, Mailbox, ServiceCall, ServiceQuestion};
+use holdfast_node_integration::connection::addresses::refusal_for_providers;
+use holdfast_node_integration::connection::connector::connect;
+use holdfast_node_integration::connection::server::Server;
+use holdfast_node_integration::connection::tls::TlsFiles;
+use holdfast_node_integration::failure::Steps;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method as HttpMethod, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio_rustls::TlsConnector;
 
 use super::attempt::HELD_UP;
 
@@ -54,9 +54,7 @@ enum RequestError {
     #[error("the service did not answer within {} s", TOTAL_MAX.as_secs())]
     Late,
     #[error("the service cannot be reached: {0}")]
-    Io(#[from] std::io::Error),
-    #[error("the name of the service leads only to addresses that are never called")]
-    Address,
+    Unreachable(String),
     #[error("the certificate authorities for the service cannot be used")]
     Authorities,
     #[error("the service does not speak HTTP: {0}")]
@@ -295,7 +293,12 @@ impl Http {
         if all.len() >= TLS_CONFIGS_MAX {
             all.clear();
         }
-        let config = Arc::new(tls_config(authorities)?);
+        let files = TlsFiles {
+            ca: authorities.map(|pem| Box::<[u8]>::from(pem.as_bytes()).into()),
+            cert: None,
+            key: None,
+        };
+        let config = Arc::new(files.config().map_err(|_| RequestError::Authorities)?);
         all.insert(key, Arc::clone(&config));
         Ok(config)
     }
@@ -309,14 +312,13 @@ impl Http {
         deadline: Instant,
     ) -> Result<(StatusCode, Bytes), RequestError> {
         let whole = async {
-            let stream = connect(url).await?;
-            if url.scheme_str() != Some("https") {
-                return exchange(stream, request).await;
-            }
-            let host = host(url).to_owned();
-            let name = ServerName::try_from(host).map_err(std::io::Error::other)?;
-            let connector = TlsConnector::from(self.tls(authorities)?);
-            exchange(connector.connect(name, stream).await?, request).await
+            let tls = (url.scheme_str() == Some("https")).then(|| self.tls(authorities)).transpose()?;
+            let port = url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
+            let server = Server { host: host(url).to_owned(), port };
+            let stream =
+                connect(&server, refusal_for_providers, || Ok(tls), TOTAL_MAX, &mut Steps::default()).await;
+            exchange(stream.map_err(|failure| RequestError::Unreachable(failure.reason))?.into_io(), request)
+                .await
         };
         tokio::time::timeout_at(deadline.into(), whole).await.unwrap_or(Err(RequestError::Late))
     }
@@ -324,53 +326,6 @@ impl Http {
 
 fn host(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']')
-}
-
-/// Connects to the first address that answers.
-async fn connect(url: &Uri) -> Result<TcpStream, RequestError> {
-    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
-    let addresses = tokio::net::lookup_host((host(url), port)).await?;
-    let usable: Vec<SocketAddr> = addresses.filter(|address| may_call(address.ip())).collect();
-    if usable.is_empty() {
-        return Err(RequestError::Address);
-    }
-    Ok(TcpStream::connect(&*usable).await?)
-}
-
-/// Whether an address may be called. Link-local ones have no services of an operator, but those of a cloud provider, which give
-/// away keys of the machine.
-fn may_call(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(address) => !(address.is_link_local() || address.is_multicast() || address.is_broadcast()),
-        IpAddr::V6(address) => {
-            // The same service of one provider has a unique local address.
-            let is_metadata = address.segments()[..2] == [0xfd00, 0x0ec2];
-            !(address.is_unicast_link_local() || address.is_multicast() || is_metadata)
-        }
-    }
-}
-
-/// Accepts certificates of these authorities, or of those of the system.
-fn tls_config(authorities: Option<&str>) -> Result<ClientConfig, RequestError> {
-    let mut roots = RootCertStore::empty();
-    match authorities {
-        Some(pem) => {
-            for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-                let certificate = certificate.map_err(|_| RequestError::Authorities)?;
-                roots.add(certificate).map_err(|_| RequestError::Authorities)?;
-            }
-        }
-        None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        }
-    }
-    if roots.is_empty() {
-        return Err(RequestError::Authorities);
-    }
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|_| RequestError::Authorities)?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
 async fn exchange(
@@ -385,20 +340,4 @@ async fn exchange(
     let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
     connection.abort();
     Ok((status, body.map_err(|_| RequestError::Body)?.to_bytes()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn link_local_addresses_are_never_called() {
-        let may_call = |address: &str| may_call(address.parse().expect("an address"));
-        for never in ["169.254.169.254", "::ffff:169.254.169.254", "fe80::1", "fd00:ec2::254", "224.0.0.1"] {
-            assert!(!may_call(never), "{never}");
-        }
-        for good in ["127.0.0.1", "10.0.0.1", "192.0.2.7", "::1", "fd12:3456::1"] {
-            assert!(may_call(good), "{good}");
-        }
-    }
 }

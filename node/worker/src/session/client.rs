@@ -5,10 +5,11 @@ use std::sync::Arc;
 use holdfast_codec::PacketKind;
 use holdfast_node_access::{
     AccessRefusal, AuthorizedDelivery, CredentialId, FoundCredential, Grant, Mechanism, Policy, Principal,
-    SecurityContext, authorize,
+    Quotas, SecurityContext, authorize,
 };
 use holdfast_node_base::limits::{ClientLimiter, ClientLimits, Limits};
 use holdfast_node_base::metrics::Limited;
+use holdfast_node_channel::retained_usage::SharedUsage;
 
 use super::{Feed, IntegrationClient, Subscription};
 
@@ -29,6 +30,10 @@ pub struct SessionClient {
     pub awaits_turn: bool,
     /// Whether messages to it wait for the total of the cluster.
     pub awaits_total: bool,
+    /// Its input waits for the list of the retained messages of its user.
+    pub(crate) awaits_usage: bool,
+    /// That list, from its first retained message under a quota on.
+    pub(crate) retained_usage: Option<SharedUsage>,
     /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
     pub receive_maximum: u16,
     /// The integration that it is. Its rules are fixed for the connection, and it has no rate limits.
@@ -141,7 +146,8 @@ impl SessionClient {
     /// Whether the packet that begins with this byte must wait for a rate limit.
     #[inline]
     pub fn defers(&self, first: u8) -> bool {
-        self.awaits_turn && PacketKind::from_first_byte(first) == Some(PacketKind::Publish)
+        (self.awaits_turn || self.awaits_usage)
+            && PacketKind::from_first_byte(first) == Some(PacketKind::Publish)
             || self.limiter.as_ref().is_some_and(|limiter| limiter.defers(first))
     }
 
@@ -181,6 +187,18 @@ impl SessionClient {
         let context = SecurityContext::new(policy, Principal::anonymous(Arc::clone(client_id)))?;
         self.access = Some(Box::new(context));
         Ok(())
+    }
+
+    /// Whether the connection would stay under this policy.
+    pub(crate) fn is_admitted_by(&self, policy: &Arc<Policy>, client_id: &Arc<str>) -> bool {
+        let principal = self.access.as_ref().map(|access| access.principal().clone());
+        SecurityContext::new(policy, principal.unwrap_or_else(|| Principal::anonymous(Arc::clone(client_id))))
+            .is_ok()
+    }
+
+    /// The quotas of its roles.
+    pub(crate) fn quotas(&self) -> Quotas {
+        self.access.as_ref().map(|access| access.quotas()).unwrap_or_default()
     }
 
     /// Follows the credential by which it has authenticated, if it is this one.

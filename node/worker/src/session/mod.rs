@@ -181,7 +181,7 @@ impl Session {
     /// The names of the client, for the records of its messages.
     pub fn names(&self) -> ExtensionFields<'_> {
         let (user, common_name) = (self.client.user(), self.client.common_name());
-        ExtensionFields { client_id: Some(&self.client_id), user, common_name, copy: false }
+        ExtensionFields { client_id: Some(&self.client_id), user, common_name, ..ExtensionFields::default() }
     }
 
     /// Replays behind which newer messages wait: those of the log, and all of an integration.

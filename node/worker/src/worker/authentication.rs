@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_codec::{Auth, Connect, ReasonCode, Version};
-use holdfast_node_access::logins::Stranger;
+use holdfast_node_access::logins::{ProviderReason, Stranger};
 use holdfast_node_access::{
-    AccessRefusal, ClientNames, FoundCredential, Mechanism, Policy, Principal, Proof, ProviderAnswer, Rights,
-    ScramExchange, SecurityContext,
+    AccessRefusal, ClientNames, FoundCredential, Mechanism, Policy, Principal, Proof, ProviderAnswer, Quotas,
+    Rights, ScramExchange, SecurityContext,
 };
-use holdfast_node_base::metrics::record_authentication;
+use holdfast_node_base::metrics::{Limited, record_authentication};
 use holdfast_node_channel::{ConnectionKey, Request, SecretCheck, SecretResult, ServiceCall};
+use holdfast_node_state::session::op::AttachQuotas;
 use holdfast_node_state::session::record::{Will, WillClient};
 
 use super::client_events::{authentication_failed, will_refused};
@@ -332,7 +333,19 @@ fn accept(
     let mechanism = pending.attempt.scram().map(|scram| scram.mechanism());
     let proof = mechanism.zip(proof).map(|(mechanism, message)| ScramProof { mechanism, message });
     pending.connect.pending.scram = proof;
-    admit(conns, key, &policy, pending.connect, principal)
+    let version = pending.connect.pending.version;
+    let Err((code, reason)) = admit(conns, key, &policy, &mut pending.connect, principal) else {
+        return ConnectStep::Attach(Box::new(pending.connect));
+    };
+    if let Some(address) = conns.get(key).map(|conn| conn.peer.address().ip()) {
+        let reasons = vec![ProviderReason {
+            provider: "roles".to_owned(),
+            result: "failure",
+            reason: reason.to_owned(),
+        }];
+        conns.env.context.shared.logins.refused(pending.attempt.client(address), reasons, now.wall);
+    }
+    ConnectStep::Refuse(version, code)
 }
 
 /// Finds the rules for a client that has authenticated.
@@ -340,26 +353,38 @@ fn admit(
     conns: &mut Connections,
     key: ConnectionKey,
     policy: &Arc<Policy>,
-    mut connect: AcceptedConnect,
+    connect: &mut AcceptedConnect,
     principal: Principal,
-) -> ConnectStep {
-    let AcceptedConnect { pending, attach } = &mut connect;
-    let refuse = |reason| ConnectStep::Refuse(pending.version, reason);
+) -> Result<(), (ReasonCode, &'static str)> {
+    let AcceptedConnect { pending, attach } = connect;
     let mut context = match SecurityContext::new(policy, principal) {
         Ok(context) => context,
-        Err(AccessRefusal::UnusableName(_)) => return refuse(ReasonCode::ClientIdentifierNotValid),
-        Err(AccessRefusal::Withdrawn) => return refuse(ReasonCode::NotAuthorized),
+        Err(AccessRefusal::UnusableName(_)) => {
+            let reason = "a rule has a placeholder for a name that the client lacks, or that cannot be part of a topic";
+            return Err((ReasonCode::ClientIdentifierNotValid, reason));
+        }
+        Err(AccessRefusal::Withdrawn) => {
+            return Err((ReasonCode::NotAuthorized, "its access was just withdrawn"));
+        }
     };
     if let Some(will) = &mut attach.will {
         if !context.may_publish(&will.topic) {
             will_refused(conns, key, &attach.client_id, context.principal().user.as_deref(), &will.topic);
-            return refuse(ReasonCode::NotAuthorized);
+            return Err((ReasonCode::NotAuthorized, "it may not publish to the topic of its will"));
         }
+        if context.quotas().will_bytes.is_some_and(|max| will.bytes() > max) {
+            conns.env.counters.limited(Limited::Quota);
+            return Err((ReasonCode::QuotaExceeded, "its will is larger than quotas.will_bytes"));
+        }
+        will.is_owned = will.retain && context.quotas().limits_retained();
         set_client(will, context.principal());
     }
     attach.username = context.principal().subject();
+    let Quotas { sessions, retained_messages, retained_bytes, .. } = context.quotas();
+    attach.quotas = (!context.quotas().is_empty())
+        .then(|| Box::new(AttachQuotas { sessions, retained_messages, retained_bytes }));
     pending.access = Some(Box::new(context));
-    ConnectStep::Attach(Box::new(connect))
+    Ok(())
 }
 
 /// Notes in a will who has left it: its rights are checked again when it is published.

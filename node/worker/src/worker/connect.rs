@@ -126,6 +126,7 @@ fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
         expiry: will.message_expiry,
         username: String::new(),
         client: None,
+        is_owned: false,
     })
 }
 

@@ -17,8 +17,8 @@ use super::publisher::SettleAction;
 use super::requests::{RequestKey, change_subscription};
 use super::shared::MemberFinished;
 use super::{
-    Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound, rights,
-    status, tags,
+    Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound, quotas,
+    rights, status, tags,
 };
 
 impl Worker {
@@ -67,6 +67,8 @@ impl Worker {
             Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
             Event::Connections(question) => status::read_connections(conns, tails, &question),
             Event::SlowConsumers(search) => status::find_slow_consumers(conns, tails, &search),
+            Event::CountClosed(question) => rights::count_closed(conns, &question),
+            Event::OwnedRetained { connection, tag, found } => quotas::listed(conns, connection, tag, found),
             Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
             Event::ChangeSubscription(key, change) => {
                 change_subscription(conns, delivery, &mut self.requests, key, *change)

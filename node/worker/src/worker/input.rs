@@ -11,7 +11,7 @@ use holdfast_node_state::session::op::Kind;
 use super::authentication::ConnectStep;
 use super::conn::AcceptedConnect;
 use super::delivery_cutoff::DeliveryCutoff;
-use super::{Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound};
+use super::{Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound, quotas};
 
 impl Worker {
     /// Handles the packets at the front of `bytes`. Returns the number of bytes that were used. The rest is a part of a
@@ -80,8 +80,10 @@ impl Worker {
             match decode(rest, version, Side::Server, &limits) {
                 Ok(None) => return used,
                 Ok(Some((ref packet, taken))) => {
-                    let is_publish = matches!(packet, Packet::Publish(_));
-                    if is_publish && !self.conns.may_publish(key, rest[0]) {
+                    if let Packet::Publish(publish) = packet
+                        && (publish.retain && quotas::awaits_list(&mut self.conns, key)
+                            || !self.conns.may_publish(key, rest[0]))
+                    {
                         return used;
                     }
                     used += taken;

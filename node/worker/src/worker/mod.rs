@@ -31,6 +31,7 @@ mod filter_counts;
 mod client_events;
 mod client_log;
 mod status;
+mod quotas;
 mod connections;
 mod conn;
 mod environment;

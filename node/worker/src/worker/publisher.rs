@@ -5,19 +5,21 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack, topic_name_valid};
-use holdfast_node_base::message::{ENTRY_BYTES_MAX, EntryFlags, PackedRecords, Record, low_epoch};
+use holdfast_node_base::message::{
+    ENTRY_BYTES_MAX, EntryFlags, ExtensionFields, PackedRecords, Record, low_epoch,
+};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
 use smallvec::SmallVec;
 
-use super::client_events;
 use super::close::Close;
 use super::connect::is_reserved;
 use super::connections::Connections;
 use super::environment::Environment;
 use super::qos0::Qos0Path;
+use super::{client_events, quotas};
 use crate::session::{Ack, DeferredPublish, ReadyAck};
 
 /// Publishes that are not acknowledged.
@@ -173,13 +175,20 @@ impl Publisher {
             report_forbidden(conns, key, topic)?;
             return self.refuse_publish(conns, key, publish);
         }
+        let (publisher, epoch) = (session.publisher, low_epoch(session.epoch));
+        let follows_logged = publish.qos == Qos::AtMostOnce && session.inbound.must_defer_qos0();
+        if publish.retain
+            && let Some(limit) = quotas::count_retained(conns, key, topic, publish)
+        {
+            return self.refuse_limited(conns, key, publish, limit);
+        }
         let properties = without_position(&publish.properties.forward);
         let record = Record {
             qos: publish.qos,
             retain: publish.retain,
             slot: 0,
-            publisher: session.publisher,
-            epoch: low_epoch(session.epoch),
+            publisher,
+            epoch,
             expiry: publish.properties.message_expiry,
             token: None,
             extension: Default::default(),
@@ -187,22 +196,36 @@ impl Publisher {
             properties: &properties,
             payload: publish.payload,
         };
-        let follows_logged = publish.qos == Qos::AtMostOnce && session.inbound.must_defer_qos0();
         conns.env.topic_counts.count(&record, conns.env.now.wall);
         if publish.qos > Qos::AtMostOnce || publish.retain {
-            if !conns.env.demand.of_topic(topic).names {
-                return self.store(conns, key, record, publish);
-            }
-            let mut block = std::mem::take(&mut self.block);
-            let extension = conns.open_session(key).names().encode(&mut block);
-            self.store(conns, key, Record { extension, ..record }, publish)?;
-            self.block = block;
+            self.store_with_names(conns, key, record, publish)?;
         } else if follows_logged {
             // An earlier retained message is still on its way through the log.
             self.defer(conns, key, DeferredPublish::qos0(&record));
         } else {
             self.publish_qos0(conns, qos0, key, &record);
         }
+        Ok(())
+    }
+
+    /// Stores a message, with the names of its client if an integration reads it or a quota counts it.
+    #[inline]
+    fn store_with_names(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        record: Record<'_>,
+        publish: &Publish<'_>,
+    ) -> Result<(), Close> {
+        let is_owned = publish.retain && conns.open_session(key).client.retained_usage.is_some();
+        if !is_owned && !conns.env.demand.of_topic(record.topic).names {
+            return self.store(conns, key, record, publish);
+        }
+        let (mut block, session) = (std::mem::take(&mut self.block), conns.open_session(key));
+        let owner = is_owned.then(|| session.client.subject()).flatten();
+        let extension = ExtensionFields { owner: owner.as_deref(), ..session.names() }.encode(&mut block);
+        self.store(conns, key, Record { extension, ..record }, publish)?;
+        self.block = block;
         Ok(())
     }
 

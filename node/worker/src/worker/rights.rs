@@ -6,7 +6,7 @@ use holdfast_codec::ReasonCode;
 use holdfast_log::GroupId;
 use holdfast_node_access::{AccessRefusal, Block, ClientNames, CredentialId, FoundCredential, Policy};
 use holdfast_node_base::routing::Routing;
-use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::{ConnectionKey, CountClosed};
 
 use super::close::Close;
 use super::conn::{Conn, Phase};
@@ -124,4 +124,18 @@ fn readable_shares(session: &Session) -> Vec<Arc<str>> {
     let shared = session.subscriptions.iter().flatten().filter(|subscription| subscription.is_shared());
     let readable = shared.filter(|subscription| session.client.may_subscribe(subscription));
     readable.map(|subscription| Arc::clone(&subscription.filter)).collect()
+}
+
+/// Counts the connections that a change of access would close.
+pub(super) fn count_closed(conns: &Connections, question: &CountClosed) {
+    let closes = |conn: &Conn| {
+        let Phase::Open(session) = &conn.phase else { return false };
+        let Session { client, client_id, .. } = &**session;
+        let names = ClientNames { client_id, user: client.user(), address: conn.peer.address().ip() };
+        client.integration.is_none()
+            && (question.policy.blocks().find(names, conns.env.now.wall).is_some()
+                || client.credential().is_some_and(|id| question.ended.contains(id))
+                || !client.is_admitted_by(&question.policy, client_id))
+    };
+    question.tally.add(&[conns.iter().filter(|(_, conn)| closes(conn)).count() as u64]);
 }

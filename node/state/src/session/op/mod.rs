@@ -161,6 +161,23 @@ pub struct Attach {
     /// Lifecycle events to write; `None`: none.
     #[prost(message, optional, boxed, tag = "20")]
     pub events: Option<Box<WantedEvents>>,
+    /// Quotas that the leader checks. It removes them before it proposes.
+    #[prost(message, optional, boxed, tag = "21")]
+    pub quotas: Option<Box<AttachQuotas>>,
+}
+
+/// The quotas of a user that concern a CONNECT.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct AttachQuotas {
+    /// Its sessions.
+    #[prost(uint64, optional, tag = "1")]
+    pub sessions: Option<u64>,
+    /// Its retained messages.
+    #[prost(uint64, optional, tag = "2")]
+    pub retained_messages: Option<u64>,
+    /// Their bytes.
+    #[prost(uint64, optional, tag = "3")]
+    pub retained_bytes: Option<u64>,
 }
 
 impl Attach {

@@ -1,10 +1,10 @@
 /** Blocked client ids, users and addresses. */
 import { useState } from 'preact/hooks';
-import { now, path, send } from 'lib/api.js';
+import { now, path } from 'lib/api.js';
 import { DAY, HOUR } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { Check, Confirm, Field, Form } from 'ui/forms.js';
+import { Check, Confirm, Field, Form, sendConfirmed } from 'ui/forms.js';
 import { Time } from 'ui/marks.js';
 import { State } from 'ui/states.js';
 import { List } from 'ui/table.js';
@@ -54,7 +54,7 @@ export function BlockList({ list, empty }) {
     block === asked &&
     html`<${Confirm}
       action="Remove the block"
-      onConfirm=${() => send('DELETE', target(block)).then(list.reload)}
+      onConfirm=${() => sendConfirmed('DELETE', target(block)).then(list.reload)}
       onClose=${setAsked}
     >
       Its clients may connect again.
@@ -65,7 +65,7 @@ export function BlockList({ list, empty }) {
 export function BlockForm({ kind, value, onSaved, onCancel }) {
   async function save(values) {
     const until = values.duration ? new Date(now() + Number(values.duration)).toISOString() : null;
-    await send('PUT', target(values), { until, reason: values.reason, discard_will: Boolean(values.discard_will) });
+    await sendConfirmed('PUT', target(values), { until, reason: values.reason, discard_will: Boolean(values.discard_will) });
     onSaved();
   }
   return html`<${Form} kind="panel spaced" action="Block and disconnect" onSubmit=${save} onCancel=${onCancel}>

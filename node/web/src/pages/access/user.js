@@ -1,12 +1,12 @@
 /** One stored user: its password, its roles and their rules. */
-import { get, may, path, send } from 'lib/api.js';
+import { get, may, path } from 'lib/api.js';
 import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
 import { parseList } from 'lib/parse.js';
 import { link, setQuery } from 'lib/router.js';
 import { Close } from 'ui/controls.js';
-import { Check, Confirm, DocumentForm, Field, Form } from 'ui/forms.js';
+import { Check, Confirm, DocumentForm, Field, Form, sendConfirmed } from 'ui/forms.js';
 import { Badge } from 'ui/marks.js';
 import { Loaded, Notice, State } from 'ui/states.js';
 import { Rules, roleLink } from './rules.js';
@@ -126,7 +126,7 @@ function Connected({ user, prefix }) {
 function Actions({ stored, roles, part, onSaved, onRemoved }) {
   const { version, disabled } = stored;
   const target = credentialPath(stored);
-  const patch = (body) => send('PATCH', target, body).then(onSaved);
+  const patch = (body) => sendConfirmed('PATCH', target, body).then(onSaved);
   const toggle = disabled ? 'Enable' : 'Disable';
   switch (part) {
     case 'password':
@@ -155,7 +155,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
     case 'remove':
       return html`<${Confirm}
         action="Remove it"
-        onConfirm=${() => send('DELETE', target, undefined, version).then(onRemoved)}
+        onConfirm=${() => sendConfirmed('DELETE', target, undefined, version).then(onRemoved)}
         onClose=${cancel}
       >
         Its clients are disconnected, and its password is gone for good.

@@ -46,6 +46,9 @@ impl ClientAuthorities {
         let authority = DistinguishedName::in_sequence(&path.anchor().subject);
         let (_, authority) = X509Name::from_der(authority.as_ref()).ok()?;
         names.push(common_name(&authority));
+        if parsed.subject().iter_common_name().count() > 1 {
+            names.clear();
+        }
         let expires_at = u64::try_from(parsed.validity().not_after.timestamp()).ok()?;
         let expires_at = Duration::from_secs(expires_at).as_millis().try_into().ok()?;
         Some(ClientCertificate { names, serial: hexadecimal(end.serial()).into(), expires_at })
@@ -62,8 +65,10 @@ impl ClientAuthorities {
     }
 }
 
+/// The Common Name, if there is exactly one. Who signed a name with several may have checked any of them.
 fn common_name(name: &X509Name<'_>) -> Option<Box<str>> {
-    name.iter_common_name().last()?.as_str().ok().map(Into::into)
+    let mut names = name.iter_common_name();
+    names.next().filter(|_| names.next().is_none())?.as_str().ok().map(Into::into)
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_codec::{ReasonCode, Subscribe, SubscribeOptions, TopicFilter, Unsubscribe};
+use holdfast_node_access::subscription_bytes;
 use holdfast_node_channel::client_log::ClientLogKind;
 use holdfast_node_channel::{self as channel, ConnectionKey};
 use holdfast_node_state::session::op::{self, Kind};
@@ -13,9 +14,9 @@ use super::replay::{REPLAYS_MAX, replay_start, requested_start};
 use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::session::{RetainedReplay, Subscription};
 use crate::worker::client_events::named_filters;
-use crate::worker::client_log;
 use crate::worker::connections::Connections;
 use crate::worker::delivery::{Delivery, hold_newer_messages, positions};
+use crate::worker::{client_log, quotas};
 
 /// Bytes of subscriptions in one commit, about. A SUBSCRIBE may hold more than one entry of the log takes.
 const COMMIT_BYTES: usize = 256 * 1024;
@@ -243,6 +244,7 @@ fn add_unstarted(
 ) {
     let maximum = conns.env.settings.subscriptions_max;
     let mut count = conns.open_session(key).subscriptions.iter().flatten().count();
+    let mut room = quotas::subscription_room(conns, key);
     filters.retain(|RequestedFilter { subscription, at }| {
         if conns.open_session(key).place_of(&subscription.filter).is_some() {
             return true;
@@ -250,6 +252,14 @@ fn add_unstarted(
         if count >= maximum {
             reasons[*at] = ReasonCode::QuotaExceeded;
             return false;
+        }
+        if let Some((bytes, limit)) = &mut room {
+            let Some(left) = bytes.checked_sub(subscription_bytes(&subscription.filter)) else {
+                conns.env.counters.limited(*limit);
+                reasons[*at] = ReasonCode::QuotaExceeded;
+                return false;
+            };
+            *bytes = left;
         }
         count += 1;
         if !subscription.is_shared() {

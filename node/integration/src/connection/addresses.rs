@@ -1,4 +1,4 @@
-//! The addresses that an integration may call: the protection against server-side request forgery.
+//! The addresses that integrations and authentication providers may call: the protection against server-side request forgery.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
@@ -15,7 +15,8 @@ pub struct AddressRules {
 
 impl AddressRules {
     /// The reason why an address must not be called. `own` are the HTTP and cluster addresses of the cluster.
-    pub(super) fn refusal(&self, address: SocketAddr, own: &[SocketAddr]) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub fn refusal(&self, address: SocketAddr, own: &[SocketAddr]) -> Option<&'static str> {
         let ip = destination(address.ip());
         let is_own = |own: &SocketAddr| {
             let is_any = own.ip().is_unspecified();
@@ -33,6 +34,13 @@ impl AddressRules {
             None
         }
     }
+}
+
+/// The reason why an authentication provider must not call an address. Its service may run on this machine.
+pub fn refusal_for_providers(address: SocketAddr) -> Option<&'static str> {
+    let is_refused =
+        !address.ip().to_canonical().is_loopback() && AddressRules::default().refusal(address, &[]).is_some();
+    is_refused.then_some("it is link-local, unspecified, a group, or the metadata service of a cloud")
 }
 
 /// The IPv4 address inside an IPv4-mapped (RFC 4291, 2.5.5.2) or NAT64 (RFC 6052, 2.1) address, else the address.
@@ -96,5 +104,19 @@ mod tests {
         for address in ["127.0.0.2:80", "127.0.0.1:8083", "127.0.0.3:8083", "0.0.0.0:80"] {
             assert!(is_refused(&rules, address), "{address}");
         }
+    }
+
+    #[test]
+    fn link_local_addresses_are_never_called() {
+        let may_call = |ip: &str| refusal_for_providers(SocketAddr::new(ip.parse().unwrap(), 80)).is_none();
+        for ip in ["169.254.169.254", "100.100.100.200", "224.0.0.1", "0.0.0.0"] {
+            assert_eq!(
+                ["", "::ffff:", "64:ff9b::"].map(|prefix| may_call(&format!("{prefix}{ip}"))),
+                [false; 3],
+                "{ip}"
+            );
+        }
+        assert_eq!(["fe80::1", "fd00:ec2::254", "64:ff9b::127.0.0.1"].map(may_call), [false; 3]);
+        assert_eq!(["127.0.0.1", "10.0.0.1", "192.0.2.7", "::1", "fd12:3456::1"].map(may_call), [true; 5]);
     }
 }

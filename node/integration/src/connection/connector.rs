@@ -1,0 +1,93 @@
+//! Opens a connection to a server, for integrations and for authentication providers.
+//!
+//! Invariant: the addresses that are called are those that were checked, so a second answer of DNS cannot lead elsewhere.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::server::Server;
+use super::tls::connection_failure;
+use crate::failure::{Failure, Steps};
+
+/// A connection to a target.
+#[derive(Debug)]
+pub enum Stream {
+    /// Without TLS.
+    Plain(TcpStream),
+    /// With TLS, after the handshake.
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+/// Reads and writes a connection, with or without TLS.
+pub trait StreamIo: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> StreamIo for T {}
+
+impl Stream {
+    /// The connection as one type.
+    pub fn into_io(self) -> Box<dyn StreamIo> {
+        match self {
+            Self::Plain(stream) => Box::new(stream),
+            Self::Tls(stream) => stream,
+        }
+    }
+}
+
+/// Connects to an address of `server` that has no `refusal`, with TLS if `tls` gives settings. Each step has `timeout`.
+pub async fn connect(
+    server: &Server,
+    refusal: impl Fn(SocketAddr) -> Option<&'static str>,
+    tls: impl FnOnce() -> Result<Option<Arc<ClientConfig>>, Failure>,
+    timeout: Duration,
+    steps: &mut Steps,
+) -> Result<Stream, Failure> {
+    let addresses = steps.run("resolve", timeout, resolve(server, refusal)).await?;
+    let stream = steps.run("connect", timeout, call(server, &addresses, timeout)).await?;
+    let Some(config) = tls().transpose() else { return Ok(Stream::Plain(stream)) };
+    let handshake = async {
+        let name = ServerName::try_from(server.host.clone())
+            .map_err(|_| Failure::misconfigured(format!("{server} is no valid name for TLS")))?;
+        let stream = TlsConnector::from(config?).connect(name, stream).await;
+        stream.map_err(|error| connection_failure(server, &error))
+    };
+    Ok(Stream::Tls(Box::new(steps.run("tls", timeout, handshake).await?)))
+}
+
+async fn resolve(
+    server: &Server,
+    refusal: impl Fn(SocketAddr) -> Option<&'static str>,
+) -> Result<Vec<SocketAddr>, Failure> {
+    let found = tokio::net::lookup_host((server.host.as_str(), server.port)).await;
+    let found = found.map_err(|error| Failure::unavailable(format!("cannot resolve {server}: {error}")))?;
+    let mut failure = Failure::unavailable(format!("{server} has no address"));
+    let mut usable = Vec::new();
+    for address in found {
+        match refusal(address) {
+            Some(why) => failure = Failure::misconfigured(format!("{address} is not called: {why}")),
+            None => usable.push(address),
+        }
+    }
+    if usable.is_empty() { Err(failure) } else { Ok(usable) }
+}
+
+/// Tries the addresses in turn. A silent one uses only its share of the time.
+async fn call(server: &Server, addresses: &[SocketAddr], timeout: Duration) -> Result<TcpStream, Failure> {
+    let share = timeout / addresses.len().clamp(1, 4) as u32;
+    let mut last = std::io::ErrorKind::TimedOut.into();
+    for address in addresses {
+        let Ok(called) = tokio::time::timeout(share, TcpStream::connect(address)).await else { continue };
+        match called.and_then(|stream| stream.set_nodelay(true).map(|()| stream)) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
+        }
+    }
+    Err(connection_failure(server, &last))
+}
