@@ -3,6 +3,7 @@
 //!
 //! A single node uses the same types: each group has one replica, and this node leads it.
 
+mod deprecated;
 pub mod founding;
 pub mod link;
 mod propose;
@@ -10,6 +11,7 @@ pub mod placement;
 mod start_counter;
 mod identity;
 
+pub use deprecated::*;
 pub use identity::{ClusterRecord, FORMAT, Identity, IdentityError, Member};
 pub use placement::Placement;
 pub use propose::{PendingProposal, Proposals};

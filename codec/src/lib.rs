@@ -30,6 +30,7 @@
 //!
 //! Modules are listed from the public interface down; each uses only those below it.
 
+mod deprecated;
 mod decode;
 mod packet;
 
@@ -66,6 +67,7 @@ pub use auth::Auth;
 pub use connack::{ConnAck, ConnAckProperties};
 pub use connect::{Connect, ConnectProperties, Will, connect_version};
 pub use decode::decode;
+pub use deprecated::*;
 pub use disconnect::Disconnect;
 pub use fixed_header::{FixedHeader, decode_fixed_header};
 pub use id::PacketId;

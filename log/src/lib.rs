@@ -6,9 +6,11 @@
 //!
 //! Start with [`Startup`], which ends in an [`Engine`]. [`Reader`] reads while the engine runs.
 
+mod deprecated;
 mod startup;
 mod recover;
 mod lost_tail;
+mod import;
 mod copy;
 mod engine;
 mod reader;
@@ -46,6 +48,7 @@ pub use commit_notices::CommitNotices;
 pub use committed_entry::CommittedEntry;
 pub use config::{Config, Sabotage};
 pub use copy::{CopyError, GroupWriter, VisitRecord, read_groups};
+pub use deprecated::*;
 pub use effects::{Effects, LostEntry, ReadReady, Role};
 pub use engine::{Engine, EngineFigures, FinishedFlush, Flush};
 pub use entry::Entry;
@@ -55,6 +58,8 @@ pub use fault::{Fault, LedgerViolation};
 pub use group::{GroupSpec, GroupStatus, ReplicaStatus, StateBatch};
 pub use heartbeat::NodeHeartbeat;
 pub use id::{BootEpoch, GroupId, Index, NodeId, Offset, Proposer, ReplicaId, Sequence, Stamp, Term};
+#[doc(hidden)]
+pub use import::GroupImport;
 pub use members::{Change, Members, Standing};
 pub use message::{Message, MessageError};
 pub use proposal::{Body, ChangeRefusal, Proposal, Refusal};

@@ -3,12 +3,16 @@
 //! Modules are listed from the public interface down; each uses only those below it. ARCHITECTURE.md shows the path of
 //! a publish through them.
 
+mod deprecated;
 pub mod bootstrap;
 pub mod backup;
 pub mod recover;
+#[doc(hidden)]
+pub mod layout_1;
 pub mod listener;
 pub mod service_manager;
 mod exports;
 
+pub use deprecated::*;
 pub use exports::*;
 pub use {holdfast_cluster as cluster, holdfast_codec as codec, holdfast_log as log};

@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser};
 use holdfast_cluster::link::cert::{self, CertError};
 use holdfast_log::NodeId;
 use holdfast_node::admin::{self, AccessCommandError, ApiArgs, ApiClient, CallError, UserChange};
-use holdfast_node::bootstrap::{Node, certificate_faults, chain};
+use holdfast_node::bootstrap::{certificate_faults, chain};
 use holdfast_node::cli::{
     AccessCommand, BackupArgs, BlockCommand, CertCommand, Cli, Command, MovesAction, PlacementCommand,
     RecoverArgs, RoleCommand, UserCommand, cert_text, client_cert_text, completions, server_cert_text,
@@ -23,7 +23,6 @@ use serde_json::json;
 mod start;
 mod log_output;
 mod log_filter;
-mod processor;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -36,9 +35,6 @@ const FAILED: u8 = 1;
 const MISUSED: u8 = 2;
 
 fn main() -> ExitCode {
-    if let Some(missing) = processor::missing_instructions() {
-        return print_misuse(&format_args!("this processor lacks {missing}. {}", processor::ADVICE)).into();
-    }
     ExitCode::from(run(Cli::parse().command))
 }
 
@@ -80,6 +76,7 @@ fn run(command: Command) -> u8 {
         Command::Token { command, api } => with_api(&api, |api| command.run(api)),
         Command::Backup(args) => save_backup(&args),
         Command::Recover(args) => recover(args),
+        Command::Convert { data_dir, other_dir } => convert(&data_dir, &other_dir),
         Command::Passwd { file, name, password_stdin, remove } => {
             let change = match (remove, password_stdin) {
                 (true, _) => Ok(Change::Remove),
@@ -306,6 +303,16 @@ fn recover(args: RecoverArgs) -> u8 {
         }
         Err(error) if error.is_misuse() => print_misuse(&chain(&error)),
         Err(error) => print_error(&chain(&error), FAILED),
+    }
+}
+
+fn convert(data_dir: &Path, others: &[std::path::PathBuf]) -> u8 {
+    match holdfast_node::layout_1::convert(data_dir, others) {
+        Ok(text) => {
+            print_line(&text);
+            SUCCESS
+        }
+        Err(error) => print_error(&chain(&error), if error.is_misuse() { MISUSED } else { FAILED }),
     }
 }
 

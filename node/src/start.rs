@@ -39,7 +39,7 @@ pub(crate) fn run(config: &Config) -> u8 {
         Ok(node) => node,
         Err(NodeError::Stopped) => {
             tracing::info!("stopped before the node served clients");
-            return SUCCESS;
+            exit_now(SUCCESS);
         }
         Err(error) => {
             let wrong = matches!(
@@ -56,9 +56,9 @@ pub(crate) fn run(config: &Config) -> u8 {
                     | NodeError::Access(_)
                     | NodeError::Form(_)
                     | NodeError::Link(_)
-            );
+            ) || matches!(&error, NodeError::Convert(error) if error.is_misuse());
             print_misuse(&chain(&error));
-            return if wrong { MISUSED } else { FAILED };
+            exit_now(if wrong { MISUSED } else { FAILED });
         }
     };
     log_ready(&node, config);
@@ -78,12 +78,13 @@ fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>) -> u8 {
             }
             Ok(MainEvent::Stalled) => {
                 node.close_store();
-                return FAILED;
+                std::thread::park_timeout(CLOSE_TIME);
+                exit_now(FAILED);
             }
             Ok(MainEvent::Failed(error)) => {
                 tracing::error!("{}", chain(&error));
                 node.close_store();
-                return FAILED;
+                exit_now(FAILED);
             }
             Ok(MainEvent::Stop) | Err(_) => break,
         }
@@ -156,11 +157,17 @@ fn signals(sender: std::sync::mpsc::Sender<MainEvent>, stopping: Arc<AtomicBool>
     Ok(())
 }
 
-/// Ends the process after a stall, whatever the other threads wait for. The usual exit waits for the threads of RocksDB.
+/// Ends the process after a stall, whatever the other threads wait for.
 fn exit_stalled(error: &NodeError) -> ! {
     let text = chain(error);
     // The log may be on the stalled disk.
     drop(std::thread::Builder::new().name("last-log".to_owned()).spawn(move || tracing::error!("{text}")));
     std::thread::park_timeout(CLOSE_TIME);
-    signal_hook::low_level::exit(FAILED.into())
+    exit_now(FAILED)
+}
+
+/// Ends the process while the store may be open. The usual exit destroys the globals of RocksDB: that waits for its threads, and
+/// crashes ours.
+fn exit_now(code: u8) -> ! {
+    signal_hook::low_level::exit(code.into())
 }

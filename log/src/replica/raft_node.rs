@@ -333,7 +333,13 @@ fn raft_config(config: &Config, replica: ReplicaId, applied: Index) -> raft::Con
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::journal::Journal;
+    use crate::key::hard_state::HardState;
+    use crate::load::{FIRST_ORIGIN, FIRST_TERM};
+    use crate::store::MemoryStore;
 
     fn timeouts(replica: u64) -> Vec<usize> {
         let place = (GroupId::new(3), ReplicaId::new(replica));
@@ -347,5 +353,24 @@ mod tests {
         assert_ne!(timeouts(1), timeouts(2));
         let seen: std::collections::BTreeSet<usize> = timeouts(1).into_iter().collect();
         assert_eq!((seen.first(), seen.last()), (Some(&10), Some(&20)));
+    }
+
+    #[test]
+    fn each_attempt_of_a_read_has_another_context() {
+        let spec =
+            GroupSpec { id: GroupId::new(1), history: false, replica: ReplicaId::new(1), voters: Vec::new() };
+        let journal = Arc::new(Journal::new(Arc::new(MemoryStore::new()), u64::MAX, u64::MAX));
+        journal.add_group(spec.id);
+        journal.open(spec.id, (FIRST_ORIGIN, FIRST_TERM), FIRST_ORIGIN, false).expect("the log is empty");
+        let hard_state = HardState { term: FIRST_TERM, vote: None, commit: FIRST_ORIGIN };
+        let storage = GroupStorage::new(journal, &spec, &hard_state, ([1, 2, 3], []).into());
+        let mut raft = RaftNode::new(&Config::default(), &spec, 7, FIRST_ORIGIN, storage)
+            .expect("the settings are valid");
+        raft.node.raft.become_follower(FIRST_TERM.get(), 2);
+        let [first, second] = [(); 2].map(|()| {
+            raft.read_index(b"token".to_vec());
+            raft.node.raft.msgs.pop().expect("it asks its leader").entries[0].data.clone()
+        });
+        assert!(first != second && first.starts_with(b"token") && second.starts_with(b"token"));
     }
 }

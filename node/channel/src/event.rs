@@ -211,7 +211,7 @@ pub enum Event {
         /// The tag of its request.
         tag: u64,
         /// `None`: a leader has not answered.
-        found: Option<Box<holdfast_node_state::partition::OwnedRetained>>,
+        found: Option<Arc<holdfast_node_state::partition::OwnedRetained>>,
     },
     /// The admin API asks for the status of connections.
     Connections(Box<ReadConnections>),

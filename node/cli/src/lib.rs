@@ -149,6 +149,15 @@ pub enum Command {
     /// Recovers from the permanent loss of a majority: prints which data the directory of a stopped node has; with --lists
     /// the remaining nodes continue together, else with --i-accept-data-loss this one alone
     Recover(RecoverArgs),
+    /// Converts a stopped cluster of layout 1 into one node, which the others then join; a single node does that at its start
+    Convert {
+        /// The data directory that gets all data
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+        /// Directories of the other nodes, or copies of them; together a majority. They are not changed
+        #[arg(long, value_name = "DIR,...", value_delimiter = ',')]
+        other_dir: Vec<PathBuf>,
+    },
     /// Copies all data of the running cluster to a directory, with which a new cluster can be started
     Backup(BackupArgs),
     /// Adds a user to a password file, or changes its password; prints the password if it was generated

@@ -71,22 +71,10 @@ impl Hub {
                 barriers::request(self, Waiter::Reader { worker, reader }, vec![cover])
             }
             Request::Retained(scan) => self.scan_retained(*scan),
-            Request::OwnedRetained { from, owner } => role_quotas::list_retained(
-                &mut self.peers.queries.sent,
-                self.groups.route,
-                self.clock.monotonic(),
-                owner,
-                move |hub, found| {
-                    hub.workers.send(
-                        from.worker,
-                        Event::OwnedRetained {
-                            connection: from.connection,
-                            tag: from.tag,
-                            found: found.map(Box::new),
-                        },
-                    );
-                },
-            ),
+            Request::OwnedRetained { from, owner } => {
+                let now = self.clock.monotonic();
+                role_quotas::list_retained(&mut self.peers.queries, self.groups.route, now, owner, from);
+            }
             Request::Released(released) => takeover::released(self, *released),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
             Request::Query(query) => self.answer_query(query),
@@ -146,7 +134,10 @@ impl Hub {
             Query::ChangeSubscription(request) => subscription_changes::begin(self, request),
             Query::Publish { message, reply } => {
                 let full =
-                    self.maintenance.space.refuses(self.groups.route.partition(&message.topic).group());
+                    self.maintenance.space.refuses(self.groups.route.partition(&message.topic).group())
+                        || message.retain
+                            && !message.payload.is_empty()
+                            && self.groups.leaders.shared().memory.is_low();
                 match &mut self.serving {
                     Some(serving) if !full => serving.proposals.push_published(&message, reply, &self.groups),
                     Some(_) => drop(reply.send(PublishOutcome::Full)),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use holdfast_node_base::clock::Clock;
+use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::history::{
     HistoryDensity, HistoryError, HistoryPage, HistoryQuery, HistoryRequest, MatchCount, MatchRange,
@@ -144,7 +145,7 @@ impl HistoryReader {
         for offsets in self.ask_all(&OffsetsAt { times, step, budget }).await? {
             bounds.iter_mut().zip(offsets).for_each(|(sum, offset)| *sum += offset);
         }
-        let counts = bounds.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
+        let counts = bounds.windows(2).map(|pair| messages_between(pair[0], pair[1])).collect();
         Ok(HistoryDensity { first: first * step, step, counts, complete_since })
     }
 

@@ -372,7 +372,7 @@ impl PartitionReader {
             return to;
         }
         let passed = u128::from(time.saturating_sub(began));
-        let share = u128::from(to - from) * passed / u128::from((ended - began).max(1));
+        let share = u128::from(messages_between(from, to)) * passed / u128::from((ended - began).max(1));
         from + u64::try_from(share).unwrap_or(0)
     }
 

@@ -167,6 +167,9 @@ pub enum NodeError {
     /// A thread that the node needs has ended.
     #[error("{0}")]
     Ended(String),
+    /// The data directory has layout 1, and cannot be converted.
+    #[error("cannot convert the data directory")]
+    Convert(#[from] crate::layout_1::ConvertError),
     /// The hub has made no progress for this long.
     #[error("the node has been stalled for {} s (storage.stall_timeout); check the disk of its data directory", .0.as_secs())]
     Stalled(Duration),

@@ -65,8 +65,8 @@ impl Watchdog {
                     stalled = Duration::ZERO;
                     keep_alive.send_if_due();
                 }
+                self.measure_memory();
                 self.show(stalled);
-                self.shared.memory.measured(anonymous_memory().unwrap_or(0), self.memory_max);
                 if stalled >= self.timeout {
                     // A process that waits for the disk cannot finish its exit, and would keep its sockets open.
                     self.workers.iter().for_each(|worker| worker.send_one(Event::Stop));
@@ -77,10 +77,25 @@ impl Watchdog {
         Ok(running)
     }
 
+    fn measure_memory(&self) {
+        let (memory, used, limit) = (&self.shared.memory, anonymous_memory().unwrap_or(0), self.memory_max);
+        let was_low = memory.is_low_here();
+        memory.measured(used, limit);
+        set_memory_low(memory.is_low_here());
+        match (was_low, memory.is_low_here()) {
+            (false, true) => tracing::warn!(
+                used,
+                limit,
+                "this node is near its memory limit: the cluster refuses new state"
+            ),
+            (true, false) => tracing::info!(used, limit, "this node has memory for new state again"),
+            _ => {}
+        }
+    }
+
     fn show(&self, stalled: Duration) {
         self.stall.set(stalled);
         set_stall(stalled);
-        set_memory_low(self.shared.memory.is_low_here());
         if !stalled.is_zero()
             && self.shared.liveness.has_last_lease_ended(self.clock.monotonic().as_millis() as u64)
         {

@@ -55,7 +55,7 @@ class Broker:
     def __init__(self, directory, *arguments, config=None):
         """`arguments` go to `holdfast start`, and `config` is the text of its file of settings."""
         self.arguments, self.config = arguments, config
-        self.addresses = {}
+        self.addresses, self.environment = {}, {}
         self.directory = pathlib.Path(directory)
         self.is_mosquitto = os.environ.get("BROKER") == "mosquitto"
         self.process = None
@@ -70,7 +70,7 @@ class Broker:
         self._ready = threading.Event()
         command = self._mosquitto() if self.is_mosquitto else self._holdfast()
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                                        stderr=subprocess.PIPE, text=True)
+                                        stderr=subprocess.PIPE, text=True, env=os.environ | self.environment)
         self._reader = threading.Thread(target=self._read, args=(self.process.stderr,), daemon=True)
         self._reader.start()
         if not self._ready.wait(READY_SECONDS) or self.process.poll() is not None:

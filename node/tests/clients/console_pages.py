@@ -9,6 +9,7 @@ import subprocess
 import sys
 
 import pytest
+from access_api import enter
 from broker import until
 from farm import ADMIN, PASSWORD, Farm, make_sessions
 from http_target import HttpTarget
@@ -305,6 +306,28 @@ def test_the_overview_names_an_integration_that_cannot_deliver(tab, farm, name):
         expect(tab.page.locator(".badge")).to_have_text("misconfigured")
         tab.page.close()
         farm.api("DELETE", f"integrations/{name}")
+
+
+@pytest.mark.parametrize("user, shown", [(".", "."), ("..", ".."), ("a\u202eb", r"a\u202eb")])
+def test_a_user_with_an_awkward_name_is_shown_and_removed(tab, farm, user, shown):
+    farm.api("PUT", f"access/users/{quoted(user)}", {})
+    tab.open("access/users").main.get_by_role("link", name=shown, exact=True).click()
+    tab.click("Remove", "Remove it")
+    until(lambda: all(one.get("user") != user for one in farm.api("GET", "access/users")["items"]))
+
+
+def test_the_console_asks_before_it_closes_many_connections(tab, farm, name):
+    login = name, farm.api("PUT", f"access/users/{name}", {})["password"]
+    clients = [enter(farm.nodes[at % 3], f"{name}-{at}", login) for at in range(12)]
+    tab.open("access/users").row(name).click()
+    tab.click("Remove", "Remove it")
+    question = tab.page.get_by_role("dialog", name="Close 12 connections?")
+    question.get_by_role("button", name="Cancel").click()
+    tab.sees("You have cancelled the change")
+    clients[0].nothing()
+    tab.click("Remove it")
+    question.get_by_role("button", name="Close them").click()
+    assert {client.end() for client in clients} == {0x87}
 
 
 def test_a_role_is_tested_before_it_is_saved_and_its_user_gets_in(tab, farm, name):

@@ -137,6 +137,10 @@ def shown(expression):
 @pytest.fixture
 def cluster(tmp_path, holdfast_only):
     cluster = Cluster(tmp_path)
+    certs = tmp_path / "certs"
+    holdfast("cert", "new", "--nodes", 3, "--out", certs)
+    for number, node in enumerate(cluster.nodes, 1):
+        node.config = f'[cluster.tls]\nca = "{certs}/ca.pem"\ncert = "{certs}/node-{number}.pem"\nkey = "{certs}/node-{number}.key"\n'
     try:
         cluster.start()
         yield cluster
@@ -160,6 +164,7 @@ def test_every_query_of_every_panel_and_rule_finds_series(cluster, tmp_path, nam
             time.sleep(2)
             missing = [(where, expression) for where, expression in missing if not prometheus.finds(expression)]
         assert not missing
+        assert prometheus.finds('holdfast_certificate_end_timestamp_seconds{file=~".*/ca.pem"} > time()')
         rules = [rule for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
         assert len(rules) == (GRAFANA / "alerts.yml").read_text().count("- alert:")
         assert {rule["health"] for rule in rules} == {"ok"}

@@ -33,13 +33,16 @@ def block(version, props=b""):
     return packet(0, props)[1:] if version == 5 else b""
 
 
-def connect(client_id, version=4, clean=True, keep_alive=60, props=b"", will=None):
-    """`props` of 5.0 without their length."""
+def connect(client_id, version=4, clean=True, keep_alive=60, props=b"", will=None, login=None):
+    """`props` of 5.0 without their length. `login`: user name and password."""
     flags = 2 if clean else 0
     payload = string(client_id)
     if will:
         flags |= 4 | will.qos << 3 | will.retain << 5
         payload += block(version, will.properties) + string(will.topic) + string(will.payload)
+    if login:
+        flags |= 0xC0
+        payload += b"".join(map(string, login))
     protocol = string("MQIsdp" if version == 3 else "MQTT") + bytes([version, flags])
     return packet(0x10, protocol + struct.pack(">H", keep_alive) + block(version, props) + payload)
 

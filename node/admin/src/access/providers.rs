@@ -21,6 +21,8 @@ use crate::openapi::Operation;
 
 /// Characters of a name, at most.
 const NAME_MAX: usize = 64;
+/// Name of the provider for passwords that is stored with the first other one.
+const IMPLIED: &str = "basic-implied";
 
 const PROVIDER: AccessKind = AccessKind::Provider;
 const RULE: AccessKind = AccessKind::CertificateRule;
@@ -176,22 +178,23 @@ async fn store(
 }
 
 /// Adds the provider for passwords to the first other one. It was implied so far, and stored users would be locked out without it.
+/// The operator's own provider for passwords replaces it, because that one may admit fewer.
 pub(super) async fn with_implied_provider(
     api: &ApiState,
     change: AccessChange,
 ) -> Result<Vec<AccessChange>, Problem> {
-    let document = change.document.as_deref().filter(|_| change.kind() == PROVIDER);
-    let is_other =
-        document.is_some_and(|text| ProviderDocument::parse(text).is_ok_and(|new| new.basic.is_none()));
-    if is_other && api.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_some() {
+    let document = change.document.as_deref().filter(|_| change.kind() == PROVIDER && change.name != IMPLIED);
+    let Some(Ok(new)) = document.map(ProviderDocument::parse) else { return Ok(vec![change]) };
+    let implied = if new.basic.is_some() {
+        api.row(PROVIDER, IMPLIED).await?.map(|_| AccessChange::new(PROVIDER, IMPLIED, None))
+    } else {
         let (prefix, page) = (String::new(), PageQuery { limit: 1, after: None });
-        if api.ask(|reply| Query::AccessRows { kind: PROVIDER, prefix, page, reply }).await?.items.is_empty()
-        {
-            let name = if change.name == "basic" { "passwords" } else { "basic" };
-            return Ok(vec![change, AccessChange::new(PROVIDER, name, Some(r#"{"basic":{}}"#.to_owned()))]);
-        }
-    }
-    Ok(vec![change])
+        let stored = api.ask(|reply| Query::AccessRows { kind: PROVIDER, prefix, page, reply }).await?;
+        let is_needed =
+            stored.items.is_empty() && api.row(AccessKind::Setting, CREDENTIALS_IN_USE).await?.is_some();
+        is_needed.then(|| AccessChange::new(PROVIDER, IMPLIED, Some(r#"{"basic":{}}"#.to_owned())))
+    };
+    Ok([change].into_iter().chain(implied).collect())
 }
 
 fn missing(name: &str) -> Problem {

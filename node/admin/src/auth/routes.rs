@@ -6,7 +6,6 @@ use axum::Router;
 use axum::handler::Handler;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodFilter, MethodRouter, on};
-use holdfast_node_api::rights::Least;
 
 use super::admission::{Guard, check};
 use super::requester::COOKIE;
@@ -61,7 +60,9 @@ impl Routes {
 
     /// Method, path and least rights of each route.
     #[cfg(test)]
-    pub(crate) fn declared(&self) -> Vec<(axum::http::Method, &'static str, Least)> {
+    pub(crate) fn declared(
+        &self,
+    ) -> Vec<(axum::http::Method, &'static str, holdfast_node_api::rights::Least)> {
         self.declared
             .iter()
             .map(|Declared { operation, .. }| (operation.method.clone(), operation.path, operation.least))

@@ -106,7 +106,7 @@ async fn publish(
             Ok(StatusCode::NO_CONTENT)
         }
         PublishOutcome::Full => {
-            let detail = "the disk of a node is full: new messages are refused";
+            let detail = "the disk of a node is full, or its memory too low for a retained message";
             Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))
         }
         PublishOutcome::NotServing => Err(Problem::unavailable("this node does not serve; ask another one")),

@@ -99,6 +99,10 @@ fn a_scrape_has_every_series_of_the_table_and_no_other() {
         });
         IntegrationMetrics::new("orders").request(RequestOutcome::Success, Duration::from_millis(2));
         count_lost_entries(0);
+        count_torn_writes(0);
+        set_stall(Duration::ZERO);
+        set_certificate_end("link.pem".to_owned(), 1);
+        set_memory_low(false);
         count_producer_fences(0);
         count_provider_answer("tokens", "skipped");
         record_authentication(Duration::from_millis(20));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_log::{GroupId, Index, NodeId, ReadReady};
+use holdfast_node_channel::ReplyTo;
 use prost::Message;
 
 use crate::Hub;
@@ -67,7 +68,7 @@ pub(crate) fn ask_all<Q: LeaderQuery>(
 
 /// As [`ask_all`], with a deadline by the monotonic clock.
 pub(crate) fn ask_all_until<Q: LeaderQuery>(
-    sent: &mut SentQueries,
+    sent: &mut SentQueries<Continuation>,
     queries: Vec<(GroupId, Q)>,
     deadline: Duration,
     then: impl FnOnce(&mut Hub, Option<Vec<Q::Answer>>) + Send + 'static,
@@ -120,6 +121,8 @@ impl QueryPart {
 /// Open queries of one node, in both directions.
 pub(crate) struct LeaderQueries {
     pub(crate) sent: SentQueries<Continuation>,
+    /// The connections that wait for the list of retained messages, by its subject.
+    pub(crate) await_retained: BTreeMap<String, Vec<ReplyTo>>,
     pub(crate) received: ReceivedQueries,
 }
 
@@ -128,7 +131,7 @@ impl LeaderQueries {
     pub(crate) fn new(seed: u64) -> Self {
         // The multiplication separates the numbers of processes whose seeds are close.
         let sent = SentQueries::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) / 2);
-        Self { sent, received: ReceivedQueries::default() }
+        Self { sent, received: ReceivedQueries::default(), await_retained: BTreeMap::new() }
     }
 }
 

@@ -293,7 +293,7 @@ impl ClusterView<'_> {
             disk_low: figures
                 .is_some_and(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low)),
             disk_slow,
-            memory_low: if own {
+            memory_low: if own.is_some() {
                 self.groups.leaders.shared().memory.is_low_here()
             } else {
                 self.peers.is_memory_low(node)

@@ -3,9 +3,10 @@
 //! They read the client's session group, and ask the leaders of all other groups.
 
 use holdfast_codec::ReasonCode;
-use holdfast_node_access::CredentialId;
+use holdfast_node_access::{CredentialId, subscription_bytes};
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_state::session::op::Attach;
+use holdfast_node_state::session::record::Core;
 
 use super::{role_quotas, session_limit};
 use crate::Hub;
@@ -20,7 +21,10 @@ pub(crate) fn check(
     attach: Attach,
     then: impl FnOnce(&mut Hub, Result<Attach, ReasonCode>) + Send + 'static,
 ) {
-    if hub.groups.leaders.shared().memory.is_low() && adds_state(&attach, &hub.groups) {
+    let memory = &hub.groups.leaders.shared().memory;
+    if memory.is_low() && adds_state(&attach, &hub.groups)
+        || large_restore(&attach, &hub.groups).is_some_and(|bytes| !memory.try_reserve(bytes))
+    {
         Limited::Memory.add();
         return then(hub, Err(ReasonCode::QuotaExceeded));
     }
@@ -40,6 +44,16 @@ fn adds_state(attach: &Attach, groups: &Groups) -> bool {
     let known_bytes = core.and_then(|core| core.will.as_ref()).map_or(0, |will| will.bytes());
     attach.expiry > 0 && core.is_none_or(|core| !core.durable())
         || attach.will.as_ref().is_some_and(|will| will.bytes() > known_bytes.max(SMALL_WILL_BYTES))
+}
+
+/// The bytes of the subscriptions with which an absent client returns, if they are many. Only now do they enter the indices.
+fn large_restore(attach: &Attach, groups: &Groups) -> Option<u64> {
+    const SMALL_BYTES: u64 = 256 * 1024;
+    let record = groups.sessions(&attach.client_id).get(&attach.client_id)?;
+    let Core { owner: None, configured: 0, .. } = record.core else { return None };
+    let bytes =
+        record.subscriptions.iter().map(|subscription| subscription_bytes(&subscription.filter)).sum();
+    (bytes > SMALL_BYTES && !attach.clean_start).then_some(bytes)
 }
 
 /// Refuses the session of another user to a CONNECT, if there are users. The session of a removed user ends, so that its

@@ -3,6 +3,7 @@
 //! The leader of a session's group asks the other leaders. Several leaders that decide at the same moment may each fill the rest
 //! of a quota. Without an answer the client is refused.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_codec::ReasonCode;
@@ -11,13 +12,14 @@ use holdfast_node_access::Quotas;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::retained_usage::RetainedUsage;
+use holdfast_node_channel::{Event, ReplyTo};
 use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Attach, AttachQuotas};
 
 use super::session_limit::NewSessions;
 use crate::Hub;
 use crate::groups::table::Groups;
-use crate::peers::leader_queries::{LeaderQuery, QueryOrigin, SentQueries, ask_all_until};
+use crate::peers::leader_queries::{LeaderQueries, LeaderQuery, QueryOrigin, ask_all_until};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -65,18 +67,31 @@ fn all_retained(answers: Vec<Usage>) -> OwnedRetained {
     OwnedRetained { topics: answers.into_iter().flat_map(|usage| usage.retained.topics).collect() }
 }
 
-/// Lists the retained messages of a subject in all partitions.
+/// Lists the retained messages of a subject in all partitions. All connections that ask meanwhile share the list.
 pub(crate) fn list_retained(
-    sent: &mut SentQueries,
+    queries: &mut LeaderQueries,
     route: Routing,
     now: Duration,
     subject: String,
-    then: impl FnOnce(&mut Hub, Option<OwnedRetained>) + Send + 'static,
+    first: ReplyTo,
 ) {
-    let queries =
-        route.all_partitions().map(|partition| (partition.group(), ReadUsage { subject: subject.clone() }));
-    ask_all_until(sent, queries.collect(), now + QUERY_TIMEOUT, |hub, answers| {
-        then(hub, answers.map(all_retained))
+    let waiting = queries.await_retained.entry(subject.clone()).or_default();
+    waiting.push(first);
+    if waiting.len() > 1 {
+        return;
+    }
+    let parts = route
+        .all_partitions()
+        .map(|partition| (partition.group(), ReadUsage { subject: subject.clone() }))
+        .collect();
+    ask_all_until(&mut queries.sent, parts, now + QUERY_TIMEOUT, move |hub, answers| {
+        let found = answers.map(all_retained).map(Arc::new);
+        for ReplyTo { worker, connection, .. } in
+            hub.peers.queries.await_retained.remove(&subject).unwrap_or_default()
+        {
+            hub.workers
+                .send(worker, Event::OwnedRetained { connection, tag: first.tag, found: found.clone() });
+        }
     });
 }
 
@@ -113,7 +128,7 @@ pub(super) fn admit(
             if hub.boot() != boot {
                 return;
             }
-            let Some(answers) = answers else { return then(hub, Err(ReasonCode::ServerBusy)) };
+            let Some(answers) = answers else { return then(hub, Err(ReasonCode::QuotaExceeded)) };
             // This leader may have admitted others meanwhile.
             let count = |(group, usage): (GroupId, &Usage)| {
                 let here = || count_sessions(&attach.username, group, &hub.groups, &hub.access.new_sessions);

@@ -7,7 +7,7 @@ use super::record::{Core, Refusal};
 const REFUSED_MAX: usize = 1_024;
 
 /// Records new and refused messages.
-pub(super) fn add(core: &mut Core, op: &Intents) {
+pub fn add(core: &mut Core, op: &Intents) {
     refuse(core, &op.refused);
     for intent in &op.intents {
         release(core, &[intent.packet_id]);
@@ -22,7 +22,7 @@ pub(super) fn add(core: &mut Core, op: &Intents) {
 }
 
 /// Removes incoming QoS 2 messages.
-pub(super) fn release(core: &mut Core, packet_ids: &[u32]) {
+pub fn release(core: &mut Core, packet_ids: &[u32]) {
     core.intents.retain(|intent| !packet_ids.contains(&intent.packet_id));
     core.refused.retain(|old| !packet_ids.contains(&old.packet_id));
 }

@@ -25,17 +25,17 @@ pub(super) const FENCED: u8 = b'q';
 pub(super) const INTERRUPTED: u8 = b'i';
 
 /// Core of a session.
-pub(super) fn core(client_id: &str) -> Vec<u8> {
+pub fn core(client_id: &str) -> Vec<u8> {
     tagged(b's', client_id.as_bytes())
 }
 
 /// Window of a session.
-pub(super) fn window(client_id: &str) -> Vec<u8> {
+pub fn window(client_id: &str) -> Vec<u8> {
     tagged(b'w', client_id.as_bytes())
 }
 
 /// A subscription. A client id holds no U+0000 [MQTT-1.5.4-2], so the separator is unambiguous.
-pub(super) fn subscription(client_id: &str, filter: &str) -> Vec<u8> {
+pub fn subscription(client_id: &str, filter: &str) -> Vec<u8> {
     let mut key = tagged(b'f', client_id.as_bytes());
     key.push(0);
     key.extend_from_slice(filter.as_bytes());
@@ -43,7 +43,7 @@ pub(super) fn subscription(client_id: &str, filter: &str) -> Vec<u8> {
 }
 
 /// Retained messages that a subscription is owed.
-pub(super) fn replay(client_id: &str, number: u64) -> Vec<u8> {
+pub fn replay(client_id: &str, number: u64) -> Vec<u8> {
     let mut key = tagged(b'r', client_id.as_bytes());
     key.push(0);
     key.extend_from_slice(&number.to_be_bytes());
@@ -51,7 +51,7 @@ pub(super) fn replay(client_id: &str, number: u64) -> Vec<u8> {
 }
 
 /// A task of the outbox.
-pub(super) fn outbox(number: u64) -> Vec<u8> {
+pub fn outbox(number: u64) -> Vec<u8> {
     tagged(b'o', &number.to_be_bytes())
 }
 

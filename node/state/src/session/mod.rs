@@ -8,7 +8,7 @@ mod apply;
 mod kept_outcomes;
 mod outcome;
 mod subscription_change;
-mod intents;
+pub mod intents;
 mod windows;
 mod offset_vectors;
 mod share;
@@ -22,7 +22,7 @@ pub mod op;
 mod watermarks;
 pub mod record;
 mod positions;
-mod key;
+pub mod key;
 
 #[cfg(test)]
 mod tests;

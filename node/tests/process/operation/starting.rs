@@ -16,20 +16,22 @@ fn assert_says(text: &str, words: &[&str]) {
 
 #[test]
 fn a_port_in_use_is_named() {
-    let home = Home::new();
-    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = taken.local_addr().expect("bound").to_string();
-    for flag in ["--mqtt", "--http"] {
-        let (code, text) = home.fails(&[flag, &address]);
-        assert_eq!(code, MISUSED, "{text}");
-        assert_says(&text, &[&address, flag.trim_start_matches('-')]);
-    }
-    let taken = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    let address = taken.local_addr().expect("bound").to_string();
-    let (code, text) = home.fails(&["--cluster", &address]);
-    assert_eq!(code, MISUSED, "{text}");
-    assert_says(&text, &[&address]);
-    assert!(!home.data().exists(), "a start that could not be leaves nothing");
+    let (tcp, udp) =
+        (TcpListener::bind("127.0.0.1:0").expect("a port"), UdpSocket::bind("127.0.0.1:0").expect("a port"));
+    // Each waits 30 s for its port.
+    std::thread::scope(|scope| {
+        for (flag, address) in
+            [("--mqtt", tcp.local_addr()), ("--http", tcp.local_addr()), ("--cluster", udp.local_addr())]
+        {
+            scope.spawn(move || {
+                let (home, address) = (Home::new(), address.expect("bound").to_string());
+                let (code, text) = home.fails(&[flag, &address]);
+                assert_eq!(code, MISUSED, "{text}");
+                assert_says(&text, &[&address, flag.trim_start_matches('-')]);
+                assert!(!home.data().exists(), "a start that could not be leaves nothing");
+            });
+        }
+    });
 }
 
 #[test]

@@ -163,9 +163,12 @@ fn an_account_alone_changes_nothing_and_what_cannot_be_recovered_is_named() {
     let middle = bytes.iter().rposition(|byte| *byte != 0).expect("it was written to") / 2;
     bytes[middle] ^= 0xff;
     std::fs::write(&file, bytes).expect("written");
-    let (code, text) = recover(&dir, &[ACCEPT]);
+    let (code, text) = recover(&dir, &[]);
     assert_eq!(code, FAILED, "{text}");
-    assert!(text.contains("is damaged"), "{text}");
+    assert!(text.contains("is damaged") && text.contains("holdfast remove"), "{text}");
+    let (code, text) = recover(&dir, &[ACCEPT]);
+    assert_eq!(code, 0, "{text}");
+    assert!(text.contains("The write-ahead log was cut"), "{text}");
 }
 
 /// Session groups of the test clusters. They come first in [`replicas`].

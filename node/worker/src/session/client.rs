@@ -198,7 +198,11 @@ impl SessionClient {
 
     /// The quotas of its roles.
     pub(crate) fn quotas(&self) -> Quotas {
-        self.access.as_ref().map(|access| access.quotas()).unwrap_or_default()
+        self.access
+            .as_ref()
+            .filter(|_| self.integration.is_none())
+            .map(|access| access.quotas())
+            .unwrap_or_default()
     }
 
     /// Follows the credential by which it has authenticated, if it is this one.

@@ -193,6 +193,12 @@ impl Inbound {
         self.qos2.contains_key(&packet_id)
     }
 
+    /// The hash of the open or refused QoS 2 message with this identifier.
+    pub(crate) fn known_hash(&self, packet_id: u16) -> Option<u64> {
+        let refused = || self.refused.iter().find(|(of, _)| *of == packet_id).map(|(_, hash)| *hash);
+        self.qos2.get(&packet_id).map(|open| open.hash).or_else(refused)
+    }
+
     /// A QoS 2 PUBLISH arrived. `hash` covers topic and payload.
     pub fn qos2_arrives(&mut self, packet_id: u16, hash: u64, dup: bool) -> Qos2Arrival {
         if let Some(at) = self.refused.iter().position(|(of, _)| *of == packet_id) {

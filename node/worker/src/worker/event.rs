@@ -10,6 +10,7 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     AccessChanged, ConnectionKey, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, Request, SelectedRecords,
 };
+use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
@@ -36,9 +37,7 @@ impl Worker {
             Event::ConnectRefused(key, reason) => self.refuse_connecting(key, reason),
             event @ (Event::SecretChecked { .. }
             | Event::ServiceAnswered { .. }
-            | Event::CredentialsFound { .. }) => {
-                self.continue_authentication(event);
-            }
+            | Event::CredentialsFound { .. }) => self.continue_authentication(event),
             Event::AccessChanged(change) => self.access_changed(&change),
             Event::OpCommitted { connection, tag, outcome } => self.op_committed(connection, tag, outcome),
             Event::BarrierPassed { connection, tag, starts } => {
@@ -50,9 +49,7 @@ impl Worker {
             Event::Boot(boot) => self.boot_changed(boot),
             Event::GroupStale(group) => self.group_stale(group),
             Event::Retained(page) => delivery::retained_page(conns, delivery, *page),
-            Event::CloseConnection { connection, taken_over } => {
-                self.close_by_hub(connection, taken_over);
-            }
+            Event::CloseConnection { connection, taken_over } => self.close_by_hub(connection, taken_over),
             Event::DrainInput { connection, by } => self.closing.drain_input(conns, connection, by),
             Event::Read(answer) => self.log_read(&answer),
             Event::Replay(answer) => self.receive_replay(*answer),
@@ -68,7 +65,7 @@ impl Worker {
             Event::Connections(question) => status::read_connections(conns, tails, &question),
             Event::SlowConsumers(search) => status::find_slow_consumers(conns, tails, &search),
             Event::CountClosed(question) => rights::count_closed(conns, &question),
-            Event::OwnedRetained { connection, tag, found } => quotas::listed(conns, connection, tag, found),
+            Event::OwnedRetained { connection, tag, found } => self.retained_listed(connection, tag, found),
             Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
             Event::ChangeSubscription(key, change) => {
                 change_subscription(conns, delivery, &mut self.requests, key, *change)
@@ -93,6 +90,13 @@ impl Worker {
             | Event::ShareMessageDone { .. }
             | Event::ShareJoined { .. }
             | Event::ShareDoneRecorded { .. }) => self.share_event(event),
+        }
+    }
+
+    fn retained_listed(&mut self, key: ConnectionKey, asked_at: u64, found: Option<Arc<OwnedRetained>>) {
+        match found {
+            Some(found) => quotas::listed(&mut self.conns, key, asked_at, &found),
+            None => self.close(key, Close::ByBroker(ReasonCode::ServerBusy)),
         }
     }
 

@@ -14,6 +14,7 @@ mod closing;
 mod on_demand;
 mod integration;
 mod publisher;
+mod topic_alias;
 mod qos2_inbound;
 mod qos0;
 mod requests;

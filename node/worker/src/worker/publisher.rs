@@ -2,9 +2,8 @@
 //! the log, in one batch for each partition and turn.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
 
-use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack, topic_name_valid};
+use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
 use holdfast_node_base::message::{
     ENTRY_BYTES_MAX, EntryFlags, ExtensionFields, PackedRecords, Record, low_epoch,
 };
@@ -19,6 +18,7 @@ use super::connect::is_reserved;
 use super::connections::Connections;
 use super::environment::Environment;
 use super::qos0::Qos0Path;
+use super::topic_alias::topic_by_alias;
 use super::{client_events, quotas};
 use crate::session::{Ack, DeferredPublish, ReadyAck};
 
@@ -495,29 +495,6 @@ fn report_forbidden(conns: &mut Connections, key: ConnectionKey, topic: &str) ->
         return Err(Close::ByBroker(ReasonCode::NotAuthorized));
     }
     Ok(())
-}
-
-/// The topic for which a PUBLISH names an alias alone; `None`: it names the topic itself.
-fn topic_by_alias(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    publish: &Publish<'_>,
-) -> Result<Option<Rc<str>>, Close> {
-    let Some(alias) = publish.properties.topic_alias else { return Ok(None) };
-    let maximum = conns.env.settings.topic_alias_maximum;
-    debug_assert!(
-        publish.topic.is_empty() || topic_name_valid(publish.topic, &conns.env.settings.limits),
-        "the codec has checked it"
-    );
-    let aliases = &mut conns.open_session(key).aliases.incoming;
-    if publish.topic.is_empty() {
-        // An alias that was never set is a protocol error. MQTT 5.0, 3.3.2.3.4.
-        return aliases.get(alias).map(Some).ok_or(Close::ByBroker(ReasonCode::ProtocolError));
-    }
-    if !aliases.set(alias, publish.topic, maximum) {
-        return Err(Close::ByBroker(ReasonCode::TopicAliasInvalid));
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

@@ -12,22 +12,27 @@ use holdfast_node_state::partition::OwnedRetained;
 
 use super::connections::Connections;
 
-/// Subscriptions that a session without expiry may have while memory is low. They end with its connection. Unit: as in quotas.
+/// Subscriptions that a session may have while memory is low, so that a device which starts anew can work. Unit: as in quotas.
 const LOW_MEMORY_SUBSCRIPTION_BYTES: u64 = 8 * 1024;
 
-/// Bytes of subscriptions that a session may still add, and the limit that says so. `None`: any.
-pub(super) fn subscription_room(conns: &mut Connections, key: ConnectionKey) -> Option<(u64, Limited)> {
+/// Bytes of subscriptions that a session may add to its own and the `requested` ones, and the limit that says so. `None`: any.
+pub(super) fn subscription_room<'a>(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    requested: impl Iterator<Item = &'a str>,
+) -> Option<(u64, Limited)> {
     let is_memory_low = conns.env.context.shared.memory.is_low();
     let session = conns.open_session(key);
     let by_role = session.client.quotas().subscription_bytes.map(|bytes| (bytes, Limited::Quota));
-    let by_memory = is_memory_low
-        .then(|| (if session.durable() { 0 } else { LOW_MEMORY_SUBSCRIPTION_BYTES }, Limited::Memory));
+    let by_memory = (is_memory_low && session.client.integration.is_none())
+        .then_some((LOW_MEMORY_SUBSCRIPTION_BYTES, Limited::Memory));
     let (bytes, limit) = by_role.into_iter().chain(by_memory).min_by_key(|(bytes, _)| *bytes)?;
     let used = session
         .subscriptions
         .iter()
         .flatten()
         .map(|subscription| subscription_bytes(&subscription.filter))
+        .chain(requested.filter(|filter| session.place_of(filter).is_none()).map(subscription_bytes))
         .sum();
     Some((bytes.saturating_sub(used), limit))
 }
@@ -52,17 +57,14 @@ pub(super) fn awaits_list(conns: &mut Connections, key: ConnectionKey) -> bool {
     waits
 }
 
-/// Takes the list, and lets the connection go on. Without a list its PUBLISH asks again.
-pub(super) fn listed(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    asked_at: u64,
-    found: Option<Box<OwnedRetained>>,
-) {
+/// Takes the list, and lets the connection go on.
+pub(super) fn listed(conns: &mut Connections, key: ConnectionKey, asked_at: u64, found: &OwnedRetained) {
     let now = conns.env.now.monotonic;
     let Some(session) = conns.session(key) else { return };
-    if let Some((usage, found)) = session.client.retained_usage.as_ref().zip(found) {
-        lock(usage).load(*found, asked_at, now);
+    if let Some(mut usage) =
+        session.client.retained_usage.as_ref().map(lock).filter(|usage| !usage.is_current(now))
+    {
+        usage.load(found.clone(), asked_at, now);
     }
     session.client.awaits_usage = false;
     conns.resume_reading(key);
@@ -84,7 +86,7 @@ pub(super) fn count_retained(
         lock(usage?).remove(topic, now);
         return None;
     }
-    if is_memory_low && !is_repeat() {
+    if is_memory_low && session.client.integration.is_none() && !is_repeat() {
         return Some(Limited::Memory);
     }
     let bytes = (topic.len() + publish.properties.forward.len() + publish.payload.len()) as u64;

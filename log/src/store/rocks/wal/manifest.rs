@@ -29,9 +29,13 @@ impl Manifest {
     /// Reads the manifest of the database in `folder`. That of a new database is empty.
     pub(super) fn read(folder: &Path) -> Result<Self, StoreError> {
         let (mut manifest, current) = (Self::default(), folder.join("CURRENT"));
-        let damaged = |detail| Err(StoreError::Damaged { path: folder.to_owned(), detail });
+        let damaged = |detail: String| Err(beyond_repair(folder, &detail));
         let path = match std::fs::read(&current) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(manifest),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                // RocksDB would begin a new database, and delete the tables.
+                let has_data = has_data(folder).map_err(|error| io_error(folder, &error))?;
+                return if has_data { damaged("CURRENT is missing".to_owned()) } else { Ok(manifest) };
+            }
             name => folder
                 .join(String::from_utf8_lossy(&name.map_err(|error| io_error(&current, &error))?).trim_end()),
         };
@@ -61,4 +65,19 @@ impl Manifest {
             }
         }
     }
+}
+
+/// Damage that no cut of the write-ahead log repairs.
+pub(super) fn beyond_repair(folder: &Path, detail: &str) -> StoreError {
+    StoreError::Damaged {
+        path: folder.to_owned(),
+        detail: format!("{detail}; replace the node, or restore a backup"),
+    }
+}
+
+/// A new database writes `CURRENT` before any of these files.
+fn has_data(folder: &Path) -> std::io::Result<bool> {
+    let is_data =
+        |path: &Path| path.extension().is_some_and(|end| end == "sst" || end == "blob" || end == "log");
+    folder.read_dir()?.try_fold(false, |found, file| Ok(found || is_data(&file?.path())))
 }

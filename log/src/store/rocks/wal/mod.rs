@@ -32,13 +32,16 @@ impl WalCheck {
     /// Reads the folders of the two databases, and changes nothing.
     pub(super) fn run(log: &Path, state: &Path) -> Result<Self, StoreError> {
         let manifest = Manifest::read(log)?;
-        let (mut last, mut invalid) = (None, Vec::new());
+        let (mut last, mut invalid, mut lacks_front) = (None, Vec::new(), false);
         let files = files(log, manifest.first_wal).map_err(|error| io_error(log, &error))?;
         for path in &files {
             let tail = record_file::read(path, |batch| {
                 let next = last.unwrap_or(manifest.flushed_sequence) + 1;
-                let numbers =
-                    sequence_numbers(batch).filter(|numbers| invalid.is_empty() && numbers.start <= next);
+                let numbers = sequence_numbers(batch);
+                lacks_front |= last.is_none()
+                    && invalid.is_empty()
+                    && numbers.as_ref().is_some_and(|numbers| numbers.start > next);
+                let numbers = numbers.filter(|numbers| invalid.is_empty() && numbers.start <= next);
                 numbers.inspect(|numbers| last = Some(numbers.end.saturating_sub(1))).is_some()
             });
             invalid.extend(tail.map_err(|error| io_error(path, &error))?);
@@ -47,7 +50,7 @@ impl WalCheck {
         let damage = match &invalid[..] {
             [] | [InvalidTail { is_torn: true, .. }] if missing == 0 => None,
             [] => Some(format!(
-                "{} lacks its last {missing} changes, which were synced",
+                "{} lacks synced writes at its end",
                 files.last().map_or(log, PathBuf::as_path).display()
             )),
             [first, ..] => Some(format!(
@@ -57,6 +60,12 @@ impl WalCheck {
                 invalid.iter().map(|tail| tail.bytes).sum::<usize>()
             )),
         };
+        if lacks_front || damage.is_some() && manifest.torn.is_some() {
+            return Err(manifest::beyond_repair(
+                log,
+                "the end of its MANIFEST or the beginning of its write-ahead log is missing",
+            ));
+        }
         invalid.extend(manifest.torn.into_iter().chain(Manifest::read(state)?.torn));
         Ok(Self { invalid, damage })
     }

@@ -160,3 +160,28 @@ fn an_empty_range_as_the_last_write_is_not_missed_after_a_flush() {
     open(dir.path()).unwrap().write_log(&batch, true).unwrap();
     assert_eq!([(); 3].map(|()| keys(&open(dir.path()).unwrap())), [1; 3]);
 }
+
+#[test]
+fn a_database_without_its_current_file_is_not_taken_for_a_new_one() {
+    for half in ["log", "state"] {
+        let image = Image::new(None);
+        let folder = image.dir.path().join(half);
+        fs::remove_file(folder.join("CURRENT")).unwrap();
+        let before = contents(&folder);
+        assert!(matches!(open(image.dir.path()), Err(StoreError::Damaged { .. })), "{half}");
+        assert!(contents(&folder) == before, "{half}");
+    }
+}
+
+#[test]
+fn a_whole_log_is_not_cut_to_fit_a_shortened_manifest() {
+    let image = Image::new(None);
+    let current = image.wal.with_file_name("CURRENT");
+    let manifest = current.with_file_name(str::from_utf8(&image.files[&current]).unwrap().trim());
+    for bytes in [0, 60] {
+        fs::write(&manifest, &image.files[&manifest][..bytes]).unwrap();
+        let before = contents(image.wal.parent().unwrap());
+        assert!(matches!(RocksStore::open_cut(image.dir.path()), Err(StoreError::Damaged { .. })));
+        assert!(contents(image.wal.parent().unwrap()) == before);
+    }
+}

@@ -46,6 +46,7 @@ impl ClientAuthorities {
         let authority = DistinguishedName::in_sequence(&path.anchor().subject);
         let (_, authority) = X509Name::from_der(authority.as_ref()).ok()?;
         names.push(common_name(&authority));
+        // Who signed a subject with several Common Names may have checked any of them.
         if parsed.subject().iter_common_name().count() > 1 {
             names.clear();
         }
@@ -65,10 +66,8 @@ impl ClientAuthorities {
     }
 }
 
-/// The Common Name, if there is exactly one. Who signed a name with several may have checked any of them.
 fn common_name(name: &X509Name<'_>) -> Option<Box<str>> {
-    let mut names = name.iter_common_name();
-    names.next().filter(|_| names.next().is_none())?.as_str().ok().map(Into::into)
+    name.iter_common_name().last()?.as_str().ok().map(Into::into)
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {

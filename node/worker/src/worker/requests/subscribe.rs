@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_codec::{ReasonCode, Subscribe, SubscribeOptions, TopicFilter, Unsubscribe};
 use holdfast_node_access::subscription_bytes;
+use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::client_log::ClientLogKind;
 use holdfast_node_channel::{self as channel, ConnectionKey};
 use holdfast_node_state::session::op::{self, Kind};
@@ -87,7 +88,8 @@ impl Requests {
                 Err(_) => reasons.push(ReasonCode::TopicFilterInvalid),
             }
         }
-        add_unstarted(conns, delivery, key, &mut filters, &mut reasons);
+        let room = quotas::subscription_room(conns, key, self.unstarted(key).map(|one| &*one.filter));
+        add_unstarted(conns, delivery, key, (&mut filters, &mut reasons), room);
         client_log::filters_checked(conns, key, packet, &reasons);
         let covers =
             filters.iter().map(|one| conns.env.context.route.covers(one.subscription.plain())).collect();
@@ -104,12 +106,17 @@ impl Requests {
 
     /// Replays that earlier SUBSCRIBEs of a connection ask for and that have not begun.
     fn requested_replays(&self, key: ConnectionKey) -> usize {
+        self.unstarted(key).filter(|subscription| subscription.replayed_from.is_some()).count()
+    }
+
+    /// The subscriptions of a connection's SUBSCRIBEs that wait for their start.
+    fn unstarted(&self, key: ConnectionKey) -> impl Iterator<Item = &Subscription> {
         let requests = self.open.range(RequestKey::all_of(key));
         let filters = requests.flat_map(|(_, request)| match &request.stage {
             Stage::Starts { filters } | Stage::Earlier { filters, .. } => &filters[..],
             _ => &[],
         });
-        filters.filter(|requested| requested.subscription.replayed_from.is_some()).count()
+        filters.map(|requested| &requested.subscription)
     }
 
     /// The hub has answered with the next offset of each partition; `None`: some partition has no leader.
@@ -239,12 +246,11 @@ fn add_unstarted(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,
-    filters: &mut Vec<RequestedFilter>,
-    reasons: &mut [ReasonCode],
+    (filters, reasons): (&mut Vec<RequestedFilter>, &mut [ReasonCode]),
+    mut room: Option<(u64, Limited)>,
 ) {
     let maximum = conns.env.settings.subscriptions_max;
     let mut count = conns.open_session(key).subscriptions.iter().flatten().count();
-    let mut room = quotas::subscription_room(conns, key);
     filters.retain(|RequestedFilter { subscription, at }| {
         if conns.open_session(key).place_of(&subscription.filter).is_some() {
             return true;

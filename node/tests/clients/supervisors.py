@@ -1,0 +1,51 @@
+"""Signals, ports, zones and certificates, as a service manager and a monitor meet them."""
+
+import concurrent.futures
+import pathlib
+import signal
+import socket
+import subprocess
+
+import pytest
+from access_api import enter, findings
+from broker import Broker, binary, until
+from integration_api import running_cluster
+
+pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
+
+
+def test_sighup_with_default_settings_ends_nothing(own):
+    client = enter(own, "client")
+    own.process.send_signal(signal.SIGHUP)
+    until(lambda: "SIGHUP: reloading" in "".join(own.lines))
+    client.publish("t")
+    assert own.stop() == 0
+
+
+def test_a_node_starts_when_its_port_becomes_free(tmp_path):
+    node = Broker(tmp_path)
+    with concurrent.futures.ThreadPoolExecutor() as pool, socket.create_server((node.host, 0)) as taken:
+        node.port = taken.getsockname()[1]
+        started = pool.submit(node.start)
+        until(lambda: "trying again for up to 30 s" in "".join(node.lines))
+    started.result()
+    assert node.stop() == 0
+
+
+def test_too_few_zones_are_named(tmp_path):
+    with running_cluster(tmp_path, lambda node: f'cluster.zone = "{min(node.directory.name, "node-1")}"') as nodes:
+        assert "2 zones for 3 replicas" in until(lambda: findings(nodes[1]).get("few_zones"))["detail"]
+
+
+def test_the_nodes_of_a_storm_end_with_it(tmp_path, monkeypatch):
+    def nodes():
+        search = "grep -lsFf - /proc/[0-9]*/cmdline"
+        return subprocess.run(search, shell=True, input=bytes(tmp_path), capture_output=True).stdout.split()
+
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    program = pathlib.Path(binary()).with_name("holdfast-chaos")
+    with subprocess.Popen([program, "storm", "--nodes", "3", "--seed", "1", "--duration", "1m"], cwd=tmp_path) as storm:
+        until(lambda: len(nodes()) >= 3)
+        storm.terminate()
+    assert storm.returncode == -signal.SIGTERM
+    until(lambda: not nodes())
