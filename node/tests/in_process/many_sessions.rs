@@ -26,8 +26,9 @@ use crate::clock::TestClock;
 const PARTITIONS: u16 = 16;
 /// Growth of the longest turn with ten times the sessions, at most. A walk over all sessions takes ten times as long.
 const GROWTH_MAX: u32 = 2;
-/// Rounds of each measurement. A shared machine runs at half its speed for a second at a time, so they must last longer.
-const ROUNDS: usize = 12;
+/// Rounds of each measurement. A shared machine runs at half its speed for many seconds, so there are more while in doubt.
+const ROUNDS_MIN: usize = 12;
+const ROUNDS_MAX: usize = 120;
 
 struct Bench {
     hub: Hub,
@@ -227,39 +228,38 @@ fn processor_time() -> Duration {
 struct LongestTurns {
     by_clock: Duration,
     with_lists: Duration,
+    /// The time of each first page.
+    pages: BTreeMap<&'static str, Duration>,
 }
 
 impl LongestTurns {
-    /// Measures a hub with so many sessions, and prints the time of each first page.
-    fn measure(sessions: u32) -> Self {
-        let mut bench = Bench::new(sessions);
+    const UNKNOWN: Self = Self { by_clock: Duration::MAX, with_lists: Duration::MAX, pages: BTreeMap::new() };
+
+    fn add_round(&mut self, bench: &mut Bench) {
         // Half a minute: all that is done by the clock comes several times.
-        let by_clock =
-            (0..ROUNDS).filter_map(|_| (0..600).map(|_| bench.turn()).max()).min().expect("rounds");
-        let (mut pages, mut with_lists) = (BTreeMap::new(), Duration::MAX);
-        for _ in 0..ROUNDS {
-            let (found, longest) = bench.serve(first_pages);
-            with_lists = with_lists.min(longest);
-            for (path, took) in found {
-                let fastest = pages.entry(path).or_insert(took);
-                *fastest = took.min(*fastest);
-            }
+        self.by_clock = self.by_clock.min((0..600).map(|_| bench.turn()).max().expect("turns"));
+        let (found, longest) = bench.serve(first_pages);
+        self.with_lists = self.with_lists.min(longest);
+        for (path, took) in found {
+            let fastest = self.pages.entry(path).or_insert(took);
+            *fastest = took.min(*fastest);
         }
-        let turns = Self { by_clock, with_lists };
-        eprintln!("{sessions} sessions: {turns:?}");
-        pages.iter().for_each(|(path, took)| eprintln!("{took:>12?} {path}"));
-        turns
     }
 }
 
 #[test]
 fn no_turn_takes_long_with_a_hundred_thousand_sessions() {
-    let (few, many) = (LongestTurns::measure(10_000), LongestTurns::measure(100_000));
-    // One step of a list is the measure of a short turn on this machine.
-    assert!(
-        many.by_clock.max(many.with_lists) < GROWTH_MAX * few.with_lists,
-        "{many:?}, and with a tenth {few:?}"
-    );
+    let (mut small, mut large) = (Bench::new(10_000), Bench::new(100_000));
+    let (mut few, mut many) = (LongestTurns::UNKNOWN, LongestTurns::UNKNOWN);
+    // The hubs alternate, so both meet the same speeds of the machine.
+    let is_short = (1..=ROUNDS_MAX).any(|round| {
+        few.add_round(&mut small);
+        many.add_round(&mut large);
+        // One step of a list is the measure of a short turn on this machine.
+        round >= ROUNDS_MIN && many.by_clock.max(many.with_lists) < GROWTH_MAX * few.with_lists
+    });
+    eprintln!("10,000 sessions: {few:#?}\n100,000 sessions: {many:#?}");
+    assert!(is_short, "the longest turn grows with the sessions");
 }
 
 /// The first page of each list, and how long it took.
