@@ -65,7 +65,7 @@ def test_a_target_that_answers_401_costs_no_message(node, target):
 
 def test_a_slow_target_delays_neither_another_one_nor_a_subscriber(node, target, connect):
     done, count = threading.Event(), sized(400, 20_000)
-    with HttpTarget(lambda request: [done.wait(sized(WAIT_SECONDS, 9)), 200][1]) as slow:
+    with HttpTarget(lambda request: [done.wait(sized(WAIT_SECONDS, 290)), 200][1]) as slow:
         Integration(node, "slow").to_http(slow, window=50, timeout="5m")
         Integration(node).to_http(target)
         reader = connect(broker=node)
@@ -73,7 +73,7 @@ def test_a_slow_target_delays_neither_another_one_nor_a_subscriber(node, target,
         publish(node, range(count))
         assert_arrive(target, range(count))
         assert len(set(reader.payloads(count))) == count
-        assert until(lambda: slow.requests) and len(slow.accepted) <= sized(0, 50)
+        assert until(lambda: slow.requests) and not slow.accepted
         done.set()
         assert_arrive(slow, range(count))
 
