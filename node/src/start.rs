@@ -12,6 +12,8 @@ use signal_hook::iterator::Signals;
 
 use crate::{FAILED, MISUSED, SUCCESS, log_output, print_error, print_misuse};
 
+/// The target of these log lines. Scripts wait for `holdfast: ready`.
+const PROGRAM: &str = "holdfast";
 /// Time for closing listeners and clients after a stall.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
@@ -21,7 +23,7 @@ pub(crate) fn run(config: &Config) -> u8 {
     // Messages, hashes and keys in the data directory are for the user of the node only.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     for warning in &config.warnings {
-        tracing::warn!("{warning}");
+        tracing::warn!(target: PROGRAM, "{warning}");
     }
     let (sender, events) = std::sync::mpsc::channel();
     let stopping = Arc::new(AtomicBool::new(false));
@@ -38,7 +40,7 @@ pub(crate) fn run(config: &Config) -> u8 {
     let node = match Node::start(config, failed, &stopping) {
         Ok(node) => node,
         Err(NodeError::Stopped) => {
-            tracing::info!("stopped before the node served clients");
+            tracing::info!(target: PROGRAM, "stopped before the node served clients");
             exit_now(SUCCESS);
         }
         Err(error) => {
@@ -72,6 +74,7 @@ fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>) -> u8 {
         match events.recv() {
             Ok(MainEvent::CheckFiles) => {
                 tracing::info!(
+                    target: PROGRAM,
                     "SIGHUP: reloading users, rules, secrets, certificates and integrations; settings need a restart"
                 );
                 node.check_access_files();
@@ -82,14 +85,14 @@ fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>) -> u8 {
                 exit_now(FAILED);
             }
             Ok(MainEvent::Failed(error)) => {
-                tracing::error!("{}", chain(&error));
+                tracing::error!(target: PROGRAM, "{}", chain(&error));
                 node.close_store();
                 exit_now(FAILED);
             }
             Ok(MainEvent::Stop) | Err(_) => break,
         }
     }
-    tracing::info!("stopping");
+    tracing::info!(target: PROGRAM, "stopping");
     report_state(ServiceState::Stopping);
     match node.stop() {
         Ok(()) => SUCCESS,
@@ -104,6 +107,7 @@ fn log_ready(node: &Node, config: &Config) {
         Some(texts.join(",")).filter(|text| !text.is_empty()).map(tracing::field::display)
     };
     tracing::info!(
+        target: PROGRAM,
         mqtt = addresses(ListenerKind::Mqtt),
         mqtts = addresses(ListenerKind::Mqtts),
         ws = addresses(ListenerKind::Ws),
@@ -129,7 +133,7 @@ fn console_url(http: std::net::SocketAddr, config: &Config) -> String {
 /// Reports a state to the service manager, if one has started this process.
 fn report_state(state: ServiceState) {
     if let Err(error) = notify(state) {
-        tracing::warn!("cannot report to the service manager (NOTIFY_SOCKET): {error}");
+        tracing::warn!(target: PROGRAM, "cannot report to the service manager (NOTIFY_SOCKET): {error}");
     }
 }
 
@@ -161,7 +165,11 @@ fn signals(sender: std::sync::mpsc::Sender<MainEvent>, stopping: Arc<AtomicBool>
 fn exit_stalled(error: &NodeError) -> ! {
     let text = chain(error);
     // The log may be on the stalled disk.
-    drop(std::thread::Builder::new().name("last-log".to_owned()).spawn(move || tracing::error!("{text}")));
+    drop(
+        std::thread::Builder::new()
+            .name("last-log".to_owned())
+            .spawn(move || tracing::error!(target: PROGRAM, "{text}")),
+    );
     std::thread::park_timeout(CLOSE_TIME);
     exit_now(FAILED)
 }

@@ -22,6 +22,10 @@ def test_sighup_with_default_settings_ends_nothing(own):
     assert own.stop() == 0
 
 
+def test_the_line_that_scripts_wait_for_names_the_program(own):
+    assert " holdfast: ready " in "".join(own.lines)
+
+
 def test_a_node_starts_when_its_port_becomes_free(tmp_path):
     node = Broker(tmp_path)
     with concurrent.futures.ThreadPoolExecutor() as pool, socket.create_server((node.host, 0)) as taken:
