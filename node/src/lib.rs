@@ -12,6 +12,7 @@ pub mod layout_1;
 pub mod listener;
 pub mod service_manager;
 mod exports;
+mod umask;
 
 pub use deprecated::*;
 pub use exports::*;

@@ -107,7 +107,7 @@ pub fn save(apis: &[ApiClient], dir: &Path) -> Result<String, BackupError> {
         return Err(BackupError::NotEmpty(dir.to_owned()));
     }
     // The copy has all secrets of the cluster.
-    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    crate::umask::restrict_to_owner();
     let mut writer = None;
     let mut source: Option<Identity> = None;
     let (mut records, mut bytes) = (0_u64, 0_u64);

@@ -105,7 +105,7 @@ pub(crate) fn convert_at_start(dir: &Path, replicas: u32) -> Result<(), ConvertE
 
 /// Converts `dir` with the most recent replica of each group among it and `others`. Returns the text for the operator.
 pub fn convert(dir: &Path, others: &[PathBuf]) -> Result<String, ConvertError> {
-    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    crate::umask::restrict_to_owner();
     run(dir, others, REPLICAS)?;
     Ok(format!(
         "{} has all data of the cluster now, in layout {FORMAT}. Its old files are in {}/.\nStart its node with the same command \

@@ -37,7 +37,7 @@ pub(super) fn report(dir: &Path, damage: &str) -> Result<RecoveryReport, Recover
 pub(super) fn recover(dir: &Path, damage: &str) -> Result<RecoveryReport, RecoverError> {
     let record = read_record(dir)?;
     // The bytes that are cut off have messages and secrets.
-    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    crate::umask::restrict_to_owner();
     let store = Arc::new(RocksStore::open_cut(dir)?);
     let recovery = Recovery::plan_after_cut(store.clone(), NodeId::new(record.identity.node_id))?;
     if let Some(group) = GroupTable::new(&record, recovery.reports()).elsewhere() {

@@ -202,7 +202,7 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
         return Err(RecoverError::NotEmpty(out.to_owned()));
     }
     // The copy has all secrets of the cluster.
-    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    crate::umask::restrict_to_owner();
     let (mut writer, mut written) = (GroupWriter::create(out)?, Ok(()));
     for (group, source) in &sources {
         read_groups(&source.store.view()?, &[*group], &mut |space, key, value| {
