@@ -10,6 +10,8 @@ mod propose;
 pub mod placement;
 mod start_counter;
 mod identity;
+#[doc(hidden)]
+pub mod files;
 
 pub use deprecated::*;
 pub use identity::{ClusterRecord, FORMAT, Identity, IdentityError, Member};

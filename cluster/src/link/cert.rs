@@ -7,8 +7,12 @@ use std::path::{Path, PathBuf};
 
 use holdfast_log::NodeId;
 use rcgen::string::Ia5String;
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer};
-use rcgen::{KeyPair, KeyUsagePurpose, SanType};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SanType,
+};
+
+use crate::files::text;
 
 const NODE_URI: &str = "holdfast://node/";
 
@@ -79,7 +83,7 @@ pub fn write_node_files(authority: &Path, dir: &Path, node: NodeId) -> Result<Ve
     let (_, mut files) = issuer_of(authority)?;
     let (ca, copy) = (read(authority.join("ca.pem"))?, dir.join("ca.pem"));
     fs::create_dir_all(dir).map_err(|source| CertError::Io { path: dir.to_owned(), source })?;
-    if !fs::read_to_string(&copy).is_ok_and(|found| found == ca) {
+    if !text::read(&copy).is_ok_and(|found| found == ca) {
         files.push(write(copy, &ca, PUBLIC)?);
     }
     files.extend(write_signed(authority, dir, &format!("node-{}", node.get()), node_params(node)?)?);
@@ -179,7 +183,7 @@ fn node_params(node: NodeId) -> Result<CertificateParams, CertError> {
 }
 
 fn read(path: PathBuf) -> Result<String, CertError> {
-    fs::read_to_string(&path).map_err(|source| CertError::Read { path, source })
+    text::read(&path).map_err(|source| CertError::Read { path, source })
 }
 
 fn write(path: PathBuf, text: &str, mode: u32) -> Result<PathBuf, CertError> {

@@ -14,7 +14,6 @@ use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -22,6 +21,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCer
 
 use super::cert::node_of_uri;
 use super::hello::AllowedNodes;
+use crate::files::pem;
 
 /// Source of the link's certificates.
 #[derive(Clone, Debug)]
@@ -47,13 +47,21 @@ pub struct CertFiles {
 /// Reasons why the certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read or is not PEM.
+    /// A file cannot be read.
     #[error("cannot read {path}")]
     File {
         /// The file.
         path: PathBuf,
         /// Error of the PEM reader.
         source: rustls::pki_types::pem::Error,
+    },
+    /// The content of a file cannot be used.
+    #[error("cannot use {path}")]
+    Content {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: std::io::Error,
     },
     /// The key does not match the certificate, or one of them is invalid.
     #[error("the certificates of the cluster link cannot be used")]
@@ -134,18 +142,17 @@ impl CertFiles {
     /// # Errors
     /// [`TlsError::File`] if the certificate file cannot be read. The caller must not start the node.
     pub fn nodes(&self) -> Result<Vec<NodeId>, TlsError> {
-        Ok(chain(&self.cert)?.first().map(nodes_of).unwrap_or_default())
+        Ok(read(&self.cert, pem::chain)?.first().map(nodes_of).unwrap_or_default())
     }
 
     fn load(&self) -> Result<Credentials, TlsError> {
         let mut roots = RootCertStore::empty();
-        for certificate in chain(&self.ca)? {
+        for certificate in read(&self.ca, pem::certificates)? {
             roots.add(certificate)?;
         }
         let roots = Arc::new(roots);
-        let chain = chain(&self.cert)?;
-        let key = PrivateKeyDer::from_pem_file(&self.key)
-            .map_err(|source| TlsError::File { path: self.key.clone(), source })?;
+        let chain = read(&self.cert, pem::chain)?;
+        let key = read(&self.key, pem::private_key)?;
         let provider = provider();
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
@@ -154,10 +161,10 @@ impl CertFiles {
     }
 }
 
-fn chain(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
-        .map_err(|source| TlsError::File { path: path.clone(), source })
+fn read<T>(path: &PathBuf, parse: fn(&[u8]) -> std::io::Result<T>) -> Result<T, TlsError> {
+    let bytes = std::fs::read(path).map_err(rustls::pki_types::pem::Error::Io);
+    let bytes = bytes.map_err(|source| TlsError::File { path: path.clone(), source })?;
+    parse(&bytes).map_err(|source| TlsError::Content { path: path.clone(), source })
 }
 
 fn development() -> Result<Credentials, TlsError> {

@@ -9,10 +9,11 @@ use holdfast_node_api::answer::{Client, NodeState};
 use holdfast_node_api::findings::Level;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_base::metrics::{IntegrationState, set_certificate_end};
+use holdfast_node_base::pem;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::query::status::{NodeSample, SlowConsumerSearch, StatusQuery};
-use x509_parser::pem::Pem;
+use x509_parser::parse_x509_certificate;
 
 use crate::context::sessions::id_and_node;
 use crate::context::state::ApiState;
@@ -102,10 +103,10 @@ async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Proble
 
 /// Finds the first end of a certificate in a file, and shows it in the metrics.
 fn sample_certificates(path: &Path) -> Option<CertificateEnd> {
-    let text = std::fs::read(path).ok()?;
-    let certificates =
-        Pem::iter_from_buffer(&text).map_while(Result::ok).filter(|pem| pem.label == "CERTIFICATE");
-    let ends = certificates.filter_map(|pem| Some(pem.parse_x509().ok()?.validity().not_after.timestamp()));
+    let certificates = pem::certificates(&std::fs::read(path).ok()?).ok()?;
+    let ends = certificates
+        .iter()
+        .filter_map(|der| Some(parse_x509_certificate(der).ok()?.1.validity().not_after.timestamp()));
     let seconds = u64::try_from(ends.min()?).unwrap_or(0);
     set_certificate_end(path.display().to_string(), seconds);
     Some(CertificateEnd { time: seconds * 1_000, file: path.file_name()?.to_string_lossy().into_owned() })

@@ -12,3 +12,5 @@ pub mod events;
 pub mod message;
 pub mod metrics;
 pub mod topic;
+
+pub use holdfast_cluster::files::{pem, text};

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use holdfast_log::GroupId;
 
-use crate::topic::RoutingRules;
+use crate::topic::{RoutingRules, is_reserved};
 
 /// Number of hash slots. Slots, not partitions, are what a topic hashes to, so that a partition can later
 /// be split or moved without rehashing.
@@ -16,7 +16,7 @@ pub const SLOTS: u16 = 4096;
 /// Group number of the meta group.
 pub const META: GroupId = GroupId::new(0);
 
-/// The `$` topics that are in the log: lifecycle events, dead letters, and dead letters that are sent again.
+/// The reserved topics that are in the log: lifecycle events, dead letters, and dead letters that are sent again.
 pub const LOGGED_PREFIXES: [&str; 3] = ["$events/", "$dead_letter/", "$integration/"];
 
 const SESSION_BASE: u32 = 1;
@@ -184,10 +184,10 @@ impl Routing {
         u16::try_from(number).ok().filter(|number| *number < self.partitions).map(Partition)
     }
 
-    /// The partitions whose messages `filter` can match: one if its routing key has no wildcard, else all. Topics that
-    /// begin with `$` are in none, because no client may publish to them; only events and dead letters are logged.
+    /// The partitions whose messages `filter` can match: one if its routing key has no wildcard, else all. Reserved
+    /// topics are in none, because no client may publish to them; only events and dead letters are logged.
     pub fn covers(self, filter: &str) -> Cover {
-        if filter.starts_with('$') && !LOGGED_PREFIXES.iter().any(|prefix| filter.starts_with(prefix)) {
+        if is_reserved(filter) && !LOGGED_PREFIXES.iter().any(|prefix| filter.starts_with(prefix)) {
             return Cover::None;
         }
         let has_wildcard = self.key(filter).bytes().any(|byte| byte == b'+' || byte == b'#');
@@ -198,7 +198,7 @@ impl Routing {
 /// The partitions a topic filter reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cover {
-    /// A filter for `$` topics that are not logged reads none.
+    /// A filter for reserved topics that are not logged reads none.
     None,
     /// An exact filter reads one, and so does one with wildcards only behind its routing key.
     One(Partition),
@@ -330,7 +330,7 @@ mod tests {
             assert_eq!(route.covers(filter), Cover::All, "{filter}");
         }
         assert_eq!(route.covers("a/b"), Cover::One(route.partition("a/b")));
-        for filter in ["$SYS/#", "$SYS/broker/uptime", "$x"] {
+        for filter in ["$SYS/#", "$SYS/broker/uptime", "$CONTROL"] {
             assert_eq!(route.covers(filter), Cover::None, "{filter}");
             assert!(route.all_partitions().all(|partition| !route.covers(filter).contains(partition)));
         }

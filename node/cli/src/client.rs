@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_node_api::secret::OPERATOR_KEY_FILE;
+use holdfast_node_base::{pem, text};
 use rustls::crypto::aws_lc_rs;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::http::request::Builder;
 use ureq::http::{Method, Request, StatusCode, Uri};
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Error, Timeout};
 
 /// Time limit of a whole request: name lookup, connection and response.
@@ -303,19 +304,13 @@ fn roots(file: Option<&Path>) -> Result<Vec<Certificate<'static>>, CallError> {
         return Ok(found.iter().map(|root| Certificate::from_der(root).to_owned()).collect());
     };
     let fault = |source| CallError::File { path: path.to_owned(), source };
-    let text = std::fs::read(path).map_err(fault)?;
-    let roots: Vec<_> = parse_pem(&text)
-        .filter_map(|item| if let Ok(PemItem::Certificate(root)) = item { Some(root) } else { None })
-        .collect();
-    if roots.is_empty() {
-        return Err(fault(std::io::Error::other("it holds no certificate")));
-    }
-    Ok(roots)
+    let roots = std::fs::read(path).and_then(|bytes| pem::certificates(&bytes)).map_err(fault)?;
+    Ok(roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect())
 }
 
 /// The token: from a file, from the environment, or the key of a node on this machine.
 fn token(args: &ApiArgs, address: &str) -> Result<Option<String>, CallError> {
-    let read = |path: PathBuf| match std::fs::read_to_string(&path) {
+    let read = |path: PathBuf| match text::read(&path) {
         Ok(text) => Ok(Some(text.trim().to_owned())),
         Err(source) => Err(CallError::File { path, source }),
     };

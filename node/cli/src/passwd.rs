@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use holdfast_node_access::{PasswordHash, generate_password};
+use holdfast_node_base::text;
 
 /// Mode of a new file: only its owner reads it.
 const MODE: u32 = 0o600;
@@ -75,7 +76,7 @@ pub fn change(path: &Path, name: &str, change: Change) -> Result<Option<String>,
         }
     };
     let file = |source| PasswdError::File { path: path.to_owned(), source };
-    let old = match fs::read_to_string(path) {
+    let old = match text::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && hash.is_some() => None,
         other => Some(other.map_err(file)?),
     };

@@ -117,6 +117,7 @@ pub const KEYS: &[Key] = &[
     key("listener.*.client_certificate", Kind::Choice(&["none", "optional", "required"]), "none"),
     key("listener.*.client_ca", Kind::Text, ""),
     key("listener.*.client_crl", Kind::Text, ""),
+    key("listener.*.tls_record_bytes_max", size(256, 16 * KIB), ""),
     key("listener.*.proxy_from", Kind::List, ""),
     key("listener.*.forwarded_from", Kind::List, ""),
     key("listener.*.origins", Kind::List, ""),

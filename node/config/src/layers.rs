@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
+use holdfast_node_base::text;
+
 use crate::Sources;
 use crate::file::{self, Found};
 use crate::key::{KEYS, Key, LISTENER};
@@ -67,7 +69,7 @@ impl Layers {
     }
 
     fn read_file(&mut self, path: &Path, mistakes: &mut Mistakes) {
-        let text = match std::fs::read_to_string(path) {
+        let text = match text::read(path) {
             Ok(text) => text,
             Err(error) => {
                 mistakes.add(Origin::File(path.into(), None), "", format!("cannot be read: {error}"));

@@ -180,13 +180,15 @@ pub enum ListenerKind {
     Wss,
 }
 
-/// Certificates of a listener: files in PEM.
+/// Certificates of a listener: files in PEM or DER.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerTls {
     /// Certificates of the server, each with its private key.
     pub pairs: Vec<(PathBuf, PathBuf)>,
     /// Rules for certificates of clients.
     pub clients: ClientCertificates,
+    /// Largest record that is sent, in bytes; `None`: what TLS allows, or what the client asks for.
+    pub record_bytes_max: Option<usize>,
 }
 
 /// `listener.NAME.client_certificate`. `ca` is a file with the authorities that issue certificates of clients, `crl`

@@ -6,7 +6,7 @@ use holdfast_codec::{Limits, Qos, TopicFilter};
 use holdfast_node_base::events::{EVENTS_FILTER, EventKind, EventKinds};
 use holdfast_node_base::logged_message::parse_time;
 use holdfast_node_base::routing::hash;
-use holdfast_node_base::topic::overlaps;
+use holdfast_node_base::topic::{is_reserved, overlaps};
 use holdfast_node_base::units::{duration, size};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -167,8 +167,8 @@ impl IntegrationSettings {
             if TopicFilter::parse(filter, &Limits::default()).is_none() || filter.contains('\0') {
                 return Err(InvalidSetting::new("topics", format!("{filter:?} is no Topic Filter")));
             }
-            if filter.starts_with('$') && !is_logged {
-                let reason = "of the topics with `$` only `$events/` and `$dead_letter/` can be read";
+            if is_reserved(filter) && !is_logged {
+                let reason = "of the reserved topics only `$events/` and `$dead_letter/` can be read";
                 return Err(InvalidSetting::new(
                     if self.bridge().is_some() { "out" } else { "topics" },
                     reason,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_node_access::{Behavior, FileAccess, FileFault, Secrets, parse_acl_file, parse_password_file};
+use holdfast_node_base::text;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{Mailbox, Request};
 use holdfast_node_config::Config;
@@ -56,7 +57,7 @@ pub enum AccessFileError {
 /// [`AccessFileError`] if the file cannot be read.
 pub(super) fn first_password(config: &Config) -> Result<Option<String>, AccessFileError> {
     let Some(path) = &config.access.admin_password_file else { return Ok(None) };
-    match std::fs::read_to_string(path) {
+    match text::read(path) {
         Ok(text) => Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned())),
         Err(source) => Err(AccessFileError::Read { path: path.clone(), source }),
     }
@@ -148,7 +149,7 @@ impl AccessFiles {
     pub(super) fn read(config: &Config) -> Result<Self, AccessFileError> {
         let read = |path: &Option<PathBuf>| {
             let Some(path) = path else { return Ok(None) };
-            let text = std::fs::read_to_string(path);
+            let text = text::read(path);
             text.map(Some).map_err(|source| AccessFileError::Read { path: path.clone(), source })
         };
         let secrets = config.access.secrets_dir.as_deref().map_or(Ok(Vec::new()), read_secrets)?;

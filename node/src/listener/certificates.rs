@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node_base::pem;
 use holdfast_node_config::{ClientCertificates, ListenerTls};
-use holdfast_node_worker::driver::transport::{ClientAuthorities, TlsConfig, TlsFiles};
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
+use holdfast_node_worker::driver::transport::{ClientVerifier, TlsConfig, TlsFiles, limit_records};
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::CertificateDer;
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
-use webpki::{CertRevocationList, OwnedCertRevocationList};
+use x509_parser::extensions::GeneralName;
 
 /// Interval between two checks of the files.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,13 +24,21 @@ const READABLE_BY_OTHERS: u32 = 0o004;
 /// Reason why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// A file cannot be read or is not PEM.
+    /// A file cannot be read.
     #[error("cannot read {path}: {source}")]
     File {
         /// The file.
         path: PathBuf,
         /// Error of the PEM reader.
         source: rustls::pki_types::pem::Error,
+    },
+    /// The content of a file cannot be used.
+    #[error("cannot use {path}: {source}")]
+    Content {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it, and the way out.
+        source: std::io::Error,
     },
     /// A file has no certificate.
     #[error("{0} holds no certificate")]
@@ -49,7 +57,7 @@ pub enum CertificateError {
     /// The authorities or revocation lists for clients cannot be used.
     #[error("cannot use {path}: {source}")]
     Clients {
-        /// The file of the authorities.
+        /// The file.
         path: PathBuf,
         /// The error.
         source: rustls::client::VerifierBuilderError,
@@ -118,11 +126,10 @@ fn versions(files: &ListenerTls) -> Vec<Option<Version>> {
 
 fn configuration(files: &ListenerTls) -> Result<TlsFiles, CertificateError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
-    let keys = files.pairs.iter().map(|(cert, key)| pair(cert, key, &provider));
+    let keys = files.pairs.iter().map(|(cert, key)| pair(cert, key));
     let resolver = Arc::new(BySni(keys.collect::<Result<_, _>>()?));
     // TLS 1.2 and 1.3. No early data: it could be replayed.
-    let builder =
-        ServerConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
+    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let mut clients = None;
     let mut config = match &files.clients {
         ClientCertificates::None => {
@@ -133,70 +140,37 @@ fn configuration(files: &ListenerTls) -> Result<TlsFiles, CertificateError> {
         }
         ClientCertificates::Optional { ca, crl } | ClientCertificates::Required { ca, crl } => {
             let optional = matches!(files.clients, ClientCertificates::Optional { .. });
-            let (verifier, authorities) = verifier(ca, crl.as_deref(), optional, provider)?;
-            clients = Some(Arc::new(authorities));
+            let verifier = Arc::new(verifier(ca, crl.as_deref(), optional)?);
+            clients = Some(Arc::clone(&verifier.authorities));
             let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(resolver);
             // Without resumption each connection shows a certificate, which may have expired or been revoked.
             config.send_tls13_tickets = 0;
             config
         }
     };
+    if let Some(bytes) = files.record_bytes_max {
+        limit_records(&mut config, bytes);
+    }
     config.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(TlsFiles { server: Arc::new(config), clients })
 }
 
-fn roots(ca: &Path) -> Result<RootCertStore, CertificateError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(ca)? {
-        roots.add(certificate).map_err(|source| CertificateError::Invalid { path: ca.to_owned(), source })?;
+fn verifier(ca: &Path, crl: Option<&Path>, optional: bool) -> Result<ClientVerifier, CertificateError> {
+    let (mut roots, certificates) = (RootCertStore::empty(), read(ca, pem::certificates)?);
+    for certificate in &certificates {
+        roots
+            .add(certificate.clone())
+            .map_err(|source| CertificateError::Invalid { path: ca.to_owned(), source })?;
     }
-    Ok(roots)
+    let lists = crl.map_or(Ok(Vec::new()), |crl| read(crl, pem::revocation_lists))?;
+    let verifier = ClientVerifier::new(roots, certificates, lists, optional);
+    verifier.map_err(|source| CertificateError::Clients { path: crl.unwrap_or(ca).to_owned(), source })
 }
 
-/// The revocation lists of a file: as handshakes take them, and for clients that are connected.
-type RevocationLists = (Vec<CertificateRevocationListDer<'static>>, Vec<CertRevocationList<'static>>);
-
-fn revocation_lists(path: &Path) -> Result<RevocationLists, CertificateError> {
-    let lists =
-        CertificateRevocationListDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let lists = lists.map_err(|source| CertificateError::File { path: path.to_owned(), source })?;
-    if lists.is_empty() {
-        return Err(CertificateError::Empty(path.to_owned()));
-    }
-    let bad = || rustls::CertificateError::BadEncoding.into();
-    let invalid = |_| CertificateError::Invalid { path: path.to_owned(), source: bad() };
-    let parsed = lists.iter().map(|list| OwnedCertRevocationList::from_der(list).map(Into::into));
-    let parsed = parsed.collect::<Result<_, _>>().map_err(invalid)?;
-    Ok((lists, parsed))
-}
-
-/// What verifies handshakes, and the same authorities and lists for the names of clients and for those that are connected.
-type Verifier = (Arc<dyn rustls::server::danger::ClientCertVerifier>, ClientAuthorities);
-
-fn verifier(
-    ca: &Path,
-    crl: Option<&Path>,
-    optional: bool,
-    provider: Arc<CryptoProvider>,
-) -> Result<Verifier, CertificateError> {
-    let (lists, revoked) = crl.map_or(Ok(Default::default()), revocation_lists)?;
-    let (roots, algorithms) = (Arc::new(roots(ca)?), provider.signature_verification_algorithms.all);
-    let authorities = ClientAuthorities { roots: Arc::clone(&roots), algorithms, revoked };
-    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider).with_crls(lists);
-    if optional {
-        builder = builder.allow_unauthenticated();
-    }
-    let verifier = builder.build();
-    let verifier = verifier.map_err(|source| CertificateError::Clients { path: ca.to_owned(), source })?;
-    Ok((verifier, authorities))
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match read {
-        Ok(chain) if chain.is_empty() => Err(CertificateError::Empty(path.to_owned())),
-        read => read.map_err(|source| CertificateError::File { path: path.to_owned(), source }),
-    }
+fn read<T>(path: &Path, parse: fn(&[u8]) -> std::io::Result<T>) -> Result<T, CertificateError> {
+    let bytes = fs::read(path).map_err(rustls::pki_types::pem::Error::Io);
+    let bytes = bytes.map_err(|source| CertificateError::File { path: path.to_owned(), source })?;
+    parse(&bytes).map_err(|source| CertificateError::Content { path: path.to_owned(), source })
 }
 
 /// A certificate and the DNS names that it is valid for.
@@ -206,20 +180,32 @@ struct Named {
     key: Arc<CertifiedKey>,
 }
 
-fn pair(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Named, CertificateError> {
-    let chain = certificates(cert)?;
-    let private = PrivateKeyDer::from_pem_file(key)
-        .map_err(|source| CertificateError::File { path: key.to_owned(), source })?;
+fn pair(cert: &Path, key: &Path) -> Result<Named, CertificateError> {
+    let (chain, private) = (read(cert, pem::certificates)?, read(key, pem::private_key)?);
     if fs::metadata(key).is_ok_and(|file| file.mode() & READABLE_BY_OTHERS != 0) {
         return Err(CertificateError::Exposed(key.to_owned()));
     }
-    let invalid = |source| CertificateError::Invalid { path: cert.to_owned(), source };
-    let names = match webpki::EndEntityCert::try_from(&chain[0]) {
-        Ok(parsed) => parsed.valid_dns_names().map(str::to_ascii_lowercase).collect(),
-        Err(_) => return Err(invalid(rustls::CertificateError::BadEncoding.into())),
+    let key = pem::certified_key(&chain, &private)
+        .map_err(|source| CertificateError::Content { path: cert.to_owned(), source })?;
+    Ok(Named { names: dns_names(&key.cert[0]), key: Arc::new(key) })
+}
+
+/// The names in lower case. Without alternative names it is the Common Name, as for OpenSSL.
+fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return Vec::new() };
+    let Ok(Some(alternative)) = parsed.subject_alternative_name() else {
+        return parsed
+            .subject()
+            .iter_common_name()
+            .filter_map(|name| Some(name.as_str().ok()?.to_ascii_lowercase()))
+            .collect();
     };
-    let key = CertifiedKey::from_der(chain, private, provider).map_err(invalid)?;
-    Ok(Named { names, key: Arc::new(key) })
+    let names = alternative.value.general_names.iter();
+    names
+        .filter_map(|name| {
+            if let GeneralName::DNSName(name) = name { Some(name.to_ascii_lowercase()) } else { None }
+        })
+        .collect()
 }
 
 /// Chooses the certificate by the name that the client asks for (SNI), else the first one.
@@ -273,7 +259,7 @@ mod tests {
         let path = |name: &str| dir.path().join(name);
         write_server_files(dir.path(), &["localhost".to_owned()]).expect("written");
         let pairs = vec![(path("server.pem"), path("server.key"))];
-        let files = ListenerTls { pairs, clients: ClientCertificates::None };
+        let files = ListenerTls { pairs, clients: ClientCertificates::None, record_bytes_max: None };
         let mut loaded = Certificates::load(files.clone()).expect("good files");
         assert!(loaded.reload().is_none());
         let old = fs::read(path("server.pem")).expect("there");
@@ -294,6 +280,8 @@ mod tests {
             date_time_ymd,
         };
         use rustls::pki_types::UnixTime;
+        use rustls::pki_types::pem::PemObject;
+        use rustls::server::danger::ClientCertVerifier;
 
         let dir = tempfile::tempdir().expect("a folder");
         let path = |name: &str| dir.path().join(name);
@@ -305,7 +293,8 @@ mod tests {
         let read = |name: &str| fs::read_to_string(path(name)).expect("there");
         let key = KeyPair::from_pem(&read("ca.key")).expect("a key");
         let issuer = Issuer::from_ca_cert_pem(&read("ca.pem"), key).expect("an authority");
-        let serial = webpki::EndEntityCert::try_from(&diver).expect("a certificate").serial().to_vec();
+        let serial =
+            x509_parser::parse_x509_certificate(&diver).expect("a certificate").1.raw_serial().to_vec();
         let revoked = RevokedCertParams {
             serial_number: SerialNumber::from_slice(&serial),
             revocation_time: date_time_ymd(2025, 1, 1),
@@ -322,9 +311,7 @@ mod tests {
         };
         let list = list.signed_by(&issuer).expect("signed").pem().expect("text");
         fs::write(path("clients.crl"), list).expect("written");
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let (verifier, _) =
-            verifier(&path("ca.pem"), Some(&path("clients.crl")), false, provider).expect("good files");
+        let verifier = verifier(&path("ca.pem"), Some(&path("clients.crl")), false).expect("good files");
         let refused = |certificate| verifier.verify_client_cert(certificate, &[], UnixTime::now()).err();
         assert_eq!(refused(&diver), Some(rustls::CertificateError::Revoked.into()));
         assert_eq!(refused(&eel), None);

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use holdfast_cluster::{ClusterRecord, Member};
 use holdfast_log::{GroupReport, LogError, Members, Recovery, RecoveryOutcome, ReplicaId};
 use holdfast_node_base::routing::Routing;
+use holdfast_node_base::text;
 use serde::{Deserialize, Serialize};
 
 /// Version of the file.
@@ -132,8 +133,8 @@ impl ReplicaList {
     /// [`ListError::File`] if the file cannot be read or is no list of this version. The command prints it.
     pub(super) fn read(path: &Path) -> Result<Self, ListError> {
         let failed = |reason: String| ListError::File { path: path.to_owned(), reason };
-        let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-        let list: Self = serde_json::from_slice(&bytes).map_err(|error| failed(error.to_string()))?;
+        let text = text::read(path).map_err(|error| failed(error.to_string()))?;
+        let list: Self = serde_json::from_str(&text).map_err(|error| failed(error.to_string()))?;
         if list.format != FORMAT {
             return Err(failed(format!(
                 "it has version {}; this program reads version {FORMAT}",

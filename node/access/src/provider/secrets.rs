@@ -5,6 +5,7 @@ use std::fmt;
 use std::hash::{BuildHasher, Hash};
 
 use foldhash::fast::FixedState;
+use holdfast_node_base::{pem, text};
 
 /// The secrets of a node, by the names of their files. Its `Debug` output contains only names.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -19,10 +20,11 @@ impl fmt::Debug for Secrets {
 }
 
 impl Secrets {
-    /// Secrets from files: name and content. A line break at the end of a file is not part of the secret.
+    /// Secrets from files: name and content. A byte order mark and a last line break are not part of the secret.
     pub fn new(files: impl Iterator<Item = (String, Vec<u8>)>) -> Self {
-        let trimmed = files.map(|(name, mut content)| {
-            while content.last().is_some_and(|last| matches!(last, b'\n' | b'\r')) {
+        let trimmed = files.map(|(name, content)| {
+            let mut content = text::without_mark(content);
+            while !pem::is_der(&content) && content.last().is_some_and(|last| matches!(last, b'\n' | b'\r')) {
                 content.pop();
             }
             (name.into(), content.into())

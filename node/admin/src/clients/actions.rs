@@ -9,6 +9,7 @@ use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_codec::{Limits, Qos, RetainHandling, SubscribeOptions, TopicFilter};
 use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_base::topic::expand_queue;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::subscription::SubscriptionRequest;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
@@ -210,7 +211,8 @@ async fn subscribe(
     id: Id,
     body: Body<SubscribeBody>,
 ) -> Result<StatusCode, Problem> {
-    let (client_id, body) = (checked_id(id)?, checked_body(body)?);
+    let (client_id, mut body) = (checked_id(id)?, checked_body(body)?);
+    body.filter = expand_queue(&body.filter).into_owned();
     let mqtt = &api.node.get()?.config.mqtt;
     let topic_levels_max = u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX);
     let options = body.options(&Limits { topic_levels_max, ..Limits::default() });
@@ -238,7 +240,7 @@ async fn unsubscribe(
     id: Id,
     url: Url<UnsubscribeQuery>,
 ) -> Result<StatusCode, Problem> {
-    let (client_id, filter) = (checked_id(id)?, checked(url)?.filter);
+    let (client_id, filter) = (checked_id(id)?, expand_queue(&checked(url)?.filter).into_owned());
     if TopicFilter::parse(&filter, &Limits { topic_levels_max: u16::MAX, ..Limits::default() }).is_none() {
         return Err(Problem::bad_request("`filter` is no valid topic filter".to_owned()));
     }

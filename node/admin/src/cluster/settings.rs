@@ -11,10 +11,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_node_api::rights::VIEWER;
 use holdfast_node_base::limits::LIMITS_SETTING;
+use holdfast_node_base::pem;
 use holdfast_node_config::{Key, ListenerDescription, NodeDescription, Setting, Source};
 use holdfast_node_state::access::AccessKind;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::{self, PemObject};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -195,13 +194,13 @@ async fn authority(State(api): Shared) -> Result<Response, Problem> {
     Ok((headers, text).into_response())
 }
 
-/// The certificates of a PEM file, and nothing else of it: the file may hold a private key too.
-fn read_certificates(path: &Path) -> Result<String, pem::Error> {
+/// The certificates of a file as PEM, and nothing else of it: the file may hold a private key too.
+fn read_certificates(path: &Path) -> std::io::Result<String> {
     let mut text = String::new();
-    for certificate in CertificateDer::pem_file_iter(path)? {
+    for certificate in pem::certificates(&std::fs::read(path)?)? {
         let lines: Vec<String> =
-            certificate?.chunks(PEM_LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
+            certificate.chunks(PEM_LINE_BYTES).map(|line| STANDARD.encode(line)).collect();
         text += &format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"));
     }
-    if text.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(text) }
+    Ok(text)
 }

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::Json;
-use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use holdfast_node_api::page::{PageQuery, cursor_key};
 use serde::Deserialize;
@@ -12,6 +11,7 @@ use utoipa::IntoParams;
 
 use super::state::ApiState;
 use crate::http::problem::Problem;
+use crate::http::typed::JsonBody;
 
 /// Default number of items of a page.
 const LIMIT: usize = 100;
@@ -26,7 +26,7 @@ pub(crate) type Url<T> = Result<Query<T>, QueryRejection>;
 /// The only variable part of a path.
 pub(crate) type Id = Result<Path<String>, PathRejection>;
 /// The body of a request.
-pub(crate) type Body<T> = Result<Json<T>, JsonRejection>;
+pub(crate) type Body<T> = Result<JsonBody<T>, Problem>;
 
 /// Query of a list without filters.
 #[derive(Deserialize, IntoParams)]
@@ -61,7 +61,7 @@ pub(crate) fn checked_id(id: Id) -> Result<String, Problem> {
 
 /// The body.
 pub(crate) fn checked_body<T: DeserializeOwned>(body: Body<T>) -> Result<T, Problem> {
-    body.map(|Json(body)| body).map_err(|rejection| Problem::bad_request(rejection.body_text()))
+    body.map(|JsonBody(body)| body)
 }
 
 /// The name of a new administrator or token.

@@ -10,7 +10,9 @@ use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use holdfast_node_base::text;
 use holdfast_node_channel::query::access_answer::etag;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::openapi::{RefOr, Schema};
@@ -41,9 +43,26 @@ impl<S: Send + Sync, T> FromRequest<S> for TextBody<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
         let bytes = Bytes::from_request(request, state).await;
         let bytes = bytes.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))?;
-        let text = String::from_utf8(bytes.into())
-            .map_err(|_| Problem::bad_request("the body is no UTF-8".into()))?;
+        let text = text::decode(&bytes).map_err(|error| Problem::bad_request(error.to_string()))?;
         Ok(Self { text, schema: PhantomData })
+    }
+}
+
+/// A body in JSON. Unlike [`Json`] it may be a file with a byte order mark.
+pub(crate) struct JsonBody<T>(pub(crate) T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
+        let headers = request.headers().clone();
+        let body = TextBody::<T>::from_request(request, state).await;
+        let mut request = Request::new(
+            body.map_err(|problem| Problem::bad_request(problem.detail().to_owned()))?.text.into(),
+        );
+        *request.headers_mut() = headers;
+        let json = Json::from_request(request, state).await;
+        json.map(|Json(body)| Self(body)).map_err(|rejection| Problem::bad_request(rejection.body_text()))
     }
 }
 

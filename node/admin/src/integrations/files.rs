@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use holdfast_node_base::routing::hash;
+use holdfast_node_base::text;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::nodes::NodeAnswers;
 use holdfast_node_integration::row::IntegrationRow;
@@ -211,7 +212,7 @@ fn read_dir(dir: &Path) -> std::io::Result<Vec<(String, std::io::Result<String>)
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if let Some(name) = name.strip_suffix(".toml").filter(|_| !name.starts_with('.')) {
-            files.push((name.to_owned(), std::fs::read_to_string(entry.path())));
+            files.push((name.to_owned(), text::read(entry.path())));
         }
     }
     Ok(files)

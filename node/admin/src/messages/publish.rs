@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_codec::Property;
 use holdfast_node_api::rights::OPERATOR;
-use holdfast_node_base::topic::is_wildcard;
+use holdfast_node_base::topic::{is_reserved, is_wildcard};
 use holdfast_node_channel::history::POSITION;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{PublishedMessage, Query};
@@ -137,8 +137,8 @@ fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     if !is_name(&topic) || !message.response_topic.as_deref().is_none_or(is_name) {
         return Err("`topic` and `response_topic` must have from 1 to 4096 bytes, and no wildcard");
     }
-    if topic.starts_with('$') {
-        return Err("topics that begin with `$` belong to the broker");
+    if is_reserved(&topic) {
+        return Err("the first level of this topic belongs to the broker");
     }
     if qos > 2 {
         return Err("`qos` is 0, 1 or 2");

@@ -1,6 +1,6 @@
 //! What the arguments and the result of a handler say about its operation.
 
-use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
+use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
@@ -13,7 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::operation::Operation;
 use crate::http::problem::Problem;
-use crate::http::typed::{Created, Preconditions, TextBody, Versioned};
+use crate::http::typed::{Created, JsonBody, Preconditions, TextBody, Versioned};
 
 /// An argument or result of a handler.
 pub(crate) trait Describe {
@@ -93,7 +93,7 @@ impl Describe for Preconditions {
     }
 }
 
-impl<T: ToSchema> Describe for Result<Json<T>, JsonRejection> {
+impl<T: ToSchema> Describe for Result<JsonBody<T>, Problem> {
     fn describe(operation: &mut Operation) {
         operation.add_body::<T>();
     }

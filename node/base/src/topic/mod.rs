@@ -14,11 +14,13 @@ mod routing_rules;
 mod relation;
 
 mod filter;
+mod reserved;
 mod values;
 
 pub use filter::{is_filter, is_same, is_wildcard, matches_filter};
 pub use range::FilterRange;
 pub use relation::{covers, overlaps};
+pub use reserved::{expand_queue, is_reserved};
 pub use routing_rules::{RoutingRuleError, RoutingRules};
 pub use trie::Trie;
 

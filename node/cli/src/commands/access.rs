@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use holdfast_node_base::text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use ureq::http::Method;
@@ -198,7 +199,7 @@ pub(crate) fn pending(answer: &Value, done: &str) -> String {
 }
 
 pub(crate) fn read(file: &Path) -> Result<String, AccessCommandError> {
-    let read = std::fs::read_to_string(file);
+    let read = text::read(file);
     read.map_err(|source| AccessCommandError::Read { path: file.display().to_string(), source })
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use holdfast_node_api::format::printable;
+use holdfast_node_base::text;
 use serde_json::{Map, Value, json};
 use ureq::http::Method;
 
@@ -174,7 +175,7 @@ fn seek_target(text: &str) -> Value {
 }
 
 fn read_settings(path: &Path) -> Result<Value, CallError> {
-    let parsed = std::fs::read_to_string(path).and_then(|text| {
+    let parsed = text::read(path).and_then(|text| {
         if text.trim_start().starts_with('{') {
             return Ok(serde_json::from_str(&text)?);
         }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use holdfast_node_access::{AnonymousClients, FileFault, parse_acl_file, parse_password_file};
+use holdfast_node_base::text;
 
 use crate::Access;
 use crate::layers::Layers;
@@ -62,7 +63,7 @@ fn check_file(
     mistakes: &mut Mistakes,
 ) {
     let Some(path) = layers.text(key).map(PathBuf::from) else { return };
-    let text = match std::fs::read_to_string(&path) {
+    let text = match text::read(&path) {
         Ok(text) => text,
         Err(error) => {
             return mistakes.add(layers.origin(key), key, format!("cannot read {}: {error}", path.display()));

@@ -18,7 +18,8 @@ const KINDS: [(&str, ListenerKind); 4] = [
     ("ws", ListenerKind::Ws),
     ("wss", ListenerKind::Wss),
 ];
-const OF_TLS: [&str; 5] = ["cert", "key", "client_certificate", "client_ca", "client_crl"];
+const OF_TLS: [&str; 6] =
+    ["tls_record_bytes_max", "cert", "key", "client_certificate", "client_ca", "client_crl"];
 const OF_WEBSOCKET: [&str; 2] = ["forwarded_from", "origins"];
 
 /// All listeners of MQTT clients. Adds what is wrong with them to `mistakes`.
@@ -63,7 +64,7 @@ pub(super) fn own_tls(layers: &Layers, prefix: &str, used_by: &str, mistakes: &m
         }
     }
     let pairs = certs.iter().zip(&keys).map(|(cert, key)| (cert.into(), key.into())).collect();
-    ListenerTls { pairs, clients: ClientCertificates::None }
+    ListenerTls { pairs, clients: ClientCertificates::None, record_bytes_max: None }
 }
 
 /// One `[listener.NAME]`.
@@ -181,7 +182,11 @@ impl Table<'_> {
             ("optional", Some(ca)) => ClientCertificates::Optional { ca, crl },
             (_, Some(ca)) => ClientCertificates::Required { ca, crl },
         };
-        ListenerTls { pairs, clients }
+        ListenerTls {
+            pairs,
+            clients,
+            record_bytes_max: self.layers.number(&self.key("tls_record_bytes_max")).map(wide),
+        }
     }
 }
 

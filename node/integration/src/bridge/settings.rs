@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use holdfast_codec::{Limits, Qos, TopicFilter, Version, topic_name_valid};
-use holdfast_node_base::topic::{matches_filter, overlaps};
+use holdfast_node_base::topic::{is_reserved, matches_filter, overlaps};
 use holdfast_node_base::units::duration;
 use serde::Deserialize;
 
@@ -206,9 +206,9 @@ impl BridgeSettings {
         }
         for incoming in &self.incoming {
             let filter = &incoming.filter;
-            if incoming.renamed_filter().starts_with('$') {
+            if is_reserved(&incoming.renamed_filter()) {
                 let reason =
-                    format!("the local topics of {filter:?} would begin with `$`: set `local_prefix`");
+                    format!("the local topics of {filter:?} would be reserved ones: set `local_prefix`");
                 return Err(InvalidSetting::new("in", reason));
             }
             let returns = |out: &Mapping| overlaps(&out.renamed_filter(), incoming.plain());

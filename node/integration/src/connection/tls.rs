@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use holdfast_node_base::pem;
+use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use serde::{Deserialize, Serialize};
 
 use super::secret::{SecretName, SecretValue};
 use crate::failure::{Failure, InvalidSetting};
 
-/// The table `tls` of an integration. All files are in PEM format.
+/// The table `tls` of an integration. All files are PEM or DER.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsSettings {
@@ -54,7 +54,7 @@ impl TlsFiles {
     pub fn config(&self) -> Result<ClientConfig, Failure> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &self.ca {
-            Some(pem) => certificates(pem, "ca_file")?,
+            Some(ca) => pem::certificates(ca.expose()).map_err(invalid("ca_file"))?,
             None => rustls_native_certs::load_native_certs().certs,
         });
         if roots.is_empty() {
@@ -67,16 +67,16 @@ impl TlsFiles {
         let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
             return Ok(builder.with_no_client_auth());
         };
-        let key = PrivateKeyDer::from_pem_slice(key.expose())
-            .map_err(|_| Failure::misconfigured("`tls.key_file` has no private key in PEM format"))?;
-        builder.with_client_auth_cert(certificates(cert, "cert_file")?, key).map_err(unusable)
+        let key = pem::private_key(key.expose()).map_err(invalid("key_file"))?;
+        let key = pem::certificates(cert.expose())
+            .and_then(|all| pem::certified_key(&all, &key))
+            .map_err(invalid("cert_file"))?;
+        Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))))
     }
 }
 
-fn certificates(pem: &SecretValue, field: &str) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.expose()).collect();
-    let invalid = || Failure::misconfigured(format!("`tls.{field}` has no certificate in PEM format"));
-    all.ok().filter(|all| !all.is_empty()).ok_or_else(invalid)
+fn invalid(field: &str) -> impl Fn(std::io::Error) -> Failure {
+    move |error| Failure::misconfigured(format!("`tls.{field}` cannot be used: {error}"))
 }
 
 /// The failure for an error of a connection to `server`. An error of TLS needs an operator, any other may pass.

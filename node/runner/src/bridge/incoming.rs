@@ -5,6 +5,7 @@ use holdfast_codec::{
     Ack, AckKind, PacketId, Publish, PublishHead, Qos, ReasonCode, Version, encode_publish,
 };
 use holdfast_node_access::{Action, SecurityContext};
+use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::OpenedFeed;
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped, plain_head};
@@ -54,7 +55,7 @@ impl<'a> Incoming<'a> {
         let reason = match self.mapper.incoming(&publish.head()) {
             Err(Unmapped::Loop) => None,
             Err(why) => Some(why.to_string()),
-            Ok(head) if head.topic.starts_with('$') => Some("its local topic begins with `$`".to_owned()),
+            Ok(head) if is_reserved(head.topic) => Some("its local topic is reserved".to_owned()),
             Ok(head) if self.rights.as_ref().is_some_and(|own| !own.decide(Action::Publish, head.topic)) => {
                 Some("the role may not publish to its topic".to_owned())
             }

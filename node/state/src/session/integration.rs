@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_base::topic::is_reserved;
+
 use super::apply::Sessions;
 use super::key;
 use super::offset_vectors::put_row;
@@ -112,7 +114,7 @@ fn change_record(record: &mut SessionRecord, op: &Configure) {
     let old = std::mem::take(&mut record.subscriptions);
     for wanted in &op.subscriptions {
         let filter = wanted.filter.clone();
-        if op.retained && !filter.starts_with('$') && old.iter().all(|old| old.filter != filter) {
+        if op.retained && !is_reserved(&filter) && old.iter().all(|old| old.filter != filter) {
             let number = window.retained_replays.last().map_or(1, |last| last.number + 1);
             let (filter, below) = (filter.clone(), window.next.clone());
             window.retained_replays.push(PendingRetained { filter, below, number, ..Default::default() });

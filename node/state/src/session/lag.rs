@@ -36,6 +36,8 @@ impl SessionRecord {
         for subscription in self.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/")) {
             let covered = match route.covers(&subscription.filter) {
                 Cover::None => 0..0,
+                // Up to feature level 6 such a filter read no partition. It gets its starts when its client returns.
+                _ if subscription.starts.is_empty() && subscription.filter.starts_with('$') => 0..0,
                 Cover::One(one) => one.get()..one.get() + 1,
                 Cover::All => 0..route.partitions(),
             };

@@ -24,7 +24,7 @@ use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::GroupId;
 use holdfast_node_base::message::ExtensionFields;
 use holdfast_node_base::topic::matches_filter;
-use holdfast_node_state::session::record::Positions;
+use holdfast_node_state::session::record::{self, Positions};
 
 pub use alias::{AliasesIn, AliasesOut, TopicAliases};
 pub use client::SessionClient;
@@ -123,6 +123,17 @@ impl Subscription {
     pub fn set_bridge_options(&mut self) {
         self.options.no_local = !self.is_shared();
         self.options.retain_as_published = true;
+    }
+
+    /// The subscription as its session group keeps it.
+    pub(crate) fn to_record(&self, starts: Positions) -> record::Subscription {
+        record::Subscription {
+            filter: self.filter.to_string(),
+            options: u32::from(self.options.to_u8()),
+            id: self.id.unwrap_or(0),
+            starts,
+            replayed_from: self.replayed_from.as_deref().unwrap_or_default().to_owned(),
+        }
     }
 
     /// The filter without `$share/name/`.

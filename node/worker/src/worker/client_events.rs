@@ -10,6 +10,7 @@ use holdfast_codec::{ReasonCode, TopicFilter};
 use holdfast_node_api::answer::Time;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::demand::EVENTS_PER_SECOND;
 use holdfast_node_channel::event_message::EventMessage;
@@ -111,7 +112,7 @@ pub(super) fn named_filters<'a>(
     }
     let (mut named, mut bytes) = (Vec::new(), 0);
     for (at, filter) in filters.enumerate() {
-        let Some(filter) = filter.filter(|filter| !filter.filter().starts_with('$')) else { continue };
+        let Some(filter) = filter.filter(|filter| !is_reserved(filter.filter())) else { continue };
         // The other fields of a filter count too.
         bytes += filter.as_str().len() + 48;
         if bytes > FILTER_BYTES_MAX {
@@ -158,7 +159,7 @@ pub(super) fn request_answered(
 #[cold]
 pub(super) fn message_dropped(conns: &mut Connections, slot: u32, why: Dropped, topic: &str) {
     conns.env.counters.dropped(why);
-    if !topic.starts_with('$') {
+    if !is_reserved(topic) {
         add_drops(conns, slot, why, 1);
     }
 }

@@ -12,6 +12,7 @@ use holdfast_codec::{
 use holdfast_node_access::{Mechanism, Policy};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
@@ -23,11 +24,6 @@ use super::conn::{AcceptedConnect, PendingConnack};
 use super::connections::Connections;
 use super::environment::Environment;
 use crate::session::{DeliveryWindow, Inbound, Lifetime, Outbound, Session, SessionClient, TopicAliases};
-
-/// Whether a topic is reserved for the broker.
-pub(super) fn is_reserved(topic: &str) -> bool {
-    topic.starts_with('$')
-}
 
 /// Checks a CONNECT.
 ///

@@ -9,12 +9,12 @@ use holdfast_node_base::message::{
 };
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
 use smallvec::SmallVec;
 
 use super::close::Close;
-use super::connect::is_reserved;
 use super::connections::Connections;
 use super::environment::Environment;
 use super::qos0::Qos0Path;

@@ -3,9 +3,12 @@
 //! They do no I/O. Invariant: [`TransportLayers::decode`] decodes every complete record and frame, in whatever pieces
 //! they arrive.
 
+mod client_verifier;
 mod client_certificate;
+mod x509;
 mod proxy;
 mod tls;
+mod client_hello;
 mod upgrade;
 mod websocket;
 
@@ -26,7 +29,9 @@ use tls::Tls;
 use websocket::WebSocket;
 
 pub use client_certificate::ClientAuthorities;
+pub use client_verifier::ClientVerifier;
 pub use proxy::InvalidHeader;
+pub use tls::limit_records;
 pub use upgrade::{HEAD_BYTES_MAX, PATH, Refusal};
 pub use websocket::FrameError;
 

@@ -1,14 +1,16 @@
 //! TLS over rustls' connection without buffers: it reads from the worker's buffer, so an idle client costs none.
 
 use std::sync::Arc;
+use std::task::Poll;
 
 use holdfast_node_access::ClientCertificate;
+use rustls::ServerConfig;
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
 };
 
-use super::{TlsConfig, TransportError};
+use super::{TlsConfig, TransportError, client_hello};
 
 /// Bytes of an incomplete record or handshake message that are kept. A client's certificates must fit in.
 const INCOMPLETE_BYTES_MAX: usize = 32 * 1024;
@@ -30,6 +32,8 @@ pub(super) struct Tls {
     incomplete: Vec<u8>,
     /// Whether the connection has failed. rustls must not be called again, because the bytes that it expects are gone.
     has_failed: bool,
+    /// Whether the ClientHello is incomplete. rustls has seen nothing until then.
+    awaits_hello: bool,
 }
 
 impl Tls {
@@ -45,6 +49,7 @@ impl Tls {
             revision,
             incomplete: Vec::new(),
             has_failed: false,
+            awaits_hello: true,
         })
     }
 
@@ -71,7 +76,7 @@ impl Tls {
         match self.connection.peer_certificates() {
             Some(chain) => clients.is_revoked(chain),
             // The handshake would end by the old lists.
-            None => !clients.revoked.is_empty() && self.connection.is_handshaking(),
+            None => clients.revoked.len() + clients.lists.len() > 0 && self.connection.is_handshaking(),
         }
     }
 
@@ -93,6 +98,17 @@ impl Tls {
     ) -> Result<(), TransportError> {
         if self.has_failed {
             return Err(TransportError::Closed);
+        }
+        if self.awaits_hello {
+            let Poll::Ready(limit) = client_hello::record_bytes_max(received) else {
+                return self.keep(received);
+            };
+            self.awaits_hello = false;
+            if let Some(bytes) = limit {
+                let mut config = ServerConfig::clone(&self.config.server());
+                limit_records(&mut config, bytes);
+                self.connection = UnbufferedServerConnection::new(Arc::new(config))?;
+            }
         }
         let mut used = 0;
         loop {
@@ -126,7 +142,11 @@ impl Tls {
             }
             used += discard;
         }
-        let rest = &received[used..];
+        self.keep(&received[used..])
+    }
+
+    /// Keeps bytes until the rest of their record or message has come.
+    fn keep(&mut self, rest: &[u8]) -> Result<(), TransportError> {
         if rest.len() > INCOMPLETE_BYTES_MAX {
             return Err(self.fail(TransportError::TooLong));
         }
@@ -172,7 +192,7 @@ impl Tls {
         out: &mut Vec<u8>,
         write: impl Fn(&mut WriteTraffic<'_, ServerSide>, &mut [u8]) -> Result<usize, EncryptError>,
     ) -> Result<(), TransportError> {
-        if self.has_failed {
+        if self.has_failed || self.awaits_hello {
             return Err(TransportError::Closed);
         }
         loop {
@@ -201,6 +221,13 @@ impl Tls {
             }
         }
     }
+}
+
+/// Lets no record have more than `bytes`, of 64 to 16,384, with its header and its encryption.
+pub fn limit_records(config: &mut ServerConfig, bytes: usize) {
+    // rustls counts only the five bytes of the header.
+    let size = bytes - RECORD_OVERHEAD + 5;
+    config.max_fragment_size = Some(config.max_fragment_size.map_or(size, |other| other.min(size)));
 }
 
 type ServerSide = rustls::server::ServerConnectionData;

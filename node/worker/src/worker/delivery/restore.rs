@@ -9,6 +9,7 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_channel::{ConnectionKey, Request};
 use holdfast_node_state::session::Attached;
+use holdfast_node_state::session::op::{Kind, Subscribe, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
 
 use super::Delivery;
@@ -74,7 +75,7 @@ pub(in crate::worker) fn finish_restore(
     let RestoringSession { subscriptions, positions } = *restoring;
     let route = conns.env.context.route;
     let mut next: BTreeMap<u16, u64> = BTreeMap::new();
-    for subscription in subscriptions {
+    for mut subscription in subscriptions {
         if subscription.is_shared() {
             let filter = Arc::clone(&subscription.filter);
             delivery.subscriptions.put(conns, key, subscription);
@@ -82,6 +83,12 @@ pub(in crate::worker) fn finish_restore(
             continue;
         }
         let covers = route.covers(subscription.plain());
+        if covers != Cover::None
+            && subscription.filter.starts_with('$')
+            && subscription.starts.as_ref().is_some_and(Positions::is_empty)
+        {
+            start_now(conns, key, &mut subscription, starts.covered(covers));
+        }
         for start in subscription.starts.iter().flat_map(Positions::iter) {
             if let Some(partition) = route.numbered(start.partition).filter(|one| covers.contains(*one)) {
                 let from = positions.get(start.partition).unwrap_or(0).max(start.next);
@@ -105,4 +112,29 @@ pub(in crate::worker) fn finish_restore(
     conns.window_changed(key.slot);
     conns.schedule_catch_up(key.slot);
     conns.resume_reading(key);
+}
+
+/// Gives starts to a subscription that has none: up to feature level 6 a filter such as `$aws/#` read no partition.
+fn start_now(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    subscription: &mut Subscription,
+    starts: Positions,
+) {
+    let (number, session) = (conns.env.next_request(), conns.open_session(key));
+    let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
+    // A subscription that is only replaced keeps its starts.
+    let removal = Unsubscribe {
+        client_id: client_id.clone(),
+        epoch,
+        filters: vec![subscription.filter.to_string()],
+        number,
+    };
+    conns.env.send_unanswered_op(group, Kind::Unsubscribe(removal));
+    let subscriptions = vec![subscription.to_record(starts.clone())];
+    conns.env.send_unanswered_op(
+        group,
+        Kind::Subscribe(Subscribe { client_id, epoch, subscriptions, owed: Vec::new() }),
+    );
+    subscription.starts = Some(starts);
 }

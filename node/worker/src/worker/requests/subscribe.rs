@@ -306,7 +306,7 @@ fn put_in_place(
         if !existed {
             added.push(Arc::clone(&subscription.filter));
         }
-        records.push(to_record(&subscription, starts.clone()));
+        records.push(subscription.to_record(starts.clone()));
         if subscription.is_shared() {
             joining.push(subscription);
             continue;
@@ -366,17 +366,6 @@ fn commit(
         conns.env.send_session_op(key.connection, key.tag(), group, Kind::Subscribe(part));
     }
     commits
-}
-
-/// A subscription as its session group keeps it.
-fn to_record(subscription: &Subscription, starts: Positions) -> record::Subscription {
-    record::Subscription {
-        filter: subscription.filter.to_string(),
-        options: u32::from(subscription.options.to_u8()),
-        id: subscription.id.unwrap_or(0),
-        starts,
-        replayed_from: subscription.replayed_from.as_deref().unwrap_or_default().to_owned(),
-    }
 }
 
 fn granted(options: &SubscribeOptions) -> ReasonCode {

@@ -1,0 +1,26 @@
+//! First levels that belong to the broker. Clients may use all other topics that begin with `$`.
+
+use std::borrow::Cow;
+
+const RESERVED_LEVELS: [&str; 9] = [
+    "$SYS",
+    "$share",
+    "$queue",
+    "$events",
+    "$dead_letter",
+    "$integration",
+    "$sparkplug",
+    "$kafka",
+    "$CONTROL",
+];
+
+/// Whether a topic or filter begins with a level to which no client may publish.
+#[inline]
+pub fn is_reserved(topic: &str) -> bool {
+    topic.starts_with('$') && topic.split('/').next().is_some_and(|level| RESERVED_LEVELS.contains(&level))
+}
+
+/// The filter as sessions keep it: `$queue/T` is the shared subscription to `T` with the Share Name `$queue`, as in EMQX.
+pub fn expand_queue(filter: &str) -> Cow<'_, str> {
+    if filter.starts_with("$queue/") { format!("$share/{filter}").into() } else { filter.into() }
+}
