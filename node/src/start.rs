@@ -106,12 +106,15 @@ fn log_ready(node: &Node, config: &Config) {
         let texts: Vec<String> = node.mqtt(kind).iter().map(ToString::to_string).collect();
         Some(texts.join(",")).filter(|text| !text.is_empty()).map(tracing::field::display)
     };
+    let sockets: Vec<_> =
+        config.listeners.mqtt.iter().filter_map(|listener| listener.socket.as_ref()?.to_str()).collect();
     tracing::info!(
         target: PROGRAM,
         mqtt = addresses(ListenerKind::Mqtt),
         mqtts = addresses(ListenerKind::Mqtts),
         ws = addresses(ListenerKind::Ws),
         wss = addresses(ListenerKind::Wss),
+        socket = (!sockets.is_empty()).then(|| sockets.join(",")),
         http = %node.http(),
         cluster = %node.cluster(),
         data_dir = %config.data_dir.display(),

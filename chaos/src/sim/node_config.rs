@@ -47,6 +47,7 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         connect_bytes_max: 65_536,
         connect_timeout_ms: 10_000,
         receive_maximum: 100,
+        receive_maximum_strict: true,
         topic_alias_maximum: 4,
         topic_alias_out_max: 4,
         keep_alive_max: u16::MAX,

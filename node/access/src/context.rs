@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use holdfast_node_base::limits::ClientLimits;
-use holdfast_node_base::topic::is_same;
+use holdfast_node_base::topic::{is_reserved, is_same};
 
+use crate::acl::Acl;
 use crate::action::Action;
 use crate::credential::{CredentialId, FoundCredential};
-use crate::policy::{Acl, Policy};
+use crate::mount_point::{MountFault, MountPoint};
+use crate::ordered::{OrderedRules, PacketFlags};
+use crate::policy::Policy;
 use crate::principal::{Principal, Proof, Rights};
 use crate::role::{Role, Rule, Verdict, decide, decide_filter};
-use crate::stored::ClientRoles;
+use crate::stored_role::ClientRoles;
+use crate::subject;
 use crate::template::UnusableName;
 
 /// Decision about a subscription.
@@ -27,12 +31,15 @@ pub enum Grant {
 /// Reason why a client may not connect, or must be disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AccessRefusal {
-    /// A rule names the client, and its name cannot be part of a topic.
+    /// A rule has a name that the client lacks.
     #[error(transparent)]
     UnusableName(#[from] UnusableName),
     /// The user was removed or has another password, or its authentication provider was changed.
     #[error("the user was removed or has another password, or its authentication provider was changed")]
     Withdrawn,
+    /// It has no usable mount point.
+    #[error(transparent)]
+    MountPoint(#[from] MountFault),
 }
 
 /// Proof that a client may receive a message. Only this module creates it, so that no delivery can skip the check.
@@ -46,6 +53,8 @@ pub struct SecurityContext {
     policy: Arc<Policy>,
     rules: ClientRules,
     last_publish: LastPublish,
+    /// It stays the same as long as the connection.
+    mount_point: Option<Box<str>>,
 }
 
 /// The rules of one client.
@@ -94,8 +103,10 @@ impl SecurityContext {
             policy: Arc::clone(policy),
             rules: ClientRules::None,
             last_publish: LastPublish::default(),
+            mount_point: None,
         };
         context.rules = context.find_rules()?;
+        context.mount_point = context.find_mount_point()?;
         Ok(context)
     }
 
@@ -108,9 +119,7 @@ impl SecurityContext {
             return Ok(());
         }
         self.policy = Arc::clone(policy);
-        self.last_publish = LastPublish::default();
-        self.rules = self.find_rules()?;
-        Ok(())
+        self.reload_rules()
     }
 
     /// Follows a changed credential, if the client has authenticated by it: its roles count from now on.
@@ -135,9 +144,77 @@ impl SecurityContext {
         };
         let now = now.filter(is_valid).ok_or(AccessRefusal::Withdrawn)?;
         self.principal.rights = Rights::Roles(now.credential.roles.clone().into());
+        self.reload_rules()
+    }
+
+    fn reload_rules(&mut self) -> Result<(), AccessRefusal> {
         self.last_publish = LastPublish::default();
         self.rules = self.find_rules()?;
-        Ok(())
+        if self.find_mount_point()? == self.mount_point { Ok(()) } else { Err(MountFault::Changed.into()) }
+    }
+
+    fn find_mount_point(&self) -> Result<Option<Box<str>>, MountFault> {
+        let of_listener = self.policy.listener().and_then(|listener| listener.rules.mount_point.as_ref());
+        let roles = if let ClientRules::Roles(roles) = &self.rules { Some(roles) } else { None };
+        MountPoint::agreed(
+            roles.into_iter().flat_map(ClientRoles::mount_points).chain(of_listener),
+            self.principal.user.as_deref(),
+        )
+    }
+
+    /// The prefix of all topics of the client. Decisions take topics with it, and allow no others.
+    #[doc(hidden)]
+    #[inline]
+    pub fn mount_point(&self) -> Option<&str> {
+        self.mount_point.as_deref()
+    }
+
+    fn is_outside_mount_point(&self, topic: &str) -> bool {
+        self.mount_point().is_some_and(|prefix| {
+            topic.strip_prefix(prefix).is_none_or(|rest| rest.is_empty() || is_reserved(rest))
+        })
+    }
+
+    /// The owner of the client's session: see [`crate::Subject`].
+    #[doc(hidden)]
+    pub fn subject(&self) -> String {
+        let user = match (&self.principal.proof, self.policy.listener()) {
+            (Proof::Nothing, _) if self.policy.has_listener_rules() => subject::ANONYMOUS.to_owned(),
+            (Proof::FilePassword(_), Some(listener)) if listener.users.is_some() => {
+                subject::of_listener_file(&listener.name, &self.principal.subject())
+            }
+            _ => self.principal.subject(),
+        };
+        match self.mount_point() {
+            Some(prefix) => subject::mounted(prefix, &user),
+            None => user,
+        }
+    }
+
+    /// Whether a topic or filter that is allowed stays so with these flags. Only ordered rules look at them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn allows_flags(&self, action: Action, topic: &str, flags: PacketFlags) -> bool {
+        self.ordered_rules().is_none_or(|rules| rules.holds_with(action, topic, flags))
+    }
+
+    #[inline]
+    fn ordered_rules(&self) -> Option<&OrderedRules> {
+        if let Rights::Own { rules, .. } = &self.principal.rights { rules.ordered.as_ref() } else { None }
+    }
+
+    /// Whether the session or will of the client has a form that nodes know from feature level 7 on.
+    #[doc(hidden)]
+    pub fn needs_level_7(&self) -> bool {
+        self.policy.listener().is_some()
+            || self.ordered_rules().is_some()
+            || self.subject() != self.principal.subject()
+    }
+
+    /// Whether its rules are those of an ACL file.
+    #[doc(hidden)]
+    pub fn follows_acl_file(&self) -> bool {
+        matches!(self.rules, ClientRules::File { .. })
     }
 
     fn find_rules(&self) -> Result<ClientRules, AccessRefusal> {
@@ -174,7 +251,7 @@ impl SecurityContext {
         }
         let Some(acl) = self.policy.acl() else { return Ok(ClientRules::None) };
         let own = acl.own_role(self.principal.user.as_deref());
-        Ok(ClientRules::File { own, filled: acl.fill(self.principal.names())? })
+        Ok(ClientRules::File { own, filled: acl.fill(self.principal.names()) })
     }
 
     /// The rate limits that the roles of the client set.
@@ -224,6 +301,7 @@ impl SecurityContext {
     /// Decides about one topic.
     pub fn decide(&self, action: Action, topic: &str) -> bool {
         let verdict = match (&self.rules, self.policy.acl()) {
+            _ if self.is_outside_mount_point(topic) => return false,
             (ClientRules::None, _) => return true,
             (ClientRules::Roles(roles), _) => roles.decide(action, topic),
             (ClientRules::File { .. }, None) => Verdict::NoRule,
@@ -240,6 +318,7 @@ impl SecurityContext {
     /// others would be lost.
     pub fn may_subscribe(&self, filter: &str, shared: bool) -> Grant {
         match (&self.rules, self.policy.acl()) {
+            _ if self.is_outside_mount_point(filter) => Grant::Refused,
             (ClientRules::None, _) => Grant::Full,
             (ClientRules::Roles(roles), _) => by_roles(roles, filter, shared),
             (ClientRules::File { .. }, None) => Grant::Refused,
@@ -258,7 +337,9 @@ fn by_roles(roles: &ClientRoles, filter: &str, shared: bool) -> Grant {
         Grant::Refused
     } else if verdict.allowed && !verdict.partly_denied {
         Grant::Full
-    } else if !shared && (verdict.allowed || verdict.by_pattern || roles.grants_parts()) {
+    } else if !shared && (verdict.allowed || verdict.by_pattern || roles.grants_parts())
+        || shared && !verdict.partly_denied && roles.patterns_cover(filter)
+    {
         Grant::PerMessage
     } else {
         Grant::Refused

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::password::PasswordHash;
+use crate::subject::{Subject, SubjectUser};
 
 /// Bytes of the user name or client id of a credential, at most.
 const NAME_BYTES_MAX: usize = 1_024;
@@ -142,7 +143,8 @@ impl CredentialId {
 
     /// From [`CredentialId::subject`].
     pub fn from_subject(subject: &str) -> Option<(Self, u64)> {
-        let (created, name) = subject.strip_prefix("credential:")?.split_once(':')?;
+        let SubjectUser::Credential(rest) = Subject::parse(subject).user else { return None };
+        let (created, name) = rest.split_once(':')?;
         Some((Self::from_row_name(name)?, created.parse().ok()?))
     }
 }

@@ -14,9 +14,10 @@ use std::sync::Arc;
 
 use holdfast_node_base::topic::is_filter;
 
+use crate::acl::Acl;
 use crate::action::{Action, Actions};
+use crate::listener::Users;
 use crate::password::PasswordHash;
-use crate::policy::{Acl, Users};
 use crate::role::{Role, Rule};
 use crate::template::{Marks, Template};
 

@@ -7,13 +7,22 @@
 
 pub mod logins;
 pub mod hosts;
+mod explain;
+mod succession;
 mod context;
 mod files;
 mod policy;
+mod listener;
+mod acl;
 mod principal;
 mod stored;
 mod provider;
+mod stored_role;
+mod role_document;
+mod ordered;
+mod mount_point;
 mod credential;
+mod subject;
 mod blocks;
 mod document;
 mod template;
@@ -21,31 +30,38 @@ mod placeholders;
 mod quotas;
 mod role;
 mod patterns;
+mod pattern_cover;
 mod action;
 mod password;
 
-pub use action::{Action, Actions};
+pub use acl::Acl;
+pub use action::{Action, Actions, ActionsName};
 pub use blocks::{Block, BlockFault, BlockKind, Blocks, ClientNames};
 pub use context::{AccessRefusal, AuthorizedDelivery, Grant, SecurityContext, authorize, may_publish_will};
 pub use credential::{Credential, CredentialId, FoundCredential, ScramKeys};
 pub use document::StoredDocument;
+pub use explain::{ExplainFault, Explanation, explain};
 pub use files::{FileFault, parse_acl_file, parse_password_file};
+pub use listener::{AnonymousClients, ListenerAccess, ListenerRules, PASSWORD_FILE, Users};
+pub use mount_point::{MountFault, MountPoint};
+pub use ordered::PacketFlags;
 pub use password::{HashFault, PasswordHash, generate_password};
 pub use patterns::{PatternFault, Patterns};
-pub use policy::{Acl, Admission, AnonymousClients, Behavior, FileAccess, Policy, Users};
+pub use policy::{Admission, Behavior, FileAccess, Policy};
 pub use principal::{CredentialProof, Principal, Proof, Rights};
 pub use provider::{
     BasicSettings, CertificateRuleDocument, CertificateSettings, ClientCertificate, ClusterSecret,
-    CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer, ProviderDocument,
-    ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service, ServiceSettings,
-    Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_private_key,
+    Connection, CredentialKind, Identity, KeySet, Mechanism, Method, OnError, Provider, ProviderAnswer,
+    ProviderDocument, ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service,
+    ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_private_key,
 };
 pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};
-pub use stored::{
-    ANONYMOUS_ROLE, ActionsName, ExplainFault, Explanation, PatternsDocument, RoleDocument, RoleFault,
-    RuleDocument, Stored, StoredRole, explain,
-};
+pub use role_document::{PatternsDocument, RoleDocument, RoleFault, RuleDocument};
+pub use stored::{ANONYMOUS_ROLE, Stored};
+pub use stored_role::StoredRole;
+pub use subject::{Subject, SubjectUser};
+pub use succession::Succession;
 pub use template::{Marks, Names, Template, UnusableName};
 
 #[cfg(test)]

@@ -2,10 +2,13 @@
 //!
 //! Matching takes linear time, and the size of patterns is limited, so that no pattern can block a worker.
 
+use std::sync::{Arc, OnceLock};
+
 use holdfast_node_base::topic::is_filter;
 use regex::{RegexSet, RegexSetBuilder};
 
 use crate::action::Action;
+use crate::pattern_cover::PatternCover;
 
 /// Maximum length of one pattern, and of all patterns for one action. Unit: bytes.
 const PATTERN_BYTES_MAX: usize = 64 * 1024;
@@ -29,6 +32,8 @@ pub enum PatternFault {
 pub struct Patterns {
     publish: Option<RegexSet>,
     subscribe: Option<RegexSet>,
+    /// Made for the first shared subscription. `None`: the patterns are too complex for it.
+    cover: OnceLock<Option<Arc<PatternCover>>>,
 }
 
 impl Patterns {
@@ -37,7 +42,14 @@ impl Patterns {
     /// # Errors
     /// [`PatternFault`] if a pattern is refused. The caller does not save the role.
     pub fn new(publish: &[&str], subscribe: &[&str]) -> Result<Self, PatternFault> {
-        Ok(Self { publish: compile(publish)?, subscribe: compile(subscribe)? })
+        Ok(Self { publish: compile(publish)?, subscribe: compile(subscribe)?, cover: OnceLock::new() })
+    }
+
+    /// Whether the patterns allow a subscription to a filter, and the topics that it matches.
+    pub(crate) fn cover(&self, filter: &str) -> bool {
+        let new = || PatternCover::new(self.subscribe.as_ref()?.patterns()).map(Arc::new);
+        self.allow(Action::Subscribe, filter)
+            && self.cover.get_or_init(new).as_ref().is_some_and(|cover| cover.includes(filter))
     }
 
     /// Whether a pattern matches the whole text.

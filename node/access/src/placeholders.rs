@@ -7,7 +7,7 @@
 const SPELLINGS: [(&str, &[&str], &str); 3] = [
     ("${user}", &["${username}", "${{username}}", "${mqtt-username}"], "%u"),
     ("${client_id}", &["${clientid}", "${{clientid}}", "${mqtt-clientid}", "${iot:clientid}"], "%c"),
-    ("${cn}", &["${cert_common_name}", "${common_name}"], "%C"),
+    ("${cn}", &["${cert_common_name}", "${common_name}", "${commonname}"], "%C"),
 ];
 /// Escapes and their characters. `$` is replaced last, so that no replacement forms another escape.
 const ESCAPES: [(&str, &str); 2] = [("${%}", "%"), ("${$}", "$")];
@@ -69,7 +69,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::stored::ClientRoles;
+    use crate::stored_role::ClientRoles;
     use crate::{Action, Names, RoleDocument, StoredRole, Verdict};
 
     fn role(effect: &str, filter: &str) -> RoleDocument {

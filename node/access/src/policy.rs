@@ -1,37 +1,22 @@
 //! Users, rules and settings for access control at one point in time.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
 use holdfast_node_base::limits::Limits;
 
+use crate::acl::Acl;
 use crate::blocks::Blocks;
 use crate::credential::CredentialId;
+use crate::listener::{AnonymousClients, ListenerAccess, PASSWORD_FILE, Users};
 use crate::password::PasswordHash;
 use crate::principal::{CredentialProof, Principal};
 use crate::provider::{
     ClientCertificate, ClusterSecret, Mechanism, Method, Provider, ProviderAnswer, RuleVersion, Secrets,
     admit_certificate,
 };
-use crate::role::Role;
-use crate::stored::{ANONYMOUS_ROLE, ClientRoles, Stored, StoredRole};
-use crate::template::{Names, Template, UnusableName};
-
-/// Users and the hashes of their passwords.
-pub type Users = HashMap<Box<str>, Arc<PasswordHash>, RandomState>;
-
-/// Which clients may connect without authentication.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AnonymousClients {
-    /// All.
-    Allowed,
-    /// All, until the cluster stores a credential.
-    #[default]
-    AllowedWithoutCredentials,
-    /// None.
-    Refused,
-}
+use crate::stored::{ANONYMOUS_ROLE, Stored};
+use crate::stored_role::{ClientRoles, StoredRole};
+use crate::template::{Names, UnusableName};
 
 /// Settings that a policy follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,19 +26,6 @@ pub struct Behavior {
     /// A subscription of which only a part is allowed by the ACL file is granted, and its messages are checked one by one.
     /// Otherwise it is refused.
     pub grant_parts: bool,
-}
-
-/// Rules from a file. The rules of the user decide first; the rules for all clients count only if none of them matches.
-#[derive(Debug, Default)]
-pub struct Acl {
-    /// Rules of users, by user name.
-    pub users: HashMap<Box<str>, Arc<Role>, RandomState>,
-    /// Rules of clients without a user name.
-    pub anonymous: Arc<Role>,
-    /// Rules for all clients.
-    pub everybody: Role,
-    /// Rules for all clients, with placeholders.
-    pub templates: Vec<Template>,
 }
 
 /// Decision about a client that connects.
@@ -82,12 +54,18 @@ pub struct FileAccess {
     pub secrets: Secrets,
     /// Limits, which apply where the cluster stores no others.
     pub limits: Limits,
+    /// All MQTT listeners, by their numbers.
+    #[doc(hidden)]
+    pub listeners: Vec<ListenerAccess>,
 }
 
 impl FileAccess {
     /// Whether every client may do everything as long as nothing is stored.
     pub fn is_open(&self) -> bool {
-        self.users.is_none() && self.acl.is_none() && self.behavior.anonymous != AnonymousClients::Refused
+        self.users.is_none()
+            && self.acl.is_none()
+            && self.behavior.anonymous != AnonymousClients::Refused
+            && self.listeners.iter().all(|listener| listener.rules.is_empty())
     }
 }
 
@@ -98,13 +76,77 @@ pub struct Policy {
     stored: Stored,
     /// The authentication providers that are asked, in their order.
     providers: Arc<[Arc<Provider>]>,
+    /// Number of the listener that it is for; `None`: it is that of the node.
+    listener: Option<usize>,
+    /// The policies of the listeners with rules of their own, by their numbers.
+    of_listeners: Vec<Option<Arc<Policy>>>,
 }
 
 impl Policy {
     /// A policy of these parts.
     pub fn new(files: Arc<FileAccess>, stored: Stored) -> Self {
         let providers = stored.asked_providers();
-        Self { files, stored, providers }
+        let of_listener = |(number, listener): (usize, &ListenerAccess)| {
+            let named = |name: &String| providers.iter().find(|provider| provider.is_called(name)).cloned();
+            let selected =
+                listener.rules.providers.as_ref().map(|names| names.iter().filter_map(named).collect());
+            (!listener.rules.is_empty()).then(|| {
+                Arc::new(Self {
+                    files: Arc::clone(&files),
+                    stored: stored.clone(),
+                    providers: selected.unwrap_or_else(|| Arc::clone(&providers)),
+                    listener: Some(number),
+                    of_listeners: Vec::new(),
+                })
+            })
+        };
+        let of_listeners = files.listeners.iter().enumerate().map(of_listener).collect();
+        Self { files, stored, providers, listener: None, of_listeners }
+    }
+
+    /// The policy for the clients of a listener.
+    #[doc(hidden)]
+    pub fn of_listener(self: &Arc<Self>, number: usize) -> &Arc<Self> {
+        self.of_listeners.get(number).and_then(Option::as_ref).unwrap_or(self)
+    }
+
+    /// All MQTT listeners, by their numbers.
+    #[doc(hidden)]
+    pub fn listeners(&self) -> &[ListenerAccess] {
+        &self.files.listeners
+    }
+
+    /// Whether any listener of the node has rules of its own.
+    #[doc(hidden)]
+    pub fn has_listener_rules(&self) -> bool {
+        self.listener.is_some() || self.of_listeners.iter().any(Option::is_some)
+    }
+
+    /// The listener whose own rules these are.
+    #[doc(hidden)]
+    pub fn listener(&self) -> Option<&ListenerAccess> {
+        self.files.listeners.get(self.listener?)
+    }
+
+    pub(crate) fn listener_named(&self, name: &str) -> Option<&ListenerAccess> {
+        self.files.listeners.iter().find(|listener| listener.name == name)
+    }
+
+    fn listener_acl(&self) -> Option<&Acl> {
+        self.listener()?.acl.as_ref()
+    }
+
+    fn users(&self) -> Option<&Users> {
+        let Some(ListenerAccess { users, rules, .. }) = self.listener() else {
+            return self.files.users.as_ref();
+        };
+        let has_node_file =
+            rules.providers.as_ref().is_none_or(|names| names.iter().any(|name| name == PASSWORD_FILE));
+        users.as_ref().or(self.files.users.as_ref().filter(|_| has_node_file))
+    }
+
+    pub(crate) fn allows_anonymous_anywhere(&self) -> bool {
+        self.allows_anonymous() || self.of_listeners.iter().flatten().any(|policy| policy.allows_anonymous())
     }
 
     /// Decides how a client authenticates that names this user. A name of the password file belongs to that file.
@@ -113,7 +155,7 @@ impl Policy {
         match (user, in_file) {
             (Some(_), Some(hash)) => Admission::Verify(Some(Arc::clone(hash))),
             _ if !self.providers.is_empty() => Admission::Ask(Arc::clone(&self.providers)),
-            (Some(_), None) if self.files.users.is_some() => Admission::Verify(None),
+            (Some(_), None) if self.users().is_some() => Admission::Verify(None),
             // Without users nobody can say whose name it is, so the client is anonymous.
             _ => self.admit_anonymous(),
         }
@@ -126,7 +168,11 @@ impl Policy {
 
     /// Whether clients may connect without authentication.
     pub(crate) fn allows_anonymous(&self) -> bool {
-        match self.files.behavior.anonymous {
+        match self
+            .listener()
+            .and_then(|listener| listener.rules.anonymous)
+            .unwrap_or(self.files.behavior.anonymous)
+        {
             AnonymousClients::Allowed => true,
             AnonymousClients::AllowedWithoutCredentials => !self.stored.authenticates(),
             AnonymousClients::Refused => false,
@@ -135,7 +181,7 @@ impl Policy {
 
     /// Whether clients authenticate. Then sessions belong to them, because the names in their records are verified.
     pub fn has_users(&self) -> bool {
-        self.files.users.is_some() || self.stored.authenticates()
+        self.files.users.is_some() || self.stored.authenticates() || self.has_listener_rules()
     }
 
     /// Decides about a client by the certificate rules.
@@ -198,7 +244,7 @@ impl Policy {
     }
 
     pub(crate) fn password_of(&self, user: &str) -> Option<&Arc<PasswordHash>> {
-        self.files.users.as_ref()?.get(user)
+        self.users()?.get(user)
     }
 
     pub(crate) fn behavior(&self) -> Behavior {
@@ -206,7 +252,7 @@ impl Policy {
     }
 
     pub(crate) fn acl(&self) -> Option<&Acl> {
-        self.files.acl.as_ref()
+        self.listener_acl().or(self.files.acl.as_ref())
     }
 
     /// The roles with these names and rules of its own, for one client.
@@ -220,24 +266,9 @@ impl Policy {
         ClientRoles::new(roles.collect(), names)
     }
 
-    /// The role of clients without a name, if it exists.
+    /// The role of clients without a name, if it exists and the listener has no ACL file.
     pub(crate) fn anonymous_role(&self, client: &Principal) -> Option<Result<ClientRoles, UnusableName>> {
-        let role = self.stored.role(ANONYMOUS_ROLE)?;
+        let role = self.stored.role(ANONYMOUS_ROLE).filter(|_| self.listener_acl().is_none())?;
         Some(ClientRoles::new([Arc::clone(role)].into(), client.names()))
-    }
-}
-
-impl Acl {
-    /// The rules of a user, or those of anonymous clients.
-    pub(crate) fn own_role(&self, user: Option<&str>) -> Arc<Role> {
-        match user {
-            Some(user) => self.users.get(user).map(Arc::clone).unwrap_or_default(),
-            None => Arc::clone(&self.anonymous),
-        }
-    }
-
-    /// Rules with placeholders, filled in for one client.
-    pub(crate) fn fill(&self, names: Names<'_>) -> Result<Box<[crate::Rule]>, UnusableName> {
-        self.templates.iter().filter_map(|template| template.fill(names).transpose()).collect()
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use crate::credential::{CredentialId, FoundCredential};
 use crate::password::PasswordHash;
 use crate::provider::{Identity, Mechanism, Provider, RuleVersion};
-use crate::stored::{RoleDocument, StoredRole};
+use crate::role_document::RoleDocument;
+use crate::stored_role::StoredRole;
 use crate::template::Names;
 
 /// A client that has authenticated, or is let in without.
@@ -127,10 +128,7 @@ impl Principal {
         let rights = match rules {
             None => Rights::Roles(roles.unwrap_or_else(|| Arc::clone(provider.roles()))),
             Some(rules) => {
-                let document: RoleDocument =
-                    serde_json::from_value(rules).map_err(|error| format!("unusable rules: {error}"))?;
-                let rules =
-                    StoredRole::of_client(&document).map_err(|fault| format!("unusable rules: {fault}"))?;
+                let rules = own_rules(rules).map_err(|fault| format!("unusable rules: {fault}"))?;
                 if rules.text().len() > OWN_RULES_BYTES_MAX {
                     return Err(format!("its rules have more than {OWN_RULES_BYTES_MAX} bytes"));
                 }
@@ -171,4 +169,16 @@ impl Principal {
             Proof::Provider { name, subject, .. } => format!("provider:{name}:{subject}"),
         }
     }
+}
+
+/// Prepares the document of a role, or ordered rules.
+fn own_rules(rules: serde_json::Value) -> Result<StoredRole, Box<dyn std::error::Error>> {
+    if rules.get("ordered").is_some() {
+        return Ok(StoredRole::from_text(&rules.to_string()));
+    }
+    let document: RoleDocument = serde_json::from_value(rules)?;
+    if document.rules.iter().any(|rule| rule.topic.starts_with("eq ")) {
+        return Err("a topic with `eq` needs a rule with `permission` and `action`".into());
+    }
+    Ok(StoredRole::of_client(&document.translated()?)?)
 }

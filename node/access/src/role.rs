@@ -52,7 +52,7 @@ pub struct Role {
     rules: Vec<Rule>,
     /// Numbers of the rules by their filters, for long lists.
     index: Option<Trie<usize>>,
-    patterns: Patterns,
+    pub(crate) patterns: Patterns,
 }
 
 impl Role {

@@ -25,10 +25,14 @@ pub struct Marks<'a> {
     pub common_name: Option<&'a str>,
 }
 
+/// Placeholders of stored rules.
+pub(crate) const MARKS: Marks<'_> =
+    Marks { client_id: "${client_id}", user: "${user}", common_name: Some("${cn}") };
+
 /// The name of a client cannot be part of a Topic Filter: it is empty, contains `/` or a wildcard, or would form a
-/// topic that begins with `$`. Without the rule, a topic that it denies could be allowed, so the client is refused.
+/// topic that begins with `$`. Or a role names what the client lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a rule names the user or the client id of this client, which cannot be part of a topic")]
+#[error("a rule has a placeholder for a name that the client lacks, or that cannot be part of a topic")]
 pub struct UnusableName;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,8 +91,40 @@ impl Template {
     /// The rule for one client. `None`: it has a name that the client lacks, so it says nothing of any topic.
     ///
     /// # Errors
-    /// [`UnusableName`] if a name cannot be part of a filter. The caller refuses the client.
+    /// [`UnusableName`] if a name cannot be part of a filter.
     pub fn fill(&self, names: Names<'_>) -> Result<Option<Rule>, UnusableName> {
+        self.fill_literally(names)
+            .map(|(rule, is_usable)| is_usable.then_some(rule).ok_or(UnusableName))
+            .transpose()
+    }
+
+    /// The rule for a client with any names. With one that is not a single level an `allow` grants nothing, and a `deny` denies
+    /// all that the name may stand for.
+    pub(crate) fn fill_safely(&self, names: Names<'_>) -> Option<Rule> {
+        let (rule, is_usable) = self.fill_literally(names)?;
+        if is_usable || rule.allows {
+            return is_usable.then_some(rule);
+        }
+        let mut levels = Vec::new();
+        for level in rule.filter.split('/') {
+            if level.contains('#') {
+                levels.push("#");
+                break;
+            }
+            levels.push(if level.contains(['+', '\0']) { "+" } else { level });
+        }
+        Some(Rule { filter: levels.join("/").into(), ..rule })
+    }
+
+    /// Whether it has a name that the client lacks.
+    pub(crate) fn lacks_name(&self, names: Names<'_>) -> bool {
+        names.user.is_none() && self.pieces.contains(&Piece::User)
+            || names.common_name.is_none() && self.pieces.contains(&Piece::CommonName)
+    }
+
+    /// The rule with the names as they are, and whether each stays within its level.
+    fn fill_literally(&self, names: Names<'_>) -> Option<(Rule, bool)> {
+        let mut is_usable = true;
         let mut filter = String::new();
         for piece in &self.pieces {
             let value = match piece {
@@ -100,13 +136,11 @@ impl Template {
                 Piece::User => names.user,
                 Piece::CommonName => names.common_name,
             };
-            let Some(value) = value else { return Ok(None) };
+            let value = value?;
             let reserved = filter.is_empty() && value.starts_with('$');
-            if value.is_empty() || reserved || value.contains(['+', '#', '/', '\0']) {
-                return Err(UnusableName);
-            }
+            is_usable &= !(value.is_empty() || reserved || value.contains(['+', '#', '/', '\0']));
             filter.push_str(value);
         }
-        Ok(Some(Rule { allows: self.allows, actions: self.actions, filter: filter.into() }))
+        Some((Rule { allows: self.allows, actions: self.actions, filter: filter.into() }, is_usable))
     }
 }

@@ -109,6 +109,9 @@ pub struct SharedState {
     /// Retained messages of the users with a quota.
     #[doc(hidden)]
     pub retained_usages: RetainedUsages,
+    /// Whether sessions and wills may have the forms of feature level 7.
+    #[doc(hidden)]
+    pub allows_level_7: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -145,6 +148,7 @@ impl SharedState {
             liveness: Liveness::default(),
             memory: MemoryPressure::default(),
             retained_usages: RetainedUsages::default(),
+            allows_level_7: AtomicBool::new(false),
         }
     }
 

@@ -39,6 +39,9 @@ pub struct ListenerDescription {
     pub address: SocketAddr,
     /// Its port.
     pub port: u16,
+    /// The file of a Unix socket. Address and port have no meaning then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub socket: Option<String>,
     /// Path of a WebSocket.
     #[schema(required)]
     pub path: Option<String>,

@@ -31,7 +31,7 @@ impl Key {
     pub fn is_per_node(&self) -> bool {
         matches!(self.kind, Kind::Address | Kind::Addresses)
             || matches!(self.name, "node_id" | "data_dir" | "cluster.advertise" | "http.hosts")
-            || matches!(self.name.rsplit('.').next(), Some("cert" | "key"))
+            || matches!(self.name.rsplit('.').next(), Some("cert" | "key" | "socket"))
     }
 
     /// The key of a dotted name.
@@ -112,6 +112,8 @@ pub const KEYS: &[Key] = &[
     key("tls.ca", Kind::Text, ""),
     key("listener.*.kind", Kind::Choice(&["mqtt", "mqtts", "ws", "wss"]), ""),
     key("listener.*.address", Kind::Address, ""),
+    key("listener.*.socket", Kind::Text, ""),
+    key("listener.*.path", Kind::Text, ""),
     key("listener.*.cert", Kind::List, ""),
     key("listener.*.key", Kind::List, ""),
     key("listener.*.client_certificate", Kind::Choice(&["none", "optional", "required"]), "none"),
@@ -127,7 +129,11 @@ pub const KEYS: &[Key] = &[
     key("listener.*.subscribes", Kind::Rates, ""),
     key("listener.*.messages_logged", Kind::Rates, ""),
     key("listener.*.messages_out", Kind::Rates, ""),
-    key("listener.*.providers", Kind::Unavailable, ""),
+    key("listener.*.providers", Kind::List, ""),
+    key("listener.*.allow_anonymous", Kind::Switch, ""),
+    key("listener.*.password_file", Kind::Text, ""),
+    key("listener.*.acl_file", Kind::Text, ""),
+    key("listener.*.mount_point", Kind::Text, ""),
     key("http.hosts", Kind::List, ""),
     key("http.tls", Kind::Switch, "false"),
     key("http.plain_login", Kind::Switch, "false"),
@@ -179,6 +185,7 @@ pub const KEYS: &[Key] = &[
     key("mqtt.connect_bytes_max", size(KIB, 256 * MIB), "64KiB"),
     key("mqtt.connect_timeout", seconds(1, 600), "10s"),
     key("mqtt.receive_maximum", count(1, 65_535), "1000"),
+    key("mqtt.receive_maximum_strict", Kind::Switch, "false"),
     key("mqtt.topic_alias_max", count(0, 65_535), "32"),
     key("mqtt.keep_alive_max", seconds(1, 65_535), "65535s"),
     // Linux allows at most 32767 seconds.

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_node_access::AnonymousClients;
+use holdfast_node_access::{AnonymousClients, ListenerRules};
 use holdfast_node_base::events::EventKinds;
 use holdfast_node_base::fault::{Fault, Pretence};
 use holdfast_node_base::limits::Limits;
@@ -153,8 +153,15 @@ pub struct Listener {
     pub name: String,
     /// Protocol.
     pub kind: ListenerKind,
-    /// Address to bind.
+    /// Address to bind. With `socket` it is the address of all its clients: 127.0.0.1:0.
     pub address: SocketAddr,
+    /// A Unix socket to bind instead.
+    pub socket: Option<PathBuf>,
+    /// The only path of its WebSocket; `None`: any.
+    pub path: Option<String>,
+    /// Its own rules of access.
+    #[doc(hidden)]
+    pub access: ListenerRules,
     /// Certificates, for the kinds that need some.
     pub tls: Option<ListenerTls>,
     /// Load balancers. If there are any, only they may connect, and each connection begins with a PROXY header.
@@ -163,6 +170,8 @@ pub struct Listener {
     pub forwarded_from: Networks,
     /// Sites whose web pages may connect, besides the node's own host.
     pub origins: Vec<String>,
+    /// Whether `origins` is set. Then it binds programs too, and no password replaces it.
+    pub has_origins: bool,
     /// Maximum number of connected clients; `None`: no limit for this listener.
     pub connections_max: Option<usize>,
 }
@@ -327,6 +336,8 @@ pub struct Mqtt {
     pub connect_timeout: Duration,
     /// Receive Maximum that is sent to clients: limit for their unacknowledged QoS 1 and 2 messages.
     pub receive_maximum: u16,
+    /// Whether a client that exceeds it is disconnected. Otherwise it is read more slowly.
+    pub receive_maximum_strict: bool,
     /// Topic Alias Maximum that is sent to clients.
     pub topic_alias_max: u16,
     /// Maximum Keep Alive, in seconds. It replaces a longer one, or none.

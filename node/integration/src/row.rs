@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_base::topic::is_reserved;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -28,6 +29,22 @@ pub struct IntegrationRow {
     pub starts: Vec<u64>,
     /// Commands that its session may not have carried out yet, by the version of the row before each.
     pub commands: BTreeMap<u64, CursorCommand>,
+}
+
+impl IntegrationRow {
+    /// Whether it names a topic such as `$aws/#`, which nodes below feature level 7 refuse.
+    #[doc(hidden)]
+    pub fn needs_level_7(&self) -> bool {
+        fn has_such_topic(value: &Value) -> bool {
+            match value {
+                Value::String(text) => text.starts_with('$') && !text.starts_with("${") && !is_reserved(text),
+                Value::Array(items) => items.iter().any(has_such_topic),
+                Value::Object(fields) => fields.values().any(has_such_topic),
+                _ => false,
+            }
+        }
+        ["topics", "out", "in"].into_iter().filter_map(|field| self.settings.get(field)).any(has_such_topic)
+    }
 }
 
 /// A change of the cursor by an operator.

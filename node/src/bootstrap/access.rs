@@ -1,5 +1,6 @@
 //! Users and rules of a running node: loaded at its start, and again when their files change.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +9,9 @@ use std::thread::{JoinHandle, Thread};
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use holdfast_node_access::{Behavior, FileAccess, FileFault, Secrets, parse_acl_file, parse_password_file};
+use holdfast_node_access::{
+    Behavior, FileAccess, FileFault, ListenerAccess, Secrets, parse_acl_file, parse_password_file,
+};
 use holdfast_node_base::text;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{Mailbox, Request};
@@ -98,7 +101,7 @@ impl AccessThreads {
             let pool = Arc::clone(&pool);
             started.threads.push(named("password", move || pool.run())?);
         }
-        if !config.access.is_configured() && config.access.secrets_dir.is_none() {
+        if files.texts.is_empty() && config.access.secrets_dir.is_none() {
             return Ok(started);
         }
         let (config, stop) = (config.clone(), Arc::clone(&channels.stop));
@@ -135,8 +138,8 @@ impl AccessThreads {
 
 /// The content of the files.
 pub(super) struct AccessFiles {
-    passwords: Option<String>,
-    acl: Option<String>,
+    /// The password files and ACL files of the node and its listeners.
+    texts: BTreeMap<PathBuf, String>,
     /// Names and contents.
     secrets: Vec<(String, Vec<u8>)>,
 }
@@ -147,18 +150,24 @@ impl AccessFiles {
     /// # Errors
     /// [`AccessFileError`] if one cannot be read.
     pub(super) fn read(config: &Config) -> Result<Self, AccessFileError> {
-        let read = |path: &Option<PathBuf>| {
-            let Some(path) = path else { return Ok(None) };
-            let text = text::read(path);
-            text.map(Some).map_err(|source| AccessFileError::Read { path: path.clone(), source })
-        };
+        let of_listeners = config
+            .listeners
+            .mqtt
+            .iter()
+            .flat_map(|listener| [&listener.access.password_file, &listener.access.acl_file]);
+        let mut texts = BTreeMap::new();
+        for path in of_listeners.chain([&config.access.password_file, &config.access.acl_file]).flatten() {
+            texts.insert(
+                path.clone(),
+                text::read(path).map_err(|source| AccessFileError::Read { path: path.clone(), source })?,
+            );
+        }
         let secrets = config.access.secrets_dir.as_deref().map_or(Ok(Vec::new()), read_secrets)?;
-        let (passwords, acl) = (read(&config.access.password_file)?, read(&config.access.acl_file)?);
-        Ok(Self { passwords, acl, secrets })
+        Ok(Self { texts, secrets })
     }
 
     fn digest(&self) -> Vec<u8> {
-        let texts = [&self.passwords, &self.acl].into_iter().flatten();
+        let texts = self.texts.values();
         let secrets = self.secrets.iter().flat_map(|(name, content)| [name.as_bytes(), content]);
         let all = texts.map(|text| text.as_bytes()).chain(secrets);
         all.flat_map(|bytes| digest(&SHA256, bytes).as_ref().to_vec()).collect()
@@ -170,11 +179,20 @@ impl AccessFiles {
     /// [`AccessFileError`] if a file cannot be used. The node must not serve by it.
     pub(super) fn parse(&self, config: &Config) -> Result<FileAccess, AccessFileError> {
         let access = &config.access;
-        let users = parse(&access.password_file, &self.passwords, parse_password_file)?;
-        let acl = parse(&access.acl_file, &self.acl, parse_acl_file)?;
+        let users = parse(&access.password_file, &self.texts, parse_password_file)?;
+        let acl = parse(&access.acl_file, &self.texts, parse_acl_file)?;
         let behavior = Behavior { anonymous: access.anonymous, grant_parts: access.grant_parts };
         let secrets = Secrets::new(self.secrets.iter().cloned());
-        Ok(FileAccess { users, acl, behavior, secrets, limits: config.limits.clone() })
+        let listeners = config.listeners.mqtt.iter().map(|listener| {
+            Ok(ListenerAccess {
+                name: listener.name.clone(),
+                rules: listener.access.clone(),
+                users: parse(&listener.access.password_file, &self.texts, parse_password_file)?,
+                acl: parse(&listener.access.acl_file, &self.texts, parse_acl_file)?,
+            })
+        });
+        let listeners = listeners.collect::<Result<_, _>>()?;
+        Ok(FileAccess { listeners, users, acl, behavior, secrets, limits: config.limits.clone() })
     }
 }
 
@@ -202,12 +220,12 @@ fn read_secrets(dir: &Path) -> Result<Vec<(String, Vec<u8>)>, AccessFileError> {
 
 fn parse<T>(
     path: &Option<PathBuf>,
-    text: &Option<String>,
+    texts: &BTreeMap<PathBuf, String>,
     parse: impl Fn(&str) -> Result<T, Vec<FileFault>>,
 ) -> Result<Option<T>, AccessFileError> {
-    let (Some(path), Some(text)) = (path, text) else { return Ok(None) };
+    let Some(path) = path else { return Ok(None) };
     let first = |mut faults: Vec<FileFault>| faults.remove(0);
-    parse(text)
+    parse(&texts[path])
         .map(Some)
         .map_err(|faults| AccessFileError::Content { path: path.clone(), fault: first(faults) })
 }

@@ -1,7 +1,7 @@
 //! Listeners for MQTT clients. Addresses are bound and certificates loaded first; clients are accepted when the node
 //! serves.
 
-use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +63,8 @@ impl Reserved {
                     secure: listener.kind.is_secure(),
                     hosts: hosts.clone(),
                     origins: listener.origins.clone(),
+                    upgrades_any_origin: !listener.has_origins,
+                    path: listener.path.clone(),
                     forwarded_from: listener.forwarded_from.clone(),
                 })
             });
@@ -113,7 +115,12 @@ impl Reserved {
     ) -> Result<Open, NodeError> {
         let mut listeners = Vec::new();
         for (number, (socket, listener)) in (0..).zip(self.sockets.into_iter().zip(&config.listeners.mqtt)) {
-            let rules = Rules { number, proxy_from: listener.proxy_from.clone(), rate: rate.clone() };
+            let rules = Rules {
+                number,
+                name: listener.name.clone(),
+                proxy_from: listener.proxy_from.clone(),
+                rate: rate.clone(),
+            };
             let socket = listen(socket, listener, config.mqtt.tcp_keep_alive)?;
             let opened = listener::open(socket, rules, workers.to_vec(), Arc::clone(sockets));
             listeners.push((listener.kind, opened.map_err(NodeError::Thread)?));
@@ -139,7 +146,7 @@ impl Open {
         self.listeners
             .iter()
             .filter(|(own, _)| *own == kind)
-            .map(|(_, listener)| listener.address())
+            .filter_map(|(_, listener)| listener.address())
             .collect()
     }
 
@@ -171,7 +178,8 @@ fn describe(listener: &Listener, socket: &Socket) -> ListenerDescription {
         kind: listener.kind.name().to_owned(),
         address,
         port: address.port(),
-        path: listener.kind.is_websocket().then(|| PATH.to_owned()),
+        path: listener.kind.is_websocket().then(|| listener.path.as_deref().unwrap_or(PATH).to_owned()),
+        socket: listener.socket.as_ref().map(|path| path.display().to_string()),
         client_certificate: client_certificate.to_owned(),
         proxy: !listener.proxy_from.is_empty(),
     }
@@ -203,6 +211,10 @@ fn load(
 
 /// Binds an address without listening on it. A client that connects early is refused at once, and can use another node.
 fn reserve(listener: &Listener, all: &[Listener]) -> Result<Socket, NodeError> {
+    if let Some(path) = &listener.socket {
+        return listener::unix::bind(path)
+            .map_err(|source| NodeError::UnixSocket { path: path.clone(), source });
+    }
     let address = listener.address;
     // [::] includes IPv4, unless another listener has the same port there.
     let only_v6 = address.ip() == Ipv6Addr::UNSPECIFIED
@@ -220,12 +232,8 @@ fn reserve(listener: &Listener, all: &[Listener]) -> Result<Socket, NodeError> {
 }
 
 /// Starts to listen. Accepted sockets inherit TCP keep-alive from this one.
-fn listen(
-    socket: Socket,
-    listener: &Listener,
-    keep_alive: Option<Duration>,
-) -> Result<TcpListener, NodeError> {
-    let keep_alive = keep_alive.map(|time| {
+fn listen(socket: Socket, listener: &Listener, keep_alive: Option<Duration>) -> Result<Socket, NodeError> {
+    let keep_alive = keep_alive.filter(|_| listener.socket.is_none()).map(|time| {
         let between = (time / KEEP_ALIVE_PROBES).max(Duration::from_secs(1));
         TcpKeepalive::new().with_time(time).with_interval(between).with_retries(KEEP_ALIVE_PROBES)
     });
@@ -235,5 +243,5 @@ fn listen(
         address: listener.address,
         source,
     })?;
-    Ok(socket.into())
+    Ok(socket)
 }

@@ -73,6 +73,14 @@ pub enum NodeError {
         /// Error of the system.
         source: std::io::Error,
     },
+    /// A Unix socket cannot be bound.
+    #[error("cannot listen on {path}")]
+    UnixSocket {
+        /// Its file.
+        path: std::path::PathBuf,
+        /// Error of the system.
+        source: std::io::Error,
+    },
     /// A thread cannot be started.
     #[error("cannot start a thread")]
     Thread(#[source] std::io::Error),

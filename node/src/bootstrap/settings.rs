@@ -26,6 +26,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         connect_bytes_max: mqtt.connect_bytes_max,
         connect_timeout_ms: u64::try_from(mqtt.connect_timeout.as_millis()).unwrap_or(u64::MAX),
         receive_maximum: mqtt.receive_maximum,
+        receive_maximum_strict: mqtt.receive_maximum_strict,
         topic_alias_maximum: mqtt.topic_alias_max,
         topic_alias_out_max: mqtt.topic_alias_max,
         keep_alive_max: mqtt.keep_alive_max,

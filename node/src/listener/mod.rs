@@ -2,19 +2,22 @@
 
 mod certificates;
 mod http;
+pub(crate) mod unix;
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use holdfast_node_access::logins::{ProviderReason, RefusedClient};
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::metrics::{Connect, Limited};
 use holdfast_node_base::networks::Networks;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::sockets::Sockets;
 use holdfast_node_channel::{Accepted, Event, Mailbox};
+use socket2::{SockAddr, Socket};
 
 use certificates::CHECK_INTERVAL;
 
@@ -27,7 +30,8 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// An open listener for MQTT clients.
 pub(crate) struct MqttListener {
-    address: SocketAddr,
+    socket: Arc<Socket>,
+    address: SockAddr,
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
@@ -36,10 +40,20 @@ pub(crate) struct MqttListener {
 pub(crate) struct Rules {
     /// Number of the listener.
     pub(crate) number: u16,
+    pub(crate) name: String,
     /// Load balancers. If there are any, only they may connect, and they send a PROXY header.
     pub(crate) proxy_from: Networks,
     /// Limit of all listeners together.
     pub(crate) rate: AcceptRate,
+}
+
+impl Rules {
+    fn refuse(&self, peer: SocketAddr, result: Connect, reason: ProviderReason) {
+        let AcceptRate { shared, clock } = &self.rate;
+        shared.totals().add_refused(result);
+        let client = RefusedClient { client_id: String::new(), user: None, address: peer.ip() };
+        shared.logins.report(&self.name, client, vec![reason], clock.wall());
+    }
 }
 
 /// The rate at which a node accepts connections.
@@ -78,12 +92,13 @@ impl AcceptRate {
 /// # Errors
 /// [`std::io::Error`] if the thread cannot be started. The caller ends the process.
 pub(crate) fn open(
-    listener: TcpListener,
+    listener: Socket,
     rules: Rules,
     workers: Vec<Arc<Mailbox<Event>>>,
     sockets: Arc<Sockets>,
 ) -> std::io::Result<MqttListener> {
-    let address = listener.local_addr()?;
+    let (address, listener) = (listener.local_addr()?, Arc::new(listener));
+    let socket = Arc::clone(&listener);
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
     let thread = std::thread::Builder::new().name("accept".to_owned()).spawn(move || {
@@ -91,28 +106,38 @@ pub(crate) fn open(
         while !stopped.load(Ordering::Acquire) {
             match listener.accept() {
                 Ok((stream, peer)) if !stopped.load(Ordering::Acquire) => {
+                    // A worker only reads, writes and closes its socket, and that is the same for all stream sockets.
+                    let (stream, is_tcp) = (TcpStream::from(stream), !peer.is_unix());
+                    let peer = peer.as_socket().unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
                     // A listener for IPv6 may get connections over IPv4.
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     if !rules.proxy_from.is_empty() && !rules.proxy_from.contains(peer.ip()) {
-                        tracing::debug!(%peer, "a connection is refused: its address is not in proxy_from");
-                        rules.rate.shared.totals().add_refused(Connect::Transport);
+                        let reason =
+                            ProviderReason::failure("proxy", "its address is not in listener.*.proxy_from");
+                        rules.refuse(peer, Connect::Transport, reason);
                         continue;
                     }
                     rules.rate.wait(&stopped);
-                    if let Err(error) = prepare(&stream) {
+                    if let Err(error) = prepare(&stream, is_tcp) {
                         tracing::debug!(%peer, %error, "a connection failed before it was served");
                         continue;
                     }
                     let Some(permit) = sockets.admit() else {
-                        tracing::debug!(%peer, "a connection is refused: all file descriptors for clients are in use");
-                        rules.rate.shared.totals().add_refused(Connect::Quota);
+                        let reason = "all sockets for clients are in use (mqtt.connections_max, ulimit -n)";
+                        rules.refuse(peer, Connect::Quota, ProviderReason::failure("limits", reason));
                         continue;
                     };
                     let worker: &Arc<Mailbox<Event>> = &workers[turn % workers.len()];
                     turn += 1;
-                    worker.send_one(Event::Accepted(Accepted { stream, peer, permit, listener: rules.number }));
+                    worker.send_one(Event::Accepted(Accepted {
+                        stream,
+                        peer,
+                        permit,
+                        listener: rules.number,
+                    }));
                 }
                 Ok(_) => {}
+                Err(_) if stopped.load(Ordering::Acquire) => {}
                 Err(error) => {
                     // For example, there are no file descriptors left. Open connections continue.
                     tracing::warn!(%error, "cannot accept a connection");
@@ -121,25 +146,27 @@ pub(crate) fn open(
             }
         }
     })?;
-    Ok(MqttListener { address, stop, thread })
+    Ok(MqttListener { socket, address, stop, thread })
 }
 
-fn prepare(stream: &std::net::TcpStream) -> std::io::Result<()> {
+fn prepare(stream: &TcpStream, is_tcp: bool) -> std::io::Result<()> {
     stream.set_nonblocking(true)?;
-    stream.set_nodelay(true)
+    if is_tcp { stream.set_nodelay(true) } else { Ok(()) }
 }
 
 impl MqttListener {
-    /// Address of the listener.
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
+    /// Address of the listener; `None` for a Unix socket.
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        self.address.as_socket()
     }
 
     /// Stops accepting connections.
     pub(crate) fn close(self) {
         self.stop.store(true, Ordering::Release);
-        // The thread waits in `accept`. A connection from this process wakes it.
-        let _ = std::net::TcpStream::connect_timeout(&self.address, Duration::from_secs(1));
+        // The thread waits in `accept`. On Linux this ends the wait.
+        let _ = self.socket.shutdown(Shutdown::Both);
+        // A file that stays is replaced at the next start.
+        let _ = self.address.as_pathname().map(std::fs::remove_file);
         let _ = self.thread.join();
     }
 }

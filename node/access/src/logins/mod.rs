@@ -5,18 +5,28 @@
 //! attacker can fill neither.
 
 mod guesses;
+mod log_limit;
+mod recent;
 mod refusals;
 mod verified;
 
+use std::hash::Hash;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use holdfast_node_base::limits::client_address;
+
 use guesses::Guesses;
+use log_limit::LogLimit;
 use refusals::Refusals;
 use verified::VerifiedSecrets;
 
 pub use guesses::Stranger;
+pub use recent::RecentSet;
 pub use refusals::{ProviderReason, Refusal, RefusedClient};
 pub use verified::{DIGEST_BYTES, Digest};
+
+/// Bytes of a reason or client id in the log.
+const LOGGED_BYTES_MAX: usize = 512;
 
 /// The memory of one node.
 #[derive(Debug, Default)]
@@ -24,6 +34,9 @@ pub struct Logins {
     refusals: Mutex<Refusals>,
     verified: Mutex<VerifiedSecrets>,
     guesses: Mutex<Guesses>,
+    /// Wrong secrets that have counted, each with its address.
+    counted: Mutex<RecentSet>,
+    log_limit: Mutex<LogLimit>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -34,6 +47,24 @@ impl Logins {
     /// Notes that a client was refused. `now` is the wall time, ms since 1970.
     pub fn refused(&self, client: RefusedClient, reasons: Vec<ProviderReason>, now: u64) {
         lock(&self.refusals).add(client, reasons, now);
+    }
+
+    /// The same, with a line in the log as far as its rate limit allows. The user name is not logged: it may be a password.
+    #[doc(hidden)]
+    pub fn report(&self, listener: &str, client: RefusedClient, reasons: Vec<ProviderReason>, now: u64) {
+        let reason = reasons
+            .iter()
+            .map(|said| format!("{}: {}", said.provider, said.reason))
+            .collect::<Vec<_>>()
+            .join("; ");
+        let reason = &reason[..reason.floor_char_boundary(LOGGED_BYTES_MAX)];
+        let admitted = lock(&self.log_limit).admit(client.address, reason, now);
+        if let Some(skipped) = admitted {
+            let client_id = Some(&client.client_id[..client.client_id.floor_char_boundary(LOGGED_BYTES_MAX)])
+                .filter(|id| !id.is_empty());
+            tracing::info!(peer = %client.address, listener, client_id, reason, skipped = (skipped > 0).then_some(skipped), "refused a client");
+        }
+        self.refused(client, reasons, now);
     }
 
     /// The refused clients, the last one first.
@@ -74,6 +105,12 @@ impl Logins {
     /// Whether others from the address of a client have guessed so often that it is refused without a check.
     pub fn must_wait(&self, client: Stranger) -> bool {
         lock(&self.guesses).must_wait(client.address, client.since)
+    }
+
+    /// Whether a wrong secret has not come from this address lately. A device that repeats an old one does not guess.
+    #[doc(hidden)]
+    pub fn is_new_guess(&self, client: Stranger, secret: impl Hash) -> bool {
+        lock(&self.counted).insert((client_address(client.address), secret))
     }
 
     /// Notes a wrong secret of a client.

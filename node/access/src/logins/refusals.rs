@@ -32,6 +32,14 @@ pub struct ProviderReason {
     pub reason: String,
 }
 
+impl ProviderReason {
+    /// A refusal by a part of the node that is no provider, such as `tls` or `limits`.
+    #[doc(hidden)]
+    pub fn failure(part: &str, reason: impl Into<String>) -> Self {
+        Self { provider: part.to_owned(), result: "failure", reason: reason.into() }
+    }
+}
+
 /// A client that was refused once or more often.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
@@ -52,7 +60,7 @@ pub struct Refusal {
 pub(super) struct Refusals {
     /// By number of the last refusal.
     rows: BTreeMap<u64, Refusal>,
-    numbers: HashMap<RefusedClient, u64, RandomState>,
+    numbers: HashMap<RowKey, u64, RandomState>,
     last_number: u64,
 }
 
@@ -61,14 +69,14 @@ impl Refusals {
         shorten(&mut client.client_id);
         client.user.as_mut().map(shorten);
         self.last_number += 1;
-        let before = self.numbers.insert(client.clone(), self.last_number);
+        let before = self.numbers.insert(row_key(&client, &reasons), self.last_number);
         let before = before.and_then(|number| self.rows.remove(&number));
         let (count, first) = before.map_or((0, now), |before| (before.count, before.first));
         self.rows.insert(self.last_number, Refusal { client, reasons, count: count + 1, first, last: now });
         if self.rows.len() > CLIENTS_MAX
             && let Some((_, oldest)) = self.rows.pop_first()
         {
-            self.numbers.remove(&oldest.client);
+            self.numbers.remove(&row_key(&oldest.client, &oldest.reasons));
         }
     }
 
@@ -80,6 +88,13 @@ impl Refusals {
         self.rows.clear();
         self.numbers.clear();
     }
+}
+
+/// Clients without a client id, such as those that fail in TLS, are told apart by their reason.
+type RowKey = (RefusedClient, Option<String>);
+
+fn row_key(client: &RefusedClient, reasons: &[ProviderReason]) -> RowKey {
+    (client.clone(), reasons.first().filter(|_| client.client_id.is_empty()).map(|said| said.reason.clone()))
 }
 
 fn shorten(name: &mut String) {

@@ -26,6 +26,9 @@ pub enum ProviderFault {
     /// An address cannot be called.
     #[error("\"{0}\" is no address of the form http://HOST/PATH or https://HOST/PATH")]
     Url(String),
+    /// A setting cannot be used: its name, and the reason.
+    #[error("`{0}` {1}")]
+    Setting(&'static str, String),
     /// A header of a request is invalid.
     #[error("the header \"{0}\" is invalid")]
     Header(String),

@@ -9,20 +9,23 @@ use aws_lc_rs::signature::{
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, decode, decode_header};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
+use super::claims::{Claims, RequiredClaim, RolesClaim, fill, find, placeholder, values};
+use super::connection::{Connection, url};
 use super::fault::{ProviderFault, check_secret_name};
 use super::key_set::{Key, KeySet};
 use super::secrets::Secrets;
-use super::service::url;
-use super::{Identity, ProviderAnswer};
+use super::{Identity, ProviderAnswer, emqx_acl};
 use crate::template::Names;
 
 /// Difference between the clock of the issuer and that of this node that is tolerated for a new token. Unit: ms.
 const CLOCK_SKEW: u64 = 60_000;
 /// The end of the year 9999, ms since 1970. A later `exp` is a mistake, such as milliseconds for seconds.
 const EXPIRY_MAX: u64 = 253_402_300_800_000;
+
+pub(super) const EXPIRED: &str = "the token has expired";
 
 /// Settings for tokens. Exactly one key is there.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -44,6 +47,21 @@ pub struct TokenSettings {
     /// Claims that the token must have, with their values. `${client_id}` and `${user}` stand for names of the client.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub claims: Map<String, Value>,
+    /// Further claims that it must have: nested ones, or those with one or each of several values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub require: Vec<RequiredClaim>,
+    /// The claim with the name of the user; unset: `sub`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_claim: Option<String>,
+    /// The claim with the names of the roles; unset: `roles`; `false`: none.
+    #[serde(default, deserialize_with = "RolesClaim::given", skip_serializing_if = "Option::is_none")]
+    pub roles_claim: Option<RolesClaim>,
+    /// Certificates of the authorities of `jwks_url`, in PEM format; unset: those of the system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// An HTTP proxy for its calls, as `http://HOST:PORT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
 }
 
 /// Field of the CONNECT packet that has the token.
@@ -60,8 +78,8 @@ pub enum TokenPlace {
 /// Verifies tokens.
 pub struct Tokens {
     keys: Keys,
-    place: TokenPlace,
-    claims: Map<String, Value>,
+    settings: Box<TokenSettings>,
+    connection: Connection,
 }
 
 enum Keys {
@@ -71,15 +89,13 @@ enum Keys {
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tokens").field("place", &self.place).finish_non_exhaustive()
+        f.debug_struct("Tokens").field("place", &self.settings.token_in).finish_non_exhaustive()
     }
 }
 
 impl TokenSettings {
-    /// Refuses a `public_key` that is private, or that can never verify a token. A stored provider is not checked like this:
-    /// as an unusable one it would refuse the clients of later providers too.
-    #[doc(hidden)]
-    pub fn check_new_key(&self) -> Result<(), ProviderFault> {
+    /// Refuses a `public_key` that is private, or that can never verify a token.
+    fn check_new_key(&self) -> Result<(), ProviderFault> {
         let Some(pem) = &self.public_key else { return Ok(()) };
         if is_private_key(pem) {
             return Err(ProviderFault::PrivateKey);
@@ -98,6 +114,43 @@ impl TokenSettings {
         can_verify.then_some(()).ok_or(ProviderFault::PublicKey)
     }
 
+    /// The checks of [`super::ProviderDocument::check_new`].
+    pub(super) fn check_new(&self) -> Result<(), ProviderFault> {
+        self.check_new_key()?;
+        self.connection()?.check()?;
+        if self.jwks_url.is_none() && (self.ca.is_some() || self.proxy.is_some()) {
+            return Err(ProviderFault::Setting(
+                "jwks_url",
+                "is missing, so `ca` and `proxy` have no effect".to_owned(),
+            ));
+        }
+        if self.require.iter().any(|required| required.any_of.is_empty() && required.all_of.is_empty()) {
+            return Err(ProviderFault::Setting(
+                "require",
+                "needs values in `any_of` or `all_of` for each claim".to_owned(),
+            ));
+        }
+        let mut values = self
+            .claims
+            .values()
+            .chain(self.require.iter().flat_map(|required| required.any_of.iter().chain(&required.all_of)));
+        match values.find(|value| placeholder(value).is_none() && value.to_string().contains("${")) {
+            Some(value) => Err(ProviderFault::Setting(
+                "jwt",
+                format!("has {value}; its placeholders are ${{client_id}} and ${{user}}, as whole values"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn needs_level_7(&self) -> bool {
+        self.claims.values().any(|value| placeholder(value).is_some_and(|spelling| value != spelling))
+    }
+
+    fn connection(&self) -> Result<Connection, ProviderFault> {
+        Connection::new(self.ca.as_deref(), self.proxy.as_deref())
+    }
+
     pub(super) fn check(&self) -> Result<(), ProviderFault> {
         match (&self.secret_file, &self.public_key, &self.jwks_url) {
             (Some(name), None, None) => check_secret_name(name),
@@ -110,7 +163,7 @@ impl TokenSettings {
 
 /// A public key of any kind.
 fn public_key(pem: &str) -> Result<DecodingKey, ProviderFault> {
-    let pem = pem.as_bytes();
+    let pem = &holdfast_node_base::pem::normalized(pem.as_bytes()).into_bytes();
     DecodingKey::from_rsa_pem(pem)
         .or_else(|_| DecodingKey::from_ec_pem(pem))
         .or_else(|_| DecodingKey::from_ed_pem(pem))
@@ -138,7 +191,13 @@ impl Tokens {
             (None, None, Some(address)) => Keys::Set(KeySet::new(url(address)?)),
             (None, None, None) => return Err(ProviderFault::Key),
         };
-        Ok(Self { keys, place: settings.token_in, claims: settings.claims.clone() })
+        Ok(Self { keys, settings: Box::new(settings.clone()), connection: settings.connection()? })
+    }
+
+    /// The way to its key set.
+    #[doc(hidden)]
+    pub fn connection(&self) -> &Connection {
+        &self.connection
     }
 
     /// The key set that must be read from time to time.
@@ -151,7 +210,7 @@ impl Tokens {
 
     /// The token of a client. `None`: it has sent none.
     pub fn find<'a>(&self, user: Option<&'a str>, password: Option<&'a [u8]>) -> Option<&'a [u8]> {
-        let token = match self.place {
+        let token = match self.settings.token_in {
             TokenPlace::Password => password?,
             TokenPlace::UserName => user?.as_bytes(),
         };
@@ -182,7 +241,7 @@ impl Tokens {
             }
         };
         // The token stands in its place, so it is no name.
-        let user = names.user.filter(|_| self.place == TokenPlace::Password);
+        let user = names.user.filter(|_| self.settings.token_in == TokenPlace::Password);
         match self.identity(&claims, Names { user, ..names }, now) {
             Ok(identity) => ProviderAnswer::Success(Box::new(identity)),
             Err(reason) => ProviderAnswer::Skipped(reason.into()),
@@ -191,26 +250,39 @@ impl Tokens {
 
     fn identity(&self, claims: &Map<String, Value>, names: Names<'_>, now: u64) -> Result<Identity, String> {
         let expires_at = expiry(claims, now)?;
-        for (name, required) in &self.claims {
+        for (name, required) in &self.settings.claims {
             let required = fill(required, names);
             let is_met = match claims.get(name) {
                 Some(Value::Array(found)) if !required.is_array() => found.contains(&required),
                 found => found == Some(&required),
             };
             if !is_met {
-                return Err(format!("the claim `{name}` of the token is missing or has another value"));
+                return Err(format!(
+                    "the claim `{name}` of the token is missing or has another value (jwt.claims; jwt.require takes lists, scopes and nested claims)"
+                ));
             }
         }
+        if let Some(RequiredClaim { claim, .. }) =
+            self.settings.require.iter().find(|required| !required.is_met(claims, names))
+        {
+            return Err(format!(
+                "the claim `{claim}` of the token is missing or has another value (jwt.require)"
+            ));
+        }
         // The name that the client has sent counts only if the token names it too.
-        let is_verified = self.claims.values().any(|required| required == "${user}");
-        let claimed = names.user.filter(|_| is_verified);
-        let user = claims.get("sub").and_then(Value::as_str).or(claimed).filter(|name| !name.is_empty());
-        let user = user.ok_or("the token has no `sub`, and no required claim is `${user}`")?;
+        let is_verified =
+            self.settings.claims.values().any(|required| placeholder(required) == Some("${user}"));
+        let claimed = names.user.filter(|_| is_verified && self.settings.user_claim.is_none());
+        let claim = self.settings.user_claim.as_deref().unwrap_or("sub");
+        let user = find(claims, claim).and_then(Value::as_str).or(claimed).filter(|name| !name.is_empty());
+        let user = user.ok_or_else(|| {
+            format!("the token has no `{claim}`; jwt.user_claim names the claim of the user")
+        })?;
         Ok(Identity {
             subject: user.into(),
             user: Some(user.into()),
-            roles: roles(claims)?,
-            rules: rules(claims)?,
+            roles: roles(claims, self.settings.roles_claim.as_ref())?,
+            rules: rules(claims, Names { user: Some(user), ..names })?,
             expires_at: Some(expires_at),
             ..Identity::default()
         })
@@ -227,7 +299,7 @@ fn expiry(claims: &Map<String, Value>, now: u64) -> Result<u64, String> {
         return Err("`exp` of the token is no time in seconds since 1970".to_owned());
     }
     if expires_at <= now {
-        return Err("the token has expired".to_owned());
+        return Err(EXPIRED.to_owned());
     }
     if claims.contains_key("nbf") && time("nbf").is_none_or(|from| from > now + CLOCK_SKEW) {
         return Err("the token is not valid yet".to_owned());
@@ -235,49 +307,24 @@ fn expiry(claims: &Map<String, Value>, now: u64) -> Result<u64, String> {
     Ok(expires_at)
 }
 
-/// A required value with the names of the client.
-fn fill(value: &Value, names: Names<'_>) -> Value {
-    match value.as_str() {
-        Some("${client_id}") => names.client_id.into(),
-        Some("${user}") => names.user.into(),
-        _ => value.clone(),
-    }
-}
-
-/// The claim `roles`: names of roles.
-fn roles(claims: &Map<String, Value>) -> Result<Option<Vec<Box<str>>>, String> {
-    let Some(roles) = claims.get("roles") else { return Ok(None) };
-    let names = roles.as_array().and_then(|roles| {
-        roles.iter().map(|role| role.as_str().map(Into::into)).collect::<Option<Vec<Box<str>>>>()
-    });
-    names.map(Some).ok_or_else(|| "the claim `roles` of the token is no list of names".to_owned())
-}
-
-/// The claims `pub` and `sub`, which are lists of Topic Filters, and `acl`, which has such lists as `pub`, `sub` and `all`, or
-/// is a list of rules as in a role.
-fn rules(claims: &Map<String, Value>) -> Result<Option<Value>, String> {
-    let acl = claims.get("acl");
-    if let Some(rules @ Value::Array(_)) = acl {
-        return Ok(Some(json!({ "rules": rules })));
-    }
-    let lists = match acl {
-        Some(Value::Object(lists)) => lists,
-        Some(_) => return Err("the claim `acl` of the token is neither lists of topics nor rules".to_owned()),
-        None => claims,
+/// The names of the roles in a token.
+fn roles(claims: &Claims, setting: Option<&RolesClaim>) -> Result<Option<Vec<Box<str>>>, String> {
+    let (claim, roles) = match setting {
+        Some(RolesClaim::Switch(false)) => return Ok(None),
+        Some(RolesClaim::Named(claim)) => (claim.as_str(), values(claims, claim).map(Value::Array)),
+        _ => ("roles", claims.get("roles").cloned()),
     };
-    let mut rules = Vec::new();
-    let mut has_any = acl.is_some();
-    for (name, action) in [("pub", "publish"), ("sub", "subscribe"), ("all", "both")] {
-        let topics = match lists.get(name) {
-            None => continue,
-            // Outside of `acl`, `sub` is the subject if it is a text, and `all` has no meaning.
-            Some(_) if acl.is_none() && name == "all" => continue,
-            Some(Value::String(_)) if acl.is_none() && name == "sub" => continue,
-            Some(topics) => topics.as_array(),
-        };
-        let topics = topics.ok_or_else(|| format!("the claim `{name}` of the token is no list of topics"))?;
-        has_any = true;
-        rules.extend(topics.iter().map(|topic| json!({ "allow": action, "topic": topic })));
+    let names = roles.map(serde_json::from_value).transpose();
+    names.map_err(|_| format!("the claim `{claim}` of the token is no list of names (jwt.roles_claim)"))
+}
+
+/// The claim `acl`, or without it the lists of Topic Filters `pub` and `sub`.
+fn rules(claims: &Claims, names: Names<'_>) -> Result<Option<Value>, String> {
+    if let Some(acl) = claims.get("acl") {
+        return emqx_acl::rules(acl, names).map(Some);
     }
-    Ok(has_any.then(|| json!({ "rules": rules })))
+    // As a text `sub` is the subject.
+    let lists = claims.iter().filter(|(name, value)| *name == "pub" || *name == "sub" && !value.is_string());
+    let lists: Claims = lists.map(|(name, value)| (name.clone(), value.clone())).collect();
+    (!lists.is_empty()).then(|| emqx_acl::rules(&lists.into(), names)).transpose()
 }

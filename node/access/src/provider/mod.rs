@@ -10,18 +10,25 @@ mod secrets;
 mod service;
 mod settings;
 mod jwt;
+mod claims;
+mod dialect;
+mod request_body;
+mod emqx_acl;
+mod connection;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 pub(crate) use certificate::{CertificateRule, admit_certificate};
 pub use certificate::{CertificateRuleDocument, ClientCertificate};
+pub use connection::Connection;
 pub use fault::{ProviderFault, check_secret_name};
 pub use jwt::{TokenPlace, TokenSettings, Tokens, is_private_key};
 pub use key_set::KeySet;
+pub use request_body::Shown;
 pub use scram::{Mechanism, ScramExchange};
 pub use secrets::{ClusterSecret, Secrets};
-pub use service::{Service, ServiceSettings, Shown};
+pub use service::{Service, ServiceSettings};
 pub use settings::{
     BasicSettings, CertificateSettings, CredentialKind, OnError, ProviderDocument, ScramSettings,
 };
@@ -43,7 +50,7 @@ pub struct Identity {
     pub common_name: Option<Box<str>>,
     /// Names of its roles; `None`: those of the provider.
     pub roles: Option<Vec<Box<str>>>,
-    /// Rules for this client alone, as the JSON document of a role. They replace the roles of the provider.
+    /// Rules for this client alone, as the JSON document of a role or of ordered rules. They replace the roles of the provider.
     pub rules: Option<serde_json::Value>,
     /// Wall time at which the client must authenticate again, ms since 1970.
     pub expires_at: Option<u64>,
@@ -152,6 +159,11 @@ impl Provider {
         &self.name
     }
 
+    /// Whether a listener means it by this name. `basic` is also the provider for passwords that is stored with the first other one.
+    pub(crate) fn is_called(&self, name: &str) -> bool {
+        *self.name == *name || name == DEFAULT_NAME && &*self.name == "basic-implied"
+    }
+
     /// Changes with its settings and with the secrets that it uses. Clients that an earlier edition has admitted must
     /// authenticate again.
     pub fn edition(&self) -> u64 {
@@ -208,6 +220,12 @@ impl ProviderAnswer {
             Self::Skipped(_) => "skipped",
             Self::Unavailable(_) => "unavailable",
         }
+    }
+
+    /// Whether a token with a good signature has expired. That is no guess.
+    #[doc(hidden)]
+    pub fn is_expired_token(&self) -> bool {
+        self.reason() == jwt::EXPIRED
     }
 
     /// The reason; empty for a success.

@@ -1,16 +1,20 @@
-//! The HTTP service that authenticates clients: its settings, the request for a client, and what an answer means.
+//! The HTTP service that authenticates clients: its settings, and the request for a client.
 
 use std::str::FromStr;
 
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::{StatusCode, Uri};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
+use super::ProviderAnswer;
+use super::connection::{Connection, url};
+use super::dialect::Dialect;
 use super::fault::{ProviderFault, check_secret_name};
+use super::request_body::{PLACEHOLDERS, Shown, filled, form, texts, unknown_placeholder};
 use super::secrets::Secrets;
-use super::{Identity, ProviderAnswer};
+use crate::template::Names;
 
 /// Start and end of the placeholder for a secret of the node in a header.
 const SECRET_START: &str = "${secret:";
@@ -33,23 +37,16 @@ pub struct ServiceSettings {
     /// system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
+    /// An HTTP proxy for its calls, as `http://HOST:PORT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
+    /// The broker for which the service was written; unset: this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dialect: Option<Dialect>,
 }
 
 fn default_body() -> Value {
-    json!({ "client_id": "${client_id}", "user": "${user}", "password": "${password}" })
-}
-
-/// What a client shows, for the body of the request.
-#[derive(Clone, Copy, Debug)]
-pub struct Shown<'a> {
-    /// Client Identifier.
-    pub client_id: &'a str,
-    /// User name.
-    pub user: Option<&'a str>,
-    /// Password.
-    pub password: Option<&'a [u8]>,
-    /// Common Name of the certificate.
-    pub common_name: Option<&'a str>,
+    Dialect::Holdfast.default_body()
 }
 
 /// The service, ready to be asked.
@@ -58,49 +55,8 @@ pub struct Service {
     url: Uri,
     headers: Vec<(HeaderName, HeaderValue)>,
     body: Value,
-    ca: Option<Box<str>>,
-}
-
-/// The answer of a service. Unknown fields are errors: a rule that is misspelt must not give more rights.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ServiceAnswer {
-    result: ServiceResult,
-    #[serde(default)]
-    reason: Option<String>,
-    #[serde(default)]
-    roles: Option<Vec<Box<str>>>,
-    #[serde(default)]
-    rules: Option<Value>,
-    #[serde(default)]
-    patterns: Option<Value>,
-    /// Seconds since 1970.
-    #[serde(default)]
-    expires: Option<u64>,
-}
-
-#[derive(Clone, Copy, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum ServiceResult {
-    Success,
-    Failure,
-    Skipped,
-}
-
-/// Parses the address of a service or key set.
-///
-/// # Errors
-/// [`ProviderFault::Url`] if it is not one of HTTP.
-pub(super) fn url(text: &str) -> Result<Uri, ProviderFault> {
-    let invalid = || ProviderFault::Url(text.to_owned());
-    let url = Uri::from_str(text).map_err(|_| invalid())?;
-    let is_http = matches!(url.scheme_str(), Some("http" | "https"));
-    let has_user = url.authority().is_some_and(|authority| authority.as_str().contains('@'));
-    if is_http && !has_user && url.host().is_some_and(|host| !host.is_empty()) {
-        Ok(url)
-    } else {
-        Err(invalid())
-    }
+    connection: Connection,
+    dialect: Dialect,
 }
 
 impl ServiceSettings {
@@ -111,6 +67,46 @@ impl ServiceSettings {
         }
         self.headers(|_| Ok("x"))?;
         Ok(())
+    }
+
+    /// The checks of [`super::ProviderDocument::check_new`].
+    pub(super) fn check_new(&self) -> Result<(), ProviderFault> {
+        self.connection()?.check()?;
+        if let Some(unknown) = unknown_placeholder(&self.body) {
+            return Err(ProviderFault::Setting(
+                "body",
+                format!("has {unknown:?}; its values may have {}", PLACEHOLDERS.join(", ")),
+            ));
+        }
+        if self.url.contains("${") {
+            return Err(ProviderFault::Setting(
+                "url",
+                "takes no placeholders; put them into `body`".to_owned(),
+            ));
+        }
+        for (name, value) in self.headers(|_| Ok("x"))? {
+            if name == CONTENT_LENGTH || name == TRANSFER_ENCODING {
+                return Err(ProviderFault::Setting(
+                    "headers",
+                    format!("has {name}, which the node sets itself"),
+                ));
+            }
+            if value.as_bytes().windows(2).any(|pair| pair == b"${") {
+                return Err(ProviderFault::Setting(
+                    "headers",
+                    "take only ${secret:NAME}; put other placeholders into `body`".to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn needs_level_7(&self) -> bool {
+        texts(&self.body).iter().any(|text| text.contains("${") && !PLACEHOLDERS.contains(text))
+    }
+
+    fn connection(&self) -> Result<Connection, ProviderFault> {
+        Connection::new(self.ca.as_deref(), self.proxy.as_deref())
     }
 
     /// Names of the secrets that it uses.
@@ -152,8 +148,9 @@ impl Service {
             let found = secrets.get(name).and_then(|secret| std::str::from_utf8(secret).ok());
             found.ok_or_else(|| ProviderFault::NoSecret(name.to_owned()))
         };
-        let (headers, ca) = (settings.headers(secret)?, settings.ca.as_deref().map(Into::into));
-        Ok(Self { url: url(&settings.url)?, headers, body: settings.body.clone(), ca })
+        let (headers, connection, dialect) =
+            (settings.headers(secret)?, settings.connection()?, settings.dialect.unwrap_or_default());
+        Ok(Self { url: url(&settings.url)?, headers, body: settings.body.clone(), connection, dialect })
     }
 
     /// Its address.
@@ -168,20 +165,34 @@ impl Service {
 
     /// Certificates of its authorities, in PEM format; `None`: those of the system.
     pub fn authorities(&self) -> Option<&str> {
-        self.ca.as_deref()
+        self.connection.ca.as_deref()
+    }
+
+    /// The way to the service.
+    #[doc(hidden)]
+    pub fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// Whether the service gets the password.
+    #[doc(hidden)]
+    pub fn sees_password(&self) -> bool {
+        texts(&self.body).iter().any(|text| text.contains("${password}"))
     }
 
     /// The body of the request for a client. `None`: its password is no text, so the service cannot be asked.
     pub fn body(&self, shown: Shown<'_>) -> Option<Vec<u8>> {
         let password = shown.password.map(std::str::from_utf8).transpose().ok()?;
-        let fill = |text: &str| match text {
-            "${client_id}" => Some(Value::from(shown.client_id)),
-            "${user}" => Some(shown.user.into()),
-            "${password}" => Some(password.into()),
-            "${cn}" => Some(shown.common_name.into()),
-            _ => None,
-        };
-        serde_json::to_vec(&filled(&self.body, &fill)).ok()
+        // The other brokers send an empty text for what is missing.
+        let missing = (self.dialect != Dialect::Holdfast).then_some("");
+        let body = filled(
+            &self.body,
+            &[Some(shown.client_id), shown.user, password, shown.common_name].map(|value| value.or(missing)),
+        );
+        let is_form = self.headers.iter().any(|(name, value)| {
+            name == CONTENT_TYPE && value.as_bytes().starts_with(b"application/x-www-form-urlencoded")
+        });
+        Some(if is_form { form(&body) } else { body.to_string() }.into_bytes())
     }
 
     /// What an answer of the service means for the client. `user` is the name that the service was asked about.
@@ -192,55 +203,14 @@ impl Service {
         client_id: &str,
         user: Option<&str>,
     ) -> ProviderAnswer {
-        if status != StatusCode::OK {
-            return ProviderAnswer::Unavailable(format!("the service answers with {status}").into());
-        }
-        let answer: ServiceAnswer = match serde_json::from_slice(body) {
-            Ok(answer) => answer,
-            Err(error) => {
-                return ProviderAnswer::Unavailable(
-                    format!("the answer of the service is invalid: {error}").into(),
-                );
-            }
-        };
-        let reason = answer.reason.unwrap_or_else(|| "the service gives no reason".to_owned());
-        let rules = match (answer.rules, answer.patterns) {
-            (None, None) => None,
-            (rules, patterns) => Some(json!({
-                "rules": rules.unwrap_or_else(|| json!([])),
-                "patterns": patterns.unwrap_or_else(|| json!({})),
-            })),
-        };
-        match answer.result {
-            ServiceResult::Failure => ProviderAnswer::Failure(reason.into()),
-            ServiceResult::Skipped => ProviderAnswer::Skipped(reason.into()),
-            ServiceResult::Success => ProviderAnswer::Success(Box::new(Identity {
-                subject: user.unwrap_or(client_id).into(),
-                user: user.map(Into::into),
-                roles: answer.roles,
-                rules,
-                expires_at: answer.expires.map(|seconds| seconds.saturating_mul(1_000)),
-                ..Identity::default()
-            })),
-        }
-    }
-}
-
-/// A value in which `fill` has replaced texts.
-fn filled(value: &Value, fill: &impl Fn(&str) -> Option<Value>) -> Value {
-    match value {
-        Value::String(text) => fill(text).unwrap_or_else(|| value.clone()),
-        Value::Array(items) => items.iter().map(|item| filled(item, fill)).collect(),
-        Value::Object(fields) => {
-            let fields = fields.iter().map(|(name, item)| (name.clone(), filled(item, fill)));
-            Value::Object(fields.collect())
-        }
-        _ => value.clone(),
+        self.dialect.answer(status, body, Names { user, client_id, common_name: None })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn settings(document: Value) -> ServiceSettings {

@@ -1,6 +1,7 @@
 //! Settings of a provider, as the admin API takes them and the cluster stores them.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::Method;
@@ -139,9 +140,42 @@ impl ProviderDocument {
     /// # Errors
     /// [`ProviderFault`]: they must not be saved.
     pub fn parse(text: &str) -> Result<Self, ProviderFault> {
-        let document: Self = serde_json::from_str(text)?;
+        let mut document: Self = serde_json::from_str(text)?;
+        if let Some(http) = &mut document.http
+            && serde_json::from_str::<Value>(text)?.pointer("/http/body").is_none()
+        {
+            http.body = http.dialect.unwrap_or_default().default_body();
+        }
         document.check()?;
         Ok(document)
+    }
+
+    /// Checks settings that are about to be saved. A stored provider is not checked like this: as an unusable one it would refuse
+    /// the clients of later providers too.
+    #[doc(hidden)]
+    pub fn check_new(&self) -> Result<(), ProviderFault> {
+        self.jwt.iter().try_for_each(TokenSettings::check_new)?;
+        self.http.iter().try_for_each(ServiceSettings::check_new)
+    }
+
+    /// Whether nodes below feature level 7 would refuse or misread this text.
+    #[doc(hidden)]
+    pub fn needs_level_7(text: &str) -> bool {
+        let (Ok(document), Ok(written)) = (Self::parse(text), serde_json::from_str::<Value>(text)) else {
+            return false;
+        };
+        let fields = [
+            "/jwt/require",
+            "/jwt/user_claim",
+            "/jwt/roles_claim",
+            "/jwt/ca",
+            "/jwt/proxy",
+            "/http/proxy",
+            "/http/dialect",
+        ];
+        fields.iter().any(|field| written.pointer(field).is_some())
+            || document.jwt.is_some_and(|jwt| jwt.needs_level_7())
+            || document.http.is_some_and(|http| http.needs_level_7())
     }
 
     fn check(&self) -> Result<(), ProviderFault> {

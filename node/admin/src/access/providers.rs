@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_access::{CertificateRuleDocument, ProviderDocument, TokenSettings};
+use holdfast_node_access::{CertificateRuleDocument, ProviderDocument};
 use holdfast_node_api::page::{PageAnswer, PageQuery};
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_channel::query::Query;
@@ -100,7 +100,7 @@ async fn put(
     body: TextBody<ProviderDocument>,
 ) -> Result<AccessAnswer, Problem> {
     ProviderDocument::parse(&body.text)
-        .and_then(|provider| provider.jwt.iter().try_for_each(TokenSettings::check_new_key))
+        .and_then(|provider| provider.check_new())
         .map_err(|fault| Problem::bad_request(fault.to_string()))?;
     store(&api, &author, (PROVIDER, id), &headers, Some(body.text)).await
 }

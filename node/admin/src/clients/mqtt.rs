@@ -64,7 +64,7 @@ async fn upgrade(
     peer.check_password_transport(api.access.plain_login)?;
     let node = api.node.get()?;
     if !node.is_open_to(peer) && !ADMIN.is_met_by(requester.rights) {
-        let detail = "no MQTT listener of this node accepts your address without a client certificate, so MQTT on \
+        let detail = "no MQTT listener of this node accepts your address without a client certificate or rules of its own, so MQTT on \
                       the HTTP port needs the role `admin`";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
     }

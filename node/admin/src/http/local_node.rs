@@ -51,12 +51,14 @@ pub struct WorkerConnection {
 }
 
 impl LocalNode {
-    /// Whether some listener accepts a client with this address and without a certificate.
+    /// Whether some listener with the rules of the node accepts a client with this address and without a certificate.
     pub(crate) fn is_open_to(&self, peer: Peer) -> bool {
         self.config.listeners.mqtt.iter().any(|listener| {
             let clients = listener.tls.as_ref().map(|tls| &tls.clients);
             !matches!(clients, Some(ClientCertificates::Required { .. }))
                 && listener.proxy_from.is_empty()
+                && listener.socket.is_none()
+                && listener.access.is_empty()
                 && (peer.is_local() || !listener.address.ip().is_loopback())
         })
     }

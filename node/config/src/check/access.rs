@@ -50,10 +50,10 @@ pub(super) fn warning(layers: &Layers) -> Option<String> {
     (!open).then(|| text.to_owned())
 }
 
-/// Reads the files, and adds what is wrong with them.
-pub(super) fn check(layers: &Layers, mistakes: &mut Mistakes) {
-    check_file(layers, FILES[0], |text| parse_password_file(text).err(), mistakes);
-    check_file(layers, FILES[1], |text| parse_acl_file(text).err(), mistakes);
+/// Reads the files of a table, and adds what is wrong with them.
+pub(super) fn check(layers: &Layers, table: &str, mistakes: &mut Mistakes) {
+    check_file(layers, &format!("{table}.password_file"), |text| parse_password_file(text).err(), mistakes);
+    check_file(layers, &format!("{table}.acl_file"), |text| parse_acl_file(text).err(), mistakes);
 }
 
 fn check_file(

@@ -1,11 +1,12 @@
 //! Listeners of MQTT clients: the short form `[listeners]`, and `[listener.NAME]` for everything else.
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 
+use holdfast_node_access::{AnonymousClients, ListenerRules, MountPoint, PASSWORD_FILE};
 use holdfast_node_base::networks::Networks;
 
-use super::wide;
+use super::{access, wide};
 use crate::key::LISTENER;
 use crate::layers::Layers;
 use crate::mistake::{Mistakes, Origin};
@@ -20,7 +21,7 @@ const KINDS: [(&str, ListenerKind); 4] = [
 ];
 const OF_TLS: [&str; 6] =
     ["tls_record_bytes_max", "cert", "key", "client_certificate", "client_ca", "client_crl"];
-const OF_WEBSOCKET: [&str; 2] = ["forwarded_from", "origins"];
+const OF_WEBSOCKET: [&str; 3] = ["path", "forwarded_from", "origins"];
 
 /// All listeners of MQTT clients. Adds what is wrong with them to `mistakes`.
 pub(super) fn finish(layers: &Layers, mistakes: &mut Mistakes) -> Vec<Listener> {
@@ -40,6 +41,10 @@ pub(super) fn finish(layers: &Layers, mistakes: &mut Mistakes) -> Vec<Listener> 
         mistakes.add(layers.origin(key), key, "is off, and there is no other listener for MQTT clients");
     }
     for (at, listener) in listeners.iter().enumerate() {
+        if listener.socket.is_some() && listeners[..at].iter().any(|other| other.socket == listener.socket) {
+            let key = format!("{LISTENER}{}.socket", listener.name);
+            mistakes.add(layers.origin(&key), &key, "is the socket of two listeners");
+        }
         let address = listener.address;
         if address.port() != 0 && listeners[..at].iter().any(|other| other.address == address) {
             let text = format!("{address} is the address of two listeners");
@@ -97,7 +102,11 @@ impl Table<'_> {
     }
 
     fn finish(mut self) -> Option<Listener> {
-        for field in ["kind", "address"] {
+        let socket = self.text("socket").map(PathBuf::from);
+        if socket.is_some() && self.is_set("address") {
+            self.wrong("socket", "and `address` exclude each other");
+        }
+        for field in ["kind", if socket.is_some() { "socket" } else { "address" }] {
             if !self.is_set(field) && !self.mistakes.0.iter().any(|mistake| mistake.key == self.key(field)) {
                 self.wrong(field, "is missing");
             }
@@ -110,7 +119,11 @@ impl Table<'_> {
         }
         let kind = self.text("kind")?;
         let kind = KINDS.into_iter().find(|(name, _)| *name == kind)?.1;
-        let address = self.layers.address(&self.key("address"))?;
+        let address = if socket.is_some() {
+            (Ipv4Addr::LOCALHOST, 0).into()
+        } else {
+            self.layers.address(&self.key("address"))?
+        };
         if !kind.is_secure() {
             self.refuse(&OF_TLS, "mqtts and wss");
         }
@@ -123,6 +136,10 @@ impl Table<'_> {
             proxy_from: self.networks("proxy_from"),
             forwarded_from: self.networks("forwarded_from"),
             origins: self.origins(),
+            has_origins: self.is_set("origins"),
+            socket,
+            path: self.path(),
+            access: self.access(),
             connections_max: self
                 .layers
                 .number(&self.key("connections_max"))
@@ -149,11 +166,48 @@ impl Table<'_> {
         })
     }
 
+    fn path(&mut self) -> Option<String> {
+        let path = self.text("path")?.to_owned();
+        if !path.starts_with('/') || path.contains(['?', '#', ' ']) {
+            self.wrong("path", format!("`{path}` is no path such as /mqtt"));
+        }
+        Some(path)
+    }
+
+    fn access(&mut self) -> ListenerRules {
+        access::check(self.layers, &format!("{LISTENER}{}", self.name), self.mistakes);
+        let [mut password_file, acl_file] =
+            ["password_file", "acl_file"].map(|field| self.text(field).map(PathBuf::from));
+        // A listener that names its users admits no others, unless it says so.
+        let mut providers =
+            self.layers.list(&self.key("providers")).or(password_file.as_ref().map(|_| Vec::new()));
+        if password_file
+            .take_if(|own| Some(own.as_path()) == self.layers.text("access.password_file").map(Path::new))
+            .is_some()
+        {
+            providers.get_or_insert_default().push(PASSWORD_FILE.to_owned());
+        }
+        let is_closed =
+            providers.is_some() || acl_file.is_some() && self.layers.switch("allow_anonymous") != Some(true);
+        let anonymous = match self.layers.switch(&self.key("allow_anonymous")) {
+            Some(true) => Some(AnonymousClients::Allowed),
+            None if !is_closed => None,
+            _ => Some(AnonymousClients::Refused),
+        };
+        let mount_point = self.text("mount_point").map(MountPoint::parse);
+        let mount_point =
+            mount_point.and_then(|parsed| parsed.map_err(|fault| self.wrong("mount_point", fault)).ok());
+        ListenerRules { providers, anonymous, password_file, acl_file, mount_point }
+    }
+
     fn origins(&mut self) -> Vec<String> {
         let origins = self.layers.list(&self.key("origins")).unwrap_or_default();
         for origin in &origins {
-            let site = origin.split_once("://").filter(|(scheme, _)| ["http", "https"].contains(scheme));
-            if origin != "*" && site.is_none_or(|(_, host)| host.is_empty() || host.contains('/')) {
+            // `file://` has no host.
+            let is_site = |(scheme, host): (&str, &str)| {
+                !(scheme.is_empty() || host.contains('/') || host.is_empty() && scheme.starts_with("http"))
+            };
+            if origin != "*" && !origin.split_once("://").is_some_and(is_site) {
                 self.wrong("origins", format!("`{origin}` is no origin such as https://app.example"));
             }
         }
@@ -217,6 +271,10 @@ impl Listener {
             proxy_from: Networks::default(),
             forwarded_from: Networks::default(),
             origins: Vec::new(),
+            has_origins: false,
+            socket: None,
+            path: None,
+            access: ListenerRules::default(),
             connections_max: None,
         }
     }

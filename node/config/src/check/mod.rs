@@ -30,7 +30,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
     let events = events(layers, mistakes);
     let routing_rules = routing_rules(layers, mistakes);
     let http = http(layers, mistakes);
-    access::check(layers, mistakes);
+    access::check(layers, "access", mistakes);
     let integrations = integrations::finish(layers, mistakes);
     cluster::check(layers, mistakes);
     check_retention(layers, mistakes);
@@ -38,6 +38,8 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
     let workers = Some(wide(layers.number("workers")?)).filter(|n| *n > 0).unwrap_or_else(cores);
     let memory_max =
         Some(layers.number_or_zero("memory_max")?).filter(|bytes| *bytes > 0).unwrap_or_else(memory_limit);
+    let access_warning = access::warning(layers)
+        .filter(|_| for_clients.iter().all(|listener| listener.access.anonymous.is_none()));
     let (fault, pretence) = fault(sources, mistakes);
     Some(Config {
         node_id: NonZeroU64::new(layers.number_or_zero("node_id")?),
@@ -70,7 +72,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         pretence,
         ignore_local_replicas: ignores_local_replicas(sources, mistakes),
         settings: description::settings(layers),
-        warnings: layers.warnings.iter().cloned().chain(access::warning(layers)).collect(),
+        warnings: layers.warnings.iter().cloned().chain(access_warning).collect(),
     })
 }
 
@@ -108,6 +110,7 @@ fn mqtt(layers: &Layers) -> Option<Mqtt> {
         ),
         connect_timeout: layers.time("mqtt.connect_timeout")?,
         receive_maximum: short(layers.number("mqtt.receive_maximum")?),
+        receive_maximum_strict: layers.switch("mqtt.receive_maximum_strict")?,
         topic_alias_max: short(layers.number("mqtt.topic_alias_max")?),
         keep_alive_max: short(layers.time("mqtt.keep_alive_max")?.as_secs()),
         tcp_keep_alive: Some(layers.time("mqtt.tcp_keep_alive")?).filter(|time| !time.is_zero()),
@@ -167,7 +170,11 @@ fn check_open_addresses(layers: &Layers, mqtt: &[Listener], mistakes: &mut Mista
         return;
     }
     let http = layers.address("listeners.http").map(|address| ("listeners.http".to_owned(), address));
-    let addresses = mqtt.iter().map(|listener| (listener.key(), listener.address)).chain(http);
+    let addresses = mqtt
+        .iter()
+        .filter(|listener| listener.access.anonymous.is_none())
+        .map(|listener| (listener.key(), listener.address))
+        .chain(http);
     for (key, address) in addresses {
         if !address.ip().is_loopback() {
             let text = format!(

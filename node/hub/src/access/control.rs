@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_log::GroupId;
@@ -15,7 +16,7 @@ use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{AccessChanged, CountClosed, Event, Tally};
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
-use holdfast_node_state::meta::{INTEGRATIONS_LEVEL, Meta};
+use holdfast_node_state::meta::{INTEGRATIONS_LEVEL, MOUNTS_LEVEL, Meta};
 use tokio::sync::oneshot::Sender;
 
 use super::quotas::QuotaExchange;
@@ -181,6 +182,7 @@ impl AccessControl {
 
     /// Tells the workers what the feature level of the cluster allows.
     pub(crate) fn follow_level(&self, meta: &Meta) {
+        self.shared.allows_level_7.store(meta.allows_level(MOUNTS_LEVEL), Ordering::Release);
         if meta.level() >= INTEGRATIONS_LEVEL {
             self.shared.demand().set_events_known();
         }

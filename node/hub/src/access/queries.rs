@@ -4,13 +4,16 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use holdfast_log::GroupId;
-use holdfast_node_access::{Block, CredentialId, RoleDocument};
+use holdfast_node_access::{Block, CredentialId, ProviderDocument, RoleDocument};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::{AccessDocument, AuditEntry, Query};
+use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
-use holdfast_node_state::meta::{ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, QUOTAS_LEVEL};
+use holdfast_node_state::meta::{
+    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
+};
 use tokio::sync::oneshot::Sender;
 
 use crate::Hub;
@@ -33,13 +36,29 @@ pub(crate) fn session_group(op: &AccessOp, groups: &Groups) -> Option<GroupId> {
     Some(groups.route.session_group(id.group_name()))
 }
 
+fn needs_level_7(change: &AccessChange) -> bool {
+    let Some(document) = &change.document else { return false };
+    match change.kind() {
+        AccessKind::Role => {
+            serde_json::from_str::<RoleDocument>(document).is_ok_and(|role| role.mount_point.is_some())
+        }
+        AccessKind::Provider => ProviderDocument::needs_level_7(document),
+        AccessKind::Integration => {
+            serde_json::from_str::<IntegrationRow>(document).is_ok_and(|row| row.needs_level_7())
+        }
+        _ => false,
+    }
+}
+
 /// The feature level that the cluster needs for an operation.
 pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let has_integration = op.changes.iter().any(|change| change.kind() == AccessKind::Integration);
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if roles.any(|role| !role.quotas.is_empty() || role.rules.iter().any(|rule| rule.escapes)) {
+    if op.changes.iter().any(needs_level_7) {
+        MOUNTS_LEVEL
+    } else if roles.any(|role| !role.quotas.is_empty() || role.rules.iter().any(|rule| rule.escapes)) {
         QUOTAS_LEVEL
     } else if has_integration {
         INTEGRATIONS_LEVEL

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use holdfast_log::GroupId;
 use holdfast_node_access::{
-    CredentialId, FoundCredential, Principal, Proof, Rights, StoredRole, may_publish_will,
+    CredentialId, FoundCredential, Principal, Proof, Rights, StoredRole, Subject, may_publish_will,
 };
 use holdfast_node_state::session::outbox::Task;
 use holdfast_node_state::session::record::Will;
@@ -50,6 +50,13 @@ impl WillCredentials {
     /// Whether the current rules allow the will of an entry that need not wait. They may have changed since its client connected.
     pub(crate) fn allows(&self, number: u64, client_id: &str, will: &Will, groups: &Groups) -> bool {
         let Some(policy) = groups.leaders.shared().policy() else { return true };
+        let number_of = |name| policy.listeners().iter().position(|listener| listener.name == name);
+        let policy = match will.listener.as_deref().map(number_of) {
+            None => &policy,
+            Some(Some(listener)) => policy.of_listener(listener),
+            // Only the node that has the listener knows its rules, and it has checked the will at CONNECT.
+            Some(None) => return true,
+        };
         let now = CredentialId::from_subject(&will.username).and_then(|(id, created)| {
             let own =
                 || CredentialRow::read(groups.sessions(id.group_name()).access(), &id.row_name()).found();
@@ -58,7 +65,7 @@ impl WillCredentials {
                 .map_or_else(own, CredentialRow::found)
                 .filter(|found| found.created == created)
         });
-        may_publish_will(&policy, client_of_will(client_id, will, now), &will.topic)
+        may_publish_will(policy, client_of_will(client_id, will, now), &will.topic)
     }
 }
 
@@ -100,7 +107,7 @@ pub(super) fn ask_leaders(hub: &mut Hub) {
 fn client_of_will(client_id: &str, will: &Will, now: Option<FoundCredential>) -> Principal {
     let anonymous = Principal { proof: Proof::Session, ..Principal::anonymous(client_id.into()) };
     let Some(client) = &will.client else {
-        let user = Some(&*will.username).filter(|user| !user.is_empty());
+        let user = Subject::parse(&will.username).name();
         return Principal { user: user.map(Into::into), ..anonymous };
     };
     let roles: Vec<Box<str>> = match now {

@@ -3,7 +3,7 @@
 //! They read the client's session group, and ask the leaders of all other groups.
 
 use holdfast_codec::ReasonCode;
-use holdfast_node_access::{CredentialId, subscription_bytes};
+use holdfast_node_access::{CredentialId, Subject, Succession, subscription_bytes};
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_state::session::op::Attach;
 use holdfast_node_state::session::record::Core;
@@ -63,19 +63,25 @@ fn check_subject(
     mut attach: Attach,
     then: impl FnOnce(&mut Hub, Result<Attach, ReasonCode>) + Send + 'static,
 ) {
-    let Some(policy) = hub.groups.leaders.shared().policy().filter(|policy| policy.has_users()) else {
+    let is_mounted = Subject::parse(&attach.username).mount_point.is_some();
+    let Some(policy) = hub.groups.leaders.shared().policy().filter(|policy| policy.has_users() || is_mounted)
+    else {
         return then(hub, Ok(attach));
     };
     attach.checks_user = true;
     let record = hub.groups.sessions(&attach.client_id).get(&attach.client_id);
     let subject = record.map(|record| &record.core.username);
+    // The subscriptions of a session without an owner lie outside the mount point.
+    attach.clean_start |= is_mounted && subject.is_some_and(String::is_empty);
     let Some(subject) = subject.filter(|subject| !attach.may_have_session_of(subject)).cloned() else {
         return then(hub, Ok(attach));
     };
-    let Some((id, created)) = CredentialId::from_subject(&subject) else {
-        let exists = subject.starts_with("provider:") || policy.is_user(&subject);
-        return then(hub, Ok(if exists { attach } else { replacing(attach, subject) }));
-    };
+    match Succession::of(&policy, Subject::parse(&subject), Subject::parse(&attach.username)) {
+        Succession::Resume => return then(hub, Ok(Attach { replaced_user: subject, ..attach })),
+        Succession::Replace => return then(hub, Ok(replacing(attach, subject))),
+        Succession::Refuse => {}
+    }
+    let Some((id, created)) = CredentialId::from_subject(&subject) else { return then(hub, Ok(attach)) };
     let (boot, (group, query)) = (hub.boot(), ReadCredential::of(&id, hub.groups.route));
     leader_queries::ask(hub, group, &query, QUERY_TIMEOUT, move |hub, row| {
         // A deleted subject never returns. Without an answer the session stays with it.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_codec::Qos;
 use holdfast_log::GroupId;
+use holdfast_node_access::Subject;
 use holdfast_node_api::answer::Time;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::fault::Fault;
@@ -198,7 +199,7 @@ fn will_names<'a>(client_id: &str, will: &Will, groups: &Groups, block: &'a mut 
     }
     let (user, common_name) = match &will.client {
         Some(client) => (client.user.as_deref(), client.common_name.as_deref()),
-        None => (Some(&*will.username).filter(|user| !user.is_empty()), None),
+        None => (Subject::parse(&will.username).name(), None),
     };
     ExtensionFields { client_id: Some(client_id), user, common_name, copy: false, owner }.encode(block)
 }

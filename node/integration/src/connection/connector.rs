@@ -52,13 +52,19 @@ pub async fn connect(
     let addresses = steps.run("resolve", timeout, resolve(server, refusal)).await?;
     let stream = steps.run("connect", timeout, call(server, &addresses, timeout)).await?;
     let Some(config) = tls().transpose() else { return Ok(Stream::Plain(stream)) };
-    let handshake = async {
-        let name = ServerName::try_from(server.host.clone())
-            .map_err(|_| Failure::misconfigured(format!("{server} is no valid name for TLS")))?;
-        let stream = TlsConnector::from(config?).connect(name, stream).await;
-        stream.map_err(|error| connection_failure(server, &error))
-    };
+    let handshake = async { handshake(server, config?, stream).await };
     Ok(Stream::Tls(Box::new(steps.run("tls", timeout, handshake).await?)))
+}
+
+/// Begins TLS on a connection to `server`.
+pub async fn handshake<T: StreamIo>(
+    server: &Server,
+    config: Arc<ClientConfig>,
+    stream: T,
+) -> Result<TlsStream<T>, Failure> {
+    let name = ServerName::try_from(server.host.clone())
+        .map_err(|_| Failure::misconfigured(format!("{server} is no valid name for TLS")))?;
+    TlsConnector::from(config).connect(name, stream).await.map_err(|error| connection_failure(server, &error))
 }
 
 async fn resolve(

@@ -32,7 +32,11 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 /// | 4 | the placement table: a node has only its share of the groups |
 /// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last serving member; the entries of a recovery |
 /// | 6 | quotas of roles, the owner of a retained message, and escapes in rules |
-pub const LEVEL: u32 = 6;
+/// | 7 | rules of listeners, mount points, ordered rules, more settings of providers, integrations on topics such as `$aws/#` |
+pub const LEVEL: u32 = 7;
+
+/// Feature level from which subjects name listeners and mount points.
+pub const MOUNTS_LEVEL: u32 = 7;
 
 /// Feature level from which roles have quotas, and their rules escapes.
 pub const QUOTAS_LEVEL: u32 = 6;
@@ -363,6 +367,13 @@ impl Meta {
     /// Feature level of the cluster. All nodes that serve know it.
     pub fn level(&self) -> u32 {
         self.level.max(1)
+    }
+
+    /// Whether a level is in force, or the cluster is so new that it has none yet and no node has reported a lower one.
+    #[doc(hidden)]
+    pub fn allows_level(&self, level: u32) -> bool {
+        self.level >= level
+            || self.level == 0 && self.nodes.values().all(|node| node.level == 0 || node.level >= level)
     }
 
     /// Highest feature level that all members know; 0 if one of them has not reported its level yet.

@@ -69,6 +69,9 @@ pub struct Will {
     /// Whether it counts for the quota of `username` when it is retained. From feature level 6 on.
     #[prost(bool, tag = "10")]
     pub is_owned: bool,
+    /// The listener of its client, if that has rules of its own. From feature level 7 on.
+    #[prost(string, optional, tag = "11")]
+    pub listener: Option<String>,
 }
 
 impl Will {

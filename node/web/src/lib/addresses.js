@@ -7,7 +7,7 @@ export const shellWord = (text) => (/^[\w.:/@-]+$/.test(text) ? text : `'${text.
 /** The listeners of these nodes, each with `node`, `host`, `isSecure`, `isWebSocket` and `ca`. */
 export function endpoints(nodes = listeners.value) {
   return nodes.flatMap(({ node, host: name, ca, listeners: own }) =>
-    own.map((listener) => {
+    own.filter((listener) => !listener.socket).map((listener) => {
       const bound = listener.address.replace(/:\d+$/, '');
       const known = (node !== cluster.value?.node_id && name) || location.hostname;
       const host = (['0.0.0.0', '[::]'].includes(bound) ? known : bound).replace(/[[\]]/g, '');

@@ -10,16 +10,15 @@ use std::sync::Arc;
 use aws_lc_rs::hmac;
 use holdfast_node_access::logins::{DIGEST_BYTES, Digest, ProviderReason, RefusedClient};
 use holdfast_node_access::{
-    Admission, CredentialId, CredentialProof, FoundCredential, Method, PasswordHash, Policy, Principal,
-    Provider, ProviderAnswer, ScramExchange, Shown,
+    Admission, CredentialId, CredentialProof, FoundCredential, Method, PASSWORD_FILE, Policy, Principal,
+    Proof, Provider, ProviderAnswer, ScramExchange, Shown,
 };
 use holdfast_node_base::metrics::count_provider_answer;
 use holdfast_node_channel::{Secret, SecretResult, ServiceQuestion, TokenCheck};
 
+use super::candidate::Candidate;
 use super::step::{AttemptStep, Login, Recalled};
 
-/// Name of the password file among the providers, for operators.
-const PASSWORD_FILE: &str = "file";
 /// Reason why a password is refused. It does not say which part is wrong: operators may pass it on.
 const UNKNOWN: &str = "unknown name or wrong password";
 /// Reason why a secret is not looked at.
@@ -32,15 +31,6 @@ struct Answered {
     provider: Arc<str>,
     /// Its answer.
     answer: ProviderAnswer,
-}
-
-/// What a password is compared with.
-#[derive(Debug)]
-enum Candidate {
-    /// The hash of a user in the password file.
-    File(Arc<PasswordHash>),
-    /// A stored credential, and the hash of its password. `None`: SCRAM needs none.
-    Credential(Box<FoundCredential>, Option<Arc<PasswordHash>>),
 }
 
 /// The authentication of one client.
@@ -58,6 +48,8 @@ pub struct Attempt {
     is_wrong: bool,
     /// Whether a provider has not looked at it, because others from the address of the client guess.
     is_held_up: bool,
+    /// Whether the password was compared with that of a client id.
+    is_for_client_id: bool,
     /// Whether the client has to answer a challenge.
     awaits_client: bool,
     /// The last message of SCRAM, by which the client verifies the broker.
@@ -88,6 +80,7 @@ impl Attempt {
             answers: Vec::new(),
             is_wrong: false,
             is_held_up: false,
+            is_for_client_id: false,
             awaits_client: false,
             proof: None,
             digest: None,
@@ -134,7 +127,34 @@ impl Attempt {
     pub fn has_guessed(&self) -> bool {
         let has_secret = self.login.password.is_some() || self.login.scram.is_some();
         let is_unavailable = |one: &Answered| matches!(one.answer, ProviderAnswer::Unavailable(_));
-        has_secret && (self.is_wrong || !self.answers.iter().any(is_unavailable))
+        // Beside a token in the user name, the password may still be a guess.
+        let is_old_token = self.answers.iter().any(|said| said.answer.is_expired_token())
+            && !self.user().is_some_and(|user| self.is_wrong && self.is_token(user));
+        has_secret && !is_old_token && (self.is_wrong || !self.answers.iter().any(is_unavailable))
+    }
+
+    /// What tells one guess from another. Many clients make up a new id for each attempt. `None`: SCRAM does not show a repeat.
+    pub(crate) fn guess(&self) -> Option<impl std::hash::Hash> {
+        let Login { client_id, user, password, scram: None, .. } = &self.login else { return None };
+        Some((user, password, (user.is_none() || self.is_for_client_id).then_some(client_id)))
+    }
+
+    /// Whether a provider that might have admitted the client has made no check.
+    pub(crate) fn is_undecided(&self) -> bool {
+        let has = |result| self.answers.iter().any(|said| said.answer.result() == result);
+        (self.is_held_up || has("unavailable")) && !has("failure")
+    }
+
+    /// Whether the provider that has accepted the client has verified a password or token.
+    pub(crate) fn has_verified_secret(&self, principal: &Principal) -> bool {
+        match self.providers.get(self.current).map(|provider| provider.method()) {
+            Some(Method::Token(_)) => true,
+            Some(Method::Service(service)) => {
+                service.sees_password()
+                    && self.login.password.as_ref().is_some_and(|password| !password.is_empty())
+            }
+            _ => matches!(principal.proof, Proof::FilePassword(_) | Proof::Credential { .. }),
+        }
     }
 
     /// What can be known about the secret that is to be checked, without the check. `was_verified` knows the digests of secrets
@@ -223,6 +243,8 @@ impl Attempt {
                     Some(Candidate::Credential(Box::new(found), Some(hash)))
                 });
                 self.candidates = candidates.collect();
+                let has_client_id = self.credentials().any(|id| id.client_id.is_some());
+                self.is_for_client_id |= has_client_id;
                 self.check_password()
             }
             Some(Method::Scram(_)) => {
@@ -459,14 +481,5 @@ impl Attempt {
 
     fn accept_anonymous(&self) -> AttemptStep {
         AttemptStep::Accept(Box::new(Principal::anonymous(Arc::clone(&self.login.client_id))))
-    }
-}
-
-impl Candidate {
-    fn password(&self) -> Option<&Arc<PasswordHash>> {
-        match self {
-            Self::File(hash) => Some(hash),
-            Self::Credential(_, hash) => hash.as_ref(),
-        }
     }
 }

@@ -3,7 +3,9 @@
 mod attempt;
 mod pool;
 mod service;
+mod http_client;
 mod step;
+mod candidate;
 
 pub use attempt::Attempt;
 pub use pool::PasswordPool;

@@ -7,8 +7,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use holdfast_node_access::logins::RecentSet;
 use holdfast_node_channel::shared_state::SharedState;
-use holdfast_node_channel::{Event, Mailbox, SecretCheck, SecretResult};
+use holdfast_node_channel::{Event, Mailbox, Secret, SecretCheck, SecretResult};
 
 /// Priority of the threads, as a value of `nice`: lower than that of all other threads.
 const NICE: i32 = 10;
@@ -19,6 +20,8 @@ const WAITING_MAX: usize = 16_384;
 pub struct PasswordPool {
     queue: Mutex<Queue>,
     filled: Condvar,
+    /// Passwords that were wrong, each with its hashes. A repeat does not count as a guess, so it must cost no hash.
+    wrong: Mutex<RecentSet>,
     shared: Arc<SharedState>,
     workers: Vec<Arc<Mailbox<Event>>>,
 }
@@ -78,7 +81,13 @@ impl PasswordPool {
         workers: Vec<Arc<Mailbox<Event>>>,
         shared: Arc<SharedState>,
     ) -> Self {
-        Self { queue: Mutex::new(Queue::new(threads, wait_max)), filled: Condvar::new(), shared, workers }
+        Self {
+            queue: Mutex::new(Queue::new(threads, wait_max)),
+            filled: Condvar::new(),
+            wrong: Mutex::default(),
+            shared,
+            workers,
+        }
     }
 
     /// Adds the passwords of a worker's turn to the queue.
@@ -106,11 +115,7 @@ impl PasswordPool {
                 self.answer(&check, SecretResult::AddressMustWait);
                 continue;
             }
-            let start = Instant::now();
-            let result = check.run();
-            if check.hashes() && check.is_slow() {
-                self.lock().measured(start.elapsed());
-            }
+            let result = self.verify(&check);
             // An unknown user waits with the slow hashes. One with a fast hash must not be told from it under load.
             if result == SecretResult::Wrong && !check.is_slow() {
                 self.send(&mut vec![check.without_hashes()]);
@@ -118,6 +123,26 @@ impl PasswordPool {
                 self.answer(&check, result);
             }
         }
+    }
+
+    fn verify(&self, check: &SecretCheck) -> SecretResult {
+        let attempt = match &check.secret {
+            Secret::Password { hashes, password } if check.hashes() && check.is_slow() => {
+                (hashes.iter().map(|hash| hash.to_text()).collect::<Vec<_>>(), password)
+            }
+            _ => return check.run(),
+        };
+        let wrong = || self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
+        if wrong().contains(&attempt) {
+            return SecretResult::Wrong;
+        }
+        let start = Instant::now();
+        let result = check.run();
+        self.lock().measured(start.elapsed());
+        if result == SecretResult::Wrong {
+            wrong().insert(&attempt);
+        }
+        result
     }
 
     /// Ends all threads. Passwords that wait are not verified.

@@ -13,22 +13,12 @@ use std::time::{Duration, Instant};
 use holdfast_node_access::{Method, Provider, ProviderAnswer};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{ConnectionKey, Event, Mailbox, ServiceCall, ServiceQuestion};
-use holdfast_node_integration::connection::addresses::refusal_for_providers;
-use holdfast_node_integration::connection::connector::connect;
-use holdfast_node_integration::connection::server::Server;
-use holdfast_node_integration::connection::tls::TlsFiles;
-use holdfast_node_integration::failure::Steps;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Method as HttpMethod, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Method as HttpMethod, StatusCode};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::attempt::HELD_UP;
+use super::http_client::{HttpClient, TOTAL_MAX, request};
 
 /// Requests at one time.
 const REQUESTS_MAX: usize = 100;
@@ -36,32 +26,11 @@ const REQUESTS_MAX: usize = 100;
 const WAITING_MAX: usize = 10_000;
 /// Bytes of their questions. A single one can have a password of 64 KiB, which JSON may make six times as long.
 const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Time for a whole request, with the wait for its turn.
-const TOTAL_MAX: Duration = Duration::from_secs(5);
-/// Bytes of an answer.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Requests in a row without an answer after which a service is asked once in [`RETRY_INTERVAL`].
 const FAILURES_MAX: u32 = 5;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// TLS configurations that are kept. There are at most 16 providers.
-const TLS_CONFIGS_MAX: usize = 32;
 /// Interval between two looks at the key sets.
 const KEYS_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Reason why a request has no answer.
-#[derive(Debug, thiserror::Error)]
-enum RequestError {
-    #[error("the service did not answer within {} s", TOTAL_MAX.as_secs())]
-    Late,
-    #[error("the service cannot be reached: {0}")]
-    Unreachable(String),
-    #[error("the certificate authorities for the service cannot be used")]
-    Authorities,
-    #[error("the service does not speak HTTP: {0}")]
-    Http(#[from] hyper::Error),
-    #[error("the answer of the service is too long or incomplete")]
-    Body,
-}
 
 /// Sends calls to the thread of the client.
 #[derive(Clone)]
@@ -195,10 +164,9 @@ impl ServiceThread {
             tokio::task::spawn_local(async move {
                 let Method::Token(tokens) = provider.method() else { return };
                 let Some(set) = tokens.key_set() else { return };
-                let request = request(HttpMethod::GET, &url, Bytes::new());
-                let read = match http.send(&url, None, request, Instant::now() + TOTAL_MAX).await {
-                    Ok((StatusCode::OK, body)) => set.replace(&body),
-                    Ok((status, _)) => Err(format!("the answer is {status}")),
+                let read = match http.client.get(&url, tokens.connection()).await {
+                    Ok(answer) if answer.status() == StatusCode::OK => set.replace(answer.body()),
+                    Ok(answer) => Err(format!("the answer is {}", answer.status())),
                     Err(error) => Err(error.to_string()),
                 };
                 if let Err(error) = read {
@@ -218,25 +186,12 @@ async fn next_call(
     Some((permit, calls.recv().await?))
 }
 
-fn request(method: HttpMethod, url: &Uri, body: Bytes) -> Request<Full<Bytes>> {
-    let mut request = Request::new(Full::new(body));
-    *request.method_mut() = method;
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
-    *request.uri_mut() = path.parse().unwrap_or_default();
-    let host = url.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok());
-    if let Some(host) = host {
-        request.headers_mut().insert(HOST, host);
-    }
-    request
-}
-
 /// Sends requests.
 #[derive(Default)]
 struct Http {
     /// By name and edition of the provider.
     health: RefCell<HashMap<(Arc<str>, u64), Health>>,
-    /// By the authorities that they accept.
-    tls: RefCell<HashMap<Option<Box<str>>, Arc<ClientConfig>>>,
+    client: HttpClient,
 }
 
 impl Http {
@@ -252,12 +207,14 @@ impl Http {
         let mut request = request(HttpMethod::POST, service.url(), body.into());
         let headers = request.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        headers.extend(service.headers().iter().cloned());
-        let sent = self.send(service.url(), service.authorities(), request, deadline).await;
+        for (name, value) in service.headers() {
+            headers.insert(name, value.clone());
+        }
+        let sent = self.client.send(service.url(), service.connection(), request, deadline).await;
         // A service that answers is there. What it says to one client must not decide about others.
         self.asked(&provider, sent.is_ok());
         match sent {
-            Ok((status, answer)) => service.answer(status, &answer, &client_id, user.as_deref()),
+            Ok(answer) => service.answer(answer.status(), answer.body(), &client_id, user.as_deref()),
             Err(error) => ProviderAnswer::Unavailable(error.to_string().into()),
         }
     }
@@ -282,62 +239,4 @@ impl Http {
             health.failures = if has_answered { 0 } else { health.failures.saturating_add(1) };
         }
     }
-
-    /// The TLS configuration for these authorities. It is made once: those of the system are many.
-    fn tls(&self, authorities: Option<&str>) -> Result<Arc<ClientConfig>, RequestError> {
-        let mut all = self.tls.borrow_mut();
-        let key = authorities.map(Into::into);
-        if let Some(config) = all.get(&key) {
-            return Ok(Arc::clone(config));
-        }
-        if all.len() >= TLS_CONFIGS_MAX {
-            all.clear();
-        }
-        let files = TlsFiles {
-            ca: authorities.map(|pem| Box::<[u8]>::from(pem.as_bytes()).into()),
-            cert: None,
-            key: None,
-        };
-        let config = Arc::new(files.config().map_err(|_| RequestError::Authorities)?);
-        all.insert(key, Arc::clone(&config));
-        Ok(config)
-    }
-
-    /// Sends a request. Returns status and body of the answer. A redirect is an answer like any other.
-    async fn send(
-        &self,
-        url: &Uri,
-        authorities: Option<&str>,
-        request: Request<Full<Bytes>>,
-        deadline: Instant,
-    ) -> Result<(StatusCode, Bytes), RequestError> {
-        let whole = async {
-            let tls = (url.scheme_str() == Some("https")).then(|| self.tls(authorities)).transpose()?;
-            let port = url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
-            let server = Server { host: host(url).to_owned(), port };
-            let stream =
-                connect(&server, refusal_for_providers, || Ok(tls), TOTAL_MAX, &mut Steps::default()).await;
-            exchange(stream.map_err(|failure| RequestError::Unreachable(failure.reason))?.into_io(), request)
-                .await
-        };
-        tokio::time::timeout_at(deadline.into(), whole).await.unwrap_or(Err(RequestError::Late))
-    }
-}
-
-fn host(url: &Uri) -> &str {
-    url.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']')
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<(StatusCode, Bytes), RequestError> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // It ends with the answer. Its errors reach the sender.
-    let connection = tokio::task::spawn_local(connection);
-    let answer = sender.send_request(request).await?;
-    let status = answer.status();
-    let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-    connection.abort();
-    Ok((status, body.map_err(|_| RequestError::Body)?.to_bytes()))
 }

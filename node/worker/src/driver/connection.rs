@@ -16,7 +16,7 @@ use tokio::net::tcp::OwnedReadHalf;
 
 use super::layered::{Layered, Shared};
 use super::transport::TransportError;
-use super::{Driver, READ_BYTES};
+use super::{Driver, READ_BYTES, reasons};
 use crate::task::{self, Name};
 use crate::worker::{Close, List};
 
@@ -239,6 +239,7 @@ impl ConnectionReader {
         let before = plain.len();
         let result = layers.decode(received, &mut plain, unsent);
         conn.peer.set_address(layers.peer());
+        conn.peer.is_foreign_page = layers.is_foreign_page();
         if let Some(certificate) = layers.take_client_certificate() {
             conn.peer.set_certificate(certificate);
         }
@@ -269,11 +270,10 @@ impl ConnectionReader {
 
     fn end(&self, peer: SocketAddr, error: &TransportError) {
         let mut worker = self.driver.worker.borrow_mut();
-        if !matches!(error, TransportError::Closed) {
-            tracing::debug!(%peer, %error, "closing");
-            worker.count_transport_failure(self.key);
-        }
-        worker.close(self.key, Close::Lost);
+        let Some(reason) = reasons::of_transport(error) else { return worker.close(self.key, Close::Lost) };
+        tracing::debug!(%peer, %error, "closing");
+        worker.count_transport_failure(self.key);
+        worker.close_because(self.key, Close::Lost, reason);
     }
 
     fn poll_socket(

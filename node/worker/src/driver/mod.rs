@@ -6,6 +6,7 @@
 mod connection;
 mod drain;
 mod layered;
+mod reasons;
 mod revocation;
 pub mod transport;
 
@@ -16,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_codec::ReasonCode;
+use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::metrics::{Latencies, listener_connections};
 use holdfast_node_channel::history::{HistoryError, HistoryPage, HistoryRequest};
@@ -364,8 +366,8 @@ impl Driver {
     fn close_revoked(&self) {
         let sockets = self.sockets.borrow();
         for key in self.revocation.borrow_mut().step(&self.channels.transports, &sockets) {
-            tracing::debug!("closing: the certificate of the client is revoked");
-            self.worker.borrow_mut().close(key, Close::ByBroker(ReasonCode::NotAuthorized));
+            let reason = ProviderReason::failure("tls", reasons::REVOKED);
+            self.worker.borrow_mut().close_because(key, Close::ByBroker(ReasonCode::NotAuthorized), reason);
         }
     }
 

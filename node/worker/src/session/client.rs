@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_codec::PacketKind;
+use holdfast_codec::{PacketKind, Qos};
 use holdfast_node_access::{
-    AccessRefusal, AuthorizedDelivery, CredentialId, FoundCredential, Grant, Mechanism, Policy, Principal,
-    Quotas, SecurityContext, authorize,
+    AccessRefusal, Action, AuthorizedDelivery, CredentialId, FoundCredential, Grant, Mechanism, MountFault,
+    PacketFlags, Policy, Principal, Quotas, SecurityContext, authorize,
 };
 use holdfast_node_base::limits::{ClientLimiter, ClientLimits, Limits};
 use holdfast_node_base::metrics::Limited;
@@ -75,7 +75,26 @@ impl SessionClient {
 
     /// Its lasting name; `None`: no access is configured.
     pub fn subject(&self) -> Option<String> {
-        self.access.as_ref().map(|access| access.principal().subject())
+        self.access.as_ref().map(|access| access.subject())
+    }
+
+    /// Whether it is the same user of the same source.
+    pub(crate) fn is(&self, other: &Principal) -> bool {
+        self.access.as_ref().is_some_and(|access| access.principal().subject() == other.subject())
+    }
+
+    /// The prefix of all its topics. An integration names whole topics.
+    #[inline]
+    pub(crate) fn mount_point(&self) -> Option<&str> {
+        self.access.as_ref()?.mount_point().filter(|_| self.integration.is_none())
+    }
+
+    /// Whether what it may do with a topic or filter is also allowed with these flags.
+    #[inline]
+    pub(crate) fn allows_flags(&self, action: Action, topic: &str, qos: Qos, retain: bool) -> bool {
+        self.access
+            .as_ref()
+            .is_none_or(|access| access.allows_flags(action, topic, PacketFlags { qos: qos.get(), retain }))
     }
 
     /// Its verified user name.
@@ -105,6 +124,7 @@ impl SessionClient {
         let grant =
             |access: &SecurityContext| access.may_subscribe(subscription.plain(), subscription.is_shared());
         self.access.as_deref().is_none_or(|access| grant(access) != Grant::Refused)
+            && self.allows_flags(Action::Subscribe, subscription.plain(), subscription.qos(), false)
     }
 
     /// Wall time at which it must authenticate again, ms since 1970; `None`: never.
@@ -185,6 +205,9 @@ impl SessionClient {
             return access.update(policy);
         }
         let context = SecurityContext::new(policy, Principal::anonymous(Arc::clone(client_id)))?;
+        if context.mount_point().is_some() {
+            return Err(MountFault::Changed.into());
+        }
         self.access = Some(Box::new(context));
         Ok(())
     }
@@ -193,7 +216,7 @@ impl SessionClient {
     pub(crate) fn is_admitted_by(&self, policy: &Arc<Policy>, client_id: &Arc<str>) -> bool {
         let principal = self.access.as_ref().map(|access| access.principal().clone());
         SecurityContext::new(policy, principal.unwrap_or_else(|| Principal::anonymous(Arc::clone(client_id))))
-            .is_ok()
+            .is_ok_and(|context| context.mount_point() == self.mount_point())
     }
 
     /// The quotas of its roles.

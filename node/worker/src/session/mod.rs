@@ -216,10 +216,11 @@ impl Session {
         self.subscriptions.iter().flatten().filter(|subscription| !subscription.is_shared())
     }
 
-    /// Whether messages to the client depend on no topic alias, no rate limit and no SUBSCRIBE that waits for its start.
+    /// Whether messages to the client depend on no topic alias, mount point, rate limit, or SUBSCRIBE that waits for its start.
     pub fn is_direct(&self) -> bool {
         self.requests.unstarted == 0
             && self.client.limiter.is_none()
+            && self.client.mount_point().is_none()
             && self.client.integration.is_none()
             && (self.version != Version::V5 || self.aliases.outgoing.is_none())
     }

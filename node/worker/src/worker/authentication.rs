@@ -11,18 +11,17 @@ use std::time::{Duration, Instant};
 use holdfast_codec::{Auth, Connect, ReasonCode, Version};
 use holdfast_node_access::logins::{ProviderReason, Stranger};
 use holdfast_node_access::{
-    AccessRefusal, ClientNames, FoundCredential, Mechanism, Policy, Principal, Proof, ProviderAnswer, Quotas,
-    Rights, ScramExchange, SecurityContext,
+    ClientNames, FoundCredential, Mechanism, Policy, Principal, ProviderAnswer, ScramExchange,
 };
-use holdfast_node_base::metrics::{Limited, record_authentication};
+use holdfast_node_base::metrics::record_authentication;
 use holdfast_node_channel::{ConnectionKey, Request, SecretCheck, SecretResult, ServiceCall};
-use holdfast_node_state::session::op::AttachQuotas;
-use holdfast_node_state::session::record::{Will, WillClient};
 
-use super::client_events::{authentication_failed, will_refused};
+use super::admission::admit;
+use super::client_events::authentication_failed;
 use super::close::Close;
 use super::conn::{AcceptedConnect, PendingAuthentication, Phase, ScramProof};
 use super::connections::Connections;
+use super::refusals;
 use super::renewals::{Renewals, send_auth};
 use crate::authentication::{Attempt, AttemptStep, Login, Recalled};
 
@@ -50,6 +49,7 @@ pub(super) enum ConnectStep {
 pub(super) struct Refusal {
     pub(super) key: ConnectionKey,
     pub(super) version: Version,
+    pub(super) code: ReasonCode,
     /// Monotonic time, ms.
     due: u64,
 }
@@ -70,7 +70,11 @@ impl Authentication {
         packet: &Connect<'_>,
         connect: AcceptedConnect,
     ) -> ConnectStep {
-        let Some(policy) = conns.env.context.shared.policy() else {
+        let Some(policy) = conns.policy(key) else {
+            if is_foreign_page(conns, key) {
+                refusals::connect(conns, key, ReasonCode::NotAuthorized, None, &[foreign_page()]);
+                return ConnectStep::Refuse(packet.version, ReasonCode::NotAuthorized);
+            }
             return ConnectStep::Attach(Box::new(connect));
         };
         let now = conns.env.now;
@@ -80,6 +84,13 @@ impl Authentication {
         let scram = mechanism.map(|mechanism| ScramExchange::begin(mechanism, first));
         if let Some(None) = scram {
             authentication_failed(conns, key, &connect.attach.client_id, packet.username, "credentials");
+            refusals::connect(
+                conns,
+                key,
+                ReasonCode::NotAuthorized,
+                None,
+                &[ProviderReason::failure("access", "its first message of SCRAM is invalid")],
+            );
             return ConnectStep::Refuse(packet.version, ReasonCode::NotAuthorized);
         }
         let scram = scram.flatten();
@@ -92,7 +103,11 @@ impl Authentication {
             client_id: connect.attach.client_id.as_str().into(),
             user: packet.username.map(Into::into),
             password: packet.password.map(Into::into),
-            certificate: conns.get(key).and_then(|conn| conn.peer.certificate().map(Arc::clone)),
+            // A browser shows its certificate for any page.
+            certificate: conns
+                .get(key)
+                .filter(|conn| !conn.peer.is_foreign_page)
+                .and_then(|conn| conn.peer.certificate().map(Arc::clone)),
             scram,
         };
         let (attempt, step) = Attempt::begin(&policy, login, now.wall);
@@ -167,7 +182,7 @@ impl Authentication {
         key: ConnectionKey,
         advance: impl FnOnce(&mut Attempt, &Policy) -> AttemptStep,
     ) -> ConnectStep {
-        let policy = conns.env.context.shared.policy();
+        let policy = conns.policy(key);
         let (Some(mut pending), Some(policy)) = (take_pending(conns, key), policy) else {
             return ConnectStep::Wait;
         };
@@ -193,6 +208,10 @@ impl Authentication {
                 if !pending.attempt.is_held_up()
                     && pending.attempt.has_guessed()
                     && let Some(client) = stranger(conns, key)
+                    && pending
+                        .attempt
+                        .guess()
+                        .is_none_or(|guess| conns.env.context.shared.logins.is_new_guess(client, guess))
                 {
                     conns.env.context.shared.logins.guessed(client);
                 }
@@ -231,19 +250,33 @@ impl Authentication {
 
     /// Refuses a client after a multiple of its interval.
     fn refuse_later(&mut self, conns: &mut Connections, key: ConnectionKey, pending: &PendingAuthentication) {
-        let (now, shared) = (conns.env.now, Arc::clone(&conns.env.context.shared));
+        let now = conns.env.now;
         let intervals = (now.monotonic - pending.since) / pending.refusal_interval + 1;
         let due = pending.since + intervals * pending.refusal_interval;
         let Some(conn) = conns.get(key) else { return };
         conn.phase = Phase::Authenticating(None);
-        self.refusals.push(Refusal { key, version: pending.connect.pending.version, due });
-        let (client, reasons) = (pending.attempt.client(conn.peer.address().ip()), pending.attempt.reasons());
+        // A client may give up for good after "not authorized".
+        let code = if pending.attempt.is_undecided() {
+            ReasonCode::ServerUnavailable
+        } else {
+            ReasonCode::NotAuthorized
+        };
+        self.refusals.push(Refusal { key, version: pending.connect.pending.version, code, due });
+        let (client, mut reasons) =
+            (pending.attempt.client(conn.peer.address().ip()), pending.attempt.reasons());
+        if conn.peer.is_foreign_page && conn.peer.certificate().is_some() {
+            reasons.push(foreign_page());
+        } else if reasons.is_empty() {
+            reasons.push(ProviderReason::failure(
+                "access",
+                "clients without a known user name may not connect (allow_anonymous)",
+            ));
+        }
         record_authentication(Duration::from_millis(due - pending.since));
         let (peer, client_id) = (conn.peer.address(), &client.client_id);
         tracing::debug!(%peer, client_id, ?reasons, "refused: wrong user name or password, or none");
         authentication_failed(conns, key, client_id, client.user.as_deref(), "credentials");
-        super::client_log::refused(conns, key, ReasonCode::NotAuthorized, &reasons);
-        shared.logins.refused(client, reasons, now.wall);
+        refusals::connect(conns, key, code, client.user.as_deref(), &reasons);
     }
 
     /// Removes and returns the refusals that are due.
@@ -252,6 +285,17 @@ impl Authentication {
         let due = self.refusals.extract_if(.., |refusal| refusal.due <= now);
         due.filter(|refusal| conns.get(refusal.key).is_some_and(|conn| !conn.is_closing())).collect()
     }
+}
+
+fn is_foreign_page(conns: &mut Connections, key: ConnectionKey) -> bool {
+    conns.get(key).is_some_and(|conn| conn.peer.is_foreign_page)
+}
+
+fn foreign_page() -> ProviderReason {
+    ProviderReason::failure(
+        "websocket",
+        "a web page of another site needs a verified password or token, or its site in listener.*.origins",
+    )
 }
 
 fn take_pending(conns: &mut Connections, key: ConnectionKey) -> Option<Box<PendingAuthentication>> {
@@ -270,7 +314,7 @@ fn recall(
     mut step: AttemptStep,
 ) -> AttemptStep {
     let (shared, now) = (Arc::clone(&conns.env.context.shared), conns.env.now);
-    let (Some(policy), Some(client)) = (shared.policy(), stranger(conns, key)) else { return step };
+    let (Some(policy), Some(client)) = (conns.policy(key), stranger(conns, key)) else { return step };
     loop {
         let recalled = match step {
             // The credentials say what a password is compared with.
@@ -315,7 +359,7 @@ fn accept(
     mut pending: Box<PendingAuthentication>,
     mut principal: Principal,
 ) -> ConnectStep {
-    let Some(policy) = conns.env.context.shared.policy() else { return ConnectStep::Wait };
+    let Some(policy) = conns.policy(key) else { return ConnectStep::Wait };
     let now = conns.env.now;
     if let Some(digest) = pending.attempt.accepted_digest() {
         conns.env.context.shared.logins.verified(digest, now.wall);
@@ -334,70 +378,13 @@ fn accept(
     let proof = mechanism.zip(proof).map(|(mechanism, message)| ScramProof { mechanism, message });
     pending.connect.pending.scram = proof;
     let version = pending.connect.pending.version;
-    let Err((code, reason)) = admit(conns, key, &policy, &mut pending.connect, principal) else {
-        return ConnectStep::Attach(Box::new(pending.connect));
+    let admitted = if is_foreign_page(conns, key) && !pending.attempt.has_verified_secret(&principal) {
+        Err((ReasonCode::NotAuthorized, foreign_page()))
+    } else {
+        admit(conns, key, &policy, &mut pending.connect, principal)
     };
-    if let Some(address) = conns.get(key).map(|conn| conn.peer.address().ip()) {
-        let reasons = vec![ProviderReason {
-            provider: "roles".to_owned(),
-            result: "failure",
-            reason: reason.to_owned(),
-        }];
-        conns.env.context.shared.logins.refused(pending.attempt.client(address), reasons, now.wall);
-    }
+    let Err((code, reason)) = admitted else { return ConnectStep::Attach(Box::new(pending.connect)) };
+    let user = conns.get(key).and_then(|conn| pending.attempt.client(conn.peer.address().ip()).user);
+    refusals::connect(conns, key, code, user.as_deref(), &[reason]);
     ConnectStep::Refuse(version, code)
-}
-
-/// Finds the rules for a client that has authenticated.
-fn admit(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    policy: &Arc<Policy>,
-    connect: &mut AcceptedConnect,
-    principal: Principal,
-) -> Result<(), (ReasonCode, &'static str)> {
-    let AcceptedConnect { pending, attach } = connect;
-    let mut context = match SecurityContext::new(policy, principal) {
-        Ok(context) => context,
-        Err(AccessRefusal::UnusableName(_)) => {
-            let reason = "a rule has a placeholder for a name that the client lacks, or that cannot be part of a topic";
-            return Err((ReasonCode::ClientIdentifierNotValid, reason));
-        }
-        Err(AccessRefusal::Withdrawn) => {
-            return Err((ReasonCode::NotAuthorized, "its access was just withdrawn"));
-        }
-    };
-    if let Some(will) = &mut attach.will {
-        if !context.may_publish(&will.topic) {
-            will_refused(conns, key, &attach.client_id, context.principal().user.as_deref(), &will.topic);
-            return Err((ReasonCode::NotAuthorized, "it may not publish to the topic of its will"));
-        }
-        if context.quotas().will_bytes.is_some_and(|max| will.bytes() > max) {
-            conns.env.counters.limited(Limited::Quota);
-            return Err((ReasonCode::QuotaExceeded, "its will is larger than quotas.will_bytes"));
-        }
-        will.is_owned = will.retain && context.quotas().limits_retained();
-        set_client(will, context.principal());
-    }
-    attach.username = context.principal().subject();
-    let Quotas { sessions, retained_messages, retained_bytes, .. } = context.quotas();
-    attach.quotas = (!context.quotas().is_empty())
-        .then(|| Box::new(AttachQuotas { sessions, retained_messages, retained_bytes }));
-    pending.access = Some(Box::new(context));
-    Ok(())
-}
-
-/// Notes in a will who has left it: its rights are checked again when it is published.
-fn set_client(will: &mut Will, client: &Principal) {
-    will.username = client.subject();
-    let names = |roles: &[Box<str>]| roles.iter().map(|role| role.to_string()).collect();
-    let (roles, rules) = match &client.rights {
-        Rights::File => return,
-        Rights::Roles(roles) => (names(roles), None),
-        Rights::Own { rules, roles } => (names(roles), Some(rules.text().to_owned())),
-    };
-    let text = |part: &Option<Box<str>>| part.as_deref().map(str::to_owned);
-    let (user, common_name) = (text(&client.user), text(&client.common_name));
-    will.client = Some(Box::new(WillClient { user, common_name, roles, rules }));
-    debug_assert!(!matches!(client.proof, Proof::Nothing), "an anonymous client has the rights of the file");
 }

@@ -31,13 +31,23 @@ pub struct Peer {
     permit: Option<Permit>,
     /// Number of its listener.
     listener: u16,
+    /// Whether it is a web page of another site, which must show a password or token.
+    pub(crate) is_foreign_page: bool,
     /// Client id of a CONNECT that is not answered yet.
     pub(super) claimed_id: Option<Arc<str>>,
 }
 
 impl Peer {
     fn new(address: SocketAddr) -> Self {
-        Self { address, certificate: None, clients: None, permit: None, listener: 0, claimed_id: None }
+        Self {
+            address,
+            certificate: None,
+            clients: None,
+            permit: None,
+            listener: 0,
+            is_foreign_page: false,
+            claimed_id: None,
+        }
     }
 
     /// Address of the client. Behind a proxy it is the one that the proxy names.
@@ -79,6 +89,11 @@ impl Peer {
             permit
         });
         self.permit.is_some()
+    }
+
+    /// Whether its listener had no room for it.
+    pub(super) fn lacks_permit(&self) -> bool {
+        self.clients.is_some() && self.permit.is_none()
     }
 
     /// Stops counting this client for its listener.

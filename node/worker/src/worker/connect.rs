@@ -29,13 +29,16 @@ use crate::session::{DeliveryWindow, Inbound, Lifetime, Outbound, Session, Sessi
 ///
 /// # Errors
 /// The Reason Code of the CONNACK if it is refused.
-pub(super) fn check(env: &Environment, connect: &Connect<'_>) -> Result<(), ReasonCode> {
+pub(super) fn check(
+    env: &Environment,
+    policy: Option<Arc<Policy>>,
+    connect: &Connect<'_>,
+) -> Result<(), ReasonCode> {
     let settings = &env.settings;
     if !connect.client_id_acceptable() || connect.client_id.starts_with(CLIENT_ID_PREFIX) {
         return Err(ReasonCode::ClientIdentifierNotValid);
     }
     if let Some(method) = connect.properties.auth_method {
-        let policy = env.context.shared.policy();
         let is_offered = |policy: Arc<Policy>| Mechanism::named(method).is_some_and(|one| policy.offers(one));
         if !policy.is_some_and(is_offered) {
             return Err(ReasonCode::BadAuthenticationMethod);
@@ -123,6 +126,7 @@ fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
         username: String::new(),
         client: None,
         is_owned: false,
+        listener: None,
     })
 }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use holdfast_node_access::Policy;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::ConnectionKey;
 use slab::Slab;
@@ -97,6 +98,12 @@ impl Connections {
     #[inline]
     pub(super) fn get(&mut self, key: ConnectionKey) -> Option<&mut Conn> {
         self.slots.get_mut(key.slot as usize).filter(|conn| conn.generation == key.generation)
+    }
+
+    /// Users and rules for the listener of a connection. `None`: none are configured.
+    pub(super) fn policy(&mut self, key: ConnectionKey) -> Option<Arc<Policy>> {
+        let policy = self.env.context.shared.policy()?;
+        Some(self.get(key).map_or(&policy, |conn| policy.of_listener(conn.peer.listener())).clone())
     }
 
     /// The session of the connection with this key.

@@ -104,7 +104,7 @@ impl EncodedPublishes {
 }
 
 #[inline]
-fn encode_directly(
+pub(super) fn encode_directly(
     out: &mut Vec<u8>,
     record: &Record<'_>,
     form: PublishForm<'_>,

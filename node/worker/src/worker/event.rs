@@ -19,7 +19,7 @@ use super::requests::{RequestKey, change_subscription};
 use super::shared::MemberFinished;
 use super::{
     Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound, quotas,
-    rights, status, tags,
+    refusals, rights, status, tags,
 };
 
 impl Worker {
@@ -396,7 +396,7 @@ impl Worker {
             self.check_timeout(key, second, &unread);
         }
         for refusal in self.authentication.take_due(&mut self.conns) {
-            if let Err(close) = self.refuse_connect(refusal.key, refusal.version, ReasonCode::NotAuthorized) {
+            if let Err(close) = self.refuse_connect(refusal.key, refusal.version, refusal.code) {
                 self.close(refusal.key, close);
             }
         }
@@ -440,6 +440,11 @@ impl Worker {
             self.closing.release(&mut self.conns.env, key, None);
         }
         self.conns.env.counters.connect(Connect::Timeout);
+        refusals::limit(
+            &mut self.conns,
+            key,
+            "handshake, CONNECT and its answer have taken too long (mqtt.connect_timeout)",
+        );
         self.close(key, Close::Lost);
     }
 

@@ -3,15 +3,18 @@
 use std::sync::atomic::Ordering;
 
 use holdfast_codec::{
-    ConnAck, Connect, Disconnect, Packet, Publish, ReasonCode, Side, Version, Violation, decode,
+    ConnAck, Connect, Disconnect, Packet, Publish, ReasonCode, Side, Unsubscribe, Version, Violation, decode,
 };
 use holdfast_node_channel::{ConnectionKey, FeedEvent, Request};
 use holdfast_node_state::session::op::Kind;
 
 use super::authentication::ConnectStep;
+use super::client_topics::{resolve_filters, with_filters};
 use super::conn::AcceptedConnect;
 use super::delivery_cutoff::DeliveryCutoff;
-use super::{Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound, quotas};
+use super::{
+    Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound, quotas, refusals,
+};
 
 impl Worker {
     /// Handles the packets at the front of `bytes`. Returns the number of bytes that were used. The rest is a part of a
@@ -150,10 +153,30 @@ impl Worker {
             Packet::PubRel(ack) => qos2_inbound::pubrel(conns, key, ack),
             Packet::PubComp(ack) => delivery.pubcomp(conns, key, ack),
             Packet::Subscribe(subscribe) => {
-                self.requests.subscribe(conns, delivery, key, subscribe.as_ref().into())
+                let written = subscribe
+                    .filters
+                    .iter()
+                    .map(|(filter, _)| filter.map_or_else(|text| text, |filter| filter.as_str()));
+                let texts = resolve_filters(conns.open_session(key).client.mount_point(), written);
+                let resolved =
+                    texts.as_ref().map(|texts| with_filters(subscribe, texts, &conns.env.settings.limits));
+                self.requests.subscribe(conns, delivery, key, resolved.as_ref().unwrap_or(subscribe).into());
             }
             Packet::Unsubscribe(unsubscribe) => {
-                self.requests.unsubscribe(conns, delivery, key, unsubscribe.as_ref().into());
+                let texts = resolve_filters(
+                    conns.open_session(key).client.mount_point(),
+                    unsubscribe.filters.iter().copied(),
+                );
+                let resolved = texts.as_ref().map(|texts| Unsubscribe {
+                    filters: texts.iter().map(|text| &**text).collect(),
+                    ..(**unsubscribe).clone()
+                });
+                self.requests.unsubscribe(
+                    conns,
+                    delivery,
+                    key,
+                    resolved.as_ref().unwrap_or(unsubscribe).into(),
+                );
             }
             Packet::PingReq => conns.write(key, |out| Packet::PingResp.encode(version, out)),
             Packet::Disconnect(disconnect) => return Err(self.disconnect(key, disconnect)),
@@ -171,10 +194,13 @@ impl Worker {
     /// Handles a CONNECT. The session group commits it before it is answered.
     fn connect(&mut self, key: ConnectionKey, connect: &Connect<'_>) -> Result<(), Close> {
         client_log::connect_received(&mut self.conns, key, connect.client_id);
-        let env = &self.conns.env;
+        let (policy, env) = (self.conns.policy(key), &self.conns.env);
         let unavailable = self.stopping || env.context.boot == 0;
-        let checked =
-            if unavailable { Err(ReasonCode::ServerUnavailable) } else { connect::check(env, connect) };
+        let checked = if unavailable {
+            Err(ReasonCode::ServerUnavailable)
+        } else {
+            connect::check(env, policy, connect)
+        };
         if let Err(reason) = checked {
             return self.refuse_connect(key, connect.version, reason);
         }
@@ -225,7 +251,7 @@ impl Worker {
         reason: ReasonCode,
     ) -> Result<(), Close> {
         self.conns.env.counters.refused(reason);
-        client_log::refused(&mut self.conns, key, reason, &[]);
+        refusals::connect_by_code(&mut self.conns, key, reason);
         self.conns.write(key, |out| ConnAck::new(false, reason).encode(version, out));
         Err(Close::Lost)
     }
@@ -244,8 +270,9 @@ impl Worker {
     fn close_for_violation(&mut self, key: ConnectionKey, violation: Violation, bytes: &[u8]) {
         let Some(conn) = self.conns.get(key) else { return };
         tracing::debug!(peer = %conn.peer.address(), %violation, statement = violation.statement(), "closing");
-        if conn.session().is_some() {
-            return self.close(key, violation.into());
+        refusals::violation(&mut self.conns, key, violation, bytes);
+        if self.conns.session(key).is_some() {
+            return self.close_reported(key, violation.into());
         }
         connect::refuse_malformed(&mut self.conns, key, violation, bytes);
         self.close(key, Close::Lost);

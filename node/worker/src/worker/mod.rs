@@ -14,7 +14,8 @@ mod closing;
 mod on_demand;
 mod integration;
 mod publisher;
-mod topic_alias;
+mod publish_checks;
+mod client_topics;
 mod qos2_inbound;
 mod qos0;
 mod requests;
@@ -22,6 +23,7 @@ mod cursors;
 mod delivery;
 mod shared;
 mod authentication;
+mod admission;
 mod connect;
 mod renewals;
 mod rights;
@@ -30,6 +32,7 @@ mod subscriptions;
 mod subscription_index;
 mod filter_counts;
 mod client_events;
+mod refusals;
 mod client_log;
 mod status;
 mod quotas;
@@ -59,6 +62,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use holdfast_codec::{Disconnect, ReasonCode, Version};
+use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::{Connect, Count};
 use holdfast_node_channel::{ConnectionKey, Request};
@@ -257,7 +261,7 @@ impl Worker {
         self.wheel.set(key, self.conns.env.second() + self.connect_timeout() + 1);
         let policy = self.conns.env.context.shared.policy();
         if policy.is_some_and(|policy| policy.blocks().is_address_blocked(peer.ip(), self.now.wall)) {
-            self.close(key, Close::Lost);
+            self.close_because(key, Close::Lost, ProviderReason::failure("access", "its address is blocked"));
         }
         key
     }
@@ -272,6 +276,11 @@ impl Worker {
     pub fn count_evicted(&mut self, key: ConnectionKey) {
         if self.conns.get(key).is_some_and(|conn| !conn.is_closing()) {
             self.conns.env.counters.connect(Connect::Evicted);
+            refusals::limit(
+                &mut self.conns,
+                key,
+                "it had sent no CONNECT when a newer connection needed its place (mqtt.connections_max, ulimit -n)",
+            );
         }
     }
 
@@ -284,6 +293,17 @@ impl Worker {
 
     /// Ends a connection. Its output is written once more, and nothing is read from it.
     pub fn close(&mut self, key: ConnectionKey, close: Close) {
+        refusals::close(&mut self.conns, key, close);
+        self.close_reported(key, close);
+    }
+
+    /// The same, with a reason for operators.
+    pub(crate) fn close_because(&mut self, key: ConnectionKey, close: Close, reason: ProviderReason) {
+        refusals::report(&mut self.conns, key, None, vec![reason]);
+        self.close_reported(key, close);
+    }
+
+    fn close_reported(&mut self, key: ConnectionKey, close: Close) {
         let Some(conn) = self.conns.get(key).filter(|conn| !conn.is_closing()) else { return };
         let has_connected = conn.has_connected();
         // The client may connect again as soon as it learns of the end, before its socket is removed.

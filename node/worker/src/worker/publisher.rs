@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
+use holdfast_node_access::Action;
 use holdfast_node_base::message::{
     ENTRY_BYTES_MAX, EntryFlags, ExtensionFields, PackedRecords, Record, low_epoch,
 };
@@ -14,12 +15,13 @@ use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
 use smallvec::SmallVec;
 
+use super::client_topics::resolve_topic;
 use super::close::Close;
 use super::connections::Connections;
 use super::environment::Environment;
+use super::publish_checks::{check_limits, report_forbidden};
 use super::qos0::Qos0Path;
-use super::topic_alias::topic_by_alias;
-use super::{client_events, quotas};
+use super::{client_events, quotas, refusals};
 use crate::session::{Ack, DeferredPublish, ReadyAck};
 
 /// Publishes that are not acknowledged.
@@ -144,24 +146,10 @@ impl Publisher {
         publish: &Publish<'_>,
     ) -> Result<(), Close> {
         conns.env.counters.message_in(publish.qos);
-        let aliased = topic_by_alias(conns, key, publish)?;
-        let topic = aliased.as_deref().unwrap_or(publish.topic);
-        let settings = &conns.env.settings;
-        if publish.retain && !settings.retained_available && !is_reserved(topic) {
-            // [MQTT-3.2.2-14]
-            return Err(Close::ByBroker(ReasonCode::RetainNotSupported));
-        }
-        let receive_maximum = usize::from(settings.receive_maximum);
+        let resolved = resolve_topic(conns, key, publish)?;
+        let topic = resolved.as_deref().unwrap_or(publish.topic);
+        check_limits(conns, key, topic, publish)?;
         let session = conns.open_session(key);
-        if publish.qos > Qos::AtMostOnce
-            && !session.inbound.is_below(receive_maximum)
-            && session.client.integration.is_none()
-            && session.version == Version::V5
-            && session.inbound.outstanding() >= receive_maximum
-            && !publish.packet_id.is_some_and(|id| session.inbound.is_counted(id.get()))
-        {
-            return Err(Close::ByBroker(ReasonCode::ReceiveMaximumExceeded));
-        }
         if is_reserved(topic) {
             return self.refuse_publish(conns, key, publish);
         }
@@ -171,7 +159,9 @@ impl Publisher {
         {
             return self.refuse_limited(conns, key, publish, limit);
         }
-        if !session.client.may_publish(topic) {
+        if !session.client.may_publish(topic)
+            || !session.client.allows_flags(Action::Publish, topic, publish.qos, publish.retain)
+        {
             report_forbidden(conns, key, topic)?;
             return self.refuse_publish(conns, key, publish);
         }
@@ -475,26 +465,13 @@ impl Publisher {
             conns.write(key, |out| encode_ack(out, version, kind, packet_id, ready.reason));
         }
         if refused_before_v5 {
-            tracing::info!("closing a client of MQTT 3: its message was refused, and it cannot be told why");
+            let reason = "its message was refused, and MQTT 3 cannot be told so (storage.bytes_max, storage.reserve_bytes, memory_max, \
+                limits.action, quotas of its roles)";
+            refusals::limit(conns, key, reason);
             return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
         }
         Ok(())
     }
-}
-
-/// Counts a PUBLISH to a topic that the client has no right to.
-///
-/// # Errors
-/// The reason to close the connection, if the settings say so.
-#[cold]
-fn report_forbidden(conns: &mut Connections, key: ConnectionKey, topic: &str) -> Result<(), Close> {
-    let closes = conns.open_session(key).version < Version::V5 && conns.env.settings.close_refused_3x;
-    conns.env.counters.dropped(Dropped::NotAuthorized);
-    client_events::authorization_failed(conns, key, "publish", topic);
-    if closes {
-        return Err(Close::ByBroker(ReasonCode::NotAuthorized));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

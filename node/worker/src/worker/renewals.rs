@@ -68,7 +68,7 @@ impl Renewals {
         first: &[u8],
     ) -> Result<(), Close> {
         let refused = Close::ByBroker(ReasonCode::NotAuthorized);
-        let policy = conns.env.context.shared.policy().ok_or(refused)?;
+        let policy = conns.policy(key).ok_or(refused)?;
         let scram = Some(ScramExchange::begin(mechanism, first).ok_or(refused)?);
         let client_id = Arc::clone(&conns.open_session(key).client_id);
         let login = Login { client_id, user: None, password: None, certificate: None, scram };
@@ -86,7 +86,7 @@ impl Renewals {
         key: ConnectionKey,
         found: Option<Vec<FoundCredential>>,
     ) -> Result<(), Close> {
-        let policy = conns.env.context.shared.policy();
+        let policy = conns.policy(key);
         let (Some(mut attempt), Some(policy)) = (self.attempts.remove(&key), policy) else { return Ok(()) };
         let step = attempt.credentials_found(&policy, found);
         self.follow(conns, key, attempt, step)
@@ -114,9 +114,7 @@ impl Renewals {
             AttemptStep::Challenge(message) => {
                 send_auth(conns, key, ReasonCode::ContinueAuthentication, mechanism, &message);
             }
-            AttemptStep::Accept(principal)
-                if conns.open_session(key).client.subject() == Some(principal.subject()) =>
-            {
+            AttemptStep::Accept(principal) if conns.open_session(key).client.is(&principal) => {
                 let message = attempt.take_proof().unwrap_or_default();
                 send_auth(conns, key, ReasonCode::Success, mechanism, &message);
                 return Ok(());

@@ -31,7 +31,7 @@ pub(super) fn follow_policy(
 ) -> Result<(), Close> {
     let now = conns.env.now.wall;
     let Some(conn) = conns.get(key) else { return Ok(()) };
-    let address = conn.peer.address().ip();
+    let (address, policy) = (conn.peer.address().ip(), policy.of_listener(conn.peer.listener()));
     if let Some(session) = conn.session() {
         if session.client.integration.is_some() {
             // The hub starts it anew when its role changes.
@@ -135,7 +135,7 @@ pub(super) fn count_closed(conns: &Connections, question: &CountClosed) {
         client.integration.is_none()
             && (question.policy.blocks().find(names, conns.env.now.wall).is_some()
                 || client.credential().is_some_and(|id| question.ended.contains(id))
-                || !client.is_admitted_by(&question.policy, client_id))
+                || !client.is_admitted_by(question.policy.of_listener(conn.peer.listener()), client_id))
     };
     question.tally.add(&[conns.iter().filter(|(_, conn)| closes(conn)).count() as u64]);
 }

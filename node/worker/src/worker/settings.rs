@@ -15,6 +15,8 @@ pub struct Settings {
     pub connect_timeout_ms: u64,
     /// Receive Maximum of the broker: unacknowledged QoS 1 and 2 publishes of a client at most.
     pub receive_maximum: u16,
+    /// Whether a client that exceeds it is disconnected.
+    pub receive_maximum_strict: bool,
     /// Topic Alias Maximum of the broker.
     pub topic_alias_maximum: u16,
     /// Topic aliases that the broker sets for one connection at most.
@@ -61,6 +63,7 @@ impl Default for Settings {
             connect_bytes_max: 4_096,
             connect_timeout_ms: 10_000,
             receive_maximum: 100,
+            receive_maximum_strict: true,
             topic_alias_maximum: 0,
             topic_alias_out_max: 0,
             keep_alive_max: 0,

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use holdfast_node_access::CredentialId;
+use holdfast_node_access::{Subject, SubjectUser};
 use holdfast_node_api::answer::{Client, ClientFilter, SessionState, Time};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_state::session::Sessions;
@@ -79,9 +79,9 @@ fn fits(filter: &ClientFilter, record: &SessionRecord) -> bool {
 
 /// User name of the last connection.
 fn user(record: &SessionRecord) -> Option<String> {
-    let subject = &record.core.username;
-    match CredentialId::from_subject(subject) {
-        Some((id, _)) => id.user.map(String::from),
-        None => Some(subject.clone()).filter(|subject| !subject.is_empty()),
+    let subject = Subject::parse(&record.core.username);
+    match subject.user {
+        SubjectUser::Provider(rest) => Some(format!("provider:{rest}")),
+        _ => subject.name().map(str::to_owned),
     }
 }

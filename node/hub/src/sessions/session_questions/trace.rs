@@ -1,6 +1,8 @@
 //! The cursors of sessions and shared subscriptions, as the session groups know them.
 
-use holdfast_node_access::{Action, CredentialId, Principal, Proof, Rights, SecurityContext};
+use holdfast_node_access::{
+    Action, CredentialId, Principal, Proof, Rights, SecurityContext, Subject, SubjectUser,
+};
 use holdfast_node_api::answer::{Client, DeliveryState};
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor};
@@ -68,7 +70,7 @@ pub(super) fn roles(groups: &Groups, subject: &str) -> Option<Vec<Box<str>>> {
     Some(credentials::find(groups, &id).filter(|found| found.created == created)?.credential.roles)
 }
 
-/// Whether the client of a session may read a topic by the rules of now; `None` if only its authentication provider knows.
+/// Whether the client of a session may read a topic by the rules of now; `None` if only its provider or listener knows.
 /// `roles` are those of its credential.
 pub(crate) fn is_allowed(
     groups: &Groups,
@@ -77,14 +79,15 @@ pub(crate) fn is_allowed(
     topic: &str,
 ) -> Option<bool> {
     let Some(policy) = groups.leaders.shared().policy() else { return Some(true) };
-    let subject = &session.subject;
+    let subject = Subject::parse(&session.subject);
     let client =
         Principal { proof: Proof::Session, ..Principal::anonymous(session.client.client_id.as_str().into()) };
-    let client = match CredentialId::from_subject(subject) {
-        Some((id, _)) => Principal { user: id.user, rights: Rights::Roles(roles?.into()), ..client },
-        None if subject.starts_with("provider:") => return None,
-        None if subject.is_empty() => client,
-        None => Principal { user: Some(subject.as_str().into()), ..client },
+    let user = subject.name().map(Into::into);
+    let client = match subject.user {
+        SubjectUser::Credential(_) => Principal { user, rights: Rights::Roles(roles?.into()), ..client },
+        SubjectUser::Provider(_) => return None,
+        _ if policy.listeners().iter().any(|listener| listener.acl.is_some()) => return None,
+        SubjectUser::Anonymous | SubjectUser::File { .. } => Principal { user, ..client },
     };
     SecurityContext::new(&policy, client).ok().map(|context| context.decide(Action::Subscribe, topic))
 }

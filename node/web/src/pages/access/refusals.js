@@ -54,6 +54,10 @@ const isAboutPassword = ({ user, cause }) => user && /password|secret/.test(caus
 /** A link to the page that can mend it. */
 function remedy(refusal) {
   const { user, cause } = refusal;
+  if (/\b(mqtt|listeners?|limits|storage|retention|tls|access)\.[a-z*]|allow_anonymous/.test(cause?.reason)) {
+    return html`<a href="#/settings">Open settings</a>`;
+  }
+  if (['tls', 'websocket', 'mqtt', 'limits', 'session'].includes(cause?.provider)) return null;
   if (isAboutPassword(refusal)) return html`<a href=${link('access', 'users', { user })}>Open user</a>`;
   if (/block/.test(cause?.reason)) return html`<a href="#/access/blocks">Open blocks</a>`;
   if (/certificate rule/.test(cause?.reason)) return html`<a href="#/access/certificates">Open rules</a>`;
@@ -96,7 +100,7 @@ export function Refusals() {
         />`
       : html`<${State}
           title="No client was refused"
-          text="A client that cannot log in shows here, with what each provider said."
+          text="A client that cannot connect, or is closed for a limit, shows here with the reason."
         />`}
     ${groups.length > shown &&
       html`<button class="link" onClick=${() => setShown(shown + GROUPS_SHOWN)}>${number(groups.length - shown)} more</button>`}

@@ -52,7 +52,7 @@ function RoleReader({ stored }) {
 }
 
 function RoleEditor(props) {
-  const { name, rules: stored = [], patterns, limits, quotas } = props.stored;
+  const { name, rules: stored = [], patterns, limits, quotas, mount_point } = props.stored;
   // A link may propose one more rule.
   const { action, topic = '' } = route.value.query;
   const proposed = action || !name ? [{ effect: 'allow', action: action ?? 'both', topic }] : [];
@@ -108,7 +108,7 @@ function RoleEditor(props) {
           label="As JSON"
           name="more"
           rows="5"
-          initial=${JSON.stringify({ limits, quotas, patterns }, null, 2)}
+          initial=${JSON.stringify({ mount_point, limits, quotas, patterns }, null, 2)}
           hint=${'For example {"limits": {"messages_in": ["100/s"]}, "quotas": {"sessions": 5}}'}
         />
       </details>

@@ -131,6 +131,10 @@ pub struct WebSocketRules {
     pub origins: Vec<String>,
     /// Proxies whose `X-Forwarded-For` header is trusted.
     pub forwarded_from: Networks,
+    /// The only path that is served; `None`: any.
+    pub path: Option<String>,
+    /// Whether a request with another origin is upgraded. If a browser has sent it, its CONNECT needs a password or token.
+    pub upgrades_any_origin: bool,
 }
 
 impl WebSocketRules {
@@ -196,6 +200,11 @@ impl TransportLayers {
     /// Whether the client's certificate has been revoked since the connection was opened.
     pub(super) fn is_revoked(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_revoked())
+    }
+
+    /// Whether a browser has opened the connection for a page of another site.
+    pub(super) fn is_foreign_page(&self) -> bool {
+        self.websocket.as_ref().is_some_and(|websocket| websocket.is_foreign_page)
     }
 
     /// Whether the layers are no longer needed: there was only a PROXY header, and it is complete.

@@ -13,7 +13,7 @@ use super::WebSocketRules;
 /// Longest request head, in bytes.
 pub const HEAD_BYTES_MAX: usize = 8 * 1024;
 const HEADERS_MAX: usize = 100;
-/// The path at which MQTT is served.
+/// The usual path of MQTT.
 pub const PATH: &str = "/mqtt";
 /// Supported sub-protocols. Clients of MQTT 3.1 may know only the second one.
 const PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
@@ -29,6 +29,8 @@ pub(super) struct Upgrade {
     pub(super) response: String,
     /// Address of the client as a trusted proxy names it.
     pub(super) forwarded: Option<SocketAddr>,
+    /// Whether a browser connects for a page of another site.
+    pub(super) is_foreign_page: bool,
 }
 
 /// Refusal of a request.
@@ -68,7 +70,7 @@ impl Refusal {
 /// were there at the last call.
 pub(super) fn head_len(bytes: &[u8], seen: usize) -> Result<Option<usize>, Refusal> {
     if !METHOD.starts_with(&bytes[..bytes.len().min(METHOD.len())]) {
-        return Err(bad_request("this port serves MQTT over WebSocket only"));
+        return Err(bad_request("this port serves MQTT over WebSocket only (listener.*.kind)"));
     }
     let from = seen.saturating_sub(HEAD_END.len() - 1);
     let end = bytes[from..].windows(HEAD_END.len()).position(|window| window == HEAD_END);
@@ -95,8 +97,8 @@ pub(super) fn accept(head: &[u8], peer: SocketAddr, rules: &WebSocketRules) -> R
         return Err(bad_request("a WebSocket needs HTTP/1.1"));
     }
     let path = request.path.unwrap_or_default();
-    if path.split('?').next() != Some(PATH) {
-        return Err(refusal("404 Not Found", "MQTT is served at /mqtt"));
+    if rules.path.as_deref().is_some_and(|served| path.split('?').next() != Some(served)) {
+        return Err(refusal("404 Not Found", "MQTT is served at another path (listener.*.path)"));
     }
     let host = headers.one("host")?.ok_or(bad_request("the request needs a Host"))?;
     if headers.one("transfer-encoding")?.is_some()
@@ -105,7 +107,10 @@ pub(super) fn accept(head: &[u8], peer: SocketAddr, rules: &WebSocketRules) -> R
         return Err(bad_request("the request has a body"));
     }
     if !headers.lists("upgrade", "websocket") || !headers.lists("connection", "upgrade") {
-        return Err(refusal("426 Upgrade Required", "this port serves MQTT over WebSocket only"));
+        return Err(refusal(
+            "426 Upgrade Required",
+            "this port serves MQTT over WebSocket only (listener.*.kind)",
+        ));
     }
     if headers.one("sec-websocket-version")? != Some("13") {
         return Err(refusal(
@@ -115,17 +120,30 @@ pub(super) fn accept(head: &[u8], peer: SocketAddr, rules: &WebSocketRules) -> R
     }
     let key = headers.one("sec-websocket-key")?.filter(|key| is_key(key));
     let key = key.ok_or(bad_request("no valid Sec-WebSocket-Key"))?;
-    if headers.one("origin")?.is_some_and(|origin| !rules.allows_page(origin, host)) {
+    let is_foreign = headers.one("origin")?.is_some_and(|origin| !rules.allows_page(origin, host));
+    if is_foreign && !rules.upgrades_any_origin {
         return Err(refusal(
             "403 Forbidden",
-            "web pages of this site may not connect; if it is one of yours, add it to `origins` of the listener",
+            "web pages of this site may not connect; if it is one of yours, add it to listener.*.origins",
         ));
     }
     // [MQTT-6.0.0-3], [MQTT-6.0.0-4]
     let protocol = headers.list("sec-websocket-protocol").find(|name| PROTOCOLS.contains(name));
     let protocol = protocol.ok_or(bad_request("the sub-protocol `mqtt` must be offered"))?;
     let forwarded = rules.forwarded_from.contains(peer.ip()).then(|| forwarded(&headers, rules)).flatten();
-    Ok(Upgrade { response: response(key, protocol), forwarded })
+    Ok(Upgrade {
+        response: response(key, protocol),
+        forwarded,
+        is_foreign_page: is_foreign && headers.all("user-agent").any(is_browser),
+    })
+}
+
+/// Whether a User-Agent is that of a browser. A page cannot change it for a WebSocket.
+fn is_browser(agent: &[u8]) -> bool {
+    let agent = String::from_utf8_lossy(agent).to_ascii_lowercase();
+    ["mozilla", "opera", "webkit", "gecko", "chrome", "safari", "firefox"]
+        .iter()
+        .any(|name| agent.contains(name))
 }
 
 fn response(key: &str, protocol: &str) -> String {

@@ -45,6 +45,8 @@ pub(super) struct WebSocket {
     state: State,
     /// Whether a close frame was sent. Nothing may follow it.
     closed: bool,
+    /// Whether a browser has opened it for a page of another site.
+    pub(super) is_foreign_page: bool,
 }
 
 enum State {
@@ -58,7 +60,7 @@ enum State {
 
 impl WebSocket {
     pub(super) fn new(rules: Arc<WebSocketRules>) -> Self {
-        Self { state: State::Upgrade { head: Vec::new(), rules }, closed: false }
+        Self { state: State::Upgrade { head: Vec::new(), rules }, closed: false, is_foreign_page: false }
     }
 
     /// Appends the payload of the data frames in `received` to `plain`, and the answers to `out`. `peer` becomes the
@@ -88,6 +90,7 @@ impl WebSocket {
                 match upgrade_of(head, seen, *peer, rules) {
                     Ok(None) => Ok(()),
                     Ok(Some((len, upgrade))) => {
+                        self.is_foreign_page = upgrade.is_foreign_page;
                         *peer = upgrade.forwarded.unwrap_or(*peer);
                         out.extend_from_slice(upgrade.response.as_bytes());
                         let rest = head.split_off(len);

@@ -231,10 +231,18 @@ fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, 
     let Some(record) = found.next() else { return Offer::Done };
     // A client that loses the right leaves the shared subscription, and its dispatcher assigns the message again.
     receiver.authorized = conns.session_at(slot).and_then(|session| session.client.authorize(record.topic));
-    if let Some(expiry) = conns.env.expiry_left(&record, stamp) {
-        return delivery.offer(conns, &receiver, Message { record: &record, expiry, origin });
-    }
-    conns.env.counters.dropped(Dropped::Expired);
+    // `a/#` also matches `a`, which a mount point or a pattern may exclude. Unfinished, it would fill the window of the member.
+    let is_member = |session: &mut Session| {
+        session.subscription(&assign.share).is_some_and(|share| session.client.may_subscribe(share))
+    };
+    let why = match conns.env.expiry_left(&record, stamp) {
+        Some(_) if receiver.authorized.is_none() && conns.session_at(slot).is_some_and(is_member) => {
+            Dropped::NotAuthorized
+        }
+        Some(expiry) => return delivery.offer(conns, &receiver, Message { record: &record, expiry, origin }),
+        None => Dropped::Expired,
+    };
+    conns.env.counters.dropped(why);
     if let Origin::Log(LogRecord { position, .. }) = origin {
         let key = conns.key_at(slot);
         let share = Arc::clone(&assign.share);

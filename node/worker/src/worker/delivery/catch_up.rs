@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use holdfast_codec::ReasonCode;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::offsets::messages_between;
@@ -19,6 +18,7 @@ use crate::worker::client_events::{add_drops, message_dropped};
 use crate::worker::close::Close;
 use crate::worker::connections::Connections;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
+use crate::worker::refusals;
 use crate::worker::subscription_index::receiver_in_slot;
 use crate::worker::tail::TailRead;
 
@@ -219,7 +219,7 @@ pub(in crate::worker) fn log_read(
         add_drops(conns, key.slot, Dropped::RetentionGap, missed);
         if !durable {
             // The hard limit of retention applies. The client notices the gap, because its session ends.
-            return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
+            return Err(refusals::overtaken_by_retention(conns, key));
         }
         tracing::warn!(missed, %answer.partition, "a session lost messages that the log no longer has");
     }

@@ -13,6 +13,7 @@ use holdfast_node_state::session::record::Positions;
 use super::Delivery;
 use crate::worker::close::Close;
 use crate::worker::connections::Connections;
+use crate::worker::refusals;
 
 /// Messages of one page. Many clients may replay at once and read slowly, and each has a page in memory.
 const PAGE_MESSAGES: usize = 256;
@@ -92,7 +93,7 @@ pub(in crate::worker) fn log_page(conns: &mut Connections, answer: ReplayPage) -
     conns.env.counters.lost_to_retention(page.removed + page.lost);
     if page.removed > 0 && !is_durable {
         // As for a session that lags: the client notices the gap, because its session ends.
-        return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
+        return Err(refusals::overtaken_by_retention(conns, connection));
     }
     conns.schedule_catch_up(connection.slot);
     Ok(())

@@ -24,7 +24,7 @@ use holdfast_node_state::session::record::Positions;
 use super::client_events::message_dropped;
 use super::conn::Phase;
 use super::connections::Connections;
-use super::encoded::{ClientForm, EncodedPublishes, PublishForm};
+use super::encoded::{ClientForm, EncodedPublishes, PublishForm, encode_directly};
 use super::environment::Environment;
 use super::origin::{LogPosition, LogRecord, Message, Origin};
 use super::shared::{Dispatcher, MemberSide};
@@ -290,9 +290,15 @@ impl Delivery {
         let Some(conn) = conns.at(slot) else { return true };
         let Phase::Open(session) = &mut conn.phase else { return true };
         let (version, packet_max) = (session.version, session.packet_max);
-        let client = ClientForm { version, alias: session.alias_for(record.topic), packet_max };
+        let unmounted = session.client.mount_point().and_then(|prefix| record.topic.strip_prefix(prefix));
+        let client =
+            ClientForm { version, alias: session.alias_for(unmounted.unwrap_or(record.topic)), packet_max };
         let before = conn.output.len();
-        if !self.encoded.write(&mut conn.output, record, form, client) {
+        let fits = match unmounted {
+            Some(topic) => encode_directly(&mut conn.output, &Record { topic, ..*record }, form, client),
+            None => self.encoded.write(&mut conn.output, record, form, client),
+        };
+        if !fits {
             message_dropped(conns, slot, Dropped::PacketTooLarge, record.topic);
             return false;
         }

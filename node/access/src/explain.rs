@@ -1,0 +1,57 @@
+//! The rule that decides about a topic, for operators.
+
+use std::sync::Arc;
+
+use crate::action::Action;
+use crate::role::Verdict;
+use crate::role_document::{RoleDocument, RoleFault, RuleDocument};
+use crate::stored_role::{ClientRoles, StoredRole};
+use crate::template::{Names, UnusableName};
+
+/// A decision, and the role and rule that have decided.
+#[derive(Debug)]
+pub struct Explanation {
+    /// Whether the action is allowed.
+    pub allowed: bool,
+    /// Name of the role, and the rule; no rule: one of the role's patterns. `None`: nothing matches.
+    pub by: Option<(Box<str>, Option<RuleDocument>)>,
+}
+
+/// Decides about one topic as a client with these roles would see it, and names the rule: the first that denies, else the first
+/// that allows.
+///
+/// # Errors
+/// [`ExplainFault`] if a rule cannot be used, or names what the client does not have.
+pub fn explain(
+    roles: &[(Box<str>, RoleDocument)],
+    client: Names<'_>,
+    action: Action,
+    topic: &str,
+) -> Result<Explanation, ExplainFault> {
+    let mut allowing = None;
+    for (name, role) in roles {
+        let single = role.rules.iter().map(|rule| (Some(rule), RoleDocument::of_rule(rule.clone())));
+        let patterns = RoleDocument { rules: Vec::new(), ..role.clone() };
+        for (rule, part) in single.chain([(None, patterns)]) {
+            let decides = ClientRoles::new([Arc::new(StoredRole::new(&part, 0)?)].into(), client)?;
+            let by = || Some((name.clone(), rule.cloned()));
+            match decides.decide(action, topic) {
+                Verdict::Denied => return Ok(Explanation { allowed: false, by: by() }),
+                Verdict::Allowed if allowing.is_none() => allowing = by(),
+                _ => {}
+            }
+        }
+    }
+    Ok(Explanation { allowed: allowing.is_some(), by: allowing })
+}
+
+/// Reason why there is no explanation.
+#[derive(Debug, thiserror::Error)]
+pub enum ExplainFault {
+    /// A role cannot be used.
+    #[error(transparent)]
+    Role(#[from] RoleFault),
+    /// The client would be refused.
+    #[error("a client with these names is refused: {0}")]
+    Name(#[from] UnusableName),
+}

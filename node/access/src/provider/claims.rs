@@ -1,0 +1,81 @@
+//! Claims of a token: where they are, and which values they must have.
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
+use utoipa::ToSchema;
+
+use crate::placeholders::translate;
+use crate::template::Names;
+
+pub(super) type Claims = Map<String, Value>;
+
+/// Values that a claim must have. The values of a list are its elements, and those of `scope` and `scp` their words.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RequiredClaim {
+    /// Name of the claim. Dots lead into objects, as in `realm_access.roles`.
+    pub claim: String,
+    /// It has at least one of these values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub any_of: Vec<Value>,
+    /// It has each of these values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub all_of: Vec<Value>,
+}
+
+/// The claim that names the roles of a client.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(untagged)]
+pub enum RolesClaim {
+    /// Its name.
+    Named(String),
+    /// `true`: `roles`. `false`: none.
+    Switch(bool),
+}
+
+impl RolesClaim {
+    /// Reads the setting. `null` is `false`, so that it does not leave the claim in force.
+    pub(super) fn given<'de, D: Deserializer<'de>>(setting: D) -> Result<Option<Self>, D::Error> {
+        Ok(Option::deserialize(setting)?.or(Some(Self::Switch(false))))
+    }
+}
+
+impl RequiredClaim {
+    pub(super) fn is_met(&self, claims: &Claims, names: Names<'_>) -> bool {
+        let Some(found) = values(claims, &self.claim) else { return false };
+        let has = |wanted| found.iter().any(|value| !value.is_null() && *value == fill(wanted, names));
+        self.all_of.iter().all(has) && (self.any_of.is_empty() || self.any_of.iter().any(has))
+    }
+}
+
+/// The claim at a path. Names may have dots themselves, as `https://app.example/roles`.
+pub(super) fn find<'a>(claims: &'a Claims, path: &str) -> Option<&'a Value> {
+    let below = |(dot, _): (usize, _)| find(claims.get(&path[..dot])?.as_object()?, &path[dot + 1..]);
+    claims.get(path).or_else(|| path.match_indices('.').find_map(below))
+}
+
+pub(super) fn values(claims: &Claims, path: &str) -> Option<Vec<Value>> {
+    Some(match find(claims, path)? {
+        Value::Array(elements) => elements.clone(),
+        // RFC 8693, 4.2.
+        Value::String(words) if matches!(path, "scope" | "scp") => {
+            words.split(' ').map(Value::from).collect()
+        }
+        value => vec![value.clone()],
+    })
+}
+
+/// The stored spelling of a required value that is a placeholder for a name.
+pub(super) fn placeholder(value: &Value) -> Option<&'static str> {
+    let text = translate(value.as_str().filter(|text| text.starts_with("${"))?).ok()?;
+    ["${client_id}", "${user}"].into_iter().find(|known| *known == text)
+}
+
+/// A required value with the names of the client.
+pub(super) fn fill(value: &Value, names: Names<'_>) -> Value {
+    match placeholder(value) {
+        Some("${user}") => names.user.into(),
+        Some(_) => names.client_id.into(),
+        None => value.clone(),
+    }
+}

@@ -1,0 +1,146 @@
+//! A role as the admin API takes it and the cluster stores it.
+
+use holdfast_node_base::limits::ClientLimits;
+use holdfast_node_base::topic::is_filter;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::action::ActionsName;
+use crate::patterns::PatternFault;
+use crate::placeholders::{has_escapes, translate};
+use crate::quotas::Quotas;
+use crate::role::Rule;
+
+/// Rules of one role.
+pub(crate) const RULES_MAX: usize = 10_000;
+
+/// A role, as the admin API takes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Role)]
+pub struct RoleDocument {
+    /// The rules.
+    #[serde(default)]
+    pub rules: Vec<RuleDocument>,
+    /// Regular expressions that allow more.
+    #[serde(default, skip_serializing_if = "PatternsDocument::is_empty")]
+    pub patterns: PatternsDocument,
+    /// What happens to a subscription of which a part is allowed.
+    #[serde(default)]
+    pub partial: Partial,
+    /// Rate limits of each client with the role.
+    #[serde(default, skip_serializing_if = "ClientLimits::is_empty")]
+    pub limits: ClientLimits,
+    /// Limits of the state that its clients keep.
+    #[serde(default, skip_serializing_if = "Quotas::is_empty")]
+    pub quotas: Quotas,
+    /// Prefix of all topics of its clients. It ends with `/`, and may have `${user}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mount_point: Option<String>,
+}
+
+/// A rule: either `allow` or `deny` is there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Rule)]
+pub struct RuleDocument {
+    /// What it allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow: Option<ActionsName>,
+    /// What it denies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deny: Option<ActionsName>,
+    /// Topic Filter, which may contain placeholders.
+    pub topic: String,
+    /// Whether `${$}` and `${%}` in the topic stand for `$` and `%`. The node sets it when the role is saved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub escapes: bool,
+}
+
+/// What happens to a subscription of which only a part is allowed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Partial {
+    /// It is refused.
+    #[default]
+    Refuse,
+    /// It is granted, and each message is checked.
+    Filter,
+}
+
+/// Regular expressions for whole topics.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PatternsDocument {
+    /// Topics that may be published to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub publish: Vec<String>,
+    /// Topics and Topic Filters that may be subscribed to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscribe: Vec<String>,
+}
+
+/// Why a role is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum RoleFault {
+    /// A rule allows and denies, or neither.
+    #[error("rule {0} needs either `allow` or `deny`")]
+    Effect(usize),
+    /// A rule has no valid Topic Filter.
+    #[error("rule {0}: \"{1}\" is no Topic Filter")]
+    Filter(usize, String),
+    /// A rule has an unknown placeholder.
+    #[error(
+        "rule {0}: {1} is no placeholder; use ${{user}}, ${{client_id}} or ${{cn}}, or ${{$}} for a literal $"
+    )]
+    Placeholder(usize, String),
+    /// A quota is too high.
+    #[error("quotas.retained_messages may be {} at most", Quotas::RETAINED_MESSAGES_MAX)]
+    Quota,
+    /// The mount point is invalid.
+    #[error("mount_point {0}")]
+    MountPoint(&'static str),
+    /// There are too many rules.
+    #[error("a role may have {RULES_MAX} rules")]
+    TooMany,
+    /// A pattern cannot be used.
+    #[error(transparent)]
+    Pattern(#[from] PatternFault),
+}
+
+impl RoleDocument {
+    /// The role as it is saved: with the placeholders of other brokers translated.
+    #[doc(hidden)]
+    pub fn translated(mut self) -> Result<Self, RoleFault> {
+        for (number, rule) in (1..).zip(&mut self.rules) {
+            rule.topic = translate(&rule.topic)
+                .map_err(|unknown| RoleFault::Placeholder(number, unknown.to_owned()))?;
+            rule.escapes = has_escapes(&rule.topic);
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn of_rule(rule: RuleDocument) -> Self {
+        Self { rules: vec![rule], ..Self::default() }
+    }
+}
+
+impl PatternsDocument {
+    fn is_empty(&self) -> bool {
+        self.publish.is_empty() && self.subscribe.is_empty()
+    }
+}
+
+impl RuleDocument {
+    pub(crate) fn rule(&self, number: usize) -> Result<Rule, RoleFault> {
+        let (allows, actions) = match (self.allow, self.deny) {
+            (Some(actions), None) => (true, actions),
+            (None, Some(actions)) => (false, actions),
+            _ => return Err(RoleFault::Effect(number)),
+        };
+        if !is_filter(&self.topic) {
+            return Err(RoleFault::Filter(number, self.topic.clone()));
+        }
+        Ok(Rule { allows, actions: actions.into(), filter: self.topic.as_str().into() })
+    }
+}

@@ -1,0 +1,211 @@
+//! Roles that are ready to decide, and those of one client.
+
+use std::sync::Arc;
+
+use holdfast_node_base::limits::ClientLimits;
+
+use crate::action::{Action, Actions};
+use crate::mount_point::MountPoint;
+use crate::ordered::OrderedRules;
+use crate::patterns::{Patterns, filter_of};
+use crate::placeholders::{other_reading, unescape};
+use crate::quotas::Quotas;
+use crate::role::{FilterVerdict, Role, Rule, Verdict, decide, decide_filter};
+use crate::role_document::{Partial, PatternsDocument, RULES_MAX, RoleDocument, RoleFault};
+use crate::template::{MARKS, Names, Template, UnusableName};
+
+/// A role, ready to decide.
+#[derive(Debug, Default)]
+pub struct StoredRole {
+    /// Version of its row; 0: it has none.
+    pub(crate) version: u64,
+    role: Role,
+    /// Rules with placeholders.
+    templates: Vec<Template>,
+    /// What its `deny` rules may also mean. They do not concern a client that lacks a name in them.
+    other_readings: Vec<Template>,
+    /// Whether a rule has text that looks like a placeholder.
+    pub(crate) is_ambiguous: bool,
+    /// Whether its row cannot be read. Then it denies everything.
+    is_damaged: bool,
+    /// Rules of a provider for one client, of which the first that matches decides.
+    pub(crate) ordered: Option<OrderedRules>,
+    mount_point: Option<MountPoint>,
+    quotas: Quotas,
+    grants_parts: bool,
+    limits: ClientLimits,
+    /// The JSON document, if a provider has given the rules to one client.
+    text: Box<str>,
+}
+
+impl StoredRole {
+    /// Prepares a role.
+    ///
+    /// # Errors
+    /// [`RoleFault`]: the role must not be saved.
+    pub fn new(document: &RoleDocument, version: u64) -> Result<Self, RoleFault> {
+        if document.rules.len() > RULES_MAX {
+            return Err(RoleFault::TooMany);
+        }
+        if document.quotas.retained_messages > Some(Quotas::RETAINED_MESSAGES_MAX) {
+            return Err(RoleFault::Quota);
+        }
+        let (mut rules, mut templates) = (Vec::new(), Vec::new());
+        let (mut other_readings, mut is_ambiguous) = (Vec::new(), false);
+        for (number, written) in (1..).zip(&document.rules) {
+            let rule = written.rule(number)?;
+            let other = other_reading(&written.topic).filter(|_| !written.escapes);
+            is_ambiguous |= other.is_some();
+            if let Some(other) = other.filter(|_| !rule.allows) {
+                compile(Rule { filter: other.into(), ..rule }, true, &mut rules, &mut other_readings);
+            }
+            compile(rule, written.escapes, &mut rules, &mut templates);
+        }
+        let PatternsDocument { publish, subscribe } = &document.patterns;
+        rules.extend(subscribe.iter().filter_map(|pattern| filter_of(pattern)).map(|filter| Rule {
+            allows: true,
+            actions: Actions::Only(Action::Subscribe),
+            filter: filter.into(),
+        }));
+        let patterns = Patterns::new(&texts(publish), &texts(subscribe))?;
+        let grants_parts = document.partial == Partial::Filter;
+        let (role, limits) = (Role::new(rules, patterns), document.limits.clone());
+        Ok(Self {
+            version,
+            role,
+            templates,
+            other_readings,
+            is_ambiguous,
+            quotas: document.quotas,
+            grants_parts,
+            limits,
+            mount_point: document
+                .mount_point
+                .as_deref()
+                .map(MountPoint::parse)
+                .transpose()
+                .map_err(RoleFault::MountPoint)?,
+            ..Self::default()
+        })
+    }
+
+    /// The rules that a provider has given to one client.
+    ///
+    /// # Errors
+    /// [`RoleFault`]: the client must be refused.
+    pub fn of_client(document: &RoleDocument) -> Result<Self, RoleFault> {
+        let text = serde_json::to_string(document).expect("it has no maps").into();
+        Ok(Self { text, ..Self::new(document, 0)? })
+    }
+
+    /// The rules of [`StoredRole::text`]. Damaged ones deny everything.
+    pub fn from_text(text: &str) -> Self {
+        match serde_json::from_str(text) {
+            Ok(ordered) => Self { text: text.into(), ordered: Some(ordered), ..Self::default() },
+            Err(_) => Self { text: text.into(), ..Self::from_row(0, text) },
+        }
+    }
+
+    /// The JSON document of [`StoredRole::of_client`]; empty for a role of the cluster.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// A role from its stored row. One that cannot be read denies everything, because a deny rule of it may be missing.
+    pub(crate) fn from_row(version: u64, document: &str) -> Self {
+        let parsed = serde_json::from_str::<RoleDocument>(document).ok();
+        parsed.and_then(|document| Self::new(&document, version).ok()).unwrap_or_else(|| Self {
+            version,
+            is_damaged: true,
+            ..Self::default()
+        })
+    }
+
+    fn decide(&self, action: Action, topic: &str) -> Verdict {
+        match &self.ordered {
+            _ if self.is_damaged => Verdict::Denied,
+            Some(ordered) => ordered.decide(action, topic, None),
+            None => self.role.decide(action, topic),
+        }
+    }
+
+    fn decide_filter(&self, filter: &str) -> FilterVerdict {
+        match &self.ordered {
+            _ if self.is_damaged => {
+                FilterVerdict { denied: true, partly_denied: true, ..FilterVerdict::default() }
+            }
+            Some(ordered) => ordered.decide_filter(filter, None),
+            None => self.role.decide_filter(filter),
+        }
+    }
+}
+
+/// Adds a rule to `templates` if it has placeholders, and else to `rules`.
+fn compile(rule: Rule, escapes: bool, rules: &mut Vec<Rule>, templates: &mut Vec<Template>) {
+    match Template::parse(&rule, MARKS) {
+        Some(template) if escapes => templates.push_mut(template).unescape(),
+        Some(template) => templates.push(template),
+        None if escapes => rules.push(Rule { filter: unescape(&rule.filter), ..rule }),
+        None => rules.push(rule),
+    }
+}
+
+fn texts(patterns: &[String]) -> Vec<&str> {
+    patterns.iter().map(String::as_str).collect()
+}
+
+/// The roles of one client, with its names filled in. A deny of any role overrides every allow.
+#[derive(Debug, Default)]
+pub(crate) struct ClientRoles {
+    roles: Box<[Arc<StoredRole>]>,
+    filled: Box<[Rule]>,
+}
+
+impl ClientRoles {
+    /// Fills in the names of a client.
+    ///
+    /// # Errors
+    /// [`UnusableName`]: a rule names what the client does not have.
+    pub(crate) fn new(roles: Box<[Arc<StoredRole>]>, names: Names<'_>) -> Result<Self, UnusableName> {
+        let templates = roles.iter().flat_map(|role| &role.templates);
+        if templates.clone().any(|template| template.lacks_name(names)) {
+            return Err(UnusableName);
+        }
+        let others = roles.iter().flat_map(|role| &role.other_readings);
+        let filled = templates.chain(others).filter_map(|template| template.fill_safely(names)).collect();
+        Ok(Self { roles, filled })
+    }
+
+    pub(crate) fn decide(&self, action: Action, topic: &str) -> Verdict {
+        let by_roles = self.roles.iter().map(|role| role.decide(action, topic)).max();
+        by_roles.unwrap_or_default().max(decide(&self.filled, action, topic))
+    }
+
+    pub(crate) fn decide_filter(&self, filter: &str) -> FilterVerdict {
+        let by_roles = self.roles.iter().map(|role| role.decide_filter(filter));
+        by_roles.fold(decide_filter(&self.filled, filter), FilterVerdict::and)
+    }
+
+    /// The limits that any of the roles sets.
+    pub(crate) fn limits(&self) -> ClientLimits {
+        let roles = self.roles.iter().filter(|role| !role.limits.is_empty());
+        roles.fold(ClientLimits::default(), |all, role| all.and(&role.limits))
+    }
+
+    pub(crate) fn quotas(&self) -> Quotas {
+        self.roles.iter().fold(Quotas::default(), |all, role| all.and(role.quotas))
+    }
+
+    /// Whether patterns allow the topics of a filter.
+    pub(crate) fn patterns_cover(&self, filter: &str) -> bool {
+        self.roles.iter().any(|role| role.role.patterns.cover(filter))
+    }
+
+    pub(crate) fn mount_points(&self) -> impl Iterator<Item = &MountPoint> {
+        self.roles.iter().filter_map(|role| role.mount_point.as_ref())
+    }
+
+    pub(crate) fn grants_parts(&self) -> bool {
+        self.roles.iter().any(|role| role.grants_parts)
+    }
+}

@@ -1,0 +1,74 @@
+//! The stored name of the owner of a session or will: its user, that user's source, and its mount point.
+//!
+//! ```text
+//! SUBJECT = [ "mount:" PREFIX U+0000 ] USER
+//! USER    = "" | "anonymous:" | NAME | "file:" LISTENER ":" NAME | "provider:" PROVIDER ":" NAME | "credential:" ...
+//! ```
+//! A name of a password file has no colon. Any user may take the session of the empty subject, and none that of `anonymous:`.
+
+pub(crate) const ANONYMOUS: &str = "anonymous:";
+
+/// The parts of a subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Subject<'a> {
+    /// The mount point.
+    pub mount_point: Option<&'a str>,
+    /// The user and its source.
+    pub user: SubjectUser<'a>,
+}
+
+/// A user by its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubjectUser<'a> {
+    /// Nobody.
+    Anonymous,
+    /// A user of a password file.
+    File {
+        /// The listener that has the file; `None`: it is that of the node.
+        listener: Option<&'a str>,
+        /// Its name.
+        name: &'a str,
+    },
+    /// The text behind `provider:`.
+    Provider(&'a str),
+    /// The text behind `credential:`.
+    Credential(&'a str),
+}
+
+impl<'a> Subject<'a> {
+    /// Takes a subject apart.
+    pub fn parse(text: &'a str) -> Self {
+        let mounted = text.strip_prefix("mount:").and_then(|rest| rest.split_once('\0'));
+        let (mount_point, text) = mounted.map_or((None, text), |(prefix, rest)| (Some(prefix), rest));
+        let user = match text.split_once(':') {
+            _ if text.is_empty() || text == ANONYMOUS => SubjectUser::Anonymous,
+            Some(("credential", rest)) => SubjectUser::Credential(rest),
+            Some(("provider", rest)) => SubjectUser::Provider(rest),
+            Some(("file", rest)) if let Some((listener, name)) = rest.split_once(':') => {
+                SubjectUser::File { listener: Some(listener), name }
+            }
+            _ => SubjectUser::File { listener: None, name: text },
+        };
+        Self { mount_point, user }
+    }
+
+    /// The name of the user.
+    pub fn name(self) -> Option<&'a str> {
+        match self.user {
+            SubjectUser::Anonymous => None,
+            SubjectUser::File { name, .. } => Some(name),
+            SubjectUser::Provider(rest) => Some(rest.split_once(':')?.1),
+            SubjectUser::Credential(rest) => {
+                Some(rest.split_once(':')?.1.split_once('\0')?.0).filter(|name| !name.is_empty())
+            }
+        }
+    }
+}
+
+pub(crate) fn of_listener_file(listener: &str, name: &str) -> String {
+    format!("file:{listener}:{name}")
+}
+
+pub(crate) fn mounted(prefix: &str, user: &str) -> String {
+    format!("mount:{prefix}\0{user}")
+}

@@ -1,0 +1,62 @@
+//! What becomes of a session when a client with another subject connects with its client id.
+
+use crate::policy::Policy;
+use crate::subject::{Subject, SubjectUser};
+
+/// The decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Succession {
+    /// Both subjects name the same user, source and mount point.
+    Resume,
+    /// The owner cannot come back, so its session ends.
+    Replace,
+    /// The session stays with its owner. The caller finds out whether a stored credential still exists.
+    Refuse,
+}
+
+impl Succession {
+    /// Decides by the policy of the node.
+    pub fn of(policy: &Policy, owner: Subject<'_>, client: Subject<'_>) -> Self {
+        let can_return = match owner.user {
+            _ if is_same_user(policy, owner.user, client.user) => {
+                if owner.mount_point == client.mount_point {
+                    return Self::Resume;
+                }
+                // Otherwise a role or a listener has got another mount point.
+                is_mount_of_listener(policy, owner) && is_mount_of_listener(policy, client)
+            }
+            SubjectUser::Anonymous => policy.allows_anonymous_anywhere(),
+            SubjectUser::File { listener: None, name } => policy.is_user(name),
+            SubjectUser::File { listener: Some(listener), name } => match policy.listener_named(listener) {
+                Some(listener) => listener.users.as_ref().is_some_and(|users| users.contains_key(name)),
+                // Only other nodes have the listener, or it was renamed.
+                None => client.name() != Some(name),
+            },
+            SubjectUser::Provider(_) | SubjectUser::Credential(_) => true,
+        };
+        if can_return { Self::Refuse } else { Self::Replace }
+    }
+}
+
+fn is_same_user<'a>(policy: &Policy, owner: SubjectUser<'a>, client: SubjectUser<'a>) -> bool {
+    let in_file = |user| match user {
+        SubjectUser::File { listener, name } => {
+            Some((policy.listener_named(listener?)?.rules.password_file.as_ref()?, name))
+        }
+        _ => None,
+    };
+    owner == client || in_file(owner).is_some_and(|entry| in_file(client) == Some(entry))
+}
+
+/// Whether a listener gives the user this mount point, or like it none.
+fn is_mount_of_listener(policy: &Policy, subject: Subject<'_>) -> bool {
+    policy.listeners().iter().any(|listener| {
+        let prefix = listener
+            .rules
+            .mount_point
+            .as_ref()
+            .map(|mount_point| mount_point.fill(subject.name()))
+            .transpose();
+        prefix.is_ok_and(|prefix| prefix.as_deref() == subject.mount_point)
+    })
+}

@@ -1,0 +1,80 @@
+//! Errors of the transport layers in words for operators, with the setting that would change them.
+
+use holdfast_node_access::logins::ProviderReason;
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
+
+use super::transport::TransportError;
+
+pub(super) const REVOKED: &str = "its certificate is revoked (listener.*.client_crl)";
+
+/// `None`: the client has closed the connection.
+pub(super) fn of_transport(error: &TransportError) -> Option<ProviderReason> {
+    Some(match error {
+        TransportError::Closed => return None,
+        TransportError::Proxy(error) => {
+            ProviderReason::failure("proxy", format!("{error} (listener.*.proxy_from)"))
+        }
+        TransportError::Tls(error) => ProviderReason::failure("tls", of_tls(error)),
+        TransportError::TooLong => ProviderReason::failure("tls", format!("{error}; this limit is fixed")),
+        TransportError::Refused(error) => ProviderReason::failure("websocket", error.to_string()),
+        TransportError::Frame(error) => ProviderReason::failure("websocket", error.to_string()),
+    })
+}
+
+fn of_tls(error: &Error) -> String {
+    use AlertDescription as Alert;
+    match error {
+        Error::InvalidCertificate(error) => of_certificate(error),
+        Error::NoCertificatesPresented => {
+            "it has shown no certificate (listener.*.client_certificate)".to_owned()
+        }
+        Error::InvalidCertRevocationList(error) => {
+            format!("the revocation list cannot be used: {error:?} (listener.*.client_crl)")
+        }
+        Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+            "it does not speak TLS (listener.*.kind)".to_owned()
+        }
+        Error::AlertReceived(
+            alert @ (Alert::UnknownCA
+            | Alert::BadCertificate
+            | Alert::CertificateUnknown
+            | Alert::CertificateExpired),
+        ) => {
+            format!("it does not accept the certificate of this node: {alert:?} (tls.cert, listener.*.cert)")
+        }
+        Error::PeerIncompatible(error) => {
+            format!(
+                "it lacks TLS 1.2 or 1.3 with ECDHE and AEAD, or cannot use the kind of key in tls.cert: {error:?}"
+            )
+        }
+        _ => format!("TLS has failed: {error}"),
+    }
+}
+
+fn of_certificate(error: &CertificateError) -> String {
+    use CertificateError as Fault;
+    let reason = match error {
+        Fault::UnknownIssuer => {
+            "no authority in listener.*.client_ca has signed its certificate with SHA-256 or better"
+        }
+        Fault::Expired | Fault::ExpiredContext { .. } => "its certificate has expired; it needs a new one",
+        Fault::NotValidYet | Fault::NotValidYetContext { .. } => {
+            "its certificate is not valid yet; check the clocks"
+        }
+        Fault::Revoked => REVOKED,
+        Fault::UnknownRevocationStatus => {
+            "listener.*.client_crl has no list that the issuer of its certificate has signed"
+        }
+        Fault::BadSignature => {
+            "a signature is wrong: its key does not fit its certificate or listener.*.client_ca, or is RSA below 2048 bits"
+        }
+        Fault::ApplicationVerificationFailure => {
+            "its authority in listener.*.client_ca has name constraints, so it needs a leaf certificate of version 3"
+        }
+        Fault::UnsupportedSignatureAlgorithmContext { .. } => {
+            "its certificate has a weak or unknown signature, such as SHA-1; it needs a new one"
+        }
+        _ => return format!("its certificate cannot be used: {error} (listener.*.client_ca)"),
+    };
+    reason.to_owned()
+}
