@@ -54,6 +54,9 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         session_expiry_max: u32::MAX - 1,
         inflight_max: [1, 3, 10, 100][seed.below(4) as usize],
         out_bytes_max: [1_024, 65_536][seed.below(2) as usize],
+        queued_qos0_bytes_max: 16_384,
+        large_outputs_bytes_max: usize::MAX,
+        unfinished_bytes_max: usize::MAX,
         subscriptions_max: 100,
         subscribe_filters_max: 100,
         connections_max: usize::MAX,
@@ -103,6 +106,7 @@ impl NodeConfig {
             store_bytes_max: 0,
             reserve_bytes: 1 << 20,
             low_percent: 80,
+            low_disk_hold: None,
         };
         let settings = draw_worker_settings(seed, fault);
         let workers = 1 + seed.below(3) as u32;

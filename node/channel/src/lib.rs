@@ -18,6 +18,7 @@ pub mod sys_topics;
 pub mod history;
 pub mod topic_rates;
 pub mod shared_state;
+pub mod byte_count;
 pub mod liveness;
 pub mod memory_pressure;
 pub mod retained_usage;

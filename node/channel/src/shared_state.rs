@@ -14,6 +14,7 @@ use holdfast_node_base::limits::SharedLimits;
 use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
 
+use crate::byte_count::ByteCount;
 use crate::client_log::ClientLog;
 use crate::demand::SharedDemand;
 use crate::liveness::Liveness;
@@ -112,6 +113,12 @@ pub struct SharedState {
     /// Whether sessions and wills may have the forms of feature level 7.
     #[doc(hidden)]
     pub allows_level_7: AtomicBool,
+    /// QoS 0 messages that wait behind full output buffers.
+    #[doc(hidden)]
+    pub queued_qos0: ByteCount,
+    /// Output buffers with a large message.
+    #[doc(hidden)]
+    pub large_outputs: ByteCount,
 }
 
 #[derive(Debug, Default)]
@@ -149,6 +156,8 @@ impl SharedState {
             memory: MemoryPressure::default(),
             retained_usages: RetainedUsages::default(),
             allows_level_7: AtomicBool::new(false),
+            queued_qos0: ByteCount::default(),
+            large_outputs: ByteCount::default(),
         }
     }
 

@@ -181,7 +181,8 @@ pub const KEYS: &[Key] = &[
     key("log.format", Kind::Choice(&["human", "json"]), "human"),
     key("shutdown.grace", seconds(0, 600), "10s"),
     // MQTT allows packets up to 256 MiB.
-    key("mqtt.packet_bytes_max", size(KIB, 256 * MIB), "1MiB"),
+    key("mqtt.packet_bytes_max", size(KIB, 256 * MIB), "8MiB"),
+    key("mqtt.incoming_node_bytes", size(MIB, 1024 * GIB), ""),
     key("mqtt.connect_bytes_max", size(KIB, 256 * MIB), "64KiB"),
     key("mqtt.connect_timeout", seconds(1, 600), "10s"),
     key("mqtt.receive_maximum", count(1, 65_535), "1000"),
@@ -191,12 +192,13 @@ pub const KEYS: &[Key] = &[
     // Linux allows at most 32767 seconds.
     key("mqtt.tcp_keep_alive", seconds(0, 9 * 60 * 60), "5m"),
     // One second less than the value that means "never".
-    key("mqtt.session_expiry_max", seconds(0, u32::MAX as u64 - 1), "7d"),
+    key("mqtt.session_expiry_max", seconds(0, u32::MAX as u64 - 1), "90d"),
     key("mqtt.inflight_max", count(1, 65_535), "65535"),
     // Client ids of 23 bytes must be accepted [MQTT-3.1.3-5].
     key("mqtt.client_id_bytes_max", count(23, 65_535), "1024"),
     key("mqtt.topic_levels_max", count(1, 65_535), "128"),
     key("mqtt.outgoing_bytes_max", size(64 * KIB, GIB), "1MiB"),
+    key("mqtt.outgoing_node_bytes", size(MIB, 1024 * GIB), ""),
     key("mqtt.subscriptions_max", count(1, 10_000_000), "10000"),
     key("mqtt.subscribe_filters_max", count(1, 10_000_000), "10000"),
     key("mqtt.connections_max", count(0, 100_000_000), "0"),

@@ -352,9 +352,15 @@ pub struct Mqtt {
     pub client_id_bytes_max: usize,
     /// Maximum number of levels of a topic or filter.
     pub topic_levels_max: usize,
-    /// Maximum number of bytes that wait for the socket of a client. Beyond it, QoS 0 messages are dropped, and others
+    /// Maximum number of bytes that wait for the socket of a client. Beyond it, QoS 0 messages are queued, and others
     /// stay in the log.
     pub outgoing_bytes_max: usize,
+    /// Whether they are queued at all: only while `outgoing_bytes_max` is unset.
+    pub queues_qos0: bool,
+    /// Bytes of the node for those queues, and for large messages that wait for their sockets.
+    pub outgoing_node_bytes: usize,
+    /// Bytes of the node for unfinished large packets.
+    pub incoming_node_bytes: usize,
     /// Maximum number of subscriptions of a session.
     pub subscriptions_max: usize,
     /// Maximum number of filters in one SUBSCRIBE that are granted.
@@ -382,6 +388,8 @@ pub struct Retention {
     /// Size of a partition, in bytes, above which its oldest messages are deleted in any case. Sessions that needed
     /// them count a gap.
     pub hard_bytes: u64,
+    /// Time for which an absent session holds the log of a node that is low on disk. `None`: as long as it exists.
+    pub low_disk_hold: Option<Duration>,
 }
 
 /// `storage`: the disk.

@@ -71,6 +71,7 @@ impl Bench {
                 store_bytes_max: 0,
                 reserve_bytes: 0,
                 low_percent: 80,
+                low_disk_hold: None,
             },
             replicas: 1,
             placement: holdfast_node::hub::PlacementSettings {

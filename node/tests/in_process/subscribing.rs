@@ -187,6 +187,7 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
             store_bytes_max: 0,
             reserve_bytes: 0,
             low_percent: 80,
+            low_disk_hold: None,
         },
         replicas: 1,
         placement: holdfast_node::hub::PlacementSettings {

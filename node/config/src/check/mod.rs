@@ -22,6 +22,8 @@ mod cluster;
 mod limits;
 mod listeners;
 
+const LOW_DISK_HOLD: Duration = Duration::from_hours(7 * 24);
+
 /// Creates the configuration; `None` if a setting has an invalid value.
 pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes) -> Option<Config> {
     let for_clients = listeners::finish(layers, mistakes);
@@ -63,7 +65,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         memory_max,
         log_format: if layers.text("log.format")? == "json" { LogFormat::Json } else { LogFormat::Human },
         shutdown_grace: layers.time("shutdown.grace")?,
-        mqtt: mqtt(layers)?,
+        mqtt: mqtt(layers, memory_max)?,
         events,
         retention: retention(layers)?,
         storage: storage(layers, workers, memory_max)?,
@@ -102,9 +104,10 @@ fn routing_rules(layers: &Layers, mistakes: &mut Mistakes) -> RoutingRules {
     })
 }
 
-fn mqtt(layers: &Layers) -> Option<Mqtt> {
+fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
+    let budget = |key| wide(layers.number(key).unwrap_or((memory_max / 16).clamp(32 << 20, 256 << 20)));
     Some(Mqtt {
-        packet_bytes_max: narrow(layers.number("mqtt.packet_bytes_max")?),
+        packet_bytes_max: narrow(layers.number("mqtt.packet_bytes_max")?.min(partition_bytes(layers)?)),
         connect_bytes_max: narrow(
             layers.number("mqtt.connect_bytes_max")?.min(layers.number("mqtt.packet_bytes_max")?),
         ),
@@ -119,6 +122,9 @@ fn mqtt(layers: &Layers) -> Option<Mqtt> {
         client_id_bytes_max: wide(layers.number("mqtt.client_id_bytes_max")?),
         topic_levels_max: wide(layers.number("mqtt.topic_levels_max")?),
         outgoing_bytes_max: wide(layers.number("mqtt.outgoing_bytes_max")?),
+        queues_qos0: layers.origin("mqtt.outgoing_bytes_max") == Origin::Default,
+        outgoing_node_bytes: budget("mqtt.outgoing_node_bytes"),
+        incoming_node_bytes: budget("mqtt.incoming_node_bytes"),
         subscriptions_max: wide(layers.number("mqtt.subscriptions_max")?),
         subscribe_filters_max: wide(layers.number("mqtt.subscribe_filters_max")?),
         connections_max: Some(wide(layers.number("mqtt.connections_max")?)).filter(|max| *max > 0),
@@ -134,6 +140,7 @@ fn retention(layers: &Layers) -> Option<Retention> {
         node_bytes: layers.number("retention.node_bytes"),
         bytes: partition_bytes(layers)?,
         hard_bytes: layers.number("retention.hard_bytes")?,
+        low_disk_hold: (layers.origin("mqtt.session_expiry_max") == Origin::Default).then_some(LOW_DISK_HOLD),
     })
 }
 
@@ -212,7 +219,8 @@ fn check_retention(layers: &Layers, mistakes: &mut Mistakes) {
     else {
         return;
     };
-    if packet > soft {
+    // The default is lowered instead.
+    if packet > soft && layers.origin("mqtt.packet_bytes_max") != Origin::Default {
         let text = format!("{packet} bytes is more than a whole partition keeps (retention.bytes, {soft})");
         mistakes.add(layers.origin("mqtt.packet_bytes_max"), "mqtt.packet_bytes_max", text);
     }

@@ -27,6 +27,8 @@ pub struct StorageLimits {
     pub node_bytes: Option<u64>,
     /// Bytes of a partition beyond which the oldest messages are removed even if a session needs them.
     pub hard_bytes: u64,
+    /// Time for which an absent session holds the log of a node that is low on disk. `None`: as long as it exists.
+    pub low_disk_hold: Option<Duration>,
     /// Bytes of log and state beyond which new messages are refused; 0: no limit.
     pub store_bytes_max: u64,
     /// Free bytes of the file system below which new messages are refused.
@@ -197,6 +199,7 @@ mod tests {
         store_bytes_max: 1_000,
         reserve_bytes: 100,
         low_percent: 80,
+        low_disk_hold: None,
     };
 
     #[test]

@@ -117,7 +117,17 @@ impl ConnectionReader {
             self.end(peer, &TransportError::Closed);
             return Poll::Ready(false);
         }
-        Poll::Ready(true)
+        if self.is_within_budget() { Poll::Ready(true) } else { Poll::Pending }
+    }
+
+    /// Whether the worker has room for more of an unfinished packet. Otherwise a later turn wakes the reader.
+    fn is_within_budget(&self) -> bool {
+        let mut worker = self.driver.worker.borrow_mut();
+        let unfinished =
+            worker.conn(self.key).and_then(|conn| Some((conn.input.len(), conn.awaited_packet_bytes()?)));
+        unfinished.is_none_or(|(received, bytes)| {
+            self.driver.input_budget.borrow_mut().may_read(self.key, received, bytes, worker.now.monotonic)
+        })
     }
 
     /// Handles new bytes of the connection. A large packet is looked at again only when it is complete.
@@ -137,6 +147,9 @@ impl ConnectionReader {
         self.driver.set_now();
         let mut worker = self.driver.worker.borrow_mut();
         let used = worker.input(self.key, bytes);
+        if used > 0 {
+            self.driver.input_budget.borrow_mut().release(self.key);
+        }
         if let Some(conn) = worker.conn(self.key)
             && used < bytes.len()
         {

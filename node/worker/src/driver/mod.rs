@@ -5,6 +5,7 @@
 
 mod connection;
 mod drain;
+mod input_budget;
 mod layered;
 mod reasons;
 mod revocation;
@@ -33,6 +34,7 @@ use crate::authentication::Verifiers;
 use crate::task::{self, Name};
 use crate::worker::{Close, List, Now, Outgoing, Worker};
 use connection::{ConnectionReader, Reader};
+use input_budget::InputBudget;
 use layered::{Encoder, Handshakes, Layered};
 use revocation::RevocationCheck;
 use transport::{TransportConfig, TransportLayers};
@@ -83,6 +85,7 @@ pub(crate) struct Driver {
     plain: RefCell<Vec<u8>>,
     encoder: RefCell<Encoder>,
     handshakes: RefCell<Handshakes>,
+    input_budget: RefCell<InputBudget>,
     revocation: RefCell<RevocationCheck>,
     sockets: RefCell<Slab<Socket>>,
     socket_of_slot: RefCell<Vec<Option<usize>>>,
@@ -138,6 +141,7 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
         let listeners = channels.transports.iter().map(|transport| listener_connections(&transport.name));
         let driver = Rc::new(Driver {
             listeners: listeners.collect(),
+            input_budget: RefCell::new(InputBudget::new(worker.settings().unfinished_bytes_max)),
             worker: RefCell::new(worker),
             buffer: RefCell::new(vec![0; READ_BYTES]),
             plain: RefCell::default(),
@@ -190,6 +194,7 @@ async fn tick(driver: Rc<Driver>) {
         driver.set_now();
         driver.worker.borrow_mut().tick(|key| driver.has_unread(key));
         driver.close_revoked();
+        driver.close_stalled_senders();
         driver.end_turn_soon();
         driver.resume_paused();
         if driver.worker.borrow().has_ended() {
@@ -224,6 +229,7 @@ async fn end_turns(driver: Rc<Driver>) {
         if let Some(began) = driver.turn_began.take() {
             driver.deliver.record(driver.channels.clock.monotonic() - began);
         }
+        driver.resume_large_packets();
         let handshakes_wait = driver.handshakes.borrow_mut().next_turn();
         if driver.worker.borrow().has_more() || handshakes_wait {
             driver.end_turn_soon();
@@ -362,6 +368,34 @@ impl Driver {
         }
     }
 
+    fn resume_large_packets(&self) {
+        let mut worker = self.worker.borrow_mut();
+        while let Some(key) = self.input_budget.borrow_mut().next_admitted(worker.now.monotonic) {
+            if let Some(waker) = worker.conn(key).and_then(|conn| conn.waker.as_ref()) {
+                waker.wake_by_ref();
+            }
+        }
+    }
+
+    /// Closes connections whose unfinished packet holds up those of others, unless this node is the slow one.
+    fn close_stalled_senders(&self) {
+        let mut worker = self.worker.borrow_mut();
+        for key in self.input_budget.borrow().stalled(worker.now.monotonic) {
+            if worker
+                .conn(key)
+                .is_some_and(|conn| conn.output_blocked() || conn.awaits_rest() && !self.has_unread(key))
+            {
+                let reason =
+                    "it sends a large packet too slowly, and others need the room (mqtt.incoming_node_bytes)";
+                worker.close_because(
+                    key,
+                    Close::ByBroker(ReasonCode::QuotaExceeded),
+                    ProviderReason::failure("limits", reason),
+                );
+            }
+        }
+    }
+
     /// Closes connections whose client certificate has been revoked since they were opened.
     fn close_revoked(&self) {
         let sockets = self.sockets.borrow();
@@ -396,6 +430,7 @@ impl Driver {
         let Some(conn) = worker.conn(key) else { return };
         let waker = conn.waker.take();
         worker.remove(key);
+        self.input_budget.borrow_mut().release(key);
         drop(worker);
         if let Some(at) = self.socket_of_slot.borrow_mut().get_mut(key.slot as usize).and_then(Option::take) {
             let socket = self.sockets.borrow_mut().remove(at);

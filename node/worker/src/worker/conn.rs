@@ -231,6 +231,12 @@ pub enum List {
     CatchingUp = 4,
     /// Connections that are not read until publishers may continue.
     Paused = 8,
+    /// Connections with QoS 0 messages that wait behind their output.
+    Queued = 16,
+    /// Connections with a large message in their output.
+    LargeOutput = 32,
+    /// Connections that wait until the node has room for a large message.
+    AwaitsRoom = 64,
 }
 
 /// The lists that a connection is in.
@@ -343,6 +349,12 @@ impl Conn {
         self.output.len() - self.written
     }
 
+    /// Whether a further message has to wait.
+    #[inline]
+    pub(super) fn is_output_full(&self, bytes_max: usize) -> bool {
+        self.unwritten() >= bytes_max || self.listed.has(List::Queued)
+    }
+
     /// Whether the CONNECT was accepted and the connection is not closing.
     pub fn has_connected(&self) -> bool {
         matches!(self.phase, Phase::Connecting(_) | Phase::Open(_))
@@ -365,9 +377,16 @@ impl Conn {
 
     /// Whether `input` is a part of a large packet. It is not worth a look before the rest has arrived.
     pub fn awaits_rest(&self) -> bool {
-        let header = || decode_fixed_header(&self.input, &Limits::default()).ok().flatten();
-        self.input.len() >= LARGE_BYTES
-            && header().is_some_and(|header| header.packet_bytes() > self.input.len())
+        self.awaited_packet_bytes().is_some()
+    }
+
+    /// The size of that packet.
+    pub(crate) fn awaited_packet_bytes(&self) -> Option<usize> {
+        if self.input.len() < LARGE_BYTES {
+            return None;
+        }
+        Some(decode_fixed_header(&self.input, &Limits::WIDEST).ok()??.packet_bytes())
+            .filter(|bytes| *bytes > self.input.len())
     }
 
     /// Whether reading is paused: an answer must be sent first, or be read by the client.

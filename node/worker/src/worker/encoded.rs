@@ -2,10 +2,12 @@
 //! For the others it is encoded once for each shape and copied; copies differ in the Packet Identifier alone.
 
 use std::num::NonZeroU16;
+use std::rc::Rc;
 
 use holdfast_codec::{PacketId, PublishHead, Qos, Version, encode_publish, publish_len};
 use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::message::Record;
+use holdfast_node_channel::byte_count::{ByteCount, Charge};
 
 /// The shapes of one message that are encoded so far.
 #[derive(Debug, Default)]
@@ -14,6 +16,25 @@ pub(super) struct EncodedPublishes {
     shapes: [Option<Shape>; 12],
     /// Whether a receiver has got the message.
     is_written: bool,
+    /// The copy for the receivers that queue it.
+    shared: Option<Rc<SharedRecord>>,
+}
+
+/// A record that waits in the queues of some receivers.
+#[derive(Debug)]
+pub(super) struct SharedRecord {
+    bytes: Vec<u8>,
+    _charge: Charge,
+}
+
+impl SharedRecord {
+    pub(super) fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn decode(&self) -> Record<'_> {
+        Record::decode(&self.bytes).expect("this worker encoded it").0
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -55,10 +76,23 @@ impl EncodedPublishes {
     #[inline]
     pub(super) fn clear(&mut self) {
         self.is_written = false;
+        self.shared = None;
         if !self.bytes.is_empty() {
             self.bytes.clear();
             self.shapes = [None; 12];
         }
+    }
+
+    /// The message as queues keep it. It is copied and counted once.
+    pub(super) fn shared_record(&mut self, record: &Record<'_>, count: &ByteCount) -> Rc<SharedRecord> {
+        Rc::clone(self.shared.get_or_insert_with(|| {
+            let mut bytes = Vec::new();
+            record.encode(&mut bytes);
+            Rc::new(SharedRecord {
+                _charge: count.charge(size_of::<SharedRecord>() + bytes.capacity()),
+                bytes,
+            })
+        }))
     }
 
     /// Appends the PUBLISH to `out`. Returns false, and appends nothing, if the packet is larger than the client

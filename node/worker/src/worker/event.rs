@@ -400,6 +400,12 @@ impl Worker {
                 self.close(refusal.key, close);
             }
         }
+        for key in self.delivery.check_budgets(&mut self.conns) {
+            let reason =
+                "it does not read a large message, and others need the room (mqtt.outgoing_node_bytes)";
+            refusals::limit(&mut self.conns, key, reason);
+            self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
+        }
         self.conns.resume_limited();
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.

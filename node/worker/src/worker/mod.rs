@@ -158,7 +158,7 @@ impl Worker {
 
     /// A socket has accepted output, so its session may have room for more messages.
     pub fn output_written(&mut self, slot: u32) {
-        self.conns.schedule_catch_up(slot);
+        self.delivery.output_written(&mut self.conns, slot);
     }
 
     /// A socket that accepted no more bytes accepts them again.
@@ -182,7 +182,11 @@ impl Worker {
 
     /// Whether the next turn has work that waits for nothing.
     pub fn has_more(&self) -> bool {
-        self.conns.catching_up() > 0 || self.dispatcher.has_more()
+        self.conns.catching_up() > 0 || self.dispatcher.has_more() || self.delivery.has_ready_queues()
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.conns.env.settings
     }
 
     /// Number of connections.
@@ -200,6 +204,7 @@ impl Worker {
         self.closing.answer_drains(&mut self.conns);
         let (publisher, conns, mut qos0) = self.publishing();
         publisher.continue_deferred(conns, &mut qos0);
+        self.delivery.send_queued(&mut self.conns);
         self.catch_up.end_turn(&mut self.conns, &mut self.delivery);
         for key in self.feeds.end_turn(&mut self.conns) {
             self.close(key, Close::ByClient { discard_will: true, expiry: None });
@@ -338,6 +343,7 @@ impl Worker {
             Close::Blocked { discard_will } => (discard_will, None),
             Close::Lost | Close::ByBroker(_) => (false, None),
         };
+        self.delivery.forget_output(&mut self.conns, key.slot);
         let window = cursors::last_window(&mut self.conns, &self.delivery.tails, key);
         let session = self.conns.open_session(key);
         let (client_id, epoch) = (session.client_id.to_string(), session.epoch);

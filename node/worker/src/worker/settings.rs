@@ -27,8 +27,14 @@ pub struct Settings {
     pub session_expiry_max: u32,
     /// Messages of QoS 1 and 2 in flight to a client at most.
     pub inflight_max: u16,
-    /// Bytes that wait for a socket before QoS 0 messages to it are dropped and others wait in the log.
+    /// Bytes that wait for a socket before QoS 0 messages to it are queued and others wait in the log.
     pub out_bytes_max: usize,
+    /// Bytes of queued QoS 0 messages of the node at most; 0: they are dropped at once.
+    pub queued_qos0_bytes_max: usize,
+    /// Bytes of the node's output buffers with a large message, from which on further large messages wait.
+    pub large_outputs_bytes_max: usize,
+    /// Bytes of the unfinished large packets of a worker, about.
+    pub unfinished_bytes_max: usize,
     /// Connected clients of the node at most.
     pub connections_max: usize,
     /// Whether retained messages are kept.
@@ -70,6 +76,9 @@ impl Default for Settings {
             session_expiry_max: u32::MAX,
             inflight_max: u16::MAX,
             out_bytes_max: 1 << 20,
+            queued_qos0_bytes_max: 0,
+            large_outputs_bytes_max: usize::MAX,
+            unfinished_bytes_max: usize::MAX,
             connections_max: 10,
             retained_available: true,
             replay: true,

@@ -145,9 +145,33 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
         ReadFloors { partitions: own.partitions.keys().map(|partition| partition.get().into()).collect() };
     let due: Vec<GroupId> = own.missing.iter().copied().filter(|group| own.asked.insert(*group)).collect();
     for group in due {
-        leader_queries::ask(hub, group, &query, ANSWER_MAX, move |hub, report| {
+        leader_queries::ask(hub, group, &query, ANSWER_MAX, move |hub, mut report| {
+            if let Some(report) = &mut report {
+                raise_floors_on_low_disks(hub, report);
+            }
             hub.maintenance.retention.reported(group, report, now, &hub.groups);
         });
+    }
+}
+
+/// Leaves out the sessions that have been absent for long, in the partitions with a replica on a low disk. They count a gap.
+fn raise_floors_on_low_disks(hub: &mut Hub, report: &mut FloorReport) {
+    let Hub { groups, peers, maintenance, clock, .. } = hub;
+    let (Some(hold), space) = (maintenance.limits.low_disk_hold, &maintenance.space) else { return };
+    let is_low_here = space.is_full() || space.low_bytes().is_some_and(|low| space.usage().used > low);
+    let held_from = Stamp::new(clock.now().group.saturating_sub(millis(hold)));
+    for (number, floor) in &report.on_low_disk {
+        let Some(group) = groups.route.numbered(*number).map(Partition::group) else { continue };
+        let mut others =
+            groups.members(group).into_iter().filter_map(|member| peers.node_figures(member.node));
+        if is_low_here
+            || others.any(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low))
+        {
+            let shares = floor
+                .shares
+                .max(groups.engine.log_start_for(group, held_from, u64::MAX).map_or(0, Offset::get));
+            report.floors.insert(*number, floor.sessions.min(shares));
+        }
     }
 }
 

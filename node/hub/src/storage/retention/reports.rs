@@ -41,6 +41,19 @@ pub(crate) struct FloorReport {
     /// Floors of integrations.
     #[prost(message, repeated, tag = "3")]
     pub(super) integrations: Vec<LimitedFloor>,
+    /// The parts of `floors` that count where a disk is low. Empty: all of it counts.
+    #[prost(btree_map = "uint32, message", tag = "4")]
+    pub(super) on_low_disk: BTreeMap<u32, LowDiskFloor>,
+}
+
+/// The floors of a partition without the sessions that have been absent for long.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct LowDiskFloor {
+    #[prost(uint64, tag = "1")]
+    pub(super) sessions: u64,
+    /// The members of a shared subscription are in other groups, so the age of its messages decides.
+    #[prost(uint64, tag = "2")]
+    pub(super) shares: u64,
 }
 
 impl LeaderQuery for ReadFloors {
@@ -48,19 +61,30 @@ impl LeaderQuery for ReadFloors {
     type Answer = FloorReport;
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> FloorReport {
-        let (now, groups) = (hub.clock.now(), &hub.groups);
-        let Some((began_at, all)) = hub.maintenance.retention.searches.result(origin.group, now, groups)
+        let (now, groups, hold) = (hub.clock.now(), &hub.groups, hub.maintenance.limits.low_disk_hold);
+        let Some((began_at, all)) =
+            hub.maintenance.retention.searches.result(origin.group, now, hold, groups)
         else {
             return FloorReport::default();
         };
         let floors: BTreeMap<_, _> = self
             .partitions
             .iter()
-            .filter_map(|number| Some((*number, *all.get(*number as usize)?)))
+            .filter_map(|number| Some((*number, all.get(*number as usize)?.0)))
             .collect();
         let mut integrations = hub.access.integrations.floors(origin.group, now.group, groups);
         integrations.retain(|one| floors.contains_key(&one.partition));
-        FloorReport { age: Some(millis(now.monotonic.saturating_sub(began_at)) + 1), floors, integrations }
+        let on_low_disk = floors
+            .keys()
+            .filter(|_| hold.is_some())
+            .map(|number| (*number, all[*number as usize].1))
+            .collect();
+        FloorReport {
+            on_low_disk,
+            age: Some(millis(now.monotonic.saturating_sub(began_at)) + 1),
+            floors,
+            integrations,
+        }
     }
 }
 
@@ -81,7 +105,7 @@ struct GroupSearch {
 enum SearchStage {
     Elected { at: Duration },
     Running { began_at: Duration, search: FloorSearch },
-    Done { began_at: Duration, ended_at: Duration, floors: Vec<u64> },
+    Done { began_at: Duration, ended_at: Duration, floors: Vec<(u64, LowDiskFloor)> },
 }
 
 impl FloorSearches {
@@ -94,7 +118,13 @@ impl FloorSearches {
     }
 
     /// Start time and floors of a recent search. Without one it begins a search.
-    fn result(&mut self, group: GroupId, now: Now, groups: &Groups) -> Option<(Duration, &[u64])> {
+    fn result(
+        &mut self,
+        group: GroupId,
+        now: Now,
+        hold: Option<Duration>,
+        groups: &Groups,
+    ) -> Option<(Duration, &[(u64, LowDiskFloor)])> {
         let one =
             self.groups.get_mut(&group).filter(|one| groups.leaders.leads_in(group) == Some(one.term))?;
         let due_at = match one.stage {
@@ -104,6 +134,7 @@ impl FloorSearches {
         };
         if now.monotonic >= due_at {
             let mut search = FloorSearch::new(vec![u64::MAX; usize::from(groups.route.partitions())]);
+            search.recent_since = hold.map_or(0, |hold| now.group.saturating_sub(millis(hold)));
             if Fault::FloorIgnoresSession.is_in(groups.fault) {
                 search.ignore_sessions_since(now.group.saturating_sub(60_000));
             }
@@ -123,9 +154,20 @@ impl FloorSearches {
             return false;
         };
         if let SearchStage::Running { search, .. } = &mut one.stage
-            && let Some(floors) = search.step(groups.machines.sessions_of(group), groups.route, SEARCHED_MAX)
+            && let Some(floors) = search
+                .step(groups.machines.sessions_of(group), groups.route, SEARCHED_MAX)
+                .map(<[u64]>::to_vec)
         {
-            one.stage = SearchStage::Done { began_at, ended_at: now, floors: floors.to_vec() };
+            let parts = search
+                .of_recent
+                .iter()
+                .zip(&search.of_shares)
+                .map(|(&sessions, &shares)| LowDiskFloor { sessions, shares });
+            one.stage = SearchStage::Done {
+                began_at,
+                ended_at: now,
+                floors: floors.into_iter().zip(parts).collect(),
+            };
         }
         true
     }

@@ -9,13 +9,16 @@ mod assigned;
 mod catch_up;
 mod restore;
 mod integration_queue;
+mod output;
+mod qos0_queues;
+mod large_outputs;
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_codec::{Qos, SubscribeOptions};
 use holdfast_log::Entry;
-use holdfast_node_base::message::{Record, records};
+use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, SelectedRecords};
@@ -24,7 +27,7 @@ use holdfast_node_state::session::record::Positions;
 use super::client_events::message_dropped;
 use super::conn::Phase;
 use super::connections::Connections;
-use super::encoded::{ClientForm, EncodedPublishes, PublishForm, encode_directly};
+use super::encoded::{EncodedPublishes, PublishForm};
 use super::environment::Environment;
 use super::origin::{LogPosition, LogRecord, Message, Origin};
 use super::shared::{Dispatcher, MemberSide};
@@ -33,6 +36,8 @@ use super::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
 use super::watchers::{self, Watchers};
 use crate::session::{Flight, Source, Step};
+use large_outputs::LargeOutputs;
+use qos0_queues::Qos0Queues;
 
 pub(super) use assigned::{TAG_ASSIGNED, assigned_read};
 pub(super) use catch_up::{CatchUp, log_read};
@@ -48,6 +53,8 @@ pub(super) struct Delivery {
     pub(super) members: MemberSide,
     pub(super) watchers: Watchers,
     encoded: EncodedPublishes,
+    queues: Qos0Queues,
+    large: LargeOutputs,
     /// Offsets of the last barrier, in both forms.
     last_starts: (Arc<[u64]>, Positions),
 }
@@ -70,6 +77,8 @@ impl Delivery {
             members: MemberSide::new(route.session_groups()),
             watchers: Watchers::default(),
             encoded: EncodedPublishes::default(),
+            queues: Qos0Queues::default(),
+            large: LargeOutputs::default(),
             last_starts: Default::default(),
         }
     }
@@ -191,7 +200,7 @@ impl Delivery {
         let (out_bytes_max, now) = (conns.env.settings.out_bytes_max, conns.env.now.monotonic);
         let total_allows = conns.total_allows_message();
         let Some(conn) = conns.at(receiver.slot) else { return Offer::Done };
-        let unwritten = conn.unwritten();
+        let is_full = conn.is_output_full(out_bytes_max);
         let Phase::Open(session) = &mut conn.phase else { return Offer::Done };
         if let Origin::Log(from) = origin
             && record.retain
@@ -206,18 +215,21 @@ impl Delivery {
         }
         let qos = receiver.qos.min(record.qos);
         let limited = !total_allows || !session.client.may_send(now);
-        if limited || unwritten >= out_bytes_max {
+        if !(limited || is_full) && qos > Qos::AtMostOnce && !session.outbound.has_room() {
+            return Offer::Full;
+        }
+        if limited || is_full || !self.large.admit(conns, receiver.slot, record.payload.len()) {
             if qos > Qos::AtMostOnce {
                 conns.wait_for_messages(receiver.slot);
                 return Offer::Full;
+            } else if limited {
+                message_dropped(conns, receiver.slot, Dropped::Limited, record.topic);
+            } else {
+                self.queue_qos0(conns, receiver, message);
             }
-            let why = if limited { Dropped::Limited } else { Dropped::OutgoingFull };
-            message_dropped(conns, receiver.slot, why, record.topic);
             return Offer::Done;
         }
-        if qos > Qos::AtMostOnce && !session.outbound.has_room() {
-            return Offer::Full;
-        }
+        let Some(session) = conns.session_at(receiver.slot) else { return Offer::Done };
         let retain = receiver.retain_as_published && record.retain;
         let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
         if let (Some(packet_id), Origin::Log(from)) = (packet_id, origin) {
@@ -250,70 +262,15 @@ impl Delivery {
         Offer::Done
     }
 
-    /// Writes a QoS 0 message to a client that needs nothing of its session. Returns false if it needs that.
-    #[inline]
-    fn write_direct(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) -> bool {
-        let Message { record, expiry, .. } = message;
-        let (Some(authorized), false, true) =
-            (receiver.authorized, receiver.no_local, receiver.ids.is_empty())
-        else {
-            return false;
-        };
-        let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
-        if conn.unwritten() >= env.settings.out_bytes_max {
-            message_dropped(conns, receiver.slot, Dropped::OutgoingFull, record.topic);
-            return true;
-        }
-        let retain = receiver.retain_as_published && record.retain;
-        let (qos, packet_id) = (Qos::AtMostOnce, None);
-        let form = PublishForm { qos, retain, dup: false, expiry, ids: &[], packet_id, authorized };
-        let client = ClientForm { version: client.version, alias: None, packet_max: client.packet_max };
-        let before = conn.output.len();
-        if self.encoded.write(&mut conn.output, record, form, client) {
-            env.counters.message_out(qos, conn.output.len() - before);
-            conn.delivered = conn.delivered.wrapping_add(1);
-            conns.mark_output(receiver.slot);
-        } else {
-            message_dropped(conns, receiver.slot, Dropped::PacketTooLarge, record.topic);
-        }
-        true
-    }
-
-    /// Appends a PUBLISH to a connection's output. Returns false if it is larger than the client accepts.
-    fn write_publish(
-        &mut self,
-        conns: &mut Connections,
-        slot: u32,
-        record: &Record<'_>,
-        form: PublishForm<'_>,
-    ) -> bool {
-        let Some(conn) = conns.at(slot) else { return true };
-        let Phase::Open(session) = &mut conn.phase else { return true };
-        let (version, packet_max) = (session.version, session.packet_max);
-        let unmounted = session.client.mount_point().and_then(|prefix| record.topic.strip_prefix(prefix));
-        let client =
-            ClientForm { version, alias: session.alias_for(unmounted.unwrap_or(record.topic)), packet_max };
-        let before = conn.output.len();
-        let fits = match unmounted {
-            Some(topic) => encode_directly(&mut conn.output, &Record { topic, ..*record }, form, client),
-            None => self.encoded.write(&mut conn.output, record, form, client),
-        };
-        if !fits {
-            message_dropped(conns, slot, Dropped::PacketTooLarge, record.topic);
-            return false;
-        }
-        session.client.message_sent();
-        conn.delivered = conn.delivered.wrapping_add(1);
-        let bytes = conn.output.len() - before;
-        conns.env.counters.message_out(form.qos, bytes);
-        conns.message_sent(slot);
-        conns.mark_output(slot);
-        true
-    }
-
     /// Removes readers of live messages that have gone; with `all` also the others.
     pub(super) fn remove_watchers(&mut self, env: &Environment, all: bool) {
         self.watchers.remove(env, &mut self.subscriptions, all);
+    }
+
+    /// Takes a connection that ends out of the budgets of the node.
+    pub(super) fn forget_output(&mut self, conns: &mut Connections, slot: u32) {
+        self.queues.drop_of(conns, slot, u64::MAX);
+        self.large.remove(slot);
     }
 
     /// Removes the subscriptions of a session whose connection ends.

@@ -106,7 +106,7 @@ fn send_retained(
     let (out_bytes_max, now) = (conns.env.settings.out_bytes_max, conns.env.now.monotonic);
     let total_allows = conns.total_allows_message();
     let Some(conn) = conns.at(slot) else { return false };
-    let unwritten = conn.unwritten();
+    let is_full = conn.is_output_full(out_bytes_max);
     let Some(session) = conn.session() else { return false };
     let Some(subscription) = session.subscription(filter) else { return true };
     let (record, _) = Record::decode(&hit.record).expect("the partition encoded it");
@@ -125,7 +125,7 @@ fn send_retained(
     let retain = !replays_log || subscription.options.retain_as_published && record.retain;
     let qos = subscription.qos().min(record.qos);
     let ids: smallvec::SmallVec<[u32; 2]> = subscription.id.into_iter().collect();
-    if unwritten >= out_bytes_max || (qos > Qos::AtMostOnce && !session.outbound.has_room()) {
+    if is_full || (qos > Qos::AtMostOnce && !session.outbound.has_room()) {
         return false;
     }
     if !total_allows || !session.client.may_send(now) {
@@ -134,17 +134,17 @@ fn send_retained(
     }
     let Some(expiry) = conns.env.expiry_left(&record, hit.stamp) else { return true };
     let session = conns.session_at(slot).expect("it was there before");
+    let source = || Source::Retained(Box::new(hit.clone()));
     if session.client.feed().is_some() {
         let (position, stamp) = (LogPosition::new(hit.partition.get(), hit.offset), hit.stamp);
-        return integration_queue::start(
-            conns,
-            slot,
-            FeedRecord { record: &record, position, stamp, expiry },
-            true,
-            || Source::Retained(Box::new(hit.clone())),
-        ) == Offer::Done;
+        let message = FeedRecord { record: &record, position, stamp, expiry };
+        return integration_queue::start(conns, slot, message, true, source) == Offer::Done;
     }
-    let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
+    if !delivery.large.admit(conns, slot, record.payload.len()) {
+        return false;
+    }
+    let packet_id =
+        conns.session_at(slot).filter(|_| qos > Qos::AtMostOnce).map(|session| session.outbound.take_id());
     if let Some(packet_id) = packet_id {
         let flight = Flight {
             packet_id: packet_id.get(),
@@ -159,7 +159,7 @@ fn send_retained(
             replayed: replays_log,
             options: SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) }.to_u8(),
         };
-        if !start_flight(conns, slot, flight, || Source::Retained(Box::new(hit.clone()))) {
+        if !start_flight(conns, slot, flight, source) {
             return true;
         }
     }

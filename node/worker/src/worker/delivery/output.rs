@@ -1,0 +1,193 @@
+//! Messages on their way into the output of a connection: at once, or from its queue when there is room.
+
+use holdfast_codec::Qos;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_channel::ConnectionKey;
+
+use super::Delivery;
+use super::large_outputs::LARGE_BYTES;
+use super::qos0_queues::QueuedMessage;
+use crate::worker::client_events::message_dropped;
+use crate::worker::conn::{List, Phase};
+use crate::worker::connections::Connections;
+use crate::worker::encoded::{ClientForm, PublishForm, encode_directly};
+use crate::worker::origin::Message;
+use crate::worker::subscription_index::Receiver;
+
+impl Delivery {
+    /// Writes a QoS 0 message to a client that needs nothing of its session. Returns false if it needs that.
+    #[inline]
+    pub(super) fn write_direct(
+        &mut self,
+        conns: &mut Connections,
+        receiver: &Receiver,
+        message: Message<'_>,
+    ) -> bool {
+        let Message { record, expiry, .. } = message;
+        let (Some(authorized), false, true) =
+            (receiver.authorized, receiver.no_local, receiver.ids.is_empty())
+        else {
+            return false;
+        };
+        let Some((conn, client, env)) =
+            conns.direct_receiver(receiver.slot).filter(|_| record.payload.len() <= LARGE_BYTES)
+        else {
+            return false;
+        };
+        if conn.is_output_full(env.settings.out_bytes_max) {
+            self.queues.push(conns, &mut self.encoded, receiver, message);
+            return true;
+        }
+        let retain = receiver.retain_as_published && record.retain;
+        let (qos, packet_id) = (Qos::AtMostOnce, None);
+        let form = PublishForm { qos, retain, dup: false, expiry, ids: &[], packet_id, authorized };
+        let client = ClientForm { version: client.version, alias: None, packet_max: client.packet_max };
+        let before = conn.output.len();
+        if self.encoded.write(&mut conn.output, record, form, client) {
+            env.counters.message_out(qos, conn.output.len() - before);
+            conn.delivered = conn.delivered.wrapping_add(1);
+            conns.mark_output(receiver.slot);
+        } else {
+            message_dropped(conns, receiver.slot, Dropped::PacketTooLarge, record.topic);
+        }
+        true
+    }
+
+    /// Appends a PUBLISH to a connection's output. Returns false if it is larger than the client accepts.
+    pub(super) fn write_publish(
+        &mut self,
+        conns: &mut Connections,
+        slot: u32,
+        record: &Record<'_>,
+        form: PublishForm<'_>,
+    ) -> bool {
+        let fits = self.append_publish(conns, slot, record, form);
+        if fits {
+            count_sent(conns, slot);
+        }
+        fits
+    }
+
+    #[inline]
+    fn append_publish(
+        &mut self,
+        conns: &mut Connections,
+        slot: u32,
+        record: &Record<'_>,
+        form: PublishForm<'_>,
+    ) -> bool {
+        let Some(conn) = conns.at(slot) else { return true };
+        let Phase::Open(session) = &mut conn.phase else { return true };
+        let (version, packet_max) = (session.version, session.packet_max);
+        let unmounted = session.client.mount_point().and_then(|prefix| record.topic.strip_prefix(prefix));
+        let client =
+            ClientForm { version, alias: session.alias_for(unmounted.unwrap_or(record.topic)), packet_max };
+        let before = conn.output.len();
+        let fits = match unmounted {
+            Some(topic) => encode_directly(&mut conn.output, &Record { topic, ..*record }, form, client),
+            None => self.encoded.write(&mut conn.output, record, form, client),
+        };
+        if !fits {
+            message_dropped(conns, slot, Dropped::PacketTooLarge, record.topic);
+            return false;
+        }
+        conn.delivered = conn.delivered.wrapping_add(1);
+        let bytes = conn.output.len() - before;
+        conns.env.counters.message_out(form.qos, bytes);
+        if record.payload.len() > LARGE_BYTES {
+            self.large.count(conns, slot, 0);
+        }
+        conns.mark_output(slot);
+        true
+    }
+
+    /// Queues a QoS 0 message. It counts for the rate limits now.
+    pub(super) fn queue_qos0(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) {
+        if self.queues.push(conns, &mut self.encoded, receiver, message) {
+            count_sent(conns, receiver.slot);
+        }
+    }
+
+    /// A socket has accepted output.
+    pub(in crate::worker) fn output_written(&mut self, conns: &mut Connections, slot: u32) {
+        let Some(listed) = conns.at(slot).map(|conn| conn.listed) else { return };
+        if listed.has(List::LargeOutput) {
+            self.large.written(conns, slot);
+            self.resume_large(conns);
+        }
+        if listed.has(List::Queued) {
+            self.queues.ready.push(slot);
+        }
+        conns.schedule_catch_up(slot);
+    }
+
+    fn resume_large(&mut self, conns: &mut Connections) {
+        for slot in self.large.take_admitted(conns) {
+            self.queues.ready.push(slot);
+            conns.schedule_catch_up(slot);
+        }
+    }
+
+    /// Lets the slowest readers give way. Returns those that have to be closed for that.
+    pub(in crate::worker) fn check_budgets(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
+        self.encoded.clear();
+        self.queues.drop_old(conns);
+        self.resume_large(conns);
+        self.large.stalled(conns)
+    }
+
+    pub(in crate::worker) fn has_ready_queues(&self) -> bool {
+        !self.queues.ready.is_empty()
+    }
+
+    /// End of turn: moves queued messages into the outputs that have room.
+    pub(in crate::worker) fn send_queued(&mut self, conns: &mut Connections) {
+        let bytes_max = conns.env.settings.out_bytes_max;
+        for slot in std::mem::take(&mut self.queues.ready) {
+            while conns.at(slot).is_some_and(|conn| conn.unwritten() < bytes_max)
+                && self
+                    .queues
+                    .first(slot)
+                    .is_some_and(|first| self.large.admit(conns, slot, first.record.len()))
+                && let Some(message) = self.queues.pop(conns, slot)
+            {
+                self.write_queued(conns, slot, &message);
+            }
+        }
+    }
+
+    fn write_queued(&mut self, conns: &mut Connections, slot: u32, message: &QueuedMessage) {
+        let record = message.record.decode();
+        let Some(authorized) =
+            conns.session_at(slot).and_then(|session| session.client.authorize(record.topic))
+        else {
+            return;
+        };
+        let waited = u32::try_from((conns.env.now.monotonic - message.queued_at) / 1_000).unwrap_or(u32::MAX);
+        let expiry = message.expiry.map(|seconds| seconds.saturating_sub(waited));
+        if waited > 0 && expiry == Some(0) {
+            return message_dropped(conns, slot, Dropped::Expired, record.topic);
+        }
+        let form = PublishForm {
+            qos: Qos::AtMostOnce,
+            retain: message.retain,
+            dup: false,
+            expiry,
+            ids: &message.ids,
+            packet_id: None,
+            authorized,
+        };
+        self.encoded.clear();
+        self.append_publish(conns, slot, &record, form);
+    }
+}
+
+/// Counts a message for the rate limits of its receiver and of the cluster.
+#[inline]
+fn count_sent(conns: &mut Connections, slot: u32) {
+    if let Some(session) = conns.session_at(slot) {
+        session.client.message_sent();
+        conns.message_sent(slot);
+    }
+}

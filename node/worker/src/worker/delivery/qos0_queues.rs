@@ -1,0 +1,152 @@
+//! QoS 0 messages that wait behind the full output of a connection. All queues share a budget of the node.
+//!
+//! A worker keeps each message once, and encodes it when its turn comes. The reader whose first message has waited longest gives way
+//! first. Invariant: no other message overtakes a queue.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_channel::byte_count::Charge;
+
+use crate::worker::client_events::message_dropped;
+use crate::worker::conn::List;
+use crate::worker::connections::Connections;
+use crate::worker::encoded::{EncodedPublishes, SharedRecord};
+use crate::worker::origin::Message;
+use crate::worker::subscription_index::Receiver;
+
+/// Limits of one queue. Further messages are dropped, so that a reader that is always too slow does not get ever older ones.
+const MESSAGES_MAX: usize = 10_000;
+const BYTES_MAX: usize = 64 << 20;
+/// Time after which a queue yields: to other queues if half of the budget is used, and to the QoS 1 and 2 of its session. Unit: ms.
+const YIELD_AFTER: u64 = 2_000;
+
+/// The queues of one worker. None is empty.
+#[derive(Debug, Default)]
+pub(super) struct Qos0Queues {
+    /// By slot.
+    queues: BTreeMap<u32, Queue>,
+    /// Slots whose output may have room again.
+    pub(super) ready: Vec<u32>,
+    /// No message was queued before this monotonic time, ms.
+    oldest: u64,
+}
+
+#[derive(Debug)]
+struct Queue {
+    messages: VecDeque<QueuedMessage>,
+    bytes: usize,
+    began_at: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct QueuedMessage {
+    pub(super) record: Rc<SharedRecord>,
+    pub(super) retain: bool,
+    pub(super) ids: Box<[u32]>,
+    /// Seconds that were left of its expiry at `queued_at`.
+    pub(super) expiry: Option<u32>,
+    /// Monotonic time, ms.
+    pub(super) queued_at: u64,
+    _charge: Charge,
+}
+
+impl Qos0Queues {
+    /// Queues a message, or counts it as dropped and returns false.
+    pub(super) fn push(
+        &mut self,
+        conns: &mut Connections,
+        encoded: &mut EncodedPublishes,
+        receiver: &Receiver,
+        message: Message<'_>,
+    ) -> bool {
+        let (slot, now, Message { record, expiry, .. }) = (receiver.slot, conns.env.now.monotonic, message);
+        if !self.make_room(conns, slot) {
+            message_dropped(conns, slot, Dropped::OutgoingFull, record.topic);
+            return false;
+        }
+        let count = &conns.env.context.shared.queued_qos0;
+        let queued = QueuedMessage {
+            record: encoded.shared_record(record, count),
+            retain: receiver.retain_as_published && record.retain,
+            ids: receiver.ids[..].into(),
+            expiry,
+            queued_at: now,
+            _charge: count.charge(size_of::<QueuedMessage>() + size_of_val(&receiver.ids[..])),
+        };
+        let queue =
+            self.queues.entry(slot).or_insert(Queue { messages: VecDeque::new(), bytes: 0, began_at: now });
+        queue.bytes += queued.record.len();
+        queue.messages.push_back(queued);
+        if let Some(conn) = conns.at(slot) {
+            conn.listed.enter(List::Queued);
+        }
+        true
+    }
+
+    fn make_room(&mut self, conns: &mut Connections, slot: u32) -> bool {
+        let now = conns.env.now.monotonic;
+        if let Some(queue) = self.queues.get(&slot)
+            && (queue.messages.len() >= MESSAGES_MAX
+                || queue.bytes >= BYTES_MAX
+                || now > queue.began_at + YIELD_AFTER
+                    && conns.session_at(slot).is_some_and(|session| session.outbound.has_waiting()))
+        {
+            return false;
+        }
+        let waits_since = self.first(slot).map_or(now, |first| first.queued_at);
+        while conns.env.context.shared.queued_qos0.get() >= conns.env.settings.queued_qos0_bytes_max {
+            if self.oldest >= waits_since {
+                return false;
+            }
+            self.drop_before(conns, self.oldest + 1);
+        }
+        true
+    }
+
+    pub(super) fn first(&self, slot: u32) -> Option<&QueuedMessage> {
+        self.queues.get(&slot)?.messages.front()
+    }
+
+    pub(super) fn pop(&mut self, conns: &mut Connections, slot: u32) -> Option<QueuedMessage> {
+        let queue = self.queues.get_mut(&slot)?;
+        let message = queue.messages.pop_front()?;
+        queue.bytes -= message.record.len();
+        if queue.messages.is_empty() {
+            self.queues.remove(&slot);
+            conns.at(slot)?.listed.leave(List::Queued);
+            conns.schedule_catch_up(slot);
+        } else if queue.messages.len() < queue.messages.capacity() / 4 {
+            queue.messages.shrink_to_fit();
+        }
+        Some(message)
+    }
+
+    /// Keeps half of the budget for bursts, also for those on other workers.
+    pub(super) fn drop_old(&mut self, conns: &mut Connections) {
+        let time = conns.env.now.monotonic.saturating_sub(YIELD_AFTER);
+        if self.oldest < time
+            && conns.env.context.shared.queued_qos0.get() > conns.env.settings.queued_qos0_bytes_max / 2
+        {
+            self.drop_before(conns, time);
+        }
+    }
+
+    fn drop_before(&mut self, conns: &mut Connections, time: u64) {
+        self.oldest = conns.env.now.monotonic;
+        for slot in self.queues.keys().copied().collect::<Vec<_>>() {
+            self.drop_of(conns, slot, time);
+            self.oldest = self.first(slot).map_or(self.oldest, |first| first.queued_at.min(self.oldest));
+        }
+    }
+
+    /// Drops the messages of one queue that were queued before `time`.
+    pub(super) fn drop_of(&mut self, conns: &mut Connections, slot: u32, time: u64) {
+        while self.first(slot).is_some_and(|first| first.queued_at < time)
+            && let Some(message) = self.pop(conns, slot)
+        {
+            message_dropped(conns, slot, Dropped::OutgoingFull, message.record.decode().topic);
+        }
+    }
+}
