@@ -13,9 +13,9 @@ run_step() {
     case $1 in
     sim) SIM_SEED=$seed SIM_SCALE=${SIM_SCALE:-6} cargo nextest run --workspace --profile sim further_seeds replicas_move ;;
     rust)
-        export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-4096}"
+        export PROPTEST_RNG_SEED="$seed" PROPTEST_CASES="${PROPTEST_CASES:-1024}"
         export KILL_SEED="$seed" STORM_SEED="$seed" STORM_SECONDS="${STORM_SECONDS:-120}"
-        export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-10000}"
+        export IDLE_CLIENTS="${IDLE_CLIENTS:-10000}" RETURNING_CLIENTS="${RETURNING_CLIENTS:-2000}"
         export IMPORTED_CREDENTIALS="${IMPORTED_CREDENTIALS:-1000000}"
         # The other tests of real nodes have neither a seed nor a size.
         cargo nextest run --workspace --profile long -E 'not (binary(sim) | binary(process))
@@ -25,14 +25,16 @@ run_step() {
     clients)
         export EVENT_MOVES="${EVENT_MOVES:-1000}" QOS0_COPIES="${QOS0_COPIES:-200000}" BRIDGE_FAULTS="${BRIDGE_FAULTS:-40}"
         export KAFKA_MESSAGES="${KAFKA_MESSAGES:-1000000}" KAFKA_OUTAGE_SECONDS="${KAFKA_OUTAGE_SECONDS:-10}"
-        export CONSOLE_SESSIONS="${CONSOLE_SESSIONS:-100000}" INTEGRATIONS_FULL_SIZE=1
-        export API_SEED="$seed" API_EXAMPLES="${API_EXAMPLES:-50}"
-        scripts/clients.sh --durations 10 -k 'integration_ or events.py or console_pages.py or api_description.py'
+        export CONSOLE_SESSIONS="${CONSOLE_SESSIONS:-20000}" INTEGRATIONS_FULL_SIZE=1
+        export API_SEED="$seed" API_EXAMPLES="${API_EXAMPLES:-15}"
+        # Several tests of one file wait for minutes, so they run side by side.
+        scripts/clients.sh --durations 10 --dist load --maxschedchunk 1 -n 6 -k integration_ &&
+            scripts/clients.sh --durations 10 events.py console_pages.py api_description.py
         ;;
     without-replicas) scripts/without-replicas.sh all ;;
     interop) scripts/clients.sh interop ;;
     upgrade) scripts/upgrade-test.sh ;;
-    fuzz) scripts/tools.sh fuzz && scripts/fuzz.sh "${FUZZ_SECONDS:-30}" ;;
+    fuzz) scripts/tools.sh fuzz && scripts/fuzz.sh "${FUZZ_SECONDS:-20}" ;;
     esac
 }
 

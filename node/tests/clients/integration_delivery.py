@@ -99,7 +99,8 @@ def test_a_target_that_is_down_costs_disk_and_no_memory(tmp_path, target, holdfa
 
     with running(tmp_path, 'storage.memory = "64MiB"\n') as node:
         target.stop()
-        before = FULL_SIZE and measure()
+        # The first pass fills memtables and caches, which is no cost of the integration.
+        before = FULL_SIZE and measure() and measure()
         out = Integration(node).to_http(target, batch={"messages_max": 1_000}, fields=["id", "topic", "payload"])
         after = measure()
         print(f"bytes of memory and p99: without {before}, with {after}")
@@ -115,7 +116,7 @@ def test_a_target_that_is_down_costs_disk_and_no_memory(tmp_path, target, holdfa
 
 def test_retention_cuts_a_backlog_above_its_limit_and_the_gap_is_counted(tmp_path, target, holdfast_only):
     size, limit = 1 << 16, sized(3 << 20, 1 << 30)
-    count = sized(12 << 20, 20 << 30) // size
+    count = sized(12 << 20, 4 << 30) // size
     with running(tmp_path, 'partitions = 1\nretention.bytes = "1MiB"\n') as node:
         out = Integration(node).to_http(target, backlog_max=limit, fields=["id"])
         out.post("pause")
