@@ -4,8 +4,8 @@
 //! | --- | --- | --- | --- | --- |
 //! | 0 | control | 1 MiB | 64 MiB | dropped, Raft sends again |
 //! | 1, 2 | append, by group | 16 MiB each | 48 MiB | dropped, Raft sends again |
-//! | 3 | rpc | 8 MiB | 40 MiB | refused, the caller keeps the frame |
-//! | 4 | feed | 8 MiB | 32 MiB | refused, the reader falls back to its cursor |
+//! | 3 | rpc | 16 MiB | 40 MiB | refused, the caller keeps the frame |
+//! | 4 | feed | 16 MiB | 32 MiB | refused, the reader falls back to its cursor |
 //! | 5 | QoS 0 | 16 MiB | 24 MiB | dropped and counted |
 //! | 6 | bulk | 32 MiB | 16 MiB | refused, the sender waits |
 //!
@@ -59,7 +59,7 @@ const MIB: usize = 1 << 20;
 /// Maximum size of each queue in bytes. A LAN carries it in well under a second, so frames are not outdated when
 /// they arrive.
 pub(super) const QUEUE_BYTES_MAX: [usize; QUEUES] =
-    [MIB, 16 * MIB, 16 * MIB, 8 * MIB, 8 * MIB, 16 * MIB, 32 * MIB];
+    [MIB, 16 * MIB, 16 * MIB, 16 * MIB, 16 * MIB, 16 * MIB, 32 * MIB];
 
 /// Size of the inbox, in bytes, from which a queue's stream is not read. The more urgent a lane, the higher its
 /// limit.

@@ -156,8 +156,12 @@ impl SecurityContext {
     fn find_mount_point(&self) -> Result<Option<Box<str>>, MountFault> {
         let of_listener = self.policy.listener().and_then(|listener| listener.rules.mount_point.as_ref());
         let roles = if let ClientRules::Roles(roles) = &self.rules { Some(roles) } else { None };
+        // Rules or roles in a token replace the roles of its provider, but must not lead out of their mount point.
+        let provider =
+            if let Proof::Provider { name, .. } = &self.principal.proof { Some(name) } else { None };
+        let of_provider = provider.into_iter().flat_map(|name| self.policy.mount_points_of_provider(name));
         MountPoint::agreed(
-            roles.into_iter().flat_map(ClientRoles::mount_points).chain(of_listener),
+            roles.into_iter().flat_map(ClientRoles::mount_points).chain(of_listener).chain(of_provider),
             self.principal.user.as_deref(),
         )
     }
@@ -195,7 +199,7 @@ impl SecurityContext {
     #[doc(hidden)]
     #[inline]
     pub fn allows_flags(&self, action: Action, topic: &str, flags: PacketFlags) -> bool {
-        self.ordered_rules().is_none_or(|rules| rules.holds_with(action, topic, flags))
+        self.ordered_rules().is_none_or(|rules| rules.allow_with(action, topic, flags))
     }
 
     #[inline]
@@ -205,10 +209,10 @@ impl SecurityContext {
 
     /// Whether the session or will of the client has a form that nodes know from feature level 7 on.
     #[doc(hidden)]
-    pub fn needs_level_7(&self) -> bool {
+    pub fn needs_level_7(&self, has_will: bool) -> bool {
         self.policy.listener().is_some()
-            || self.ordered_rules().is_some()
-            || self.subject() != self.principal.subject()
+            || self.mount_point.is_some()
+            || has_will && self.ordered_rules().is_some()
     }
 
     /// Whether its rules are those of an ACL file.

@@ -1,4 +1,4 @@
-//! Rules of one client of which the first that matches decides, as in EMQX. Its names are filled in.
+//! Rules of one client of which the first that matches decides, as in EMQX. No match denies. Its names are filled in.
 
 use holdfast_node_base::topic::{covers, matches_filter, overlaps};
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ impl OrderedRules {
             let is_filter = !rule.exact || rule.allows && action == Action::Subscribe;
             if is_filter { matches_filter(&rule.topic, topic) } else { *rule.topic == *topic }
         });
-        first.map_or(Verdict::NoRule, |rule| if rule.allows { Verdict::Allowed } else { Verdict::Denied })
+        if first.is_some_and(|rule| rule.allows) { Verdict::Allowed } else { Verdict::Denied }
     }
 
     pub(crate) fn decide_filter(&self, filter: &str, flags: Option<PacketFlags>) -> FilterVerdict {
@@ -76,18 +76,13 @@ impl OrderedRules {
             let denies_messages = !(rule.allows || rule.exact && rule.topic.contains(['+', '#']));
             verdict.partly_denied |= denies_messages && overlaps(&rule.topic, filter);
         }
-        verdict
+        FilterVerdict { denied: true, ..verdict }
     }
 
-    /// Whether the decision that was made without the flags also holds with them.
-    pub(crate) fn holds_with(&self, action: Action, topic: &str, flags: PacketFlags) -> bool {
-        let of_filter = |flags| {
-            let FilterVerdict { allowed, denied, .. } = self.decide_filter(topic, flags);
-            (allowed, denied)
-        };
+    pub(crate) fn allow_with(&self, action: Action, topic: &str, flags: PacketFlags) -> bool {
         match action {
-            Action::Publish => self.decide(action, topic, Some(flags)) == self.decide(action, topic, None),
-            Action::Subscribe => of_filter(Some(flags)) == of_filter(None),
+            Action::Publish => self.decide(action, topic, Some(flags)) == Verdict::Allowed,
+            Action::Subscribe => self.decide_filter(topic, Some(flags)).allowed,
         }
     }
 }

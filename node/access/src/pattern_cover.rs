@@ -13,7 +13,7 @@ use regex_automata::{Anchored, Input, MatchKind};
 /// Answers that are remembered. Beyond that all are forgotten.
 const ANSWERS_MAX: usize = 256;
 /// Transitions of one search. Beyond that the answer is no.
-const STEPS_MAX: usize = 100_000;
+const STEPS_MAX: usize = 10_000;
 /// They stand for the characters of two, three and four bytes.
 const WIDE_CHARACTERS: [char; 3] = ['\u{e4}', '\u{6d77}', '\u{1f30a}'];
 
@@ -34,16 +34,19 @@ impl PatternCover {
     }
 
     pub(crate) fn includes(&self, filter: &str) -> bool {
-        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = lock().get(filter) {
+            return *known;
+        }
+        let automaton = &self.automaton;
+        let answer = Search { automaton, cache: automaton.create_cache(), steps_left: STEPS_MAX }.run(filter)
+            == Some(true);
+        let mut answers = lock();
         if answers.len() >= ANSWERS_MAX {
             answers.clear();
         }
-        let automaton = &self.automaton;
-        let search = || {
-            Search { automaton, cache: automaton.create_cache(), steps_left: STEPS_MAX }.run(filter)
-                == Some(true)
-        };
-        *answers.entry(filter.into()).or_insert_with(search)
+        answers.insert(filter.into(), answer);
+        answer
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use holdfast_node_base::topic::is_filter;
+use holdfast_node_base::topic::{is_filter, is_reserved};
 use regex::{RegexSet, RegexSetBuilder};
 
 use crate::action::Action;
@@ -58,8 +58,14 @@ impl Patterns {
             Action::Publish => &self.publish,
             Action::Subscribe => &self.subscribe,
         };
-        // Topics of the broker itself never match, as with a filter that begins with a wildcard [MQTT-4.7.2-1].
-        patterns.as_ref().is_some_and(|patterns| !text.starts_with('$') && patterns.is_match(text))
+        let Some(patterns) = patterns else { return false };
+        if !text.starts_with('$') {
+            return patterns.is_match(text);
+        }
+        // Like a filter [MQTT-4.7.2-1], a pattern must name such a first level.
+        let start = format!("^(?:{}/", regex::escape(text.split('/').next().unwrap_or_default()));
+        !is_reserved(text)
+            && patterns.matches(text).iter().any(|at| patterns.patterns()[at].starts_with(&start))
     }
 }
 

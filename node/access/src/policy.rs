@@ -8,6 +8,7 @@ use crate::acl::Acl;
 use crate::blocks::Blocks;
 use crate::credential::CredentialId;
 use crate::listener::{AnonymousClients, ListenerAccess, PASSWORD_FILE, Users};
+use crate::mount_point::MountPoint;
 use crate::password::PasswordHash;
 use crate::principal::{CredentialProof, Principal};
 use crate::provider::{
@@ -130,6 +131,18 @@ impl Policy {
 
     pub(crate) fn listener_named(&self, name: &str) -> Option<&ListenerAccess> {
         self.files.listeners.iter().find(|listener| listener.name == name)
+    }
+
+    pub(crate) fn mount_points_of_provider(&self, name: &str) -> impl Iterator<Item = &MountPoint> {
+        let provider = self.providers.iter().find(|provider| **provider.name() == *name);
+        provider
+            .into_iter()
+            .flat_map(|provider| provider.roles().iter())
+            .filter_map(|role| self.stored.role(role)?.mount_point.as_ref())
+    }
+
+    pub(crate) fn mount_points_of_roles(&self) -> impl Iterator<Item = &MountPoint> {
+        self.stored.mount_points()
     }
 
     fn listener_acl(&self) -> Option<&Acl> {

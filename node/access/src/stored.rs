@@ -7,6 +7,7 @@ use foldhash::fast::RandomState;
 
 use crate::blocks::Blocks;
 use crate::document::StoredDocument;
+use crate::mount_point::MountPoint;
 use crate::provider::{CertificateRule, ClusterSecret, Provider, Secrets};
 use crate::stored_role::StoredRole;
 
@@ -109,6 +110,10 @@ impl Stored {
     /// The role with this name.
     pub(crate) fn role(&self, name: &str) -> Option<&Arc<StoredRole>> {
         self.roles.get(name)
+    }
+
+    pub(crate) fn mount_points(&self) -> impl Iterator<Item = &MountPoint> {
+        self.roles.values().filter_map(|role| role.mount_point.as_ref())
     }
 
     pub(crate) fn ambiguous_roles(&self) -> impl Iterator<Item = &str> {

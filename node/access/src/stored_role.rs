@@ -30,7 +30,7 @@ pub struct StoredRole {
     is_damaged: bool,
     /// Rules of a provider for one client, of which the first that matches decides.
     pub(crate) ordered: Option<OrderedRules>,
-    mount_point: Option<MountPoint>,
+    pub(crate) mount_point: Option<MountPoint>,
     quotas: Quotas,
     grants_parts: bool,
     limits: ClientLimits,

@@ -52,6 +52,11 @@ impl<'a> Subject<'a> {
         Self { mount_point, user }
     }
 
+    /// Whether it has a mount point or the password file of a listener.
+    pub fn is_scoped(self) -> bool {
+        self.mount_point.is_some() || matches!(self.user, SubjectUser::File { listener: Some(_), .. })
+    }
+
     /// The name of the user.
     pub fn name(self) -> Option<&'a str> {
         match self.user {

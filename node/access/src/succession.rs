@@ -24,6 +24,7 @@ impl Succession {
                 }
                 // Otherwise a role or a listener has got another mount point.
                 is_mount_of_listener(policy, owner) && is_mount_of_listener(policy, client)
+                    || may_be_another_tenant(policy, owner)
             }
             SubjectUser::Anonymous => policy.allows_anonymous_anywhere(),
             SubjectUser::File { listener: None, name } => policy.is_user(name),
@@ -59,4 +60,12 @@ fn is_mount_of_listener(policy: &Policy, subject: Subject<'_>) -> bool {
             .transpose();
         prefix.is_ok_and(|prefix| prefix.as_deref() == subject.mount_point)
     })
+}
+
+/// A provider may give two clients the same name and different roles.
+fn may_be_another_tenant(policy: &Policy, owner: Subject<'_>) -> bool {
+    let mut prefixes =
+        policy.mount_points_of_roles().filter_map(|mount_point| mount_point.fill(owner.name()).ok());
+    matches!(owner.user, SubjectUser::Provider(_))
+        && prefixes.any(|prefix| owner.mount_point == Some(&prefix))
 }

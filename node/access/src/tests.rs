@@ -169,15 +169,18 @@ fn placeholders_stand_for_one_literal_level() {
         )
     };
     for bad in ["x/#", "#", "+", "a/b", "", "a\0b", "x+"] {
-        assert_eq!(
-            try_context(&policy, Some("ann"), bad).err(),
-            Some(AccessRefusal::UnusableName(UnusableName)),
-            "{bad}"
-        );
-        assert_eq!(of_user(bad).err(), Some(AccessRefusal::UnusableName(UnusableName)), "{bad}");
+        let (by_id, by_user) = (context(&policy, Some("ann"), bad), of_user(bad).expect("admitted"));
+        assert!(may_receive(&by_id, "ann/in") && may_receive(&by_user, "dev/pump/t"), "{bad}");
+        for level in [bad, "x"] {
+            assert!(
+                !may_receive(&by_id, &format!("dev/{level}/t"))
+                    && !may_receive(&by_user, &format!("{level}/in")),
+                "{bad}"
+            );
+        }
     }
     // It would allow topics of the broker itself.
-    assert!(of_user("$SYS").is_err());
+    assert!(!may_receive(&of_user("$SYS").expect("admitted"), "$SYS/in"));
     assert!(try_context(&policy, Some("ann"), "$SYS").is_ok());
 }
 

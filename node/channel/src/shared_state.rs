@@ -119,6 +119,9 @@ pub struct SharedState {
     /// Output buffers with a large message.
     #[doc(hidden)]
     pub large_outputs: ByteCount,
+    /// Large messages that wait for room among them.
+    #[doc(hidden)]
+    pub large_waiting: ByteCount,
 }
 
 #[derive(Debug, Default)]
@@ -158,6 +161,7 @@ impl SharedState {
             allows_level_7: AtomicBool::new(false),
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),
+            large_waiting: ByteCount::default(),
         }
     }
 

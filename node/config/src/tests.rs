@@ -36,7 +36,7 @@ fn defaults_are_a_whole_configuration() {
     assert_eq!((config.partitions, config.session_groups, config.replicas), (16, 8, 3));
     assert_eq!((config.storage.fsync, config.storage.bytes_max), (Fsync::Always, None));
     assert_eq!((config.node_id, config.fault, config.workers > 0), (None, None, true));
-    assert_eq!((config.mqtt.packet_bytes_max, config.shutdown_grace.as_secs()), (1 << 20, 10));
+    assert_eq!((config.mqtt.packet_bytes_max, config.shutdown_grace.as_secs()), (8 << 20, 10));
     assert!(config.warnings.is_empty() && config.allow_anonymous && config.mqtt.connections_max.is_none());
 }
 
@@ -171,9 +171,15 @@ fn users_and_rules_come_from_files_that_are_checked() {
 }
 
 #[test]
-fn what_this_version_cannot_do_is_refused() {
-    let error = load_file("[listener.a]\nproviders = [\"certificate\"]\n").expect_err("refused").to_string();
-    assert!(error.contains("listener.a.providers: is not available in this version"), "{error}");
+fn a_listener_with_users_of_its_own_may_be_open_to_other_machines() {
+    let open = "[listener.a]\nkind = \"mqtt\"\naddress = \"0.0.0.0:1\"\n";
+    assert!(load_file(&format!("{open}providers = [\"certificate\"]\n")).is_ok());
+    let error = load_file(&format!("{open}mount_point = \"a\"\n")).expect_err("refused").to_string();
+    assert!(
+        error.contains("is open to other machines")
+            && error.contains("listener.a.mount_point: must end with `/`"),
+        "{error}"
+    );
 }
 
 #[test]

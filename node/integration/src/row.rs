@@ -43,7 +43,10 @@ impl IntegrationRow {
                 _ => false,
             }
         }
-        ["topics", "out", "in"].into_iter().filter_map(|field| self.settings.get(field)).any(has_such_topic)
+        ["topics", "out", "in", "reply"]
+            .into_iter()
+            .filter_map(|field| self.settings.get(field))
+            .any(has_such_topic)
     }
 }
 

@@ -192,8 +192,7 @@ impl SharedFetch {
         let filters = if self.filters.iter().map(String::len).sum::<usize>() <= FILTER_BYTES_MAX {
             self.filters.iter().cloned().collect()
         } else {
-            let prefixes = holdfast_node_base::routing::LOGGED_PREFIXES.into_iter().chain([""]);
-            prefixes.map(|prefix| format!("{prefix}#")).collect()
+            self.filters.iter().map(|filter| widest(filter)).collect::<BTreeSet<_>>().into_iter().collect()
         };
         FetchRecords { from: self.from, filters, offsets: Vec::new() }
     }
@@ -235,5 +234,13 @@ impl CachedAnswer {
         indexes.dedup();
         let entries = indexes.into_iter().map(|at| Arc::clone(&entries[at])).collect();
         Some(Found { entries, through, truncated, missing: Vec::new() })
+    }
+}
+
+/// The widest filter that covers this one. `#` matches no topic that begins with `$`.
+fn widest(filter: &str) -> String {
+    match filter.split('/').next() {
+        Some(level) if level.starts_with('$') => format!("{level}/#"),
+        _ => "#".to_owned(),
     }
 }

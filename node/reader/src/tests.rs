@@ -14,6 +14,7 @@ use holdfast_node_channel::ReadRequest;
 use crate::partition_reader::PartitionReader;
 use crate::questions::{FindOldest, answer_encoded, encode};
 use crate::record_reader::{Found, RecordReader};
+use crate::records_message::FetchRecords;
 use crate::remote_reads::RemoteReads;
 
 const PARTITION: Partition = Partition::new(0);
@@ -209,4 +210,14 @@ fn the_gap_of_a_recovery_is_reported_from_any_offset_in_it_and_is_not_indexed() 
     }
     let found = read(GAP + 300);
     assert_eq!((found.truncated, found.entries[0].base.get()), (0, GAP + 307));
+}
+
+#[test]
+fn filters_that_are_too_long_for_a_fetch_are_widened_also_below_dollar_levels() {
+    let filters = ["a/".repeat(1 << 20), "$aws/things/+".to_owned()];
+    let mut remote = RemoteReads::default();
+    remote.add(ReadRequest { filters: filters.into(), ..by_filter("", 0) });
+    remote.start_fetches();
+    let question: FetchRecords = prost::Message::decode(remote.fetches.remove(0).question).unwrap();
+    assert_eq!(question.filters, ["#", "$aws/#"]);
 }

@@ -15,6 +15,7 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
 use x509_parser::extensions::GeneralName;
+use x509_parser::x509::X509Version;
 
 /// Interval between two checks of the files.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -157,14 +158,24 @@ fn configuration(files: &ListenerTls) -> Result<TlsFiles, CertificateError> {
 
 fn verifier(ca: &Path, crl: Option<&Path>, optional: bool) -> Result<ClientVerifier, CertificateError> {
     let (mut roots, certificates) = (RootCertStore::empty(), read(ca, pem::certificates)?);
-    for certificate in &certificates {
+    // Of version 1 only a root is an authority.
+    let is_old_leaf = |der| {
+        x509_parser::parse_x509_certificate(der).is_ok_and(|(_, parsed)| {
+            parsed.version() == X509Version::V1 && parsed.subject() != parsed.issuer()
+        })
+    };
+    for certificate in certificates.iter().filter(|der| !is_old_leaf(der)) {
         roots
             .add(certificate.clone())
             .map_err(|source| CertificateError::Invalid { path: ca.to_owned(), source })?;
     }
     let lists = crl.map_or(Ok(Vec::new()), |crl| read(crl, pem::revocation_lists))?;
+    let has_roots = !roots.is_empty();
     let verifier = ClientVerifier::new(roots, certificates, lists, optional);
-    verifier.map_err(|source| CertificateError::Clients { path: crl.unwrap_or(ca).to_owned(), source })
+    verifier.map_err(|source| CertificateError::Clients {
+        path: crl.filter(|_| has_roots).unwrap_or(ca).to_owned(),
+        source,
+    })
 }
 
 fn read<T>(path: &Path, parse: fn(&[u8]) -> std::io::Result<T>) -> Result<T, CertificateError> {

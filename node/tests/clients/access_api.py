@@ -1,5 +1,7 @@
 """Users and their clients, for the tests of access."""
 
+import types
+
 import raw as mqtt
 from broker import call, until
 
@@ -60,3 +62,22 @@ def administer(node):
 
 def bearer(token):
     return {"Authorization": f"Bearer {token}"}
+
+
+def listener(node, kind, number=0):
+    """What a client needs of one listener. Those with a name follow the others, in the order of their names."""
+    return types.SimpleNamespace(host=node.host, port=node.addresses[kind][number])
+
+
+def refusal(node, text):
+    """Waits until a refusal with this text is in the log and in the list, and returns its row."""
+    until(lambda: node.lines, lambda lines: any(text in line and "peer=127.0.0." in line for line in lines), 20)
+    rows = until(lambda: call(node, "GET", "access/refusals")[1]["items"], lambda rows: text in str(rows), 20)
+    return next(row for row in rows if text in str(row))
+
+
+def subscribed(client, topic, qos=0):
+    """Whether a subscription is granted. It ends at once, so that it brings no message."""
+    code = client.send(mqtt.subscribe(topic, qos | 0x20, version=5)).expect(mqtt.SUBACK)[-1]
+    client.send(mqtt.unsubscribe(topic, version=5)).expect(mqtt.UNSUBACK)
+    return code == qos

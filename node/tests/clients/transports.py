@@ -56,6 +56,7 @@ proxy_from = ["192.0.2.0/24"]
 kind = "ws"
 address = "127.0.0.1:0"
 forwarded_from = ["127.0.0.1"]
+origins = []
 """
 
 
@@ -305,7 +306,7 @@ def wait_until_gone(broker, client_id):
 
 
 def test_pages_of_other_sites_may_not_connect(secure):
-    port = secure.addresses["ws"][0]
+    port = secure.addresses["ws"][1]
     for origin, expected in [("http://localhost:8000", 101), ("https://evil.example", 403), ("null", 403)]:
         client, status = open_websocket(port, f"Origin: {origin}\r\n")
         assert status == expected, origin

@@ -25,10 +25,10 @@ fn qos_0_frames_to_a_peer_that_does_not_read_are_dropped_at_the_limit() {
         }
     }
     let bytes = sent * frame_bytes;
-    assert!(bytes <= 40 * MIB, "inbox, window and queue are bounded: {bytes}");
+    assert!(bytes <= 52 * MIB, "inbox, window and queue are bounded: {bytes}");
     let figures = one.link.figures().remove(0);
     assert!(figures.dropped[Lane::Qos0.queue_index()] >= 200, "{figures:?}");
-    assert!(figures.queued_bytes[Lane::Qos0.queue_index()] > 3 << 20, "{figures:?}");
+    assert!(figures.queued_bytes[Lane::Qos0.queue_index()] > 15 << 20, "{figures:?}");
     assert_eq!(
         (figures.queued_bytes[Lane::Control.queue_index()], figures.dropped[Lane::Control.queue_index()]),
         (0, 0)

@@ -52,10 +52,10 @@ impl WillCredentials {
         let Some(policy) = groups.leaders.shared().policy() else { return true };
         let number_of = |name| policy.listeners().iter().position(|listener| listener.name == name);
         let policy = match will.listener.as_deref().map(number_of) {
-            None => &policy,
             Some(Some(listener)) => policy.of_listener(listener),
-            // Only the node that has the listener knows its rules, and it has checked the will at CONNECT.
-            Some(None) => return true,
+            // Only the node that has the listener knows its files, and it has checked the will at CONNECT.
+            Some(None) if will.client.is_none() => return true,
+            _ => &policy,
         };
         let now = CredentialId::from_subject(&will.username).and_then(|(id, created)| {
             let own =

@@ -3,7 +3,7 @@
 //! They read the client's session group, and ask the leaders of all other groups.
 
 use holdfast_codec::ReasonCode;
-use holdfast_node_access::{CredentialId, Subject, Succession, subscription_bytes};
+use holdfast_node_access::{CredentialId, Subject, SubjectUser, Succession, subscription_bytes};
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_state::session::op::Attach;
 use holdfast_node_state::session::record::Core;
@@ -63,16 +63,18 @@ fn check_subject(
     mut attach: Attach,
     then: impl FnOnce(&mut Hub, Result<Attach, ReasonCode>) + Send + 'static,
 ) {
-    let is_mounted = Subject::parse(&attach.username).mount_point.is_some();
-    let Some(policy) = hub.groups.leaders.shared().policy().filter(|policy| policy.has_users() || is_mounted)
+    let record = hub.groups.sessions(&attach.client_id).get(&attach.client_id);
+    let (subject, client) = (record.map(|record| &record.core.username), Subject::parse(&attach.username));
+    let is_scoped = client.is_scoped() || subject.is_some_and(|subject| Subject::parse(subject).is_scoped());
+    let Some(policy) = hub.groups.leaders.shared().policy().filter(|policy| policy.has_users() || is_scoped)
     else {
         return then(hub, Ok(attach));
     };
     attach.checks_user = true;
-    let record = hub.groups.sessions(&attach.client_id).get(&attach.client_id);
-    let subject = record.map(|record| &record.core.username);
-    // The subscriptions of a session without an owner lie outside the mount point.
-    attach.clean_start |= is_mounted && subject.is_some_and(String::is_empty);
+    // A session from before these rules has no owner. Its messages were for an anonymous client without a mount point.
+    let is_another =
+        client.is_scoped() || policy.has_listener_rules() && client.user != SubjectUser::Anonymous;
+    attach.clean_start |= is_another && subject.is_some_and(String::is_empty);
     let Some(subject) = subject.filter(|subject| !attach.may_have_session_of(subject)).cloned() else {
         return then(hub, Ok(attach));
     };

@@ -1,6 +1,7 @@
 //! Replies: the body of an answer as a message (MQTT 5.0, 4.10).
 
 use holdfast_codec::{Limits, Property, Qos, topic_name_valid};
+use holdfast_node_base::topic::is_reserved;
 use hyper::header::CONTENT_TYPE;
 
 use super::answer::{Answer, BodyEnd};
@@ -61,7 +62,5 @@ impl ReplyFormat {
 }
 
 fn is_valid(topic: &str) -> bool {
-    topic_name_valid(topic, &Limits::default())
-        && !topic.starts_with('$')
-        && !topic.contains(char::is_control)
+    topic_name_valid(topic, &Limits::default()) && !is_reserved(topic) && !topic.contains(char::is_control)
 }

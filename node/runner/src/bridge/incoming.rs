@@ -16,7 +16,7 @@ use super::effects::Effects;
 
 /// A topic that the session refuses. It replaces that of a dropped message, whose acknowledgement so keeps its place in
 /// the order [MQTT-4.6.0-2].
-const REFUSED_TOPIC: &str = "$";
+const REFUSED_TOPIC: &str = "$SYS";
 
 /// The direction `in`.
 pub(super) struct Incoming<'a> {

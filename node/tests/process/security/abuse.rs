@@ -278,7 +278,7 @@ fn a_qos_2_message_comes_again_as_it_was_after_a_reconnect_and_a_crash() {
 
 #[test]
 fn mqtt_3_3_4_9_more_than_the_receive_maximum_is_refused_with_0x93() {
-    let (_home, node) = node("[mqtt]\nreceive_maximum = 10\n");
+    let (_home, node) = node("[mqtt]\nreceive_maximum = 10\nreceive_maximum_strict = true\n");
     let mut client = node.clean(5, "client");
     for id in 1..=10 {
         client.publish(&Message::new("t", 2, b"x").id(id));

@@ -17,7 +17,6 @@ const SHA512: &str = "$6$FhtcpxNjGPYAg2fk$aHZw9B4g2nPeQGy4A4VaDn2dndbyjNCDCynIM/
 const PBKDF2: &str = "$7$101$12pH8pHcevNCQNoD$ElgcIDaC/I3xa+WhG6ep/Ut09H5bWcjW++mWFdiiDLLPqknUbpnRn3KWTp8EXpssUa/viDSrAEx1qkdViHo2fg==";
 const PASSWORD: &str = "kelp";
 
-const CLIENT_ID_NOT_VALID: u8 = 0x85;
 const NOT_AUTHORIZED: u8 = 0x87;
 
 /// Ann has a part of the topics, and Bob has all of them.
@@ -142,16 +141,19 @@ fn an_unknown_user_and_a_wrong_password_take_the_same_time() {
     let (_home, node) = node("", "");
     // Ten wrong secrets are free. A slow machine may take several intervals. It counts from the start of a turn, so less than a
     // whole one may pass here.
-    for (interval, rounds) in [(250, 3), (1_000, 2)] {
-        for (user, password) in [("eve", PASSWORD), ("bob", "Kelp"), ("ann", "Kelp")].repeat(rounds) {
-            let sent = Instant::now();
-            let connect = Connect { login: Some((user, password)), ..Connect::clean("client") };
-            assert_eq!(refused(&node, 5, connect), NOT_AUTHORIZED);
-            assert!(sent.elapsed() > Duration::from_millis(interval / 2), "{user}: {:?}", sent.elapsed());
-        }
-        let mut guessers: Vec<Client> = (0..30).map(|_| node.open(5)).collect();
-        guessers.iter_mut().for_each(|one| one.send(&login("eve", Connect::clean("client")).bytes(5)));
-        guessers.iter_mut().for_each(|one| assert_eq!(one.expect(wire::CONNACK).body[1], NOT_AUTHORIZED));
+    let mut number = 0;
+    let mut guess = |user| {
+        number += 1;
+        let (sent, password) = (Instant::now(), format!("guess {number}"));
+        let code = refused(&node, 5, Connect { login: Some((user, &password)), ..Connect::clean("client") });
+        let interval = if code == NOT_AUTHORIZED { 250 } else { 1_000 };
+        assert!(sent.elapsed() > Duration::from_millis(interval / 2), "{user}: {:?}", sent.elapsed());
+        code
+    };
+    let (users, unavailable) = (["eve", "bob", "ann"], 0x88);
+    users.repeat(3).into_iter().for_each(|user| assert_eq!(guess(user), NOT_AUTHORIZED));
+    for user in users {
+        assert_eq!((0..10).map(|_| guess(user)).find(|code| *code != NOT_AUTHORIZED), Some(unavailable));
     }
 }
 
@@ -267,14 +269,11 @@ fn a_subscription_that_goes_too_far_may_be_refused() {
 #[test]
 fn a_will_needs_the_right_to_its_topic_when_it_is_stated_and_when_it_is_published() {
     let mut cluster = cluster();
-    for (topic, version, no) in
-        [("b/will", 4, 5), ("b/will", 5, NOT_AUTHORIZED), ("a/secret", 5, NOT_AUTHORIZED)]
-    {
-        let connect = Connect { will: Some((topic, "gone")), ..login("ann", Connect::clean("ann")) };
-        assert_eq!(refused(cluster.node(0), version, connect), no);
-    }
     let (mut watcher, _) = enter(cluster.node(1), "bob", Connect::clean("watcher"));
-    watcher.subscribe("a/#", 1);
+    watcher.subscribe("#", 1);
+    for topic in ["b/will", "a/secret"] {
+        drop(enter(cluster.node(0), "ann", Connect { will: Some((topic, "gone")), ..Connect::clean("ann") }));
+    }
     let willing = |id| Connect { will: Some(("a/will", "gone")), ..Connect::clean(id) };
     let (ann, _) = enter(cluster.node(0), "ann", willing("ann"));
     drop(ann);
@@ -285,8 +284,8 @@ fn a_will_needs_the_right_to_its_topic_when_it_is_stated_and_when_it_is_publishe
     });
     ann.expect_silence();
     drop(ann);
-    eventually("the will is counted", || {
-        (0..3).map(|number| not_authorized(cluster.node(number))).sum::<u64>() == 1
+    eventually("the wills are counted", || {
+        (0..3).map(|number| not_authorized(cluster.node(number))).sum::<u64>() == 3
     });
     enter(cluster.node(2), "bob", Connect::clean("bob")).0.store("a/end", b"end");
     assert_eq!(topics(&watcher.drain_to(b"end")), [""; 0]);
@@ -322,8 +321,11 @@ fn a_session_belongs_to_its_user_on_every_node() {
 fn a_placeholder_stands_for_one_level_and_no_client_can_make_it_more() {
     let (_home, node) = node("pattern dev/%c/#\npattern read users/%u\nuser bob\ntopic #\n", "");
     for id in ["x/#", "#", "+", "a/b"] {
-        assert_eq!(refused(&node, 5, login("ann", Connect::clean(id))), CLIENT_ID_NOT_VALID, "{id}");
-        assert_eq!(refused(&node, 4, login("ann", Connect::clean(id))), 2, "{id}");
+        assert_eq!(
+            enter(&node, "ann", Connect::clean(id)).0.try_subscribe("dev/#", 1),
+            NOT_AUTHORIZED,
+            "{id}"
+        );
     }
     let (mut pump, _) = enter(&node, "ann", Connect::clean("pump"));
     pump.subscribe("#", 1);

@@ -18,6 +18,7 @@ use crate::common::cluster::Cluster;
 use crate::common::{self, Home, Node, wire};
 
 const NOT_AUTHORIZED: u8 = 0x87;
+const UNAVAILABLE: u8 = 0x88;
 const BANNED: u8 = 0x8a;
 const MAXIMUM_CONNECT_TIME: u8 = 0xa0;
 /// The shared secret of the tokens, in the file `jwt.key`.
@@ -200,7 +201,7 @@ fn the_first_provider_that_decides_counts_and_a_changed_one_ends_its_connections
     put(cluster.node(2), "providers/other", &provider(1, "none.key", "refuse"));
     for number in 0..3 {
         let refused = connect(cluster.node(number), Connect::clean("x"), "x", &password).1;
-        assert_eq!(refused, NOT_AUTHORIZED, "node {number}");
+        assert_eq!(refused, 0x88, "node {number} says Server unavailable");
     }
     pump.expect_silence();
     put(cluster.node(2), "providers/other", &provider(1, "none.key", "skip"));
@@ -399,7 +400,7 @@ fn an_http_service_decides_about_clients_and_its_faults_admit_nobody() {
     for address in faulty {
         put(&node, "providers/service", &http(&format!("http://{address}/auth")));
         let start = Instant::now();
-        assert_eq!(connect(&node, Connect::clean("x"), "x", &token).1, NOT_AUTHORIZED, "{address}");
+        assert_eq!(connect(&node, Connect::clean("x"), "x", &token).1, UNAVAILABLE, "{address}");
         assert!(start.elapsed() < Duration::from_secs(8), "{address}: {:?}", start.elapsed());
     }
 }
@@ -448,10 +449,10 @@ fn an_address_that_guesses_is_slowed_and_its_known_clients_are_not() {
         guesser.send(&Connect { login: Some(("ann", &password)), ..Connect::clean("guesser") }.bytes(5));
     }
     for mut guesser in guessers {
-        assert_eq!(guesser.expect(wire::CONNACK).body[1], NOT_AUTHORIZED);
+        assert!([NOT_AUTHORIZED, UNAVAILABLE].contains(&guesser.expect(wire::CONNACK).body[1]));
     }
     let start = Instant::now();
-    assert_eq!(connect(&node, Connect::clean("bob"), "bob", "kelp").1, NOT_AUTHORIZED, "nobody knows it yet");
+    assert_eq!(connect(&node, Connect::clean("bob"), "bob", "kelp").1, UNAVAILABLE, "nobody knows it yet");
     assert!(start.elapsed() > Duration::from_millis(900), "{:?}", start.elapsed());
     for _ in 0..20 {
         enter(&node, "ann", "kelp");
@@ -509,10 +510,11 @@ fn a_neighbour_that_guesses_does_not_hold_up_known_clients_of_any_provider() {
     let known = of("pump");
     drop(enter(&node, "pump", &known));
     for number in 0..12 {
-        assert_eq!(connect(&node, Connect::clean("c"), "ann", &number.to_string()).1, NOT_AUTHORIZED);
+        let code = connect(&node, Connect::clean("c"), "ann", &number.to_string()).1;
+        assert!(code == NOT_AUTHORIZED || number >= 10 && code == UNAVAILABLE, "{number}: {code}");
     }
     let start = Instant::now();
-    assert_eq!(connect(&node, Connect::clean("new"), "new", &of("new")).1, NOT_AUTHORIZED);
+    assert_eq!(connect(&node, Connect::clean("new"), "new", &of("new")).1, UNAVAILABLE);
     assert!(start.elapsed() > Duration::from_millis(900), "{:?}", start.elapsed());
     enter(&node, "pump", &known);
 }

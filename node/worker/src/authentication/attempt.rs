@@ -129,7 +129,9 @@ impl Attempt {
         let is_unavailable = |one: &Answered| matches!(one.answer, ProviderAnswer::Unavailable(_));
         // Beside a token in the user name, the password may still be a guess.
         let is_old_token = self.answers.iter().any(|said| said.answer.is_expired_token())
-            && !self.user().is_some_and(|user| self.is_wrong && self.is_token(user));
+            && !self.user().is_some_and(|user| {
+                self.is_token(user) && self.login.password.is_some() && self.answers.len() > 1
+            });
         has_secret && !is_old_token && (self.is_wrong || !self.answers.iter().any(is_unavailable))
     }
 

@@ -13,6 +13,8 @@ const FREE_BYTES: usize = 64 * 1024;
 /// While others wait, a packet with a reservation must grow by this many bytes in this many ms.
 const PROGRESS_BYTES: usize = 64 * 1024;
 const PROGRESS_TIME: u64 = 4_000;
+/// Packets up to this size have this much room of their own, so that they never wait for larger ones.
+const MEDIUM_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct InputBudget {
@@ -77,7 +79,15 @@ impl InputBudget {
         if let Some(counted) =
             self.unreserved.get(&key).copied().filter(|_| self.unreserved_bytes >= self.half)
         {
-            if !self.reserved.is_empty() && self.reserved_bytes + packet_bytes > self.half {
+            let medium = self
+                .reserved
+                .values()
+                .map(|reservation| reservation.packet_bytes)
+                .filter(|bytes| *bytes <= MEDIUM_BYTES);
+            if medium.sum::<usize>() + packet_bytes > MEDIUM_BYTES
+                && !self.reserved.is_empty()
+                && self.reserved_bytes + packet_bytes > self.half
+            {
                 return None;
             }
             self.release(key);
@@ -131,7 +141,10 @@ mod tests {
         assert_eq!(budget.next_admitted(0), Some(key(0)));
         assert_eq!(budget.stalled(60_000), []);
         assert!(!budget.may_read(key(1), 2 * MIB, 8 * MIB, 1));
-        assert!(!budget.may_read(key(2), FREE_BYTES, MIB, 2));
+        assert!(!budget.may_read(key(2), FREE_BYTES, 2 * MIB, 2));
+        assert!(!budget.may_read(key(4), FREE_BYTES, MIB, 2));
+        assert_eq!(budget.next_admitted(2), Some(key(4)));
+        budget.release(key(4));
         assert!(budget.may_read(key(3), FREE_BYTES - 1, FREE_BYTES, 2));
         assert_eq!((budget.next_admitted(3), budget.stalled(PROGRESS_TIME)), (None, vec![]));
         assert_eq!(budget.stalled(PROGRESS_TIME + 1), [key(0)]);

@@ -38,20 +38,19 @@ pub(super) fn admit(
         AccessRefusal::MountPoint(_) => by_roles(ReasonCode::NotAuthorized, refusal.to_string()),
         AccessRefusal::Withdrawn => by_roles(ReasonCode::NotAuthorized, "its access was just withdrawn"),
     })?;
-    if context.needs_level_7() {
-        if !conns.env.context.shared.allows_level_7.load(Ordering::Acquire) {
-            let reason =
-                "rules of listeners and the rules of EMQX need feature level 7: upgrade all nodes first";
-            return Err(by_roles(ReasonCode::ServerUnavailable, reason));
-        }
-        // The leader of its session group may have no such listener.
-        attach.checks_user = true;
+    let allows_level_7 = conns.env.context.shared.allows_level_7.load(Ordering::Acquire);
+    if !allows_level_7 && context.needs_level_7(attach.will.is_some()) {
+        let reason = "rules of listeners, and a will under the rules of EMQX, need feature level 7: upgrade all nodes first";
+        return Err(by_roles(ReasonCode::ServerUnavailable, reason));
     }
+    attach.username = if allows_level_7 { context.subject() } else { context.principal().subject() };
+    // The leader of its session group may have no such listener.
+    attach.checks_user = policy.has_listener_rules();
     if let Some(will) = attach.will.take() {
         let listener = policy.listener().map(|listener| listener.name.clone());
-        attach.will = admit_will(conns, key, &context, Will { listener, ..will })?;
+        attach.will =
+            admit_will(conns, key, &context, Will { listener, username: attach.username.clone(), ..will })?;
     }
-    attach.username = context.subject();
     let Quotas { sessions, retained_messages, retained_bytes, .. } = context.quotas();
     attach.quotas = (!context.quotas().is_empty())
         .then(|| Box::new(AttachQuotas { sessions, retained_messages, retained_bytes }));
@@ -89,7 +88,6 @@ fn admit_will(
         return Err(by_roles(ReasonCode::QuotaExceeded, "its will is larger than quotas.will_bytes"));
     }
     will.is_owned = will.retain && context.quotas().limits_retained();
-    will.username = context.subject();
     set_client(&mut will, client);
     Ok(Some(will))
 }

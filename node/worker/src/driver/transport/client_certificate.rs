@@ -114,6 +114,11 @@ impl ClientAuthorities {
         if upwards.take(known.len()).chain([&leaf]).any(|above| !matches!(above.name_constraints(), Ok(None)))
         {
             Err(CertificateError::ApplicationVerificationFailure)
+        } else if !leaf
+            .extended_key_usage()
+            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth))
+        {
+            Err(CertificateError::InvalidPurpose)
         } else if now < leaf.validity().not_before.timestamp() {
             Err(CertificateError::NotValidYet)
         } else if now > leaf.validity().not_after.timestamp() {

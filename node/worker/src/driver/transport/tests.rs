@@ -104,8 +104,11 @@ fn an_upgrade_is_answered_and_frames_are_unwrapped() {
 
 #[test]
 fn a_head_that_is_no_good_upgrade_is_refused() {
-    let config =
-        websocket(WebSocketRules { origins: vec!["https://app.example".into()], ..Default::default() });
+    let config = websocket(WebSocketRules {
+        origins: vec!["https://app.example".into()],
+        path: Some(PATH.into()),
+        ..Default::default()
+    });
     let head = |extra: &str| format!("{HEAD}{extra}\r\n");
     let changed = |from: &str, to: &str| {
         assert!(HEAD.contains(from), "{from}");

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use holdfast_node_base::message::Record;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::byte_count::Charge;
 
 use crate::worker::conn::List;
 use crate::worker::connections::Connections;
 
-/// A payload with more bytes is large.
+/// A message with more bytes is large.
 pub(super) const LARGE_BYTES: usize = 1 << 20;
-/// Time for which a socket may accept nothing while the budget is used up. Unit: ms.
+/// Time for which a socket may accept nothing while others wait. Unit: ms.
 const STALL_MAX: u64 = 5_000;
 
 /// Those of one worker.
@@ -18,8 +19,14 @@ const STALL_MAX: u64 = 5_000;
 pub(super) struct LargeOutputs {
     /// By slot.
     buffers: BTreeMap<u32, LargeOutput>,
-    /// Each with the bytes of its message.
-    waiting: VecDeque<(ConnectionKey, usize)>,
+    waiting: VecDeque<WaitingMessage>,
+}
+
+#[derive(Debug)]
+struct WaitingMessage {
+    key: ConnectionKey,
+    bytes: usize,
+    _charge: Charge,
 }
 
 #[derive(Debug)]
@@ -27,84 +34,110 @@ struct LargeOutput {
     _charge: Charge,
     /// Monotonic time at which its socket has last accepted bytes, ms.
     written_at: u64,
+    /// Whether its message is still to come: from the log, or after a commit.
+    is_reserved: bool,
 }
 
-fn room(conns: &Connections) -> usize {
-    conns.env.settings.large_outputs_bytes_max.saturating_sub(conns.env.context.shared.large_outputs.get())
+fn has_room(conns: &Connections) -> bool {
+    conns.env.context.shared.large_outputs.get() < conns.env.settings.large_outputs_bytes_max
+}
+
+/// The bytes of a message that can be many.
+#[inline]
+pub(super) fn content_bytes(record: &Record<'_>) -> usize {
+    record.properties.len() + record.payload.len()
 }
 
 impl LargeOutputs {
-    /// Whether a payload may go into the output of a connection. Otherwise [`LargeOutputs::take_admitted`] returns it later.
+    /// Whether a message may go into the output of a connection. Otherwise [`LargeOutputs::take_admitted`] returns it later.
     #[inline]
     pub(super) fn admit(&mut self, conns: &mut Connections, slot: u32, bytes: usize) -> bool {
-        if bytes <= LARGE_BYTES {
+        bytes <= LARGE_BYTES || self.admit_large(conns, slot, bytes)
+    }
+
+    #[cold]
+    fn admit_large(&mut self, conns: &mut Connections, slot: u32, bytes: usize) -> bool {
+        // The message is dropped or goes to an integration.
+        if conns
+            .session_at(slot)
+            .is_none_or(|session| bytes > session.packet_max as usize || session.client.feed().is_some())
+        {
             return true;
         }
-        let has_room = room(conns) > 0;
+        let has_room = self.buffers.get(&slot).is_some_and(|buffer| buffer.is_reserved)
+            || self.waiting.is_empty() && has_room(conns);
         if has_room {
             self.count(conns, slot, bytes);
         } else if conns.at(slot).is_some_and(|conn| conn.listed.enter(List::AwaitsRoom)) {
-            self.waiting.push_back((conns.key_at(slot), bytes));
+            let _charge = conns.env.context.shared.large_waiting.charge(bytes);
+            self.waiting.push_back(WaitingMessage { key: conns.key_at(slot), bytes, _charge });
         }
         has_room
     }
 
-    /// Counts the output of a connection with `more` bytes, also beyond the budget.
+    /// Counts the output of a connection, also beyond the budget. `reserved` are the bytes of a message that is not in it yet.
     #[cold]
-    pub(super) fn count(&mut self, conns: &mut Connections, slot: u32, more: usize) {
+    pub(super) fn count(&mut self, conns: &mut Connections, slot: u32, reserved: usize) {
         let Some(conn) = conns.at(slot) else { return };
-        let bytes = conn.unwritten() + more;
+        let bytes = conn.unwritten() + reserved;
         conn.listed.enter(List::LargeOutput);
         // Its pings and acknowledgements are still read.
         conn.output_max = conn.output_max.max(bytes);
         let _charge = conns.env.context.shared.large_outputs.charge(bytes);
-        self.buffers.insert(slot, LargeOutput { _charge, written_at: conns.env.now.monotonic });
+        self.buffers.insert(
+            slot,
+            LargeOutput { _charge, is_reserved: reserved > 0, written_at: conns.env.now.monotonic },
+        );
     }
 
     /// The socket has accepted bytes.
     pub(super) fn written(&mut self, conns: &mut Connections, slot: u32) {
-        let (bytes_max, now) = (conns.env.settings.out_bytes_max, conns.env.now.monotonic);
-        let (Some(conn), Some(buffer)) = (conns.at(slot), self.buffers.get_mut(&slot)) else { return };
-        buffer.written_at = now;
-        if conn.unwritten() < bytes_max.min(LARGE_BYTES) {
+        if let Some(buffer) = self.buffers.get_mut(&slot).filter(|buffer| !buffer.is_reserved) {
+            buffer.written_at = conns.env.now.monotonic;
+            self.release_if_small(conns, slot);
+        }
+    }
+
+    /// Ends a reservation, and stops counting an output that is small again. Returns whether it is.
+    pub(super) fn release_if_small(&mut self, conns: &mut Connections, slot: u32) -> bool {
+        let bytes_max = conns.env.settings.out_bytes_max;
+        let (Some(conn), Some(buffer)) = (conns.at(slot), self.buffers.get_mut(&slot)) else { return true };
+        buffer.is_reserved = false;
+        let is_small = conn.unwritten() < bytes_max.min(LARGE_BYTES);
+        if is_small {
             conn.output.shrink_to_fit();
             conn.output_max = 2 * bytes_max;
             conn.listed.leave(List::LargeOutput);
             self.remove(slot);
         }
+        is_small
     }
 
     pub(super) fn remove(&mut self, slot: u32) {
         self.buffers.remove(&slot);
     }
 
-    /// The slots of the waiting connections for which there is room now.
-    pub(super) fn take_admitted(&mut self, conns: &mut Connections) -> Vec<u32> {
-        let (mut room, mut slots) = (room(conns), Vec::new());
-        while room > 0
-            && let Some((key, bytes)) = self.waiting.pop_front()
-        {
-            let Some(conn) = conns.get(key) else { continue };
-            conn.listed.leave(List::AwaitsRoom);
-            room = room.saturating_sub(bytes);
-            slots.push(key.slot);
+    /// Reserves room for the next waiting connection, and returns its slot.
+    pub(super) fn take_admitted(&mut self, conns: &mut Connections) -> Option<u32> {
+        loop {
+            let WaitingMessage { key, bytes, .. } =
+                self.waiting.pop_front_if(|first| has_room(conns) || conns.session(first.key).is_none())?;
+            if let Some(conn) = conns.get(key).filter(|conn| !conn.is_closing()) {
+                conn.listed.leave(List::AwaitsRoom);
+                self.count(conns, key.slot, bytes);
+                return Some(key.slot);
+            }
         }
-        slots
     }
 
-    /// The connections that have to give way.
+    /// The connections that have to give way. A reservation ends if its message has not come.
     pub(super) fn stalled(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
         let old =
             self.buffers.iter().filter(|(_, buffer)| conns.env.now.monotonic > buffer.written_at + STALL_MAX);
-        let mut stalled = Vec::new();
-        for slot in old.map(|(slot, _)| *slot).collect::<Vec<_>>() {
-            if conns.at(slot).is_some_and(|conn| conn.unwritten() == 0) {
-                // The admitted message has not come, for example because it has expired.
-                self.written(conns, slot);
-            } else if room(conns) == 0 {
-                stalled.push(conns.key_at(slot));
-            }
-        }
-        stalled
+        let mut slots: Vec<u32> = old.map(|(slot, _)| *slot).collect();
+        slots.retain(|slot| {
+            !self.release_if_small(conns, *slot) && conns.env.context.shared.large_waiting.get() > 0
+        });
+        slots.into_iter().map(|slot| conns.key_at(slot)).collect()
     }
 }

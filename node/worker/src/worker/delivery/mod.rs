@@ -36,7 +36,7 @@ use super::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
 use super::watchers::{self, Watchers};
 use crate::session::{Flight, Source, Step};
-use large_outputs::LargeOutputs;
+use large_outputs::{LargeOutputs, content_bytes};
 use qos0_queues::Qos0Queues;
 
 pub(super) use assigned::{TAG_ASSIGNED, assigned_read};
@@ -218,7 +218,7 @@ impl Delivery {
         if !(limited || is_full) && qos > Qos::AtMostOnce && !session.outbound.has_room() {
             return Offer::Full;
         }
-        if limited || is_full || !self.large.admit(conns, receiver.slot, record.payload.len()) {
+        if limited || is_full || !self.large.admit(conns, receiver.slot, content_bytes(record)) {
             if qos > Qos::AtMostOnce {
                 conns.wait_for_messages(receiver.slot);
                 return Offer::Full;

@@ -6,7 +6,7 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
 use super::Delivery;
-use super::large_outputs::LARGE_BYTES;
+use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::qos0_queues::QueuedMessage;
 use crate::worker::client_events::message_dropped;
 use crate::worker::conn::{List, Phase};
@@ -31,7 +31,7 @@ impl Delivery {
             return false;
         };
         let Some((conn, client, env)) =
-            conns.direct_receiver(receiver.slot).filter(|_| record.payload.len() <= LARGE_BYTES)
+            conns.direct_receiver(receiver.slot).filter(|_| content_bytes(record) <= LARGE_BYTES)
         else {
             return false;
         };
@@ -95,7 +95,7 @@ impl Delivery {
         conn.delivered = conn.delivered.wrapping_add(1);
         let bytes = conn.output.len() - before;
         conns.env.counters.message_out(form.qos, bytes);
-        if record.payload.len() > LARGE_BYTES {
+        if content_bytes(record) > LARGE_BYTES {
             self.large.count(conns, slot, 0);
         }
         conns.mark_output(slot);
@@ -123,7 +123,7 @@ impl Delivery {
     }
 
     fn resume_large(&mut self, conns: &mut Connections) {
-        for slot in self.large.take_admitted(conns) {
+        while let Some(slot) = self.large.take_admitted(conns) {
             self.queues.ready.push(slot);
             conns.schedule_catch_up(slot);
         }
@@ -149,10 +149,14 @@ impl Delivery {
                 && self
                     .queues
                     .first(slot)
-                    .is_some_and(|first| self.large.admit(conns, slot, first.record.len()))
+                    .is_some_and(|first| self.large.admit(conns, slot, content_bytes(&first.record.decode())))
                 && let Some(message) = self.queues.pop(conns, slot)
             {
                 self.write_queued(conns, slot, &message);
+                // It may have been dropped after all.
+                if message.record.len() > LARGE_BYTES {
+                    self.large.release_if_small(conns, slot);
+                }
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::worker::subscription_index::Receiver;
 
 /// Limits of one queue. Further messages are dropped, so that a reader that is always too slow does not get ever older ones.
 const MESSAGES_MAX: usize = 10_000;
-const BYTES_MAX: usize = 64 << 20;
+const BYTES_MAX: usize = 16 << 20;
 /// Time after which a queue yields: to other queues if half of the budget is used, and to the QoS 1 and 2 of its session. Unit: ms.
 const YIELD_AFTER: u64 = 2_000;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_codec::{PacketId, ReasonCode};
 use holdfast_log::Entry;
 use holdfast_node_base::logged_message::LoggedMessage;
-use holdfast_node_base::message::records;
+use holdfast_node_base::message::{Records, records};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
     ConnectionKey, ReadAnswer, ReadRequest, Request, RetainedPage, RetainedPosition, RetainedScan,
@@ -16,8 +16,9 @@ use holdfast_node_channel::{
 use super::Delivery;
 use super::flight::send_pubrel;
 use super::integration_queue::count_lost;
+use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::log_replay::with_position;
-use crate::session::{Source, Step};
+use crate::session::{Flight, Source, Step};
 use crate::worker::conn::List;
 use crate::worker::connections::Connections;
 
@@ -140,12 +141,27 @@ pub(super) fn send_resends(conns: &mut Connections, delivery: &mut Delivery, slo
         match outbound.get(number) {
             Some(flight) if flight.source.is_none() => return false,
             Some(flight) => {
-                let packet_id = flight.packet_id;
-                outbound.resend.pop_front();
+                let (packet_id, bytes) = (flight.packet_id, bytes_of(flight));
+                if !delivery.large.admit(conns, slot, bytes) {
+                    return false;
+                }
                 let key = conns.key_at(slot);
+                conns.open_session(key).outbound.resend.pop_front();
                 delivery.send_flight(conns, key, packet_id, true);
             }
             None => drop(outbound.resend.pop_front()),
         }
     }
+}
+
+/// The size of the message of a flight; 0 if it is surely not large.
+fn bytes_of(flight: &Flight) -> usize {
+    let record = match &flight.source {
+        Some(Source::Entry(entry)) if entry.payload.len() > LARGE_BYTES => {
+            records(&entry.payload).nth((flight.offset - entry.base.get()) as usize)
+        }
+        Some(Source::Retained(hit)) => Records::bare(&hit.record).next(),
+        _ => None,
+    };
+    record.as_ref().map_or(0, content_bytes)
 }

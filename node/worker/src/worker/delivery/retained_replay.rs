@@ -10,6 +10,7 @@ use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
 
 use super::integration_queue::{self, FeedRecord};
+use super::large_outputs::content_bytes;
 use super::log_replay::request_log_page;
 use super::resend::resend_retained;
 use super::{Delivery, Offer, start_flight};
@@ -140,7 +141,7 @@ fn send_retained(
         let message = FeedRecord { record: &record, position, stamp, expiry };
         return integration_queue::start(conns, slot, message, true, source) == Offer::Done;
     }
-    if !delivery.large.admit(conns, slot, record.payload.len()) {
+    if !delivery.large.admit(conns, slot, content_bytes(&record)) {
         return false;
     }
     let packet_id =
