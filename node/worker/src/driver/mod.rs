@@ -12,6 +12,7 @@ mod revocation;
 pub mod transport;
 
 use std::cell::{Cell, RefCell};
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -329,11 +330,16 @@ impl Driver {
         while !conn.blocked && (conn.unwritten() > 0 || socket.has_unsent()) {
             match self.try_write(socket, &conn.output[conn.written..]) {
                 Ok(bytes) => conn.written += bytes,
-                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     conn.blocked = true;
                     if let Some(waker) = &conn.waker {
                         waker.wake_by_ref();
                     }
+                }
+                // The client has gone, but what it has sent still counts. Its reader finds the end.
+                Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => {
+                    conn.written = conn.output.len();
+                    socket.layers.iter().for_each(|layers| layers.borrow_mut().unsent.clear());
                 }
                 Err(_) => {
                     broken = true;

@@ -160,6 +160,23 @@ impl Inbound {
         self.deferred.push_back(DeferredPublish { number, ..publish });
     }
 
+    /// Drops the deferred publishes of QoS 1 and 2, at the end of the connection. Returns their bytes.
+    pub(crate) fn keep_only_qos0(&mut self) -> usize {
+        let mut bytes = 0;
+        for deferred in std::mem::take(&mut self.deferred) {
+            match deferred.number {
+                Some(number) => {
+                    self.settle(number, ReasonCode::UnspecifiedError);
+                    bytes += deferred.record.len();
+                }
+                None => self.deferred.push_back(deferred),
+            }
+        }
+        self.refusals.clear();
+        self.committing = self.committing.map(|_| 0);
+        bytes
+    }
+
     /// Whether a QoS 0 publish without RETAIN has to wait behind an earlier one of QoS 0.
     #[inline]
     pub fn must_defer_qos0(&self) -> bool {

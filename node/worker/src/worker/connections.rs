@@ -1,9 +1,10 @@
 //! The connections of a worker, and the lists of those that have something to do at the end of a turn.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use foldhash::fast::RandomState;
 use holdfast_node_access::Policy;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::ConnectionKey;
@@ -18,6 +19,8 @@ use crate::session::{Lag, Session};
 pub(super) struct Connections {
     pub(super) env: Environment,
     slots: Slab<Conn>,
+    /// Sessions whose connection has ended before their deferred publishes could continue.
+    pub(super) ended: HashMap<ConnectionKey, Box<Session>, RandomState>,
     /// Generation of the newest connection.
     generation: u32,
     /// Connections with something to write.
@@ -45,6 +48,7 @@ impl Connections {
         let mut new = Self {
             env,
             slots: Slab::new(),
+            ended: HashMap::default(),
             generation: 0,
             with_output: Vec::new(),
             buffered: Vec::new(),
@@ -118,6 +122,18 @@ impl Connections {
     /// If the connection has no session.
     pub(super) fn open_session(&mut self, key: ConnectionKey) -> &mut Session {
         self.session(key).expect("the caller has seen the session")
+    }
+
+    /// The session of a connection, also after its end while it has publishes left.
+    #[inline]
+    pub(super) fn publisher(&mut self, key: ConnectionKey) -> Option<&mut Session> {
+        let conn = self.slots.get_mut(key.slot as usize).filter(|conn| conn.generation == key.generation);
+        conn.and_then(Conn::session).or_else(|| self.ended.get_mut(&key).map(|session| &mut **session))
+    }
+
+    /// As [`Connections::publisher`], for a session that the caller has seen.
+    pub(super) fn known_publisher(&mut self, key: ConnectionKey) -> &mut Session {
+        self.publisher(key).expect("the caller has seen the session")
     }
 
     /// The connection in a slot.

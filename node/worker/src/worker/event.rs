@@ -281,7 +281,8 @@ impl Worker {
     fn op_committed(&mut self, key: ConnectionKey, tag: u64, outcome: Result<Outcome, Refused>) {
         if matches!(outcome, Ok(Outcome::Stale)) {
             // The session has a newer owner, so this connection may do nothing more.
-            return self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
+            self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
+            return self.publisher.intents_stale(&mut self.conns, key);
         }
         let number = tag & !tags::KIND;
         match tag & tags::KIND {

@@ -11,6 +11,7 @@
 mod input;
 mod event;
 mod closing;
+mod ended_publishers;
 mod on_demand;
 mod integration;
 mod publisher;
@@ -204,6 +205,9 @@ impl Worker {
         self.closing.answer_drains(&mut self.conns);
         let (publisher, conns, mut qos0) = self.publishing();
         publisher.continue_deferred(conns, &mut qos0);
+        for key in self.publisher.released.drain(..) {
+            self.closing.publish_settled(&mut self.conns.env, key);
+        }
         self.delivery.send_queued(&mut self.conns);
         self.catch_up.end_turn(&mut self.conns, &mut self.delivery);
         for key in self.feeds.end_turn(&mut self.conns) {
@@ -245,6 +249,7 @@ impl Worker {
         self.close_all(|_| true, ReasonCode::UseAnotherServer);
         self.conns.env.context.boot = boot;
         self.publisher.clear();
+        self.publisher.drop_ended(&mut self.conns);
         self.conns.env.settle_times.clear();
         self.requests.clear();
         self.closing.clear();
@@ -327,11 +332,14 @@ impl Worker {
             self.close_session(key, close);
         }
         let Some(conn) = self.conns.get(key) else { return };
-        conn.phase = Phase::Closing;
+        let phase = std::mem::replace(&mut conn.phase, Phase::Closing);
         conn.direct = None;
         conn.input = Vec::new();
         if let Some(waker) = conn.waker.take() {
             waker.wake();
+        }
+        if let Phase::Open(session) = phase {
+            self.publisher.keep_ended(&mut self.conns, key, session);
         }
         self.conns.mark_output(key.slot);
     }
@@ -347,8 +355,9 @@ impl Worker {
         let window = cursors::last_window(&mut self.conns, &self.delivery.tails, key);
         let session = self.conns.open_session(key);
         let (client_id, epoch) = (session.client_id.to_string(), session.epoch);
-        let (unsettled, unanswered) = (session.inbound.unsettled(), session.requests.unanswered > 0);
-        self.publisher.drop_deferred(session);
+        // With deferred ones, the publisher keeps the session and reports all its publishes as one.
+        let unsettled = if session.inbound.deferred.is_empty() { session.inbound.unsettled() } else { 1 };
+        let unanswered = session.requests.unanswered > 0;
         self.conns.env.update_demand();
         let event = client_events::of_detach(&mut self.conns, key, &client_id, close);
         let detach = Detach { client_id, epoch, discard_will, expiry, window, event };

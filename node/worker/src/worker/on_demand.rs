@@ -34,7 +34,7 @@ impl Publisher {
     #[inline(never)]
     fn add_copy(&mut self, conns: &mut Connections, key: ConnectionKey, record: &Record<'_>, named: bool) {
         let mut block = std::mem::take(&mut self.block);
-        let names = if named { conns.open_session(key).names() } else { ExtensionFields::default() };
+        let names = if named { conns.known_publisher(key).names() } else { ExtensionFields::default() };
         let extension = ExtensionFields { copy: true, ..names }.encode(&mut block);
         let copy = Record { slot: conns.env.context.route.topic_slot(record.topic), extension, ..*record };
         self.add_unawaited(&mut conns.env, &copy, Dropped::IntegrationCopy);

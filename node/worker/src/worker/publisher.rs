@@ -32,6 +32,8 @@ pub(super) struct Publisher {
     filled: Vec<Partition>,
     /// Connections whose deferred publishes may continue.
     pub(super) deferring: Vec<ConnectionKey>,
+    /// Ended connections whose last deferred publish was settled in this turn.
+    pub(super) released: Vec<ConnectionKey>,
     /// Bytes of publishes that are not settled.
     pub(super) unsettled_bytes: usize,
     /// Bytes of copies and events that are not settled.
@@ -116,6 +118,7 @@ impl Publisher {
             batches,
             filled: Vec::new(),
             deferring: Vec::new(),
+            released: Vec::new(),
             unsettled_bytes: 0,
             unawaited_bytes: 0,
             block: Vec::new(),
@@ -326,7 +329,7 @@ impl Publisher {
         partition: Partition,
         deferred: &DeferredPublish,
     ) {
-        let inbound = &mut conns.open_session(key).inbound;
+        let inbound = &mut conns.known_publisher(key).inbound;
         let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
         let waiter = Waiter::Client { key, number };
         let record = &deferred.record;
@@ -421,7 +424,12 @@ impl Publisher {
                 }
             };
             self.unsettled_bytes -= record.bytes as usize;
-            let Some(session) = conns.session(key) else { return Some(SettleAction::SettledAfterClose(key)) };
+            let Some(session) = conns.session(key) else {
+                if self.settle_ended(conns, key, number, run.refused.is_some()) {
+                    continue;
+                }
+                return Some(SettleAction::SettledAfterClose(key));
+            };
             let reason = match run.refused {
                 None => ReasonCode::Success,
                 Some(Refused::Full) => ReasonCode::QuotaExceeded,
@@ -466,8 +474,9 @@ impl Publisher {
         }
         if refused_before_v5 {
             let reason = "its message was refused, and MQTT 3 cannot be told so (storage.bytes_max, storage.reserve_bytes, memory_max, \
-                limits.action, quotas of its roles)";
+                storage.retained_index_bytes, limits.action, quotas of its roles)";
             refusals::limit(conns, key, reason);
+            self.unsettled_bytes -= conns.open_session(key).inbound.keep_only_qos0();
             return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
         }
         Ok(())

@@ -103,16 +103,10 @@ impl Publisher {
         }
     }
 
-    /// The connection of a session ends: its deferred publishes are dropped.
-    pub(super) fn drop_deferred(&mut self, session: &Session) {
-        let deferred = session.inbound.deferred.iter();
-        self.unsettled_bytes -= deferred.map(|deferred| deferred.record.len()).sum::<usize>();
-    }
-
     /// End of turn: deferred publishes continue as far as they may, with one commit for all intents of a session.
     pub(super) fn continue_deferred(&mut self, conns: &mut Connections, qos0: &mut Qos0Path<'_>) {
         while let Some(key) = self.deferring.pop() {
-            let Some(session) = conns.session(key) else { continue };
+            let Some(session) = conns.publisher(key) else { continue };
             let inbound = &mut session.inbound;
             if inbound.committing.is_some() {
                 continue;
@@ -125,6 +119,7 @@ impl Publisher {
                 inbound.deferred.iter().take(ready).filter_map(|deferred| deferred.intent).collect();
             if intents.is_empty() && inbound.refusals.is_empty() {
                 self.send_deferred(conns, qos0, key, ready);
+                self.release_if_settled(conns, key);
             } else {
                 commit_intents(conns, key, ready, intents);
             }
@@ -138,7 +133,7 @@ impl Publisher {
         qos0: &mut Qos0Path<'_>,
         key: ConnectionKey,
     ) {
-        let Some(session) = conns.session(key) else { return };
+        let Some(session) = conns.publisher(key) else { return };
         let count = session.inbound.committing.take().unwrap_or_default();
         // They may have to wait for their partition. Their intents are not committed again then.
         session.inbound.deferred.iter_mut().take(count).for_each(|deferred| deferred.intent = None);
@@ -158,7 +153,7 @@ impl Publisher {
         count: usize,
     ) {
         for _ in 0..count {
-            let queue = &mut conns.open_session(key).inbound.deferred;
+            let queue = &mut conns.known_publisher(key).inbound.deferred;
             if self.waits_for_refusals(key, queue.front()) {
                 return;
             }
@@ -194,7 +189,7 @@ impl Publisher {
 
 /// Commits intents, with the refusals before them. The first `ready` deferred publishes continue then.
 fn commit_intents(conns: &mut Connections, key: ConnectionKey, ready: usize, intents: Vec<Intent>) {
-    let session = conns.open_session(key);
+    let session = conns.known_publisher(key);
     session.inbound.committing = Some(ready);
     let refused = std::mem::take(&mut session.inbound.refusals);
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);

@@ -1,0 +1,71 @@
+//! Deferred publishes of connections that have ended. They continue as if the client were there, without acknowledgements.
+//!
+//! After a refusal or a takeover only QoS 0 continues: the client sends the rest again, and nothing may overtake that.
+
+use holdfast_codec::ReasonCode;
+use holdfast_node_channel::ConnectionKey;
+
+use super::connections::Connections;
+use super::publisher::Publisher;
+use crate::session::{Outbound, Session};
+
+impl Publisher {
+    /// Keeps the session of a connection that has ended, if it has deferred publishes.
+    pub(super) fn keep_ended(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        mut session: Box<Session>,
+    ) {
+        if session.inbound.deferred.is_empty() {
+            return;
+        }
+        if !session.inbound.refusals.is_empty() {
+            self.unsettled_bytes -= session.inbound.keep_only_qos0();
+        }
+        session.outbound = Outbound::default();
+        conns.ended.insert(key, session);
+        self.deferring.push(key);
+    }
+
+    /// A publish is settled after the end of its connection. Returns whether its session is kept here.
+    pub(super) fn settle_ended(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        number: u64,
+        is_refused: bool,
+    ) -> bool {
+        let Some(session) = conns.ended.get_mut(&key) else { return false };
+        session.inbound.settle(number, ReasonCode::Success);
+        if is_refused {
+            self.unsettled_bytes -= session.inbound.keep_only_qos0();
+        }
+        if self.deferring.last() != Some(&key) {
+            self.deferring.push(key);
+        }
+        true
+    }
+
+    /// The intents of an ended connection were not committed, because its session has a newer owner.
+    pub(super) fn intents_stale(&mut self, conns: &mut Connections, key: ConnectionKey) {
+        let Some(session) = conns.ended.get_mut(&key) else { return };
+        self.unsettled_bytes -= session.inbound.keep_only_qos0();
+        session.inbound.committing = None;
+        self.deferring.push(key);
+    }
+
+    pub(super) fn release_if_settled(&mut self, conns: &mut Connections, key: ConnectionKey) {
+        let inbound = conns.ended.get(&key).map(|session| &session.inbound);
+        if inbound.is_some_and(|inbound| inbound.deferred.is_empty() && inbound.unsettled() == 0) {
+            conns.ended.remove(&key);
+            self.released.push(key);
+        }
+    }
+
+    /// The boot epoch has ended, so nothing continues.
+    pub(super) fn drop_ended(&mut self, conns: &mut Connections) {
+        let deferred = conns.ended.drain().flat_map(|(_, session)| session.inbound.deferred);
+        self.unsettled_bytes -= deferred.map(|deferred| deferred.record.len()).sum::<usize>();
+    }
+}
