@@ -37,7 +37,20 @@ fn sections<T: PemObject + From<Vec<u8>>>(bytes: &[u8], kind: &str) -> Result<Ve
 
 /// The certificates of a file in their order; at least one.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
-    let all = sections(bytes, "certificate")?;
+    let text = (!is_der(bytes)).then(|| normalized(bytes).replace(" TRUSTED CERTIFICATE-", " CERTIFICATE-"));
+    let mut all: Vec<CertificateDer<'_>> =
+        sections(text.as_ref().map_or(bytes, String::as_bytes), "certificate")?;
+    // OpenSSL appends what a certificate is trusted or rejected for.
+    let has_trust_settings =
+        |der: &mut CertificateDer<'_>| Sequence::from_der(der).is_ok_and(|(rest, _)| !rest.is_empty());
+    if all.extract_if(.., has_trust_settings).count() > 0 {
+        let reason =
+            "a certificate with trust settings is not used; remove them with `openssl x509 -in FILE`";
+        if all.is_empty() {
+            return Err(Error::other(reason));
+        }
+        tracing::warn!("{reason}");
+    }
     parse(&all)?;
     Ok(all)
 }
@@ -71,7 +84,7 @@ pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>> {
     };
     let key = key.map_err(Error::other)?;
     let unsupported = "the key is none of RSA with 2048 to 8192 bits, P-256, P-384, P-521 and Ed25519; make a new key and \
-        certificate, for example with `holdfast cert server`";
+        certificate, for example with `holdfast cert server`, or unpack PKCS #12 with `openssl pkcs12 -nodes -in FILE`";
     any_supported_type(&key).map_err(|_| Error::other(unsupported))?;
     Ok(key)
 }

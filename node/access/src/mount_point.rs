@@ -14,7 +14,7 @@ pub struct MountPoint(String);
 pub enum MountFault {
     /// Its name could reach the topics of another.
     #[error(
-        "its `mount_point` has ${{user}}, and its user name is missing, has `/`, `+` or `#`, or begins with `$`"
+        "its `mount_point` has ${{user}}, and its user name is missing, was not verified, has `/`, `+` or `#`, or begins with `$`"
     )]
     Name,
     /// It has several.

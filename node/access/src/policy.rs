@@ -211,6 +211,15 @@ impl Policy {
         })
     }
 
+    /// A provider that the listener names, and that does not exist or is switched off.
+    #[doc(hidden)]
+    pub fn missing_provider(&self) -> Option<&String> {
+        let mut names = self.listener()?.rules.providers.iter().flatten();
+        names.find(|name| {
+            *name != PASSWORD_FILE && !self.providers.iter().any(|provider| provider.is_called(name))
+        })
+    }
+
     /// The authentication providers that are asked, in their order.
     pub fn providers(&self) -> &Arc<[Arc<Provider>]> {
         &self.providers

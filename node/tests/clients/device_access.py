@@ -72,8 +72,8 @@ def test_only_distinct_wrong_passwords_count_and_only_for_their_address(node):
             client.send(mqtt.connect(f"{login[0]}-{number}", version, login=login))
         return {client.expect(mqtt.CONNACK)[1] for client in clients}
 
-    for _ in range(8):
-        assert codes("127.0.0.2", [("ann", "old")] * 2) == {0x87}
+    for _ in range(14):
+        assert codes("127.0.0.2", [("ann", "old")]) == {0x87}
     assert codes("127.0.0.2", [("cat", "kelp")]) == {0}
     for version, refused, unavailable in [(5, 0x87, 0x88), (4, 5, 3)]:
         answers = (codes("127.0.0.2", [("nobody", f"guess {version} {number}")], version) for number in range(30))

@@ -52,6 +52,7 @@ def certs(tmp_path_factory):
     folder = tmp_path_factory.mktemp("certs")
     shell(MAKE, folder)
     parts = [(folder / f"{name}.crt").read_text().strip().replace("\n", "\r\n") for name in ("ca", "narrow", "pump")]
+    parts[1] = parts[1].replace(" CERTIFICATE", " TRUSTED CERTIFICATE")
     (folder / "both.crt").write_bytes(b"".join(part.encode("utf-8-sig") for part in parts))
     # OpenSSL compares only the public part of a key with its certificate. Byte 20 is in the private part.
     key = bytearray((folder / "pump.der").read_bytes())
@@ -92,7 +93,7 @@ def test_version_1_counts_only_as_a_valid_leaf_of_a_configured_authority(tmp_pat
     with running(tmp_path, mutual(certs)) as node:
         shell(f"mosquitto_pub -h localhost -p {node.addresses['mqtts'][0]} --cafile ca.crt --cert localhost.crt "
               "--key localhost.key -t a -m b -q 1", certs)
-        for name in ["localhost", "pump", "modern", "ca"]:
+        for name in ["localhost", "pump", "modern", "ca", "middle"]:
             assert handshake(node, certs, name, version), name
         for name, reason in [("thief", "its key does not fit"), ("forged", "no authority in listener.*.client_ca"),
                              ("deep", ""), ("child", ""), ("heir", ""), ("sha1", ""), ("weak", "RSA below 2048"),

@@ -113,8 +113,9 @@ def test_refusals_are_reported_to_those_whose_rule_names_the_events(start, conne
     reader.subscribe("$events/client/pump", 1)
     assert raw(broker).send(login("pump", "ann", "guess")).end() == 0x87
     assert "guess" not in str(event(reader, event="authentication_failed", user="ann", epoch=None, reason="credentials"))
-    assert raw(broker).send(connect_packet("pump", 5, will=Will("gone"))).end() == 0x87
+    assert raw(broker).send(connect_packet("pump", 5, will=Will("gone"))).expect(CONNACK)[1] == 0
     event(reader, event="authorization_failed", action="will", topic="gone")
+    event(reader, event="connected")
     ann = raw(broker).send(login("pump", "ann", password))
     ann.expect(CONNACK)
     event(reader, event="connected", user="ann")

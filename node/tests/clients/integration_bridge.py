@@ -262,7 +262,7 @@ def test_unusable_messages_of_the_target_are_acknowledged_in_order_and_dropped(n
     target = Accepted(listener)
     target.answer(SUBSCRIBE)
     messages = [(f"in/{name}", b"first"), ("in/$events/client/x", b""), (name, b""), ("in", b""), ("in/+", b""),
-                ("in" + "/a" * 200, b""), (f"in/{name}", b"x" * 3_000_000), (f"in/{name}", b"last")]
+                ("in" + "/a" * 200, b""), (f"in/{name}", b"x" * 9_000_000), (f"in/{name}", b"last")]
     target.send(b"".join(publish(*one, 1, number, version=version) for number, one in enumerate(messages, 1)))
     for number in range(1, 9):
         assert target.expect(PUBACK) == bytes([0, number])

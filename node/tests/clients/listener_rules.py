@@ -152,3 +152,9 @@ def test_a_unix_socket_serves_its_group_and_outlives_a_kill(tmp_path):
     assert node.process.wait(20) != 0
     assert "is no socket" in "".join(node.lines)
     assert path.read_text() == "precious"
+
+
+def test_a_provider_that_does_not_exist_is_named(tmp_path):
+    with running(tmp_path, 'listener.out = {kind = "mqtt", address = "127.0.0.1:0", providers = ["typo"]}') as node:
+        assert attempt(listener(node, "mqtt", 1), "", ANN)[1] == 0x87
+        refusal(node, "no provider `typo` is enabled")

@@ -62,7 +62,7 @@ def nodes(tmp_path_factory):
     cluster = Cluster(folder)
     for node in cluster.nodes:
         node.config = SMALL + f'allow_anonymous = true\naccess.acl_file = "{folder}/acl"\n'
-    cluster.nodes[2].config += 'mqtt.receive_maximum = 7\nmqtt.packet_bytes_max = "1024KiB"\nlisteners.ws = "127.0.0.1:0"\n'
+    cluster.nodes[2].config += 'mqtt.receive_maximum = 7\nmqtt.packet_bytes_max = "8192KiB"\nlisteners.ws = "127.0.0.1:0"\n'
     try:
         cluster.start()
         cluster.wait_for_preferred_leaders()

@@ -231,8 +231,8 @@ def test_a_client_that_does_not_read_may_go_on_publishing(secure):
         client.sendall(large)
     client.sendall(frame(raw.PING))
     heard = b""
-    # PINGRESP has a frame of its own, or comes behind a message.
-    while not heard.endswith((b"\x82\x02\xd0\0", b"x\xd0\0")):
+    # PINGRESP has a frame of its own, or comes behind a message. Queued messages may follow it.
+    while b"\x82\x02\xd0\0" not in heard and b"x\xd0\0" not in heard:
         heard = heard[-3:] + client.recv(1 << 20)
     client.close()
 

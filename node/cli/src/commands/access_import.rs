@@ -129,9 +129,22 @@ fn column(headers: &csv::StringRecord, name: &str) -> Option<usize> {
     headers.iter().position(|header| header.trim().to_lowercase().replace('_', " ") == name)
 }
 
+/// The separator of a table as a spreadsheet saves it, and the table from its header on.
+fn separator(text: &str) -> (u8, &str) {
+    let is_header = |line: &str| !line.starts_with("sep=") && line.contains(char::is_alphabetic);
+    let table = &text[text.split_inclusive('\n').take_while(|line| !is_header(line)).map(str::len).sum()..];
+    let header = table.lines().next().unwrap_or_default();
+    (header.bytes().find(|byte| b",;\t|".contains(byte)).unwrap_or(b','), table)
+}
+
 fn tbmq(text: &str) -> Result<Import, String> {
-    let mut reader =
-        csv::ReaderBuilder::new().flexible(true).trim(csv::Trim::All).from_reader(text.as_bytes());
+    let (separator, table) = separator(text);
+    let first_line = text[..text.len() - table.len()].lines().count() + 2;
+    let mut reader = csv::ReaderBuilder::new()
+        .delimiter(separator)
+        .flexible(true)
+        .trim(csv::Trim::All)
+        .from_reader(table.as_bytes());
     let headers = reader.headers().map_err(|error| error.to_string())?.clone();
     let names =
         ["client id", "username", "password", "sub auth rule patterns", "pub auth rule patterns", "name"];
@@ -140,8 +153,11 @@ fn tbmq(text: &str) -> Result<Import, String> {
         return Err("the first line names neither a column `Client ID` nor `Username`".to_owned());
     }
     let mut import = Import::default();
-    for (number, record) in (2..).zip(reader.records()) {
+    for (number, record) in (first_line..).zip(reader.records()) {
         let record = record.map_err(|error| error.to_string())?;
+        if record.iter().all(str::is_empty) {
+            continue;
+        }
         let cell = |at: usize| columns[at].and_then(|at| record.get(at)).filter(|cell| !cell.is_empty());
         // A missing column allows everything, and an empty cell nothing.
         let patterns = |at: usize| -> Vec<&str> {
@@ -228,5 +244,19 @@ mod tests {
             (&json!("u3"), json!({ "publish": ["x"], "subscribe": [] }))
         );
         assert!(tbmq("Name,Password\na,b\n").is_err() && tbmq("Username,Password\na,\n").is_err());
+    }
+
+    #[test]
+    fn tables_of_spreadsheets_give_what_a_clean_one_gives() {
+        let clean = "Username,Password,Sub auth rule patterns\nann,kelp,\"a;b\"\n";
+        let roles = tbmq(clean).unwrap().roles;
+        for saved in [
+            format!("sep=;\n{}", clean.replace(',', ";")),
+            clean.replace(',', "\t"),
+            format!(",,\n{clean},,\n  \n"),
+        ] {
+            let import = tbmq(&saved).unwrap();
+            assert_eq!((&import.roles, import.credentials.len()), (&roles, 1), "{saved}");
+        }
     }
 }

@@ -23,8 +23,10 @@ impl TopicAliases {
 /// Aliases that the client set. The table grows only up to the highest alias in use, within our Topic Alias Maximum.
 #[derive(Debug, Default)]
 pub struct AliasesIn {
-    topics: Vec<Option<Rc<str>>>,
+    topics: Option<Box<TopicsByAlias>>,
 }
+
+type TopicsByAlias = Vec<Option<Rc<str>>>;
 
 impl AliasesIn {
     /// Sets or replaces an alias. `false`: beyond `maximum` [MQTT-3.3.2-9].
@@ -34,18 +36,19 @@ impl AliasesIn {
             return false;
         }
         let at = usize::from(alias.get()) - 1;
-        if self.topics.len() <= at {
-            self.topics.resize(at + 1, None);
+        let topics = self.topics.get_or_insert_default();
+        if topics.len() <= at {
+            topics.resize(at + 1, None);
         }
-        if self.topics[at].as_deref() != Some(topic) {
-            self.topics[at] = Some(topic.into());
+        if topics[at].as_deref() != Some(topic) {
+            topics[at] = Some(topic.into());
         }
         true
     }
 
     /// The topic of an alias that was set.
     pub fn get(&self, alias: NonZeroU16) -> Option<Rc<str>> {
-        self.topics.get(usize::from(alias.get()) - 1)?.clone()
+        self.topics.as_ref()?.get(usize::from(alias.get()) - 1)?.clone()
     }
 }
 

@@ -17,19 +17,22 @@ pub(super) struct Flights {
     /// Number of the first in `queue`.
     base: u64,
     /// Flights that are not finished.
-    open: usize,
+    open: u32,
     /// Bytes of their records.
     bytes: usize,
     /// Identifier of the newest one.
     newest: u16,
     /// Numbers by identifier, if identifiers were skipped.
-    by_id: Option<HashMap<u16, u64, foldhash::fast::RandomState>>,
+    by_id: Option<Box<NumbersById>>,
 }
+
+/// It is boxed, because an idle session pays for each byte.
+type NumbersById = HashMap<u16, u64, foldhash::fast::RandomState>;
 
 impl Flights {
     /// Flights that are not finished.
     pub(super) fn len(&self) -> usize {
-        self.open
+        self.open as usize
     }
 
     /// Whether all are finished.
@@ -52,7 +55,8 @@ impl Flights {
         let (id, number) = (flight.packet_id, self.next_number());
         if self.by_id.is_none() && !self.queue.is_empty() && steps(self.newest, id) != 1 {
             let open = (self.base..).zip(&self.queue);
-            self.by_id = Some(open.filter_map(|(at, one)| Some((one.as_ref()?.packet_id, at))).collect());
+            self.by_id =
+                Some(Box::new(open.filter_map(|(at, one)| Some((one.as_ref()?.packet_id, at))).collect()));
         }
         if let Some(by_id) = &mut self.by_id {
             by_id.insert(id, number);
@@ -109,12 +113,12 @@ impl Flights {
 
     /// Frees the places of finished flights behind an old one, if they are many. The flights get other numbers.
     pub(super) fn compact(&mut self) {
-        if self.queue.len() < 2 * self.open + IDS as usize / 2 {
+        if self.queue.len() < 2 * self.len() + IDS as usize / 2 {
             return;
         }
-        self.base = self.next_number() - self.open as u64;
+        self.base = self.next_number() - u64::from(self.open);
         self.queue.retain(Option::is_some);
-        self.by_id = Some(self.iter().map(|flight| flight.packet_id).zip(self.base..).collect());
+        self.by_id = Some(Box::new(self.iter().map(|flight| flight.packet_id).zip(self.base..).collect()));
     }
 
     /// The flight that was added last, if it is not finished.

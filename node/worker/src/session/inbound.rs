@@ -21,8 +21,8 @@ pub struct Inbound {
     queue: VecDeque<Queued>,
     /// Number of the first in `queue`.
     base: u64,
-    /// QoS 2 messages between PUBLISH and PUBREL, by Packet Identifier.
-    qos2: HashMap<u16, InboundQos2, foldhash::fast::RandomState>,
+    /// Most sessions never need it.
+    qos2: Option<Box<Qos2Messages>>,
     /// Publishes that wait behind an intent.
     pub deferred: VecDeque<DeferredPublish>,
     /// Number of `deferred` publishes that continue after the commit that is under way.
@@ -32,9 +32,15 @@ pub struct Inbound {
     pub refusals: Vec<u32>,
     /// Number of retained QoS 0 publishes that are proposed and not settled. Only retained ones go through the log.
     pub logged_qos0: u32,
-    /// QoS 2 messages that an earlier connection of the session had refused: Packet Identifier and hash.
-    refused: Vec<(u16, u64)>,
     next_token: u64,
+}
+
+#[derive(Debug, Default)]
+struct Qos2Messages {
+    /// Between PUBLISH and PUBREL, by Packet Identifier.
+    open: HashMap<u16, InboundQos2, foldhash::fast::RandomState>,
+    /// Refused on an earlier connection of the session: Packet Identifier and hash.
+    refused: Vec<(u16, u64)>,
 }
 
 #[derive(Debug)]
@@ -132,21 +138,30 @@ impl Inbound {
     pub fn resume(core: &Core, can_refuse: bool) -> Self {
         let mut inbound = Self { next_token: core.next_token.max(1), ..Self::default() };
         let short = |packet_id| u16::try_from(packet_id).expect("a packet identifier");
-        if can_refuse {
-            inbound.refused = core.refused.iter().map(|old| (short(old.packet_id), old.hash)).collect();
+        if can_refuse && !core.refused.is_empty() {
+            inbound.qos2().refused =
+                core.refused.iter().map(|old| (short(old.packet_id), old.hash)).collect();
         }
         for intent in &core.intents {
             let packet_id = short(intent.packet_id);
             // Whether its record was appended is unknown, so a repeat proposes the same token again.
-            inbound.qos2.insert(packet_id, InboundQos2::new(intent.hash, intent.token));
+            inbound.qos2().open.insert(packet_id, InboundQos2::new(intent.hash, intent.token));
         }
         inbound
+    }
+
+    fn qos2(&mut self) -> &mut Qos2Messages {
+        self.qos2.get_or_insert_default()
+    }
+
+    fn open(&self, packet_id: u16) -> Option<&InboundQos2> {
+        self.qos2.as_ref()?.open.get(&packet_id)
     }
 
     /// Publishes that the client has outstanding, as Receive Maximum counts them. MQTT 5.0, 4.9.
     pub fn outstanding(&self) -> usize {
         let queued = self.queue.iter().filter(|queued| queued.ack == Ack::PubAck).count();
-        queued + self.qos2.len()
+        queued + self.qos2.as_ref().map_or(0, |qos2| qos2.open.len())
     }
 
     /// Whether a publish that comes now waits behind an intent or a refusal.
@@ -202,30 +217,31 @@ impl Inbound {
 
     /// Whether fewer than `maximum` are certainly outstanding. This is cheaper than counting.
     pub fn is_below(&self, maximum: usize) -> bool {
-        self.queue.len() + self.qos2.len() < maximum
+        self.queue.len() + self.qos2.as_ref().map_or(0, |qos2| qos2.open.len()) < maximum
     }
 
     /// Whether this is the identifier of a QoS 2 message, which is counted already. A repeat does not count again.
     pub fn is_counted(&self, packet_id: u16) -> bool {
-        self.qos2.contains_key(&packet_id)
+        self.open(packet_id).is_some()
     }
 
     /// The hash of the open or refused QoS 2 message with this identifier.
     pub(crate) fn known_hash(&self, packet_id: u16) -> Option<u64> {
-        let refused = || self.refused.iter().find(|(of, _)| *of == packet_id).map(|(_, hash)| *hash);
-        self.qos2.get(&packet_id).map(|open| open.hash).or_else(refused)
+        let refused =
+            || self.qos2.as_ref()?.refused.iter().find(|(of, _)| *of == packet_id).map(|(_, hash)| *hash);
+        self.open(packet_id).map(|open| open.hash).or_else(refused)
     }
 
     /// A QoS 2 PUBLISH arrived. `hash` covers topic and payload.
     pub fn qos2_arrives(&mut self, packet_id: u16, hash: u64, dup: bool) -> Qos2Arrival {
-        if let Some(at) = self.refused.iter().position(|(of, _)| *of == packet_id) {
-            let (_, of) = self.refused.swap_remove(at);
+        if let Some(at) = self.qos2().refused.iter().position(|(of, _)| *of == packet_id) {
+            let (_, of) = self.qos2().refused.swap_remove(at);
             // Without DUP it is a new message under the identifier, which was free [MQTT-4.3.3-9].
             if dup && of == hash {
                 return Qos2Arrival::Refused;
             }
         }
-        match self.qos2.get_mut(&packet_id) {
+        match self.qos2().open.get_mut(&packet_id) {
             Some(once) if once.hash == hash && once.stored => Qos2Arrival::Stored,
             Some(once) if once.hash == hash && once.proposed => Qos2Arrival::UnderWay,
             Some(once) if once.hash == hash => {
@@ -237,7 +253,7 @@ impl Inbound {
                 let token = self.next_token;
                 self.next_token += 1;
                 let once = InboundQos2 { proposed: true, superseded, ..InboundQos2::new(hash, token) };
-                self.qos2.insert(packet_id, once);
+                self.qos2().open.insert(packet_id, once);
                 Qos2Arrival::Propose(token)
             }
         }
@@ -245,7 +261,13 @@ impl Inbound {
 
     /// The token a record carries to its partition.
     pub fn token(&self, incarnation: u64, token: u64) -> Token {
-        let lowest_open = self.qos2.values().map(|once| once.token).min().unwrap_or(token);
+        let lowest_open = self
+            .qos2
+            .iter()
+            .flat_map(|qos2| qos2.open.values())
+            .map(|once| once.token)
+            .min()
+            .unwrap_or(token);
         Token { incarnation, token, lowest_open }
     }
 
@@ -273,11 +295,11 @@ impl Inbound {
     }
 
     fn settle_qos2(&mut self, packet_id: u16, reason: ReasonCode) -> Option<u16> {
-        let once = self.qos2.get_mut(&packet_id)?;
+        let once = self.qos2().open.get_mut(&packet_id)?;
         if once.superseded > 0 {
             once.superseded -= 1;
         } else if reason.is_error() {
-            self.qos2.remove(&packet_id);
+            self.qos2().open.remove(&packet_id);
             return Some(packet_id);
         } else {
             once.stored = true;
@@ -300,7 +322,7 @@ impl Inbound {
 
     /// A PUBREL arrived. Returns whether the identifier is known and is not being released already.
     pub fn release(&mut self, packet_id: u16) -> bool {
-        match self.qos2.get_mut(&packet_id) {
+        match self.qos2().open.get_mut(&packet_id) {
             Some(once) if !once.releasing => {
                 once.releasing = true;
                 true
@@ -311,16 +333,20 @@ impl Inbound {
 
     /// Forgets all QoS 2 messages of a resumed session, before its first PUBLISH. Returns their Packet Identifiers.
     pub fn forget_qos2(&mut self) -> Vec<u32> {
-        self.qos2.drain().map(|(packet_id, _)| u32::from(packet_id)).collect()
+        self.qos2
+            .iter_mut()
+            .flat_map(|qos2| qos2.open.drain())
+            .map(|(packet_id, _)| u32::from(packet_id))
+            .collect()
     }
 
     /// Whether a PUBREL of this identifier is being committed.
     pub fn is_releasing(&self, packet_id: u16) -> bool {
-        self.qos2.get(&packet_id).is_some_and(|once| once.releasing)
+        self.open(packet_id).is_some_and(|once| once.releasing)
     }
 
     /// The PUBREL is committed, or needs no commit: the identifier is forgotten.
     pub fn released(&mut self, packet_id: u16) {
-        self.qos2.remove(&packet_id);
+        self.qos2().open.remove(&packet_id);
     }
 }

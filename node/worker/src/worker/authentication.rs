@@ -253,6 +253,7 @@ impl Authentication {
         let now = conns.env.now;
         let intervals = (now.monotonic - pending.since) / pending.refusal_interval + 1;
         let due = pending.since + intervals * pending.refusal_interval;
+        let missing = conns.policy(key).and_then(|policy| policy.missing_provider().cloned());
         let Some(conn) = conns.get(key) else { return };
         conn.phase = Phase::Authenticating(None);
         // A client may give up for good after "not authorized".
@@ -266,6 +267,11 @@ impl Authentication {
             (pending.attempt.client(conn.peer.address().ip()), pending.attempt.reasons());
         if conn.peer.is_foreign_page && conn.peer.certificate().is_some() {
             reasons.push(foreign_page());
+        } else if let Some(name) = missing {
+            reasons.push(ProviderReason::failure(
+                "access",
+                format!("no provider `{name}` is enabled (listener.*.providers)"),
+            ));
         } else if reasons.is_empty() {
             reasons.push(ProviderReason::failure(
                 "access",

@@ -54,9 +54,8 @@ const isAboutPassword = ({ user, cause }) => user && /password|secret/.test(caus
 /** A link to the page that can mend it. */
 function remedy(refusal) {
   const { user, cause } = refusal;
-  if (/\b(mqtt|listeners?|limits|storage|retention|tls|access)\.[a-z*]|allow_anonymous/.test(cause?.reason)) {
-    return html`<a href="#/settings">Open settings</a>`;
-  }
+  const [key] = /\b(mqtt|listeners?|limits|storage|retention|tls|access)\.[a-z*][\w.]*|allow_anonymous/.exec(cause?.reason) ?? [];
+  if (key) return html`<a href=${link('settings', '', { key: key.replace(/\.\*.*/, '') })}>Open settings</a>`;
   if (['tls', 'websocket', 'mqtt', 'limits', 'session'].includes(cause?.provider)) return null;
   if (isAboutPassword(refusal)) return html`<a href=${link('access', 'users', { user })}>Open user</a>`;
   if (/block/.test(cause?.reason)) return html`<a href="#/access/blocks">Open blocks</a>`;
@@ -83,7 +82,7 @@ export function Refusals() {
     { title: 'Who', width: 170, cell: who },
     { title: 'User', width: 90, cell: ({ user }) => user ?? html`<span class="soft">none</span>` },
     { title: 'Address', width: 132, kind: 'mono soft optional', cell: (one) => one.address },
-    { title: 'Why', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
+    { title: 'Why', kind: 'wraps', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
     { title: 'Times', width: 68, kind: 'right', cell: (one) => number(one.times) },
     { title: 'Last', width: 88, kind: 'right soft', cell: (one) => html`<${Age} at=${one.last} />` },
     { width: 112, kind: 'right', cell: remedy },

@@ -62,7 +62,7 @@ function RoleEditor(props) {
     partial,
     rules: rules.filter((rule) => rule.topic).map((rule) => ({ [rule.effect]: rule.action, topic: rule.topic })),
   };
-  const read = (values) => ({ ...parseObject(values.more, 'Limits and patterns'), ...role });
+  const read = (values) => ({ ...parseObject(values.more, 'Mount point, limits and patterns'), ...role });
 
   function line(rule, at) {
     const bind = (field) => ({
@@ -102,8 +102,8 @@ function RoleEditor(props) {
         value=${partial}
         onInput=${({ target }) => setPartial(target.value)}
       />
-      <details>
-        <summary>Limits and patterns</summary>
+      <details open=${Boolean(mount_point)}>
+        <summary>Mount point, limits and patterns</summary>
         <${Field}
           label="As JSON"
           name="more"

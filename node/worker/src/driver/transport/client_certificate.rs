@@ -50,11 +50,10 @@ pub(super) fn is_version_1(certificate: &X509Certificate<'_>) -> bool {
 }
 
 impl ClientAuthorities {
-    /// Whether a client's certificate is one that webpki refuses for its form: of version 1, or that of an authority itself.
+    /// Whether a client's certificate is one that webpki refuses for its form: of version 1, or marked as an authority, as
+    /// `openssl req -x509` does by default.
     pub(super) fn needs_direct_path(&self, leaf: &CertificateDer<'_>) -> bool {
-        parse(leaf).is_ok_and(|parsed| {
-            is_version_1(&parsed) || parsed.is_ca() && self.certificates.iter().any(|known| known == leaf)
-        })
+        parse(leaf).is_ok_and(|parsed| is_version_1(&parsed) || parsed.is_ca())
     }
 
     /// The path from a client's certificate to an authority, without that. Revocation is not checked.
@@ -119,6 +118,8 @@ impl ClientAuthorities {
             .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth))
         {
             Err(CertificateError::InvalidPurpose)
+        } else if leaf.extensions().iter().any(|one| one.critical && one.parsed_extension().unsupported()) {
+            Err(CertificateError::UnhandledCriticalExtension)
         } else if now < leaf.validity().not_before.timestamp() {
             Err(CertificateError::NotValidYet)
         } else if now > leaf.validity().not_after.timestamp() {
