@@ -115,6 +115,10 @@ bench-at-size: build
     @scripts/tools.sh test
     {{env}} scripts/bench-at-size.sh
 
+# Measure a million retained topics, and 10 GB of retained payloads (arguments: --only many)
+bench-retained *args: build
+    {{env}} sh -c 'scripts/bench-retained.py "$CARGO_TARGET_DIR/release/holdfast" "$@"' bench {{args}}
+
 # Measure what the same work costs on 3 and 9 nodes (arguments: --nodes 3,6,9, --quick)
 bench-scale *args: build
     {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" scale "$@"' scale {{args}}

@@ -105,6 +105,13 @@ pub enum EventKind {
         /// Time of its SUBSCRIBE.
         asked: Duration,
     },
+    /// A reader of retained messages got a live one.
+    LiveSeen {
+        /// The message.
+        message: Message,
+        /// Time of its SUBSCRIBE.
+        asked: Duration,
+    },
     /// This will must be published: its connection ended without DISCONNECT, and no delay applies.
     WillDue(Message),
     /// A connection received an answer that only the owner of a session may give: CONNACK, SUBACK, or the first

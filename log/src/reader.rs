@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::entry::Entry;
 use crate::id::{GroupId, Index, Offset, Stamp};
 use crate::journal::{Journal, JournalError};
+use crate::key::derived;
 use crate::store::{Batch, HalfFigures, Range, Space, StoreError, Usage};
 
 /// Handle to read committed records. Cheap to clone. A read runs beside the engine and never waits for its
@@ -147,6 +148,29 @@ impl Reader {
         self.journal.cached_bytes()
     }
 
+    /// Rows of a group's derived state. `keys` are in ascending order; those that lie close together share one scan.
+    #[doc(hidden)]
+    pub fn state_get(&self, group: GroupId, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let (store, mut rows) = (self.journal.store(), Vec::with_capacity(keys.len()));
+        if let [first, _, .., last] = keys {
+            let (from, to) = (derived::key(group, first), derived::key(group, &[*last, &[0]].concat()));
+            let mut skipped = 0;
+            store.scan(Range { space: Space::State, from: &from, to: &to }, &mut |key, value| {
+                let key = derived::rest_of(key);
+                skipped += key.len() + value.len();
+                while let Some(wanted) = keys.get(rows.len()).filter(|wanted| **wanted <= key) {
+                    rows.push((*wanted == key).then(|| Bytes::copy_from_slice(value)));
+                    skipped = 0;
+                }
+                rows.len() < keys.len() && skipped < SKIPPED_BYTES_MAX
+            })?;
+        }
+        for key in &keys[rows.len()..] {
+            rows.push(store.get(Space::State, &derived::key(group, key))?);
+        }
+        Ok(rows)
+    }
+
     /// The value of a key of the side table.
     pub fn side_get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.journal.store().get(Space::Side, key)
@@ -232,3 +256,6 @@ pub type SideRows = Vec<(Bytes, Bytes)>;
 
 /// Bytes of the longest key of the side table: a scan of everything ends there.
 const SIDE_KEY_MAX: usize = 4096;
+
+/// Bytes between two wanted rows from which on a read of each is cheaper than a scan.
+const SKIPPED_BYTES_MAX: usize = 8 * 1024;

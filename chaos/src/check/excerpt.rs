@@ -83,7 +83,9 @@ fn is_about(history: &History, witness: &str, kind: &EventKind) -> bool {
         | EventKind::Acked(message)
         | EventKind::WillDue(message)
         | EventKind::RetainedRead(message) => named(message),
-        EventKind::Delivered { message, .. } | EventKind::RetainedSeen { message, .. } => named(message),
+        EventKind::Delivered { message, .. }
+        | EventKind::RetainedSeen { message, .. }
+        | EventKind::LiveSeen { message, .. } => named(message),
         EventKind::Connected { client, .. }
         | EventKind::Unanswered { client }
         | EventKind::Opened { client, .. }
@@ -151,9 +153,10 @@ fn describe(history: &History, kind: &EventKind) -> String {
         EventKind::RetainedRead(message) => {
             format!("retained after the storm: {}", message_name(history, message))
         }
-        EventKind::RetainedSeen { message, asked } => {
+        EventKind::RetainedSeen { message, asked } | EventKind::LiveSeen { message, asked } => {
             format!(
-                "retained, for a SUBSCRIBE at {:.6}: {}",
+                "{}, for a SUBSCRIBE at {:.6}: {}",
+                if matches!(kind, EventKind::LiveSeen { .. }) { "live" } else { "retained" },
                 asked.as_secs_f64(),
                 message_name(history, message)
             )

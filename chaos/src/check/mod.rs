@@ -16,6 +16,7 @@ mod one_owner;
 mod order_per_publisher;
 mod qos0_once;
 mod qos2_once;
+mod retained_before_live;
 mod retained_converges;
 mod retained_never_goes_back;
 mod session_present_is_honest;
@@ -61,7 +62,7 @@ impl Promise {
 }
 
 /// All promises.
-pub const PROMISES: [Promise; 18] = [
+pub const PROMISES: [Promise; 19] = [
     Promise {
         name: "acked_is_delivered",
         says: "each acknowledged message reached each durable subscriber that was subscribed before it",
@@ -151,6 +152,11 @@ pub const PROMISES: [Promise; 18] = [
         name: "state_machine_safety",
         says: "replicas that have applied the same entries have derived the same state",
         check: state_machine_safety::check,
+    },
+    Promise {
+        name: "retained_before_live",
+        says: "a new subscription gets its retained messages before any live one, and no older value after a newer one",
+        check: retained_before_live::check,
     },
 ];
 

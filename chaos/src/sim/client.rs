@@ -268,10 +268,10 @@ fn record_retained(
     if qos == 1 {
         wire::ack(out, wire::Ack::Puback, packet_id);
     }
-    if !retain {
-        return;
-    }
     match payload::decode(payload, topic) {
+        Ok(message) if !retain => {
+            recorder.record(EventKind::LiveSeen { message, asked });
+        }
         Ok(message) => {
             recorder.record(EventKind::RetainedSeen { message, asked });
             if last {

@@ -155,7 +155,8 @@ impl Sim {
         let history = world.recorder.history;
         // A message that is refused, and sent again because the refusal was lost, arrives after later ones, so no order
         // is promised while the disk is full. The history of several nodes has the times; that of one node has not.
-        let reordered = ["order_per_publisher", "retained_converges", "retained_never_goes_back"];
+        let reordered =
+            ["order_per_publisher", "retained_converges", "retained_never_goes_back", "retained_before_live"];
         let incomplete = incomplete || !world.failures.is_empty();
         let excused = |promise: &str| {
             self.nodes == 1 && world.may_be_full && reordered.contains(&promise)

@@ -62,6 +62,7 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         connections_max: usize::MAX,
         replay: true,
         retained_available: true,
+        sparkplug_aware: true,
         outstanding_bytes_max: [4_096, 1 << 20][seed.below(2) as usize],
         tail_bytes_max: 32 << 20,
         share_window: [1, 4, 64][seed.below(3) as usize],
@@ -107,6 +108,8 @@ impl NodeConfig {
             reserve_bytes: 1 << 20,
             low_percent: 80,
             low_disk_hold: None,
+            retained_index_bytes: u64::MAX,
+            retained_cache_bytes: [0, 1 << 20][key_seed.below(2) as usize],
         };
         let settings = draw_worker_settings(seed, fault);
         let workers = 1 + seed.below(3) as u32;

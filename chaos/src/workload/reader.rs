@@ -33,8 +33,13 @@ impl Reader {
                 if qos == 1 {
                     wire::ack(out, Ack::Puback, packet_id);
                 }
-                if let (true, Ok(message)) = (retain, payload::decode(payload, topic)) {
-                    recorder.record(EventKind::RetainedSeen { message, asked: self.asked });
+                if let Ok(message) = payload::decode(payload, topic) {
+                    let asked = self.asked;
+                    recorder.record(if retain {
+                        EventKind::RetainedSeen { message, asked }
+                    } else {
+                        EventKind::LiveSeen { message, asked }
+                    });
                 }
             }
             _ => {}

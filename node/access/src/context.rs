@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node_base::limits::ClientLimits;
-use holdfast_node_base::topic::{is_reserved, is_same};
+use holdfast_node_base::topic::{is_reserved, is_same, sparkplug};
 
 use crate::acl::Acl;
 use crate::action::Action;
@@ -302,7 +302,7 @@ impl SecurityContext {
         self.decide(Action::Subscribe, topic)
     }
 
-    /// Decides about one topic.
+    /// Decides about one topic. A birth certificate also needs the right to the topic of its birth.
     pub fn decide(&self, action: Action, topic: &str) -> bool {
         let verdict = match (&self.rules, self.policy.acl()) {
             _ if self.is_outside_mount_point(topic) => return false,
@@ -315,12 +315,28 @@ impl SecurityContext {
             },
         };
         verdict == Verdict::Allowed
+            && topic
+                .strip_prefix(sparkplug::CERTIFICATES)
+                .is_none_or(|birth| sparkplug::is_birth(birth) && self.decide(action, birth))
     }
 
     /// Decides about a subscription. `filter` is without Share Name. The members of a shared subscription receive each
     /// message only once among them. A client that may receive only some of the messages is refused as a member: the
     /// others would be lost.
     pub fn may_subscribe(&self, filter: &str, shared: bool) -> Grant {
+        let grant = self.grant(filter, shared);
+        if grant == Grant::Refused || !filter.starts_with(sparkplug::ROOT) {
+            return grant;
+        }
+        let births = filter.splitn(4, '/').nth(3).unwrap_or("#");
+        match self.grant(&[sparkplug::NAMESPACE, births].concat(), shared) {
+            Grant::Full => grant,
+            other if shared => other,
+            _ => Grant::PerMessage,
+        }
+    }
+
+    fn grant(&self, filter: &str, shared: bool) -> Grant {
         match (&self.rules, self.policy.acl()) {
             _ if self.is_outside_mount_point(filter) => Grant::Refused,
             (ClientRules::None, _) => Grant::Full,

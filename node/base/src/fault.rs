@@ -55,11 +55,17 @@ pub enum Fault {
     SkipApply,
     /// A worker keeps its clients after the end of the lease, until the hub tells it.
     IgnoreLease,
+    /// Live messages do not wait for the retained messages of a new subscription.
+    LiveBeforeRetained,
+    /// A scan leaves out the topics that were replaced since its subscription started.
+    ScanOmitsReplaced,
+    /// The row of a retained message is sent even if a later message has replaced it.
+    RetainedRowUnchecked,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 25] = [
+    pub const ALL: [(&str, Fault); 28] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -85,6 +91,9 @@ impl Fault {
         ("append-blindly", Fault::AppendBlindly),
         ("skip-apply", Fault::SkipApply),
         ("ignore-lease", Fault::IgnoreLease),
+        ("live-before-retained", Fault::LiveBeforeRetained),
+        ("scan-omits-replaced", Fault::ScanOmitsReplaced),
+        ("retained-row-unchecked", Fault::RetainedRowUnchecked),
     ];
 
     /// The fault with this name.

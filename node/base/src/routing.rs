@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use holdfast_log::GroupId;
 
-use crate::topic::{RoutingRules, is_reserved};
+use crate::topic::{RoutingRules, is_reserved, sparkplug};
 
 /// Number of hash slots. Slots, not partitions, are what a topic hashes to, so that a partition can later
 /// be split or moved without rehashing.
@@ -185,9 +185,11 @@ impl Routing {
     }
 
     /// The partitions whose messages `filter` can match: one if its routing key has no wildcard, else all. Reserved
-    /// topics are in none, because no client may publish to them; only events and dead letters are logged.
+    /// topics are in none, because no client may publish to them; only events, dead letters and birth certificates are logged.
     pub fn covers(self, filter: &str) -> Cover {
-        if is_reserved(filter) && !LOGGED_PREFIXES.iter().any(|prefix| filter.starts_with(prefix)) {
+        if is_reserved(filter)
+            && !LOGGED_PREFIXES.iter().chain([&sparkplug::ROOT]).any(|prefix| filter.starts_with(prefix))
+        {
             return Cover::None;
         }
         let has_wildcard = self.key(filter).bytes().any(|byte| byte == b'+' || byte == b'#');

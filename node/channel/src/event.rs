@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use holdfast_codec::ReasonCode;
 use holdfast_log::{Entry, GroupId};
 use holdfast_node_access::{FoundCredential, ProviderAnswer};
@@ -14,6 +13,7 @@ use holdfast_node_state::session::{Attached, Outcome};
 use crate::history::{HistoryPage, HistoryQuery, Watch};
 use crate::query::status::SlowConsumerSearch;
 use crate::query::subscription::SubscriptionRequest;
+use crate::retained_hit::RetainedHit;
 use crate::sockets::Permit;
 use crate::sys_topics::Value;
 use crate::{
@@ -213,6 +213,9 @@ pub enum Event {
         /// `None`: a leader has not answered.
         found: Option<Arc<holdfast_node_state::partition::OwnedRetained>>,
     },
+    /// The topics of a [`crate::Request::FindRetained`] that are not known to have a retained message.
+    #[doc(hidden)]
+    RetainedMissing(ConnectionKey, Box<[String]>),
     /// The admin API asks for the status of connections.
     Connections(Box<ReadConnections>),
     /// The admin API looks for slow consumers.
@@ -258,19 +261,6 @@ pub struct RetainedPage {
     pub hits: Vec<RetainedHit>,
     /// Position of the next page; `None`: this is the last one.
     pub next: Option<RetainedPosition>,
-}
-
-/// One retained message.
-#[derive(Clone, Debug)]
-pub struct RetainedHit {
-    /// Partition.
-    pub partition: Partition,
-    /// Offset of its publish.
-    pub offset: u64,
-    /// Group time, ms.
-    pub stamp: u64,
-    /// The record.
-    pub record: Bytes,
 }
 
 /// Request of a worker to read entries of the log.

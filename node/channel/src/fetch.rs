@@ -8,6 +8,7 @@ use holdfast_log::NodeId;
 use holdfast_node_base::routing::Partition;
 
 use crate::mailbox::Mailbox;
+use crate::retained_hit::{IndexHit, RetainedHit};
 
 /// The thread that asks and answers a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
@@ -54,6 +55,9 @@ pub enum FetchRequest {
     Ask(Fetch),
     /// An answer of the thread. `None`: this replica cannot answer.
     Answer(FetchId, Option<Bytes>),
+    /// Answer to [`FetchEvent::ReadRetained`]. `None`: the replica has changed, so the scan has to be repeated.
+    #[doc(hidden)]
+    RetainedRead(u64, Option<Vec<RetainedHit>>),
 }
 
 /// An event for a reader thread.
@@ -63,4 +67,7 @@ pub enum FetchEvent {
     Asked(FetchId, Partition, Bytes),
     /// The answer to the fetch with this tag. `None`: no replica answered in time.
     Answered(u64, Option<Bytes>),
+    /// The hub asks for the records of retained messages, under this number.
+    #[doc(hidden)]
+    ReadRetained(u64, Vec<IndexHit>),
 }

@@ -6,6 +6,7 @@ mod feed;
 mod access;
 mod request;
 mod fetch;
+mod retained_hit;
 mod share;
 mod gather;
 mod tally;
@@ -28,8 +29,7 @@ pub mod sockets;
 
 pub use access::{AccessChanged, CountClosed};
 pub use event::{
-    Accepted, Event, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedHit, RetainedPage,
-    SelectedRecords,
+    Accepted, Event, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedPage, SelectedRecords,
 };
 pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
 pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};
@@ -40,6 +40,7 @@ pub use request::{
     DeliveryProgress, DrainId, FeedReader, FilterChange, FlushResult, PublishBatch, Qos0Batch, Refused,
     Released, ReplyTo, Request, RetainedPosition, RetainedScan, ShareFlush,
 };
+pub use retained_hit::{IndexHit, RecordLocation, RetainedHit};
 pub use secret_check::{Secret, SecretCheck, SecretResult, TokenCheck};
 pub use service_call::{ServiceCall, ServiceQuestion};
 pub use share::{

@@ -14,6 +14,7 @@ const STILL_RESERVED_PERCENT: u64 = 95;
 pub struct MemoryPressure {
     here: AtomicBool,
     elsewhere: AtomicBool,
+    is_index_full: AtomicBool,
     /// `None` before the first measurement.
     room: Mutex<Option<Room>>,
 }
@@ -52,6 +53,16 @@ impl MemoryPressure {
     /// Sets whether another node is near its limit.
     pub fn set_low_elsewhere(&self, is_low: bool) {
         self.elsewhere.store(is_low, Ordering::Relaxed);
+    }
+
+    /// Sets whether the index of retained messages is full on any node.
+    pub fn set_index_full(&self, is_full: bool) {
+        self.is_index_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Whether new retained topics are refused.
+    pub fn is_index_full(&self) -> bool {
+        self.is_index_full.load(Ordering::Relaxed)
     }
 
     /// Whether this node is near its limit.

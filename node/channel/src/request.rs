@@ -131,6 +131,9 @@ pub enum Request {
         /// The subject.
         owner: String,
     },
+    /// Asks which topics have a retained message.
+    #[doc(hidden)]
+    FindRetained(ReplyTo, Vec<String>),
     /// A worker has closed its clients, because the lease of this boot epoch had ended by its clock.
     LeaseEnded(u64),
     /// Syncs the log, then ends the hub.
@@ -148,6 +151,7 @@ impl Request {
             Self::Publish(_)
             | Self::FindCredentials { .. }
             | Self::OwnedRetained { .. }
+            | Self::FindRetained(..)
             | Self::SessionOp { .. }
             | Self::Reconnect(_)
             | Self::UnansweredSessionOp { .. }
@@ -230,6 +234,10 @@ pub struct RetainedScan {
     pub below: Vec<u64>,
     /// Position from which the scan continues.
     pub after: RetainedPosition,
+    /// Messages of the page at most.
+    pub hits_max: usize,
+    /// Whether a topic that was replaced from `below` on comes with its earlier message. Otherwise it is left out.
+    pub includes_replaced: bool,
 }
 
 /// Position in a scan of retained messages: partitions in order, topics in byte order within each.

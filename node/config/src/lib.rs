@@ -369,6 +369,8 @@ pub struct Mqtt {
     pub connections_max: Option<usize>,
     /// Whether retained messages are supported.
     pub retained_available: bool,
+    /// Whether Sparkplug births are retained below `$sparkplug/certificates/`.
+    pub sparkplug_aware: bool,
     /// Whether clients may ask for earlier messages.
     pub replay: bool,
     /// Interval between two publications of the `$SYS` topics; zero: they are not served.
@@ -403,6 +405,8 @@ pub struct Storage {
     pub low_percent: u64,
     /// Memory of the store and its caches.
     pub memory: StorageMemory,
+    /// Memory of the index of retained messages from which on new topics are refused, in bytes.
+    pub retained_index_bytes: u64,
     /// Time for which a message stays in the tail cache.
     pub tail_cache_age: Duration,
     /// Time without progress of the hub after which the process ends.

@@ -7,7 +7,7 @@ const PLENTY: u64 = 1 << 30;
 /// Smallest default. With less, most reads go to the disk.
 const LEAST: u64 = 96 << 20;
 
-/// Parts of `storage.memory`. Together they use three quarters of it; the rest is for messages on their way. Unit: bytes.
+/// Parts of `storage.memory`. Together they use thirteen sixteenths of it; the rest is for messages on their way. Unit: bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StorageMemory {
     /// Newest entries of all partitions.
@@ -20,6 +20,8 @@ pub struct StorageMemory {
     pub block_cache: usize,
     /// Derived state that is written at once. Up to two such parts are in memory.
     pub state_flush: usize,
+    /// Small retained messages.
+    pub retained_cache: usize,
 }
 
 impl StorageMemory {
@@ -32,6 +34,7 @@ impl StorageMemory {
             memtable: part(16),
             block_cache: part(16),
             state_flush: part(16),
+            retained_cache: part(16),
         }
     }
 }
@@ -89,9 +92,10 @@ mod tests {
     fn the_parts_stay_within_the_whole() {
         for (total, workers) in [(LEAST, 1), (PLENTY, 2), (PLENTY, 64)] {
             let parts = StorageMemory::divide(total, workers);
-            let StorageMemory { tail_cache, worker_tail, memtable, block_cache, state_flush } = parts;
+            let StorageMemory { tail_cache, worker_tail, memtable, block_cache, state_flush, retained_cache } =
+                parts;
             let sum = tail_cache + workers * worker_tail + 4 * memtable + block_cache + 2 * state_flush;
-            assert!(sum as u64 <= total / 4 * 3, "{parts:?}");
+            assert!(sum as u64 <= total / 4 * 3 && retained_cache as u64 <= total / 16, "{parts:?}");
         }
         assert!((LEAST..=PLENTY).contains(&default_memory(memory_limit())));
     }

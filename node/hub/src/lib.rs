@@ -31,7 +31,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use holdfast_log::{GroupId, Refusal};
-use holdfast_node_base::metrics::Latencies;
+use holdfast_node_base::metrics::{Latencies, set_retained_index_bytes};
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::{Event, Request};
@@ -196,6 +196,7 @@ impl Hub {
         credentials::advance(self);
         query_kinds::before_sync(self);
         self.run_until_idle()?;
+        self.maintenance.check_index(&self.groups, &self.peers);
         leadership::announce_changes(&mut self.groups, &mut self.peers);
         feeds::send_batches(self);
         results::send(&self.groups, &mut self.peers);
@@ -363,6 +364,7 @@ impl Hub {
                 (MaintenanceAction::UpdateGauges, serving) => {
                     let resent = serving.as_mut().map_or(0, |serving| serving.proposals.take_resent());
                     self.peers.traffic.resent(resent);
+                    set_retained_index_bytes(self.groups.machines.retained_memory.index_bytes());
                     gauges::update_gauges(&self.view(), &self.maintenance)?;
                 }
             }

@@ -224,7 +224,7 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
     let existing: BTreeSet<GroupId> = specs.iter().map(|spec| spec.id).collect();
     let log = Config { sabotage: Fault::of_log(config.fault), ..config.log.clone() };
     let mut startup = Startup::new(Arc::clone(&config.store), log, config.seed, specs)?;
-    let mut machines = StateMachines::new(route, node, config.fault);
+    let mut machines = StateMachines::new(route, node, config.limits.retained_cache_bytes, config.fault);
     restore_all(&mut startup, &mut machines, route, &existing)?;
     let mut engine = startup.start(config.clock.monotonic())?;
     // Any other replica is opened when its leader reports it. A single node has no such reports.

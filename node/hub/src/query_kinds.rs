@@ -5,14 +5,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_cluster::link::Lane;
 use holdfast_log::{GroupId, NodeId};
+use holdfast_node_base::routing::Partition;
 use prost::Message;
 
 use crate::Hub;
+use crate::delivery::retained::ScanQuery;
+use crate::delivery::retained_reads::{self, RetainedQuery};
 use crate::groups::group_time::HubClock;
 use crate::groups::table::Groups;
-use crate::peers::leader_queries::{LeaderQuery, QueryOrigin, QueryPart, QueryParts};
+use crate::peers::leader_queries::{LeaderQuery, QueryKind, QueryOrigin, QueryPart, QueryParts};
 use crate::peers::link::{FRAME_BYTES, Peers};
 use crate::peers::peer_message::PeerMessageKind;
+use crate::queries::list::ListRetained;
 
 /// Bytes from which a query or answer uses the feed lane, so that proposals do not wait behind it.
 const LARGE_BYTES: usize = 16 * 1024;
@@ -20,7 +24,7 @@ const LARGE_BYTES: usize = 16 * 1024;
 /// Decodes a query and encodes its answer. `None`: the query is damaged.
 type Handler = fn(Bytes, QueryOrigin, &mut Hub) -> Option<Bytes>;
 
-/// Number and handler of each kind.
+/// Number and handler of each kind that is answered from memory.
 const KINDS: &[(u32, Handler)] = &[
     // Leases and publishes.
     kind::<crate::membership::lease_renewal::RenewLease>(),
@@ -33,12 +37,10 @@ const KINDS: &[(u32, Handler)] = &[
     kind::<crate::sessions::watermarks::ReadWatermark>(),
     // Reads.
     kind::<crate::delivery::fetches::EndQuery>(),
-    kind::<crate::delivery::retained::ScanQuery>(),
     // Floors and lists.
     kind::<crate::storage::retention::ReadFloors>(),
     kind::<crate::storage::log_bounds::ReadBounds>(),
     kind::<crate::sessions::session_questions::SessionDocuments>(),
-    kind::<crate::queries::list::ListRetained>(),
     kind::<crate::integrations::MeasureLog>(),
     // Access control.
     kind::<crate::credentials::ReadCredential>(),
@@ -89,17 +91,48 @@ pub(crate) fn answer_ready(hub: &mut Hub) -> bool {
     for (from, QueryPart { number, group, kind, body, .. }) in hub.peers.queries.received.take_ready(applied)
     {
         let origin = QueryOrigin { group: GroupId::new(group), from };
-        match KINDS.iter().find(|(known, _)| *known == kind).and_then(|(_, answer)| answer(body, origin, hub))
-        {
-            Some(body) => {
-                answers.entry(from).or_default().push(QueryPart { number, body, ..QueryPart::default() })
-            }
-            None => tracing::warn!(%from, kind, "dropped a query that cannot be decoded"),
+        let handled = match kind {
+            ScanQuery::NUMBER => answer_after_read::<ScanQuery>(hub, body, origin, number),
+            ListRetained::NUMBER => answer_after_read::<ListRetained>(hub, body, origin, number),
+            _ => KINDS
+                .iter()
+                .find(|(known, _)| *known == kind)
+                .and_then(|(_, answer)| answer(body, origin, hub))
+                .map(|body| {
+                    answers.entry(from).or_default().push(QueryPart { number, body, ..QueryPart::default() })
+                }),
+        };
+        if handled.is_none() {
+            tracing::warn!(%from, kind, "dropped a query that cannot be decoded");
         }
     }
     let any = !answers.is_empty();
     send(answers, PeerMessageKind::LeaderAnswers, &mut hub.peers);
     any
+}
+
+/// Answers when the records are read. If that fails, the asking node repeats its query. `None`: the query is damaged.
+fn answer_after_read<Q: RetainedQuery>(
+    hub: &mut Hub,
+    body: Bytes,
+    origin: QueryOrigin,
+    number: u64,
+) -> Option<()> {
+    let (query, partition) = (Q::decode(body).ok()?, Partition::of_group(origin.group)?);
+    if hub.peers.queries.received.reading.insert((origin.from, number)) {
+        let (found, next) = query.scan(partition, hub);
+        retained_reads::read(hub, found, move |hub, hits| {
+            hub.peers.queries.received.reading.remove(&(origin.from, number));
+            let Some(hits) = hits else { return };
+            let part = QueryPart {
+                number,
+                body: Q::reply(hits, next).encode_to_vec().into(),
+                ..QueryPart::default()
+            };
+            send([(origin.from, vec![part])].into(), PeerMessageKind::LeaderAnswers, &mut hub.peers);
+        });
+    }
+    Some(())
 }
 
 /// Sends the queries that are due.
@@ -142,5 +175,6 @@ mod tests {
     #[test]
     fn each_kind_of_query_has_a_number_of_its_own() {
         assert_eq!(KINDS.iter().copied().collect::<BTreeMap<_, _>>().len(), KINDS.len());
+        assert!(KINDS.iter().all(|(kind, _)| ![ScanQuery::NUMBER, ListRetained::NUMBER].contains(kind)));
     }
 }

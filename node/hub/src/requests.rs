@@ -5,11 +5,12 @@ use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
 use holdfast_node_base::metrics::Direction;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
-use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, Query};
+use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query};
 use holdfast_node_channel::sys_topics::reads_sys_topics;
 use holdfast_node_channel::{Event, Refused, Request, RetainedScan, ShareMessageKind};
 use holdfast_node_state::meta::{MetaKind, PlacementOp};
 use holdfast_node_state::session::op::Kind;
+use tokio::sync::oneshot;
 
 use crate::access::quotas::QuotaView;
 use crate::delivery::barriers::{self, Waiter};
@@ -23,6 +24,7 @@ use crate::peers::peer_message::{
 use crate::proposals::confirmations::{ChangeAnswer, Confirmed};
 use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::proposals::{publishes, results};
+use crate::queries::list::find_missing;
 use crate::queries::{lookups, subscription_changes};
 use crate::sessions::{role_quotas, takeover_driver as takeover};
 use crate::shared::exchange::member_event;
@@ -71,6 +73,9 @@ impl Hub {
                 barriers::request(self, Waiter::Reader { worker, reader }, vec![cover])
             }
             Request::Retained(scan) => self.scan_retained(*scan),
+            Request::FindRetained(from, topics) => find_missing(self, topics, move |hub, missing| {
+                hub.workers.send(from.worker, Event::RetainedMissing(from.connection, missing.into()));
+            }),
             Request::OwnedRetained { from, owner } => {
                 let now = self.clock.monotonic();
                 role_quotas::list_retained(&mut self.peers.queries, self.groups.route, now, owner, from);
@@ -95,6 +100,25 @@ impl Hub {
             Request::Stop => self.stop = StopPhase::Stopping,
         }
         Ok(())
+    }
+
+    fn publish_for_operator(
+        &mut self,
+        message: Box<PublishedMessage>,
+        reply: oneshot::Sender<PublishOutcome>,
+    ) {
+        let (memory, retains) =
+            (&self.groups.leaders.shared().memory, message.retain && !message.payload.is_empty());
+        let full = self.maintenance.space.refuses(self.groups.route.partition(&message.topic).group())
+            || retains && memory.is_low();
+        let must_exist = (retains && memory.is_index_full()).then(|| message.topic.clone());
+        find_missing(self, must_exist.into_iter().collect(), move |hub, missing| match &mut hub.serving {
+            Some(serving) if !full && missing.is_empty() => {
+                serving.proposals.push_published(&message, reply, &hub.groups)
+            }
+            Some(_) => drop(reply.send(PublishOutcome::Full)),
+            None => drop(reply.send(PublishOutcome::NotServing)),
+        });
     }
 
     fn scan_retained(&mut self, scan: RetainedScan) {
@@ -132,18 +156,7 @@ impl Hub {
                 takeover::disconnect(self, client_id, forget, reply)
             }
             Query::ChangeSubscription(request) => subscription_changes::begin(self, request),
-            Query::Publish { message, reply } => {
-                let full =
-                    self.maintenance.space.refuses(self.groups.route.partition(&message.topic).group())
-                        || message.retain
-                            && !message.payload.is_empty()
-                            && self.groups.leaders.shared().memory.is_low();
-                match &mut self.serving {
-                    Some(serving) if !full => serving.proposals.push_published(&message, reply, &self.groups),
-                    Some(_) => drop(reply.send(PublishOutcome::Full)),
-                    None => drop(reply.send(PublishOutcome::NotServing)),
-                }
-            }
+            Query::Publish { message, reply } => self.publish_for_operator(message, reply),
             Query::Integration(query) => crate::integrations::answer(self, query),
             Query::ResetShare { share, next, reply } => lookups::reset_share(self, share, next, reply),
             Query::Publishers { hashes, reply } => lookups::publishers(self, hashes, reply),
@@ -370,6 +383,7 @@ impl Hub {
             full: self.maintenance.space.is_full(),
             slow: self.maintenance.syncs.is_slow(),
             memory_low: self.groups.leaders.shared().memory.is_low_here(),
+            retained_index_full: self.maintenance.is_index_full(&self.groups),
             serving: boot.is_some(),
             stopping: self.stop.is_leaving(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),

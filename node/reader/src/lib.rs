@@ -11,6 +11,7 @@ mod partitions;
 mod questions;
 mod partition_reader;
 mod remote_reads;
+mod retained;
 mod record_reader;
 mod records_message;
 mod fetch_channel;
@@ -108,6 +109,12 @@ impl LogReader {
                         .send(FetchRequest::Answer(id, self.local.answer_fetch(partition, question)?));
                 }
                 FetchEvent::Answered(tag, answer) => self.remote.receive(tag, answer),
+                FetchEvent::ReadRetained(number, found) => {
+                    self.channel.send(FetchRequest::RetainedRead(
+                        number,
+                        retained::read(&self.local.reader, &found)?,
+                    ));
+                }
             }
         }
         for request in requests.drain(..) {

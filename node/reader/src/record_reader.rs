@@ -22,7 +22,7 @@ const FETCH_READS_MAX: usize = 8;
 
 /// Reads the replicas of this node.
 pub(crate) struct RecordReader {
-    reader: Reader,
+    pub(crate) reader: Reader,
     index: Index,
     /// Whether the index may have rows of each partition.
     is_indexed: Vec<bool>,

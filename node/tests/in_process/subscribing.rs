@@ -188,6 +188,8 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
             reserve_bytes: 0,
             low_percent: 80,
             low_disk_hold: None,
+            retained_index_bytes: u64::MAX,
+            retained_cache_bytes: u64::MAX,
         },
         replicas: 1,
         placement: holdfast_node::hub::PlacementSettings {

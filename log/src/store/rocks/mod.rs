@@ -433,6 +433,8 @@ fn bounded(range: Range<'_>) -> ReadOptions {
     // Without a lower bound a seek would step over every tombstone of what was truncated.
     options.set_iterate_lower_bound(range.from);
     options.set_iterate_upper_bound(range.to);
+    // Scans of the state are long and seldom repeated, so they would only displace other blocks.
+    options.fill_cache(range.space != Space::State);
     options
 }
 

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_codec::Property;
 use holdfast_node_api::rights::OPERATOR;
-use holdfast_node_base::topic::{is_reserved, is_wildcard};
+use holdfast_node_base::topic::{is_reserved, is_wildcard, sparkplug};
 use holdfast_node_channel::history::POSITION;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{PublishedMessage, Query};
@@ -106,7 +106,7 @@ async fn publish(
             Ok(StatusCode::NO_CONTENT)
         }
         PublishOutcome::Full => {
-            let detail = "the disk of a node is full, or its memory too low for a retained message";
+            let detail = "the disk of a node is full, or its memory too low for a retained message (memory_max, storage.retained_index_bytes)";
             Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))
         }
         PublishOutcome::NotServing => Err(Problem::unavailable("this node does not serve; ask another one")),
@@ -137,7 +137,8 @@ fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     if !is_name(&topic) || !message.response_topic.as_deref().is_none_or(is_name) {
         return Err("`topic` and `response_topic` must have from 1 to 4096 bytes, and no wildcard");
     }
-    if is_reserved(&topic) {
+    let is_deletion = retain && payload.iter().chain(&payload_base64).all(String::is_empty);
+    if is_reserved(&topic) && !(is_deletion && topic.starts_with(sparkplug::CERTIFICATES)) {
         return Err("the first level of this topic belongs to the broker");
     }
     if qos > 2 {

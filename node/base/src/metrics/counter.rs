@@ -55,10 +55,12 @@ pub enum Dropped {
     IntegrationCopy,
     /// A lifecycle event other than `connected` and `disconnected` was not stored.
     LifecycleEvent,
+    /// The retained copy of a Sparkplug birth was not stored.
+    BirthCertificate,
 }
 
 impl Dropped {
-    pub(super) const LABELS: [&str; 14] = [
+    pub(super) const LABELS: [&str; 15] = [
         "outgoing_full",
         "expired",
         "packet_too_large",
@@ -73,6 +75,7 @@ impl Dropped {
         "limited",
         "integration_copy",
         "lifecycle_event",
+        "birth_certificate",
     ];
 
     /// Name in metrics and events.
@@ -190,10 +193,12 @@ pub enum Limited {
     Quota,
     /// A node is near its memory limit.
     Memory,
+    /// The index of retained messages has no room for another topic.
+    RetainedIndex,
 }
 
 impl Limited {
-    const LABELS: [&str; 13] = [
+    const LABELS: [&str; 14] = [
         "messages_in",
         "bytes_in",
         "subscribes",
@@ -207,6 +212,7 @@ impl Limited {
         "cluster_messages_out",
         "quota",
         "memory",
+        "retained_index",
     ];
 
     /// Name of the limit.
@@ -240,7 +246,7 @@ pub struct Counters {
     pub opened: u64,
     pub(super) dropped: [u64; Dropped::LABELS.len()],
     pub(super) connects: [u64; 11],
-    limited: [u64; 13],
+    limited: [u64; Limited::LABELS.len()],
     pub(super) closed: [u64; 8],
     handles: Box<Handles>,
 }
@@ -254,7 +260,7 @@ struct Handles {
     messages_out: [Counter; 3],
     dropped: [Counter; Dropped::LABELS.len()],
     connects: [Counter; 11],
-    limited: [Counter; 13],
+    limited: [Counter; Limited::LABELS.len()],
     closed: [Counter; 8],
     connections: Gauge,
 }
@@ -272,7 +278,7 @@ impl Counters {
             opened: 0,
             dropped: [0; Dropped::LABELS.len()],
             connects: [0; 11],
-            limited: [0; 13],
+            limited: [0; Limited::LABELS.len()],
             closed: [0; 8],
             handles: Box::new(Handles::new()),
         }

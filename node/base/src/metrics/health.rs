@@ -29,3 +29,8 @@ pub fn set_certificate_end(file: String, end: u64) {
 pub fn set_memory_low(is_low: bool) {
     gauge!("holdfast_memory_low").set(u8::from(is_low));
 }
+
+/// Sets the memory of the index of retained messages. Unit: bytes.
+pub fn set_retained_index_bytes(bytes: u64) {
+    gauge!("holdfast_retained_index_bytes").set(bytes as f64);
+}

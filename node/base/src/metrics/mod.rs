@@ -27,7 +27,10 @@ pub use cluster::{
     set_cluster_gauges, set_peer,
 };
 pub use counter::{Closed, Connect, Counters, Dropped, Limited};
-pub use health::{count_torn_writes, set_certificate_end, set_lease_ended, set_memory_low, set_stall};
+pub use health::{
+    count_torn_writes, set_certificate_end, set_lease_ended, set_memory_low, set_retained_index_bytes,
+    set_stall,
+};
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
 pub use table::{METRICS, Metric, Sort};
 pub use totals::{COUNTS, Count, Counts, NodeTotals};

@@ -201,6 +201,11 @@ pub const METRICS: &[Metric] = &[
         "holdfast_memory_low",
         "1 while this node is near its memory limit, so that the cluster refuses new state.",
     ),
+    bytes(
+        "holdfast_retained_index_bytes",
+        Sort::Gauge,
+        "Memory of the retained topics of this node, which storage.retained_index_bytes bounds.",
+    ),
     level("holdfast_peer_up", "1 while the other node is connected, by peer."),
     metric("holdfast_peer_rtt_seconds", Sort::Gauge, Unit::Seconds, "Round trip to the other node, by peer."),
     bytes("holdfast_peer_window_bytes", Sort::Gauge, "Congestion window to the other node, by peer."),

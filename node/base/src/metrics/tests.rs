@@ -99,10 +99,7 @@ fn a_scrape_has_every_series_of_the_table_and_no_other() {
         });
         IntegrationMetrics::new("orders").request(RequestOutcome::Success, Duration::from_millis(2));
         count_lost_entries(0);
-        count_torn_writes(0);
-        set_stall(Duration::ZERO);
-        set_certificate_end("link.pem".to_owned(), 1);
-        set_memory_low(false);
+        set_health();
         count_producer_fences(0);
         count_provider_answer("tokens", "skipped");
         record_authentication(Duration::from_millis(20));
@@ -174,4 +171,12 @@ fn the_series_of_a_removed_node_and_of_a_moved_partition_end() {
         ["peer=\"3\"", "peer=\"30\"", "partition=", "NaN"].map(|part| text.matches(part).count()),
         [0, 2, 0, 0]
     );
+}
+
+fn set_health() {
+    count_torn_writes(0);
+    set_stall(Duration::ZERO);
+    set_certificate_end("link.pem".to_owned(), 1);
+    set_memory_low(false);
+    set_retained_index_bytes(0);
 }

@@ -15,6 +15,7 @@ mod relation;
 
 mod filter;
 mod reserved;
+pub mod sparkplug;
 mod values;
 
 pub use filter::{is_filter, is_same, is_wildcard, matches_filter};

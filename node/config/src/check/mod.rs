@@ -129,6 +129,7 @@ fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
         subscribe_filters_max: wide(layers.number("mqtt.subscribe_filters_max")?),
         connections_max: Some(wide(layers.number("mqtt.connections_max")?)).filter(|max| *max > 0),
         retained_available: layers.switch("mqtt.retained_available")?,
+        sparkplug_aware: layers.switch("mqtt.sparkplug_aware")?,
         replay: layers.switch("mqtt.replay")?,
         sys_interval: layers.time("mqtt.sys_interval")?,
     })
@@ -165,6 +166,7 @@ fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> 
         reserve_bytes: layers.number("storage.reserve_bytes")?,
         low_percent: layers.number("storage.low")?,
         memory,
+        retained_index_bytes: given("storage.retained_index_bytes")?.unwrap_or(memory_max / 4),
         tail_cache_age: layers.time("storage.tail_cache_age")?,
         stall_timeout: layers.time("storage.stall_timeout")?,
         fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },

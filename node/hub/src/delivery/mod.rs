@@ -8,3 +8,4 @@ mod qos0;
 mod interest;
 pub(crate) mod sys_topics;
 pub(crate) mod retained;
+pub(crate) mod retained_reads;

@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::{Event, RetainedHit, RetainedPage, RetainedPosition, RetainedScan};
+use holdfast_node_channel::{Event, IndexHit, RetainedHit, RetainedPage, RetainedPosition, RetainedScan};
 use holdfast_node_state::partition::Bounds;
 
+use super::retained_reads::{self, RetainedQuery};
 use crate::Hub;
-use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
+use crate::peers::leader_queries::{self, QueryKind};
 use crate::worker_queues::WorkerQueues;
 
-/// Retained messages in one page. A page of the largest messages fits the output buffer of a worker.
-pub(crate) const HITS_MAX: usize = 64;
-/// Bytes of messages after which the answer of a partition ends.
+/// Retained messages in one page.
+const HITS_MAX: usize = 1_024;
+/// Bytes of messages after which a page or the answer of a partition ends.
 const ANSWER_BYTES: usize = 256 * 1024;
 /// Topics that are compared for one page, about a millisecond of the hub.
 const LOOKED_MAX: usize = 2_048;
@@ -38,6 +40,9 @@ pub(crate) struct ScanQuery {
     /// Messages of the answer, at most.
     #[prost(uint64, tag = "4")]
     hits_max: u64,
+    /// As [`RetainedScan::includes_replaced`]. A node of feature level 6 ignores it.
+    #[prost(bool, tag = "5")]
+    includes_replaced: bool,
 }
 
 /// Retained messages of one partition.
@@ -66,37 +71,65 @@ impl ScanQuery {
     fn new(scan: &RetainedScan, partition: Partition, hits_max: usize) -> Self {
         let from = if partition.get() == scan.after.partition { &*scan.after.topic } else { "" };
         let (filter, below) = (scan.filter.clone(), below(scan, partition));
-        Self { filter, from: from.to_owned(), below, hits_max: hits_max as u64 }
+        Self {
+            filter,
+            from: from.to_owned(),
+            below,
+            hits_max: hits_max as u64,
+            includes_replaced: scan.includes_replaced,
+        }
     }
 
-    /// Scans the replica of this node.
-    fn run(&self, partition: Partition, hub: &Hub) -> ScanAnswer {
+    /// Scans the replica of this node, and adds to a page. Returns the position at which the scan continues.
+    fn run(&self, partition: Partition, hub: &Hub, page: &mut IndexPage) -> Option<String> {
+        let (state, fault) = (&hub.groups.machines.partitions[partition.index()], hub.groups.fault);
+        let below = self.below.unwrap_or(u64::MAX);
         let bounds = Bounds {
             hits_max: usize::try_from(self.hits_max).unwrap_or(HITS_MAX).clamp(1, HITS_MAX),
             looked_max: LOOKED_MAX,
-            below: self.below.unwrap_or(u64::MAX),
+            below: if self.includes_replaced && !Fault::ScanOmitsReplaced.is_in(fault) {
+                u64::MAX
+            } else {
+                below
+            },
             now: hub.clock.now().group,
         };
-        let page = hub.groups.machines.partitions[partition.index()].scan(&self.filter, &self.from, bounds);
-        let (mut hits, mut bytes) = (Vec::new(), 0);
-        for hit in page.hits {
-            if bytes >= ANSWER_BYTES {
-                return ScanAnswer { hits, next: Some(hit.topic.to_owned()) };
+        let scanned = state.scan(&self.filter, &self.from, bounds);
+        for hit in scanned.hits {
+            if page.bytes >= ANSWER_BYTES {
+                return Some(hit.topic.to_owned());
             }
-            bytes += hit.retained.record.len();
-            let record = Bytes::copy_from_slice(&hit.retained.record);
-            hits.push(ScanHit { offset: hit.retained.offset, stamp: hit.retained.stamp, record });
+            if let Some(version) = state.version_below(hit.retained, below) {
+                page.bytes += version.bytes as usize;
+                page.found.push(retained_reads::locate(partition, &hit, version.offset, fault));
+            }
         }
-        ScanAnswer { hits, next: page.next }
+        scanned.next
     }
 }
 
-impl LeaderQuery for ScanQuery {
-    const KIND: u32 = 81;
-    type Answer = ScanAnswer;
+#[derive(Default)]
+struct IndexPage {
+    found: Vec<IndexHit>,
+    /// Of their records.
+    bytes: usize,
+}
 
-    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> ScanAnswer {
-        Partition::of_group(origin.group).map(|partition| self.run(partition, hub)).unwrap_or_default()
+impl QueryKind for ScanQuery {
+    const NUMBER: u32 = 81;
+    type Reply = ScanAnswer;
+}
+
+impl RetainedQuery for ScanQuery {
+    fn scan(&self, partition: Partition, hub: &Hub) -> (Vec<IndexHit>, Option<String>) {
+        let mut page = IndexPage::default();
+        let next = self.run(partition, hub, &mut page);
+        (page.found, next)
+    }
+
+    fn reply(hits: Vec<RetainedHit>, next: Option<String>) -> ScanAnswer {
+        let hit = |RetainedHit { offset, stamp, record, .. }| ScanHit { offset, stamp, record };
+        ScanAnswer { hits: hits.into_iter().map(hit).collect(), next }
     }
 }
 
@@ -106,7 +139,7 @@ fn below(scan: &RetainedScan, partition: Partition) -> Option<u64> {
 
 /// Sends the next page of the retained messages that a filter matches to the worker, now or when leaders have answered.
 pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
-    let (route, mut page) = (&hub.groups.route, empty_page(&scan));
+    let (route, mut page, mut next) = (&hub.groups.route, IndexPage::default(), None);
     let covers = route.covers(&scan.filter);
     let rest = (scan.after.partition..route.partitions()).map(Partition::new);
     let mut rest = rest.filter(|partition| covers.contains(*partition)).peekable();
@@ -114,24 +147,33 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
         hub.groups.is_local(partition.group())
             && below(&scan, *partition) <= Some(hub.groups.machines.next_offsets[partition.index()])
     };
-    while page.next.is_none()
+    while next.is_none()
         && let Some(partition) = rest.next_if(is_here)
     {
-        let answer = ScanQuery::new(&scan, partition, HITS_MAX - page.hits.len()).run(partition, hub);
-        append(&mut page, partition, answer);
+        let query = ScanQuery::new(&scan, partition, scan.hits_max.saturating_sub(page.found.len()));
+        next = query
+            .run(partition, hub, &mut page)
+            .map(|topic| RetainedPosition { partition: partition.get(), topic });
     }
-    if page.next.is_none() && page.hits.is_empty() && rest.peek().is_some() {
+    if next.is_none() && page.found.is_empty() && rest.peek().is_some() {
         // A partition that did not fit its share of the last page gets a whole one.
         let count = if scan.after.topic.is_empty() { PARTITIONS_AHEAD } else { 1 };
         let asked = rest.by_ref().take(count).collect();
         return ask_leaders(hub, scan, asked, rest.next());
     }
-    finish(&mut hub.workers, &scan, page, rest.next());
+    let (following, boot) = (rest.next(), hub.boot());
+    retained_reads::read(hub, page.found, move |hub, hits| match hits {
+        _ if hub.boot() != boot => {}
+        Some(hits) => {
+            finish(&mut hub.workers, &scan, RetainedPage { hits, next, ..empty_page(&scan) }, following)
+        }
+        None => send_page(hub, scan),
+    });
 }
 
 /// Makes a page from the answers of the leaders of `asked`. The scan continues with the partition `following`.
 fn ask_leaders(hub: &mut Hub, scan: RetainedScan, asked: Vec<Partition>, following: Option<Partition>) {
-    let query = |one: &Partition| (one.group(), ScanQuery::new(&scan, *one, HITS_MAX / asked.len()));
+    let query = |one: &Partition| (one.group(), ScanQuery::new(&scan, *one, scan.hits_max / asked.len()));
     let (queries, boot): (Vec<_>, _) = (asked.iter().map(query).collect(), hub.boot());
     leader_queries::ask_all(hub, queries, TIMEOUT, move |hub: &mut Hub, answers: Option<Vec<ScanAnswer>>| {
         if hub.boot() != boot {

@@ -10,7 +10,6 @@ use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::sys_topics::{Report, Sample, SysTopics, page};
 use holdfast_node_channel::{Event, RetainedHit, RetainedPage, RetainedPosition, RetainedScan};
 
-use super::retained::HITS_MAX;
 use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::worker_queues::WorkerQueues;
@@ -76,7 +75,7 @@ impl SysTopicsPublisher {
         }
         let recent = self.topics.values(now.monotonic);
         let values = recent.unwrap_or_else(|| self.topics.compute(&groups.stored(), now.monotonic));
-        let (values, next) = page(&values, &scan.filter, &scan.after.topic, HITS_MAX);
+        let (values, next) = page(&values, &scan.filter, &scan.after.topic, scan.hits_max);
         let hits = values.into_iter().map(|value| {
             let mut record = Vec::new();
             value.record().encode(&mut record);

@@ -1,6 +1,7 @@
 //! The replicated state machines of all groups.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use holdfast_log::{
     Body, BootEpoch, CommittedEntry, Engine, GroupId, Kind, LogError, NodeId, Proposal, Proposer, Refusal,
@@ -13,7 +14,7 @@ use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_state::access::OperationTime;
 use holdfast_node_state::changes::Changes;
 use holdfast_node_state::meta::{Meta, MetaKind, MetaOp, MetaOutcome};
-use holdfast_node_state::partition::{Admission, Command, CommandKind, PartitionState};
+use holdfast_node_state::partition::{Admission, Command, CommandKind, PartitionState, RetainedMemory};
 use holdfast_node_state::producer::ProducerEpoch;
 use holdfast_node_state::session::op::Ops;
 use holdfast_node_state::session::{EntryOutcomes, KeptOutcomes, Outcome, Sessions};
@@ -27,6 +28,7 @@ pub(crate) struct StateMachines {
     /// Outcomes that each session group keeps for proposers.
     outcomes: Vec<KeptOutcomes>,
     pub(crate) partitions: Vec<PartitionState>,
+    pub(crate) retained_memory: Arc<RetainedMemory>,
     /// Records that this node has admitted as leader and not applied.
     admissions: Vec<Admission>,
     /// Fenced producer epochs whose records were refused, until their nodes are informed.
@@ -76,12 +78,15 @@ pub enum StateMachineError {
 }
 
 impl StateMachines {
-    pub(crate) fn new(route: Routing, node: NodeId, fault: Option<Fault>) -> Self {
+    pub(crate) fn new(route: Routing, node: NodeId, retained_cache_bytes: u64, fault: Option<Fault>) -> Self {
+        let retained_memory = Arc::new(RetainedMemory::new(retained_cache_bytes));
+        let partition = |_| PartitionState::within(Arc::clone(&retained_memory), route.partitions().into());
         Self {
             meta: Meta::default(),
             sessions: route.all_session_groups().map(|group| Sessions::new(group.get())).collect(),
             outcomes: route.all_session_groups().map(|_| KeptOutcomes::default()).collect(),
-            partitions: route.all_partitions().map(|_| PartitionState::default()).collect(),
+            partitions: route.all_partitions().map(partition).collect(),
+            retained_memory,
             admissions: route.all_partitions().map(|_| Admission::default()).collect(),
             refused_producers: BTreeSet::new(),
             next_offsets: vec![0; usize::from(route.partitions())],
@@ -151,7 +156,8 @@ impl StateMachines {
         match Partition::of_group(group) {
             Some(partition) => {
                 self.next_offsets[partition.index()] = 0;
-                self.partitions[partition.index()] = PartitionState::default();
+                self.partitions[partition.index()] =
+                    PartitionState::within(Arc::clone(&self.retained_memory), self.partitions.len());
                 self.admissions[partition.index()].clear();
             }
             None if group == META => self.meta = Meta::default(),

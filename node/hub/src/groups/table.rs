@@ -158,6 +158,13 @@ impl Groups {
         self.last_read
     }
 
+    /// Whether a topic has a retained message. `None`: its partition is not local.
+    pub(crate) fn retains(&self, topic: &str) -> Option<bool> {
+        let partition = self.route.partition(topic);
+        self.is_local(partition.group())
+            .then(|| self.machines.partitions[partition.index()].retained(topic).is_some())
+    }
+
     /// Replaces the derived state of `group` with the snapshot that the engine has installed.
     pub(crate) fn load_snapshot(&mut self, group: GroupId) -> Result<(), HubError> {
         self.machines.reset(group);

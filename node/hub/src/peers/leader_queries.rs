@@ -34,6 +34,22 @@ pub(crate) trait LeaderQuery: Message + Default + 'static {
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> Self::Answer;
 }
 
+/// What the asking node knows of a kind of query. One whose answer needs the disk is no [`LeaderQuery`].
+pub(crate) trait QueryKind: Message + Default + 'static {
+    /// See [`LeaderQuery::KIND`].
+    const NUMBER: u32;
+    /// See [`LeaderQuery::LINEARIZABLE`].
+    const NEEDS_READ_INDEX: bool = true;
+    /// The answer.
+    type Reply: Message + Default + 'static;
+}
+
+impl<Q: LeaderQuery> QueryKind for Q {
+    const NUMBER: u32 = Q::KIND;
+    const NEEDS_READ_INDEX: bool = Q::LINEARIZABLE;
+    type Reply = Q::Answer;
+}
+
 /// The group that a query is about, and the node that asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueryOrigin {
@@ -42,40 +58,40 @@ pub(crate) struct QueryOrigin {
 }
 
 /// Asks the leader of `group`. `then` runs once, in a later turn; it gets `None` if no leader answered within `timeout`.
-pub(crate) fn ask<Q: LeaderQuery>(
+pub(crate) fn ask<Q: QueryKind>(
     hub: &mut Hub,
     group: GroupId,
     query: &Q,
     timeout: Duration,
-    then: impl FnOnce(&mut Hub, Option<Q::Answer>) + Send + 'static,
+    then: impl FnOnce(&mut Hub, Option<Q::Reply>) + Send + 'static,
 ) {
     let then: Continuation = Box::new(|hub, answers| {
-        then(hub, answers.and_then(|mut answers| Q::Answer::decode(answers.pop()?).ok()));
+        then(hub, answers.and_then(|mut answers| Q::Reply::decode(answers.pop()?).ok()));
     });
     hub.peers.queries.sent.start(vec![QueryPart::new(group, query)], hub.clock.monotonic() + timeout, then);
 }
 
 /// Asks the leaders of several groups. `then` gets the answers in the order of the queries, or `None` if one is missing
 /// after `timeout`.
-pub(crate) fn ask_all<Q: LeaderQuery>(
+pub(crate) fn ask_all<Q: QueryKind>(
     hub: &mut Hub,
     queries: Vec<(GroupId, Q)>,
     timeout: Duration,
-    then: impl FnOnce(&mut Hub, Option<Vec<Q::Answer>>) + Send + 'static,
+    then: impl FnOnce(&mut Hub, Option<Vec<Q::Reply>>) + Send + 'static,
 ) {
     ask_all_until(&mut hub.peers.queries.sent, queries, hub.clock.monotonic() + timeout, then);
 }
 
 /// As [`ask_all`], with a deadline by the monotonic clock.
-pub(crate) fn ask_all_until<Q: LeaderQuery>(
+pub(crate) fn ask_all_until<Q: QueryKind>(
     sent: &mut SentQueries<Continuation>,
     queries: Vec<(GroupId, Q)>,
     deadline: Duration,
-    then: impl FnOnce(&mut Hub, Option<Vec<Q::Answer>>) + Send + 'static,
+    then: impl FnOnce(&mut Hub, Option<Vec<Q::Reply>>) + Send + 'static,
 ) {
     let parts = queries.iter().map(|(group, query)| QueryPart::new(*group, query)).collect();
     let then: Continuation = Box::new(|hub, answers| {
-        let decode = |answer: Bytes| Q::Answer::decode(answer).ok();
+        let decode = |answer: Bytes| Q::Reply::decode(answer).ok();
         then(hub, answers.and_then(|answers| answers.into_iter().map(decode).collect()));
     });
     sent.start(parts, deadline, then);
@@ -112,9 +128,9 @@ pub(crate) struct QueryPart {
 }
 
 impl QueryPart {
-    fn new<Q: LeaderQuery>(group: GroupId, query: &Q) -> Self {
+    fn new<Q: QueryKind>(group: GroupId, query: &Q) -> Self {
         let body = query.encode_to_vec().into();
-        Self { number: 0, group: group.get(), kind: Q::KIND, linearizable: Q::LINEARIZABLE, body }
+        Self { number: 0, group: group.get(), kind: Q::NUMBER, linearizable: Q::NEEDS_READ_INDEX, body }
     }
 }
 
@@ -240,6 +256,8 @@ impl<T> SentQueries<T> {
 #[derive(Default)]
 pub(crate) struct ReceivedQueries {
     rounds: Vec<QueryRound>,
+    /// Node and number of the queries that wait for the disk. Their repeats are dropped.
+    pub(crate) reading: BTreeSet<(NodeId, u64)>,
 }
 
 /// Queries about one group that share a ReadIndex.

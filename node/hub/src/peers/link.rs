@@ -175,6 +175,13 @@ impl Peers {
         self.recent_status(node).is_some_and(|status| status.memory_low)
     }
 
+    /// Whether another node has no room for more retained topics.
+    pub(crate) fn has_full_index(&self) -> bool {
+        self.others
+            .iter()
+            .any(|node| self.recent_status(*node).is_some_and(|status| status.retained_index_full))
+    }
+
     /// Whether a node leads nothing because its disk is slow.
     pub(crate) fn is_slow(&self, node: NodeId) -> bool {
         self.recent_status(node).is_some_and(|status| status.slow)

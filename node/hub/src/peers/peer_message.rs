@@ -122,6 +122,9 @@ pub(crate) struct NodeStatus {
     /// It is near its memory limit.
     #[prost(bool, tag = "60")]
     pub(crate) memory_low: bool,
+    /// Its index of retained messages has no room for more topics.
+    #[prost(bool, tag = "61")]
+    pub(crate) retained_index_full: bool,
     /// It has a boot epoch, so it serves clients or is about to.
     #[prost(bool, tag = "3")]
     pub(crate) serving: bool,

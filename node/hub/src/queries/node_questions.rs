@@ -11,6 +11,7 @@ use holdfast_node_state::meta::Meta;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::delivery::fetches::Fetches;
+use crate::delivery::retained_reads::RetainedReads;
 use crate::peers::link::Peers;
 use crate::peers::peer_message::{NumberedDocument, PeerMessageKind};
 
@@ -30,6 +31,7 @@ pub(crate) struct NodeQuestions {
     last: u64,
     /// Questions of the reader threads, which the hub passes on too.
     pub(crate) fetches: Fetches,
+    pub(crate) retained_reads: RetainedReads,
 }
 
 struct OpenQuestion {
@@ -50,6 +52,7 @@ impl NodeQuestions {
             unclaimed: Some(unclaimed),
             open: BTreeMap::new(),
             last: first / 2,
+            retained_reads: RetainedReads::default(),
             fetches: Fetches::new(first),
         }
     }

@@ -11,7 +11,7 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{Extension, ExtensionFields, Record, Token};
-use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::event_message::EventMessage;
 use holdfast_node_state::partition::{CommandKind, Forget};
@@ -118,6 +118,7 @@ impl OutboxProgress {
                         will_record(will, groups.meta().publisher(&entry.client_id), token, groups.route);
                     let mut block = Vec::new();
                     let record = Record {
+                        retain: will.retain && has_room_to_retain(will, groups),
                         extension: will_names(&entry.client_id, will, groups, &mut block),
                         ..record
                     };
@@ -171,6 +172,17 @@ fn push_forgets(group: GroupId, partition: Partition, ended: &[(u64, u64)], prop
         let forget = CommandKind::Forget(Forget { incarnations });
         proposals.push_command(partition, forget, OnCommit::Outbox(group, numbers));
     }
+}
+
+/// Nobody can be told of a refusal, so a will on a new topic is published without RETAIN while the index is full.
+fn has_room_to_retain(will: &Will, groups: &Groups) -> bool {
+    let is_refused = groups.leaders.shared().memory.is_index_full()
+        && !will.payload.is_empty()
+        && groups.retains(&will.topic) == Some(false);
+    if is_refused {
+        Limited::RetainedIndex.add();
+    }
+    !is_refused
 }
 
 fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Record<'_> {

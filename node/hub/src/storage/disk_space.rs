@@ -35,6 +35,10 @@ pub struct StorageLimits {
     pub reserve_bytes: u64,
     /// Share of the space that the store can get above which the node gets no replica, in percent.
     pub low_percent: u64,
+    /// Bytes of the index of retained messages from which on new topics are refused.
+    pub retained_index_bytes: u64,
+    /// Bytes of small retained messages that stay in memory.
+    pub retained_cache_bytes: u64,
 }
 
 impl StorageLimits {
@@ -200,6 +204,8 @@ mod tests {
         reserve_bytes: 100,
         low_percent: 80,
         low_disk_hold: None,
+        retained_index_bytes: u64::MAX,
+        retained_cache_bytes: u64::MAX,
     };
 
     #[test]

@@ -101,6 +101,17 @@ impl Maintenance {
         self.backlogs.values().flat_map(BacklogCount::slow)
     }
 
+    /// Whether this node has no room for more retained topics.
+    pub(crate) fn is_index_full(&self, groups: &Groups) -> bool {
+        groups.machines.retained_memory.index_bytes() >= self.limits.retained_index_bytes
+    }
+
+    /// Tells the workers whether any node has none.
+    pub(crate) fn check_index(&self, groups: &Groups, peers: &Peers) {
+        let is_full = self.is_index_full(groups) || peers.has_full_index();
+        groups.leaders.shared().memory.set_index_full(is_full);
+    }
+
     /// Does what is due by the clock and appends actions for the rest.
     ///
     /// # Errors

@@ -32,7 +32,7 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 /// | 4 | the placement table: a node has only its share of the groups |
 /// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last serving member; the entries of a recovery |
 /// | 6 | quotas of roles, the owner of a retained message, and escapes in rules |
-/// | 7 | rules of listeners, mount points, ordered rules, more settings of providers, integrations on topics such as `$aws/#` |
+/// | 7 | rules of listeners, mount points, ordered rules, more settings of providers, integrations on topics such as `$aws/#`, birth certificates |
 pub const LEVEL: u32 = 7;
 
 /// Feature level from which subjects name listeners and mount points.

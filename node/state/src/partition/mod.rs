@@ -6,25 +6,34 @@
 mod admission;
 mod owners;
 mod scan;
+mod retained;
+mod replacements;
+mod memory;
 mod token;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use holdfast_codec::Qos;
 use holdfast_node_base::message::{EntryFlags, Record, records};
 
 use crate::changes::Changes;
 use crate::producer::{HighestEpochs, ProducerEpoch};
+use memory::MemoryShare;
+use replacements::Replacements;
+use retained::RETAINED;
 
 pub use admission::{Admission, Admitted, keep_records};
+pub use memory::RetainedMemory;
 pub use owners::{OwnedRetained, topic_digest};
+pub use replacements::RetainedVersion;
+pub use retained::{Retained, RetainedRow};
 pub use scan::{Bounds, Match, Step};
 pub use token::Tokens;
 
-const RETAINED: u8 = b'r';
 const TOKENS: u8 = b'k';
 const FENCE: u8 = b'f';
 
@@ -38,30 +47,10 @@ pub struct PartitionState {
     owners: owners::Owners,
     fenced: HighestEpochs,
     retained_bytes: u64,
+    memory: MemoryShare,
+    replacements: Replacements,
     /// Not stored: see [`PartitionState::retained_qos0_end`].
     retained_qos0_end: Option<u64>,
-}
-
-/// The retained message of a topic.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Retained {
-    /// Offset of the message.
-    pub offset: u64,
-    /// Group time of the message in milliseconds.
-    pub stamp: u64,
-    /// The encoded [`Record`]. A copy, because its entry may be truncated.
-    pub record: Box<[u8]>,
-}
-
-impl Retained {
-    /// The message.
-    pub fn record(&self) -> Record<'_> {
-        Record::decode(&self.record).expect("encoded by apply").0
-    }
-
-    fn expires_at(&self) -> Option<u64> {
-        self.record().expiry.map(|seconds| self.stamp.saturating_add(u64::from(seconds) * 1_000))
-    }
 }
 
 /// Commands of a partition's log, besides records.
@@ -106,6 +95,22 @@ pub struct Forget {
 }
 
 impl PartitionState {
+    /// An empty state of one of `partitions`, which keeps only as many messages in memory as the node has room for.
+    #[doc(hidden)]
+    pub fn within(memory: Arc<RetainedMemory>, partitions: usize) -> Self {
+        Self {
+            memory: MemoryShare::of(memory),
+            replacements: Replacements::new(partitions),
+            ..Self::default()
+        }
+    }
+
+    /// The last message below an offset that a retained message has replaced, or that one itself. `None`: none is known.
+    #[doc(hidden)]
+    pub fn version_below(&self, retained: &Retained, below: u64) -> Option<RetainedVersion> {
+        self.replacements.follow(retained.version(), below)
+    }
+
     /// Applies the records of an entry that starts at offset `base`.
     pub fn apply(&mut self, base: u64, stamp: u64, payload: &[u8], changes: &mut Changes) {
         let flags = payload.first().map(|byte| EntryFlags::from_byte(*byte)).unwrap_or_default();
@@ -162,18 +167,10 @@ impl PartitionState {
 
     fn load_retained(&mut self, topic: &[u8], value: &[u8]) -> Option<()> {
         let topic = std::str::from_utf8(topic).ok()?;
-        let (offset, value) = value.split_first_chunk::<8>()?;
-        let (stamp, record) = value.split_first_chunk::<8>()?;
-        let (decoded, rest) = Record::decode(record)?;
-        if decoded.topic != topic || !rest.is_empty() {
-            return None;
-        }
-        let retained = Retained {
-            offset: u64::from_le_bytes(*offset),
-            stamp: u64::from_le_bytes(*stamp),
-            record: record.into(),
-        };
-        self.insert(topic, retained);
+        let row = RetainedRow::decode(value)?;
+        let (record, _) =
+            Record::decode(row.record).filter(|(record, rest)| record.topic == topic && rest.is_empty())?;
+        self.insert(&record, row);
         Some(())
     }
 
@@ -214,46 +211,41 @@ impl PartitionState {
             self.remove(record.topic, changes);
             return;
         }
-        let mut bytes = Vec::new();
-        Record { token: None, ..*record }.encode(&mut bytes);
-        let mut row = Vec::with_capacity(16 + bytes.len());
-        row.extend_from_slice(&offset.to_le_bytes());
-        row.extend_from_slice(&stamp.to_le_bytes());
-        row.extend_from_slice(&bytes);
-        changes.put_bytes(retained_key(record.topic), row);
-        self.take(record.topic);
-        self.insert(record.topic, Retained { offset, stamp, record: bytes.into() });
+        if let Some(old) = self.take(record.topic) {
+            self.replacements.push(offset, old);
+        }
+        let row = RetainedRow::encode(offset, stamp, record);
+        self.insert(record, RetainedRow::decode(&row).expect("just encoded"));
+        changes.put_bytes(RetainedRow::key(record.topic), row);
     }
 
-    fn insert(&mut self, topic: &str, retained: Retained) {
+    fn insert(&mut self, record: &Record<'_>, row: RetainedRow<'_>) {
+        let retained = Retained::new(record, row, self.memory.has_room(row.record.len()));
         if let Some(at) = retained.expires_at() {
-            self.deadlines.insert((at, topic.into()));
+            self.deadlines.insert((at, record.topic.into()));
         }
-        self.owners.add(&retained.record());
-        self.retained_bytes += retained.record.len() as u64;
-        self.retained.insert(topic.into(), retained);
+        self.owners.add(record);
+        self.retained_bytes += row.record.len() as u64;
+        self.memory.add(retained.footprint(record.topic));
+        self.retained.insert(record.topic.into(), retained);
     }
 
     fn remove(&mut self, topic: &str, changes: &mut Changes) {
-        if self.take(topic) {
-            changes.delete(retained_key(topic));
+        if self.take(topic).is_some() {
+            changes.delete(RetainedRow::key(topic));
         }
     }
 
-    fn take(&mut self, topic: &str) -> bool {
-        let Some(old) = self.retained.remove(topic) else { return false };
-        self.owners.remove(&old.record());
-        self.retained_bytes -= old.record.len() as u64;
+    fn take(&mut self, topic: &str) -> Option<RetainedVersion> {
+        let old = self.retained.remove(topic)?;
+        if let Some(header) = old.header() {
+            self.owners.remove(&Record { topic, ..header });
+        }
+        self.retained_bytes -= u64::from(old.version().bytes);
+        self.memory.remove(old.footprint(topic));
         if let Some(at) = old.expires_at() {
             self.deadlines.remove(&(at, topic.into()));
         }
-        true
+        Some(old.version())
     }
-}
-
-fn retained_key(topic: &str) -> Vec<u8> {
-    let mut key = Vec::with_capacity(1 + topic.len());
-    key.push(RETAINED);
-    key.extend_from_slice(topic.as_bytes());
-    key
 }

@@ -48,26 +48,35 @@ pub struct Bounds {
     pub now: u64,
 }
 
+impl Bounds {
+    fn admit(&self, retained: &Retained) -> bool {
+        retained.offset < self.below && retained.expires_at().is_none_or(|at| at > self.now)
+    }
+}
+
 impl PartitionState {
     /// Scans from the position `from`, which need not be a topic; empty: from the start.
     pub fn scan(&self, filter: &str, from: &str, bounds: Bounds) -> Page<'_> {
         let range = FilterRange::new(filter);
         let mut hits = Vec::new();
-        let mut from = if from.is_empty() { range.first() } else { from.to_owned() };
-        for _ in 0..bounds.looked_max {
-            match self.step((filter, &range), &from, &bounds) {
-                Step::End => return Page { hits, next: None },
-                Step::Other(next) => from = next,
-                Step::Hit(hit) => {
-                    from = after_topic(hit.topic);
-                    hits.push(hit);
-                    if hits.len() == bounds.hits_max {
-                        break;
-                    }
+        let seek = |from: &str| self.retained.range::<str, _>((Bound::Included(from), Bound::Unbounded));
+        let mut rest = if from.is_empty() { seek(&range.first()) } else { seek(from) };
+        for left in (0..bounds.looked_max).rev() {
+            let Some((topic, retained)) = rest.next() else { return Page { hits, next: None } };
+            if !matches_filter(filter, topic) {
+                match range.seek(topic) {
+                    Some(next) if left > 0 => rest = seek(&next),
+                    next => return Page { hits, next },
                 }
+                continue;
+            }
+            let is_hit = bounds.admit(retained);
+            hits.extend(is_hit.then_some(Match { topic, retained }));
+            if left == 0 || is_hit && hits.len() == bounds.hits_max {
+                return Page { hits, next: Some(after_topic(topic)) };
             }
         }
-        Page { hits, next: Some(from) }
+        Page { hits, next: Some(from.to_owned()) }
     }
 
     /// Compares the first retained message at or after `from`. `range` belongs to `filter`.
@@ -77,8 +86,7 @@ impl PartitionState {
         if !matches_filter(filter, topic) {
             return range.seek(topic).map_or(Step::End, Step::Other);
         }
-        let expired = retained.expires_at().is_some_and(|at| at <= bounds.now);
-        if retained.offset < bounds.below && !expired {
+        if bounds.admit(retained) {
             Step::Hit(Match { topic, retained })
         } else {
             Step::Other(after_topic(topic))

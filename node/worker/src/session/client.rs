@@ -30,14 +30,28 @@ pub struct SessionClient {
     pub awaits_turn: bool,
     /// Whether messages to it wait for the total of the cluster.
     pub awaits_total: bool,
-    /// Its input waits for the list of the retained messages of its user.
-    pub(crate) awaits_usage: bool,
+    /// What the hub says about its next PUBLISH.
+    pub(crate) retained_check: RetainedCheck,
     /// That list, from its first retained message under a quota on.
     pub(crate) retained_usage: Option<SharedUsage>,
     /// Its Receive Maximum. MQTT 5.0, 3.1.2.11.3.
     pub receive_maximum: u16,
     /// The integration that it is. Its rules are fixed for the connection, and it has no rate limits.
     pub integration: Option<Box<IntegrationClient>>,
+}
+
+/// A question to the hub, whether a PUBLISH may be retained.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum RetainedCheck {
+    #[default]
+    None,
+    Asked,
+    /// Only its copy, a birth certificate, would be retained.
+    AskedForCopy,
+    Refuses {
+        message: bool,
+        copy: bool,
+    },
 }
 
 impl SessionClient {
@@ -166,7 +180,8 @@ impl SessionClient {
     /// Whether the packet that begins with this byte must wait for a rate limit.
     #[inline]
     pub fn defers(&self, first: u8) -> bool {
-        (self.awaits_turn || self.awaits_usage)
+        (self.awaits_turn
+            || matches!(self.retained_check, RetainedCheck::Asked | RetainedCheck::AskedForCopy))
             && PacketKind::from_first_byte(first) == Some(PacketKind::Publish)
             || self.limiter.as_ref().is_some_and(|limiter| limiter.defers(first))
     }

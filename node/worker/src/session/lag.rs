@@ -14,6 +14,8 @@ pub struct Lag {
     pub requested_to: u64,
     /// Below this offset the feed of the partition may have been matched without the filters of this reader.
     pub fed_from: u64,
+    /// Messages below this offset have waited for the retained ones of a new subscription.
+    pub(crate) held_to: u64,
 }
 
 impl Lag {
@@ -28,6 +30,6 @@ impl Lag {
 
     /// A lag for which the log reader was not asked yet.
     pub fn new(partition: u16, next: u64) -> Self {
-        Self { partition, next, reading: false, requested_to: u64::MAX, fed_from: 0 }
+        Self { partition, next, reading: false, requested_to: u64::MAX, fed_from: 0, held_to: 0 }
     }
 }

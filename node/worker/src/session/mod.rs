@@ -3,6 +3,7 @@
 
 mod inbound;
 mod outbound;
+mod replay;
 mod flights;
 mod lag;
 mod newer_retained;
@@ -27,6 +28,7 @@ use holdfast_node_base::topic::matches_filter;
 use holdfast_node_state::session::record::{self, Positions};
 
 pub use alias::{AliasesIn, AliasesOut, TopicAliases};
+pub(crate) use client::RetainedCheck;
 pub use client::SessionClient;
 pub use delivery_window::DeliveryWindow;
 pub use inbound::{Ack, DeferredPublish, Inbound, Qos2Arrival, ReadyAck};
@@ -34,7 +36,8 @@ pub use integration::{Feed, IntegrationClient};
 pub use lag::Lag;
 pub use newer_retained::NewerRetained;
 pub use open_requests::{OpenRequests, RestoringSession};
-pub use outbound::{Flight, LogReplay, Outbound, RetainedReplay, Source, Step};
+pub use outbound::{Flight, Outbound, Source, Step};
+pub use replay::{LogReplay, RetainedReplay};
 pub use subscriptions::Subscriptions;
 pub use window_commit::WindowCommit;
 
@@ -70,6 +73,9 @@ pub struct Session {
     /// Topic aliases in both directions.
     pub aliases: TopicAliases,
 }
+
+// The next size class of the allocator would cost each connection 128 bytes more.
+const _: () = assert!(size_of::<Session>() <= 640);
 
 /// Lifetime of a session, and whether its session group has a record of it.
 #[derive(Clone, Copy, Debug)]
@@ -201,6 +207,14 @@ impl Session {
         self.outbound.log_replays().chain(retained)
     }
 
+    /// The replay of retained messages for which live messages wait. An integration waits only by [`Session::ordered_replays`].
+    #[inline]
+    pub(crate) fn holding_replay(&self) -> Option<&RetainedReplay> {
+        self.outbound
+            .first_retained()
+            .filter(|_| !self.outbound.is_overtaken && self.client.integration.is_none())
+    }
+
     /// The index of the subscription with exactly this filter.
     pub fn place_of(&self, filter: &str) -> Option<usize> {
         self.subscriptions.place_of(filter)
@@ -216,9 +230,10 @@ impl Session {
         self.subscriptions.iter().flatten().filter(|subscription| !subscription.is_shared())
     }
 
-    /// Whether messages to the client depend on no topic alias, mount point, rate limit, or SUBSCRIBE that waits for its start.
+    /// Whether messages to the client depend on no topic alias, mount point, rate limit, or new subscription.
     pub fn is_direct(&self) -> bool {
         self.requests.unstarted == 0
+            && self.outbound.first_retained().is_none()
             && self.client.limiter.is_none()
             && self.client.mount_point().is_none()
             && self.client.integration.is_none()

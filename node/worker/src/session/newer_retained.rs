@@ -1,4 +1,4 @@
-//! Retained messages that overtake a page of older ones, which is under way from another node.
+//! Messages that overtake older retained ones, when a partition does not answer.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use holdfast_node_channel::RetainedHit;
 /// Topics that are remembered. With more the page is requested again.
 const TOPICS_MAX: usize = 16_384;
 
-/// The offset of the newest retained message that a session got for each topic.
+/// The offset of the newest message that a session got for each topic.
 #[derive(Debug, Default)]
 pub struct NewerRetained(BTreeMap<Box<str>, u64>);
 
@@ -22,9 +22,18 @@ impl NewerRetained {
     }
 
     /// Removes the messages of a page that must not follow the newer ones [MQTT-4.6.0-5]. `None`: they are not known.
-    pub fn remove_older(self, mut hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
+    pub fn remove_older(mut self, hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
+        self.filter_page(hits)
+    }
+
+    /// The same. The topics stay for later pages, unless they are too many.
+    pub(crate) fn filter_page(&mut self, mut hits: Vec<RetainedHit>) -> Option<Vec<RetainedHit>> {
         let newest = |hit: &RetainedHit| self.0.get(Record::decode(&hit.record)?.0.topic).copied();
         hits.retain(|hit| self.0.is_empty() || newest(hit) <= Some(hit.offset));
-        (self.0.len() < TOPICS_MAX || hits.is_empty()).then_some(hits)
+        let is_complete = self.0.len() < TOPICS_MAX;
+        if !is_complete {
+            self.0.clear();
+        }
+        (is_complete || hits.is_empty()).then_some(hits)
     }
 }

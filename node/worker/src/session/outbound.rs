@@ -14,12 +14,11 @@ use std::sync::Arc;
 
 use holdfast_codec::PacketId;
 use holdfast_log::Entry;
-use holdfast_node_base::logged_message::HistoryPosition;
-use holdfast_node_channel::history::HistoryCursor;
-use holdfast_node_channel::{Assign, RetainedHit, RetainedPosition};
-use holdfast_node_state::session::record::{self, PendingRetained, Position, Positions, Stage, Window};
+use holdfast_node_channel::{Assign, RetainedHit};
+use holdfast_node_state::session::record::{self, Position, Stage, Window};
 
 use super::flights::Flights;
+use super::replay::{RetainedReplay, topic_of};
 use super::{DeliveryWindow, Lag, WindowCommit};
 
 /// Packet Identifiers that one commit reserves at least. A crash makes them unusable for a while.
@@ -46,7 +45,9 @@ pub struct Outbound {
     /// The same for SUBSCRIBEs that are not answered, with their numbers. SUBACK comes first.
     pub replays_after_suback: Vec<(u64, RetainedReplay)>,
     /// Number of the last replay.
-    last_replay: u64,
+    pub(crate) last_replay: u64,
+    /// Whether live messages no longer wait for the retained ones, because those took too long.
+    pub(crate) is_overtaken: bool,
     /// Messages of shared subscriptions that wait for room.
     pub assigned: VecDeque<Box<Assign>>,
     /// Commits of all this.
@@ -107,42 +108,6 @@ pub enum Source {
     Entry(Arc<Entry>),
     /// A retained message.
     Retained(Box<RetainedHit>),
-}
-
-/// Retained messages that one subscription has still to get.
-#[derive(Debug)]
-pub struct RetainedReplay {
-    /// The subscription's filter.
-    pub filter: Arc<str>,
-    /// Offsets of the covered partitions: only messages below them are sent.
-    pub below: Positions,
-    /// Messages that wait for room.
-    pub hits: VecDeque<RetainedHit>,
-    /// Start of the next page; `None`: the last page is here.
-    pub next: Option<RetainedPosition>,
-    /// Number of the request for the next page, if the hub was asked.
-    pub requested: Option<u64>,
-    /// See [`PendingRetained::number`].
-    pub number: u64,
-    /// Progress, if the log is replayed and not the retained messages.
-    pub log: Option<LogReplay>,
-    /// Retained messages that were sent since the next page was requested.
-    pub newer: super::NewerRetained,
-}
-
-/// Progress of a replay of the log.
-#[derive(Debug)]
-pub struct LogReplay {
-    /// Position of the last message that was sent; before the first one, the start.
-    pub sent: HistoryPosition,
-    /// Start of the next page.
-    pub next: HistoryCursor,
-}
-
-impl From<HistoryPosition> for LogReplay {
-    fn from(start: HistoryPosition) -> Self {
-        Self { sent: start, next: start.into() }
-    }
 }
 
 impl Outbound {
@@ -321,7 +286,10 @@ impl Outbound {
     /// A SUBSCRIBE is answered: its retained messages may follow.
     pub fn suback_sent(&mut self, number: u64) {
         let jobs = self.replays_after_suback.extract_if(.., |(of, _)| *of == number);
-        self.retained_replays.extend(jobs.map(|(_, job)| job));
+        for (_, job) in jobs {
+            let place = self.retained_replays.partition_point(|earlier| earlier.number <= job.number);
+            self.retained_replays.insert(place, job);
+        }
         if self.replays_after_suback.is_empty() {
             // Most clients are idle, and an empty list of these would cost more than all the rest of their session.
             self.replays_after_suback = Vec::new();
@@ -334,6 +302,32 @@ impl Outbound {
         if self.retained_replays.is_empty() {
             self.retained_replays = VecDeque::new();
         }
+    }
+
+    /// The oldest replay of retained messages that is not finished.
+    #[inline]
+    pub(crate) fn first_retained(&self) -> Option<&RetainedReplay> {
+        let is_retained = |replay: &&RetainedReplay| replay.log.is_none();
+        let unanswered = self.replays_after_suback.iter().map(|(_, replay)| replay).find(is_retained);
+        self.retained_replays
+            .iter()
+            .find(is_retained)
+            .into_iter()
+            .chain(unanswered)
+            .min_by_key(|replay| replay.number)
+    }
+
+    /// Whether the first replay waits for the SUBACK of an earlier one. They run in the order of their barriers.
+    pub(crate) fn awaits_suback(&self) -> bool {
+        let firsts = self.replays_after_suback.first().zip(self.retained_replays.front());
+        firsts.is_some_and(|((_, unanswered), answered)| unanswered.number < answered.number)
+    }
+
+    /// Whether the PUBLISH of a retained message waits for a commit.
+    pub(crate) fn is_committing_retained(&self) -> bool {
+        let mut waiting =
+            self.flights().rev().take_while(|flight| matches!(flight.step, Step::Committing(_)));
+        waiting.any(|flight| flight.retained.is_some())
     }
 
     /// Replays of the log that are not finished. Newer messages of their partitions come behind them.
@@ -356,12 +350,13 @@ impl Outbound {
         self.replays_after_suback.retain(|(_, job)| stays(job));
     }
 
-    /// A newer retained message of the topic is sent. Older ones that wait for room are dropped, because they must not
-    /// come after it [MQTT-4.6.0-5]. So are those in a page that is under way; later pages do not have them.
+    /// A newer message of the topic is sent. Older ones that wait for room are dropped, because they must not
+    /// come after it [MQTT-4.6.0-5]. So are those of later pages.
     pub fn replace_retained(&mut self, topic: &str, offset: u64) {
-        for job in self.retained_replays.iter_mut().filter(|job| job.log.is_none()) {
+        let unanswered = self.replays_after_suback.iter_mut().map(|(_, replay)| replay);
+        for job in self.retained_replays.iter_mut().chain(unanswered).filter(|job| job.log.is_none()) {
             job.hits.retain(|hit| hit.offset >= offset || topic_of(hit) != topic);
-            if job.requested.is_some() {
+            if job.requested.is_some() || job.barrier.is_some() || self.is_overtaken {
                 job.newer.add(&job.filter, topic, offset);
             }
         }
@@ -424,68 +419,4 @@ impl Flight {
             replayed: self.replayed,
         }
     }
-}
-
-impl RetainedReplay {
-    /// From the start, for a new subscription.
-    pub fn new(filter: Arc<str>, below: Positions, number: u64) -> Self {
-        Self {
-            filter,
-            below,
-            hits: VecDeque::new(),
-            next: Some(RetainedPosition::default()),
-            requested: None,
-            number,
-            log: None,
-            newer: Default::default(),
-        }
-    }
-
-    /// Replays the log after `start`.
-    pub fn of_log(filter: Arc<str>, below: Positions, number: u64, start: HistoryPosition) -> Self {
-        Self { log: Some(start.into()), ..Self::new(filter, below, number) }
-    }
-
-    fn from_record(owed: &PendingRetained) -> Self {
-        let below = owed.below.clone();
-        let next = Some(RetainedPosition::from_text(&owed.position));
-        let (filter, number) = (owed.filter.as_str().into(), owed.number);
-        let log = owed.log.parse::<HistoryPosition>().ok().map(LogReplay::from);
-        Self {
-            filter,
-            below,
-            hits: VecDeque::new(),
-            next,
-            requested: None,
-            number,
-            log,
-            newer: Default::default(),
-        }
-    }
-
-    /// Whether all messages are sent.
-    pub fn is_done(&self) -> bool {
-        self.next.is_none() && self.hits.is_empty()
-    }
-
-    /// The form in the record of the session. Messages that wait for room are read again by the next owner.
-    pub fn record(&self) -> PendingRetained {
-        let after = match (self.hits.front(), &self.next) {
-            (Some(hit), _) => RetainedPosition { partition: hit.partition.get(), topic: topic_of(hit) },
-            (None, Some(next)) => next.clone(),
-            (None, None) => RetainedPosition { partition: u16::MAX, topic: String::new() },
-        };
-        PendingRetained {
-            filter: self.filter.to_string(),
-            below: self.below.clone(),
-            position: after.to_text(),
-            number: self.number,
-            log: self.log.as_ref().map_or_else(String::new, |log| log.sent.to_string()),
-        }
-    }
-}
-
-fn topic_of(hit: &RetainedHit) -> String {
-    holdfast_node_base::message::Record::decode(&hit.record)
-        .map_or_else(String::new, |(record, _)| record.topic.to_owned())
 }

@@ -1,6 +1,6 @@
 //! Deferred publishes of connections that have ended. They continue as if the client were there, without acknowledgements.
 //!
-//! After a refusal or a takeover only QoS 0 continues: the client sends the rest again, and nothing may overtake that.
+//! After a refusal, or intents that came too late, only QoS 0 continues: the client sends the rest again, and nothing may overtake that.
 
 use holdfast_codec::ReasonCode;
 use holdfast_node_channel::ConnectionKey;

@@ -18,8 +18,8 @@ use super::publisher::SettleAction;
 use super::requests::{RequestKey, change_subscription};
 use super::shared::MemberFinished;
 use super::{
-    Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound, quotas,
-    refusals, rights, status, tags,
+    Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound,
+    refusals, retained_limits, rights, status, tags,
 };
 
 impl Worker {
@@ -66,6 +66,7 @@ impl Worker {
             Event::SlowConsumers(search) => status::find_slow_consumers(conns, tails, &search),
             Event::CountClosed(question) => rights::count_closed(conns, &question),
             Event::OwnedRetained { connection, tag, found } => self.retained_listed(connection, tag, found),
+            Event::RetainedMissing(key, topics) => retained_limits::found_missing(conns, key, &topics),
             Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
             Event::ChangeSubscription(key, change) => {
                 change_subscription(conns, delivery, &mut self.requests, key, *change)
@@ -94,9 +95,8 @@ impl Worker {
     }
 
     fn retained_listed(&mut self, key: ConnectionKey, asked_at: u64, found: Option<Arc<OwnedRetained>>) {
-        match found {
-            Some(found) => quotas::listed(&mut self.conns, key, asked_at, &found),
-            None => self.close(key, Close::ByBroker(ReasonCode::ServerBusy)),
+        if let Err(close) = retained_limits::listed(&mut self.conns, key, asked_at, found.as_deref()) {
+            self.close(key, close);
         }
     }
 
@@ -353,7 +353,7 @@ impl Worker {
     /// Messages of the log that are replayed have come.
     fn receive_replay(&mut self, answer: ReplayPage) {
         let connection = answer.connection;
-        if let Err(close) = delivery::log_page(&mut self.conns, answer) {
+        if let Err(close) = delivery::log_page(&mut self.conns, &mut self.delivery, answer) {
             self.close(connection, close);
         }
     }
@@ -407,6 +407,7 @@ impl Worker {
             refusals::limit(&mut self.conns, key, reason);
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
+        self.delivery.check_holds(&mut self.conns);
         self.conns.resume_limited();
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.

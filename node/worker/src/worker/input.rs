@@ -13,7 +13,8 @@ use super::client_topics::{resolve_filters, with_filters};
 use super::conn::AcceptedConnect;
 use super::delivery_cutoff::DeliveryCutoff;
 use super::{
-    Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound, quotas, refusals,
+    Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound, refusals,
+    retained_limits,
 };
 
 impl Worker {
@@ -84,7 +85,8 @@ impl Worker {
                 Ok(None) => return used,
                 Ok(Some((ref packet, taken))) => {
                     if let Packet::Publish(publish) = packet
-                        && (publish.retain && quotas::awaits_list(&mut self.conns, key)
+                        && (retained_limits::concern(publish)
+                            && retained_limits::must_wait(&mut self.conns, key, publish)
                             || !self.conns.may_publish(key, rest[0]))
                     {
                         return used;
@@ -118,7 +120,11 @@ impl Worker {
             return Err(Close::Lost);
         }
         let (publisher, conns, mut qos0) = self.publishing();
-        publisher.publish(conns, &mut qos0, key, publish)
+        publisher.publish(conns, &mut qos0, key, publish)?;
+        if retained_limits::concern(publish) {
+            retained_limits::finish(conns, key);
+        }
+        Ok(())
     }
 
     /// Handles one packet that is no PUBLISH.

@@ -15,6 +15,7 @@ mod ended_publishers;
 mod on_demand;
 mod integration;
 mod publisher;
+mod retained_limits;
 mod publish_checks;
 mod client_topics;
 mod qos2_inbound;

@@ -1,8 +1,9 @@
-//! Records that a worker writes on demand: copies of QoS 0 messages and lifecycle events.
+//! Records that a worker writes on demand: copies of QoS 0 messages and of Sparkplug births, and lifecycle events.
 //!
 //! Nobody waits for a copy or an event. They have a limit of their own, so they never pause a publisher.
 
-use holdfast_node_base::message::{EntryFlags, ExtensionFields, Record, Records};
+use holdfast_codec::{Publish, topic_name_valid};
+use holdfast_node_base::message::{ExtensionFields, Record, Records};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
@@ -10,6 +11,7 @@ use super::connections::Connections;
 use super::environment::Environment;
 use super::publisher::{Publisher, Waiter};
 use super::qos0::Qos0Path;
+use super::retained_limits;
 
 /// Bytes of copies and events of one worker that may be unsettled. Further ones are dropped and counted.
 const UNAWAITED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -41,6 +43,35 @@ impl Publisher {
         self.block = block;
     }
 
+    /// Retains the copy of a birth, within the limits for a retained message of its client.
+    #[cold]
+    pub(super) fn add_certificate(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        copy: Record<'_>,
+        birth: &Publish<'_>,
+    ) {
+        let session = conns.open_session(key);
+        let is_repeat =
+            birth.dup && birth.packet_id.is_some_and(|id| session.inbound.known_hash(id.get()).is_some());
+        if is_repeat || session.client.mount_point().is_some() {
+            return;
+        }
+        if !topic_name_valid(copy.topic, &conns.env.settings.limits)
+            || retained_limits::count(conns, key, copy.topic, birth).is_some()
+        {
+            return conns.env.counters.dropped(Dropped::BirthCertificate);
+        }
+        let (client, mut block) = (&conns.open_session(key).client, Vec::new());
+        let owner = client.retained_usage.as_ref().and_then(|_| client.subject());
+        let extension = owner
+            .map(|owner| ExtensionFields { owner: Some(&owner), ..Default::default() }.encode(&mut block));
+        let slot = conns.env.context.route.topic_slot(copy.topic);
+        let copy = Record { retain: true, slot, extension: extension.unwrap_or_default(), ..copy };
+        self.add_unawaited(&mut conns.env, &copy, Dropped::BirthCertificate);
+    }
+
     /// End of turn: puts the events into the batches of their partitions.
     pub(super) fn add_events(&mut self, env: &mut Environment) {
         for record in Records::bare(&std::mem::take(&mut env.events.records)) {
@@ -55,7 +86,7 @@ impl Publisher {
         {
             return env.counters.dropped(dropped);
         }
-        self.add_record(partition, EntryFlags::default(), Waiter::Nobody(dropped), |batch| {
+        self.add_record(partition, record.entry_flags(), Waiter::Nobody(dropped), |batch| {
             record.encode(batch)
         });
     }

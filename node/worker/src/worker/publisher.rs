@@ -21,7 +21,7 @@ use super::connections::Connections;
 use super::environment::Environment;
 use super::publish_checks::{check_limits, report_forbidden};
 use super::qos0::Qos0Path;
-use super::{client_events, quotas, refusals};
+use super::{client_events, refusals, retained_limits};
 use crate::session::{Ack, DeferredPublish, ReadyAck};
 
 /// Publishes that are not acknowledged.
@@ -171,7 +171,7 @@ impl Publisher {
         let (publisher, epoch) = (session.publisher, low_epoch(session.epoch));
         let follows_logged = publish.qos == Qos::AtMostOnce && session.inbound.must_defer_qos0();
         if publish.retain
-            && let Some(limit) = quotas::count_retained(conns, key, topic, publish)
+            && let Some(limit) = retained_limits::count(conns, key, topic, publish)
         {
             return self.refuse_limited(conns, key, publish, limit);
         }
@@ -190,6 +190,9 @@ impl Publisher {
             payload: publish.payload,
         };
         conns.env.topic_counts.count(&record, conns.env.now.wall);
+        if let Some(topic) = retained_limits::certificate_topic(&conns.env, topic) {
+            self.add_certificate(conns, key, Record { topic: &topic, ..record }, publish);
+        }
         if publish.qos > Qos::AtMostOnce || publish.retain {
             self.store_with_names(conns, key, record, publish)?;
         } else if follows_logged {

@@ -39,6 +39,8 @@ pub struct Settings {
     pub connections_max: usize,
     /// Whether retained messages are kept.
     pub retained_available: bool,
+    /// Whether Sparkplug births get a retained copy.
+    pub sparkplug_aware: bool,
     /// Whether clients may ask for earlier messages.
     pub replay: bool,
     /// Subscriptions of a session at most.
@@ -81,6 +83,7 @@ impl Default for Settings {
             unfinished_bytes_max: usize::MAX,
             connections_max: 10,
             retained_available: true,
+            sparkplug_aware: true,
             replay: true,
             subscriptions_max: 10,
             subscribe_filters_max: 10,

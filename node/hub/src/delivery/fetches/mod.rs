@@ -17,6 +17,7 @@ use holdfast_log::NodeId;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest, Mailbox};
 
+use super::retained_reads;
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::fetch_message::{FetchBody, FetchMessage, FetchQuestion};
@@ -71,7 +72,13 @@ impl Fetches {
 pub(crate) fn handle(hub: &mut Hub, request: FetchRequest) {
     let fetches = &mut hub.node_questions.fetches;
     match request {
-        FetchRequest::Listen(kind, mailbox) => drop(fetches.readers.insert(kind, mailbox)),
+        FetchRequest::Listen(kind, mailbox) => {
+            if kind == FetchKind::Records {
+                hub.node_questions.retained_reads.reader_started(Arc::clone(&mailbox));
+            }
+            fetches.readers.insert(kind, mailbox);
+        }
+        FetchRequest::RetainedRead(number, hits) => retained_reads::finish(hub, number, hits),
         FetchRequest::Ask(fetch) => fetches.open.add(fetch, hub.clock.monotonic()),
         FetchRequest::Answer(FetchId { node, number }, answer) => {
             fetches.answering.entry(node).or_default().remove(&number);

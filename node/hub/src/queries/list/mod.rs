@@ -22,7 +22,7 @@ use crate::sessions::session_questions::{
 };
 use merge::{items_per_group, merge};
 
-pub(crate) use retained::ListRetained;
+pub(crate) use retained::{ListRetained, find_missing};
 
 /// Items of one answer. An item costs about ten times as much as a look. The answers that a page asks for even on a
 /// slow machine must still fill the largest page (`admin/list.rs`).

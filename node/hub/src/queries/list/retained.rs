@@ -5,12 +5,14 @@ use holdfast_node_api::answer::{Payload, Retained, Time};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{IndexHit, RetainedHit};
 use holdfast_node_state::partition::Bounds;
 use tokio::sync::oneshot;
 
 use super::merge::items_per_group;
 use crate::Hub;
-use crate::peers::leader_queries::{LeaderQuery, QueryOrigin, ask_all};
+use crate::delivery::retained_reads::{RetainedQuery, locate};
+use crate::peers::leader_queries::{QueryKind, ask_all};
 use crate::sessions::session_questions::{ANSWER_MAX, looks_per_group};
 
 /// Bytes of messages that all partitions together send for one answer, beside the message at the key.
@@ -50,12 +52,13 @@ struct StampedRecord {
     record: Bytes,
 }
 
-impl LeaderQuery for ListRetained {
-    const KIND: u32 = 93;
-    type Answer = RetainedList;
+impl QueryKind for ListRetained {
+    const NUMBER: u32 = 93;
+    type Reply = RetainedList;
+}
 
-    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> RetainedList {
-        let Some(partition) = Partition::of_group(origin.group) else { return RetainedList::default() };
+impl RetainedQuery for ListRetained {
+    fn scan(&self, partition: Partition, hub: &Hub) -> (Vec<IndexHit>, Option<String>) {
         let bounds = Bounds {
             hits_max: (self.items_max as usize).saturating_add(1),
             looked_max: looks_per_group(hub.maintenance.retention.led_partitions()),
@@ -66,17 +69,45 @@ impl LeaderQuery for ListRetained {
         let (mut items, mut bytes) = (Vec::new(), 0);
         for hit in found.hits {
             // The message at the key is sent whatever its size, so that the list advances.
-            bytes += if hit.topic == self.from { 0 } else { hit.retained.record.len() as u64 };
+            bytes += if hit.topic == self.from { 0 } else { u64::from(hit.retained.version().bytes) };
             if items.len() as u64 == self.items_max || bytes > self.bytes_max {
-                return RetainedList { items, next: Some(hit.topic.to_owned()) };
+                return (items, Some(hit.topic.to_owned()));
             }
-            items.push(StampedRecord {
-                stamp: hit.retained.stamp,
-                record: Bytes::copy_from_slice(&hit.retained.record),
-            });
+            items.push(locate(partition, &hit, hit.retained.offset, None));
         }
-        RetainedList { items, next: found.next }
+        (items, found.next)
     }
+
+    fn reply(hits: Vec<RetainedHit>, next: Option<String>) -> RetainedList {
+        let item = |RetainedHit { stamp, record, .. }| StampedRecord { stamp, record };
+        RetainedList { items: hits.into_iter().map(item).collect(), next }
+    }
+}
+
+/// Gives `then` those of the topics that have no retained message; all of them if a leader does not answer.
+pub(crate) fn find_missing(
+    hub: &mut Hub,
+    mut topics: Vec<String>,
+    then: impl FnOnce(&mut Hub, Vec<String>) + Send + 'static,
+) {
+    topics.retain(|topic| hub.groups.retains(topic) != Some(true));
+    if topics.is_empty() {
+        return then(hub, topics);
+    }
+    // A page without room for an item continues at its first topic, and needs no disk.
+    let query = |topic: &String| ListRetained {
+        filter: topic.clone(),
+        from: topic.clone(),
+        items_max: 0,
+        bytes_max: 0,
+    };
+    let queries =
+        topics.iter().map(|topic| (hub.groups.route.partition(topic).group(), query(topic))).collect();
+    ask_all(hub, queries, ANSWER_MAX, |hub, lists: Option<Vec<RetainedList>>| {
+        let mut lists = lists.into_iter().flatten();
+        topics.retain(|topic| lists.next().is_none_or(|list| list.next.as_ref() != Some(topic)));
+        then(hub, topics);
+    });
 }
 
 /// Gathers a page from the partitions that `filter` covers.

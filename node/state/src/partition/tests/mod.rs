@@ -324,3 +324,28 @@ fn only_retained_qos_0_records_move_the_offset_that_qos_0_waits_for() {
         assert_eq!(state.retained_qos0_end(), Some(end));
     }
 }
+
+#[test]
+fn messages_beyond_the_cache_keep_their_rows_expiry_and_replacements() {
+    let memory = Arc::new(RetainedMemory::new(100));
+    let mut machine = PartitionState::within(Arc::clone(&memory), 1);
+    let large = Record { expiry: Some(2), ..retained("b", &[7; 1_000]) };
+    let mut payload = vec![EntryFlags::STATEFUL.get()];
+    [retained("a", b"1"), large, retained("a", b"2"), retained("a", b"3")]
+        .iter()
+        .for_each(|record| record.encode(&mut payload));
+    let (mut changes, mut of_whole) = (Changes::default(), Changes::default());
+    machine.apply(10, 0, &payload, &mut changes);
+    PartitionState::default().apply(10, 0, &payload, &mut of_whole);
+    assert_eq!(changes.rows, of_whole.rows);
+    let (small, large) = (machine.retained("a").unwrap(), machine.retained("b").unwrap());
+    assert_eq!((small.record().payload, large.cached()), (&b"3"[..], None));
+    let versions =
+        [10, 11, 13, 14].map(|below| machine.version_below(small, below).map(|version| version.offset));
+    assert_eq!(versions, [None, Some(10), Some(12), Some(13)]);
+    assert!(memory.index_bytes() < 400 && !machine.due(1_999));
+    machine.command(2_000, CommandKind::Purge(Purge {}), &mut changes);
+    assert_eq!((machine.retained_len(), memory.index_bytes()), (1, 113));
+    drop(machine);
+    assert_eq!(memory.index_bytes(), 0);
+}

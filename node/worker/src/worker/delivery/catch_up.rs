@@ -9,6 +9,7 @@ use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer, ReadRequest};
 
+use super::holds::held_from;
 use super::integration_queue::{count_expired, count_lost};
 use super::resend::send_resends;
 use super::retained_replay::replay_retained;
@@ -38,6 +39,8 @@ enum Stop {
     CaughtUp,
     /// It has no room.
     Full,
+    /// The next message comes behind the retained ones of a new subscription.
+    Held,
     /// It has used up its share of the turn.
     TurnOver,
     /// The next entry is not in memory.
@@ -54,47 +57,63 @@ impl CatchUp {
     }
 
     fn catch_up(&mut self, conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
-        if !send_resends(conns, delivery, slot) || !self.send_assigned(conns, delivery, slot) {
-            return;
-        }
-        if conns.session_at(slot).is_some_and(|session| session.ordered_replays().next().is_some()) {
-            return replay_retained(conns, delivery, slot);
-        }
-        let mut budget = TURN_MESSAGES_MAX;
-        let mut at = 0;
-        while let Some(lag) =
-            conns.session_at(slot).and_then(|session| session.outbound.lags.get(at).copied())
+        let Some(session) = conns.session_at(slot) else { return };
+        let (is_held, is_ordered) =
+            (session.holding_replay().is_some(), session.ordered_replays().next().is_some());
+        let has_resent = send_resends(conns, delivery, slot);
+        if is_held {
+            if has_resent && !is_ordered {
+                read_lags(conns, delivery, slot);
+            }
+            // Also without room: a replay that has no messages ends, and holds nothing up.
+            replay_retained(conns, delivery, slot);
+            if has_resent {
+                self.send_assigned(conns, delivery, slot);
+            }
+        } else if has_resent
+            && self.send_assigned(conns, delivery, slot)
+            && (is_ordered || read_lags(conns, delivery, slot))
         {
-            if lag.reading {
-                at += 1;
-                continue;
+            replay_retained(conns, delivery, slot);
+        }
+    }
+}
+
+/// Reads on in each partition in which a session lags. Returns whether it may get more in this turn.
+fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: u32) -> bool {
+    let mut budget = TURN_MESSAGES_MAX;
+    let mut at = 0;
+    while let Some(lag) = conns.session_at(slot).and_then(|session| session.outbound.lags.get(at).copied()) {
+        if lag.reading {
+            at += 1;
+            continue;
+        }
+        let (stop, next) = read_tail(conns, delivery, slot, lag, &mut budget);
+        let lags = &mut conns.session_at(slot).expect("it lags").outbound.lags;
+        lags[at].next = next;
+        match stop {
+            Stop::CaughtUp => {
+                lags.swap_remove(at);
+                conns.window_changed(slot);
             }
-            let (stop, next) = read_tail(conns, delivery, slot, lag, &mut budget);
-            let lags = &mut conns.session_at(slot).expect("it lags").outbound.lags;
-            lags[at].next = next;
-            match stop {
-                Stop::CaughtUp => {
-                    lags.swap_remove(at);
-                    conns.window_changed(slot);
+            Stop::Held => at += 1,
+            Stop::NotInMemory => {
+                (lags[at].reading, lags[at].requested_to) = (true, u64::MAX);
+                request_log_read(conns, slot, lag.partition, next);
+                at += 1;
+            }
+            Stop::Full | Stop::TurnOver => {
+                // The next partition is first then, so that a busy one does not hold up the others.
+                lags.rotate_left(at + usize::from(next > lag.next));
+                conns.window_changed(slot);
+                if matches!(stop, Stop::TurnOver) {
+                    conns.schedule_catch_up(slot);
                 }
-                Stop::NotInMemory => {
-                    (lags[at].reading, lags[at].requested_to) = (true, u64::MAX);
-                    request_log_read(conns, slot, lag.partition, next);
-                    at += 1;
-                }
-                Stop::Full | Stop::TurnOver => {
-                    // The next partition is first then, so that a busy one does not hold up the others.
-                    lags.rotate_left(at + usize::from(next > lag.next));
-                    conns.window_changed(slot);
-                    if matches!(stop, Stop::TurnOver) {
-                        conns.schedule_catch_up(slot);
-                    }
-                    return;
-                }
+                return false;
             }
         }
-        replay_retained(conns, delivery, slot);
     }
+    true
 }
 
 /// Delivers messages of the worker's tail to a session that lags. Returns the next offset as well.
@@ -105,8 +124,8 @@ fn read_tail(
     lag: Lag,
     budget: &mut usize,
 ) -> (Stop, u64) {
-    let mut next = lag.next;
-    loop {
+    let (mut next, end) = (lag.next, held_from(conns, slot, lag.partition));
+    while next < end {
         let entry = match delivery.tails.read(&Lag { next, ..lag }) {
             TailRead::Entry(entry) => Arc::clone(entry),
             TailRead::Missing if reads(conns, slot, Partition::new(lag.partition)) => {
@@ -118,11 +137,12 @@ fn read_tail(
         let (offer, reached) = deliver_entry(conns, delivery, slot, from, budget);
         next = reached;
         match offer {
-            Offer::Full => return (Stop::Full, next),
+            Offer::Full if next < end => return (Stop::Full, next),
             Offer::Done if *budget == 0 => return (Stop::TurnOver, next),
-            Offer::Done => {}
+            Offer::Done | Offer::Full => {}
         }
     }
+    (Stop::Held, next)
 }
 
 /// Whether a subscription of the session covers the partition.
@@ -153,11 +173,13 @@ fn deliver_entry(
     budget: &mut usize,
 ) -> (Offer, u64) {
     let LogRecord { position: LogPosition { partition, offset: from }, entry } = from;
-    let base = entry.base.get();
+    let (base, end) = (entry.base.get(), held_from(conns, slot, partition));
     let mut walk = records(&entry.payload);
     walk.skip_records(from.saturating_sub(base));
     for (offset, record) in (from.max(base)..).zip(walk) {
-        if conns.session_at(slot).is_some_and(|session| session.may_match_unstarted(record.topic)) {
+        if offset >= end
+            || conns.session_at(slot).is_some_and(|session| session.may_match_unstarted(record.topic))
+        {
             return (Offer::Full, offset);
         }
         let position = LogPosition::new(partition, offset);
@@ -245,7 +267,8 @@ pub(in crate::worker) fn log_read(
     }
     Lag::advance(&mut conns.open_session(key).outbound.lags, partition, next);
     conns.window_changed(key.slot);
-    if !full {
+    delivery.holds.advanced(key.slot, conns.env.now.monotonic);
+    if !full || next >= held_from(conns, key.slot, partition) {
         conns.schedule_catch_up(key.slot);
     }
     Ok(())

@@ -76,7 +76,11 @@ pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
 /// # Errors
 /// The reason to close the connection if the log cannot be read here now, or retention has overtaken the replay.
 /// The client can ask again.
-pub(in crate::worker) fn log_page(conns: &mut Connections, answer: ReplayPage) -> Result<(), Close> {
+pub(in crate::worker) fn log_page(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    answer: ReplayPage,
+) -> Result<(), Close> {
     let ReplayPage { connection, tag, page } = answer;
     let Some(session) = conns.session(connection) else { return Ok(()) };
     // The subscription may be gone, and its replay with it.
@@ -95,6 +99,7 @@ pub(in crate::worker) fn log_page(conns: &mut Connections, answer: ReplayPage) -
         // As for a session that lags: the client notices the gap, because its session ends.
         return Err(refusals::overtaken_by_retention(conns, connection));
     }
+    delivery.holds.advanced(connection.slot, conns.env.now.monotonic);
     conns.schedule_catch_up(connection.slot);
     Ok(())
 }

@@ -9,6 +9,7 @@ mod assigned;
 mod catch_up;
 mod restore;
 mod integration_queue;
+mod holds;
 mod output;
 mod qos0_queues;
 mod large_outputs;
@@ -36,6 +37,7 @@ use super::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
 use super::watchers::{self, Watchers};
 use crate::session::{Flight, Source, Step};
+use holds::Holds;
 use large_outputs::{LargeOutputs, content_bytes};
 use qos0_queues::Qos0Queues;
 
@@ -55,6 +57,7 @@ pub(super) struct Delivery {
     encoded: EncodedPublishes,
     queues: Qos0Queues,
     large: LargeOutputs,
+    holds: Holds,
     /// Offsets of the last barrier, in both forms.
     last_starts: (Arc<[u64]>, Positions),
 }
@@ -79,6 +82,7 @@ impl Delivery {
             encoded: EncodedPublishes::default(),
             queues: Qos0Queues::default(),
             large: LargeOutputs::default(),
+            holds: Holds::default(),
             last_starts: Default::default(),
         }
     }
@@ -187,7 +191,22 @@ impl Delivery {
             {
                 continue;
             }
-            if session.may_match_unstarted(topic) || self.offer(conns, receiver, message) == Offer::Full {
+            let offer = match session.holding_replay().is_some() {
+                _ if session.may_match_unstarted(topic) => Offer::Full,
+                false => self.offer(conns, receiver, message),
+                // In the queue it stays before the plain QoS 0 that follows it.
+                true if message.record.qos == Qos::AtMostOnce
+                    && self.queues.make_room(conns, receiver.slot) =>
+                {
+                    self.offer(
+                        conns,
+                        receiver,
+                        Message { origin: Origin::Qos0 { stamp: now.wall }, ..message },
+                    )
+                }
+                true => Offer::Full,
+            };
+            if offer == Offer::Full {
                 conns.start_lag(receiver.slot, partition, offset);
             }
         }
@@ -195,17 +214,21 @@ impl Delivery {
 
     /// Offers a message to one session.
     fn offer(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) -> Offer {
-        let Message { record, expiry, origin } = message;
-        let Some(authorized) = receiver.authorized else { return Offer::Done };
+        let Message { record, origin, .. } = message;
+        if receiver.authorized.is_none() {
+            return Offer::Done;
+        }
         let (out_bytes_max, now) = (conns.env.settings.out_bytes_max, conns.env.now.monotonic);
         let total_allows = conns.total_allows_message();
         let Some(conn) = conns.at(receiver.slot) else { return Offer::Done };
-        let is_full = conn.is_output_full(out_bytes_max);
+        let mut is_full = conn.is_output_full(out_bytes_max);
         let Phase::Open(session) = &mut conn.phase else { return Offer::Done };
-        if let Origin::Log(from) = origin
-            && record.retain
+        let (is_logged, is_held) = (matches!(origin, Origin::Log(_)), session.holding_replay().is_some());
+        if session.outbound.is_overtaken
+            || record.retain && (!is_held || is_logged && receiver.share.is_some())
         {
-            session.outbound.replace_retained(record.topic, from.position.offset);
+            let offset = if let Origin::Log(from) = origin { from.position.offset } else { u64::MAX };
+            session.outbound.replace_retained(record.topic, offset);
         }
         if receiver.no_local && session.publisher == record.publisher {
             return Offer::Done;
@@ -214,12 +237,21 @@ impl Delivery {
             return integration_queue::offer(conns, receiver.slot, message);
         }
         let qos = receiver.qos.min(record.qos);
-        let limited = !total_allows || !session.client.may_send(now);
-        if !(limited || is_full) && qos > Qos::AtMostOnce && !session.outbound.has_room() {
+        let limited = (is_logged || !is_held) && (!total_allows || !session.client.may_send(now));
+        let has_room = qos == Qos::AtMostOnce || session.outbound.has_room();
+        if !is_logged {
+            is_full |= is_held || receiver.share.is_none() && session.matches_only_unstarted(record.topic);
+        } else if is_held {
+            is_full = self.is_blocked(conns, receiver.slot);
+        }
+        if !(limited || is_full || has_room) {
             return Offer::Full;
         }
         if limited || is_full || !self.large.admit(conns, receiver.slot, content_bytes(record)) {
-            if qos > Qos::AtMostOnce {
+            if qos > Qos::AtMostOnce
+                || is_logged && is_held
+                || holds::has_waited(conns, receiver.slot, origin)
+            {
                 conns.wait_for_messages(receiver.slot);
                 return Offer::Full;
             } else if limited {
@@ -229,7 +261,17 @@ impl Delivery {
             }
             return Offer::Done;
         }
-        let Some(session) = conns.session_at(receiver.slot) else { return Offer::Done };
+        self.send(conns, receiver, message, qos);
+        Offer::Done
+    }
+
+    /// Sends a message to a session that has room for it.
+    #[inline]
+    fn send(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>, qos: Qos) {
+        let Message { record, expiry, origin } = message;
+        let (Some(session), Some(authorized)) = (conns.session_at(receiver.slot), receiver.authorized) else {
+            return;
+        };
         let retain = receiver.retain_as_published && record.retain;
         let packet_id = (qos > Qos::AtMostOnce).then(|| session.outbound.take_id());
         if let (Some(packet_id), Origin::Log(from)) = (packet_id, origin) {
@@ -248,7 +290,7 @@ impl Delivery {
                 options: options.to_u8(),
             };
             if !start_flight(conns, receiver.slot, flight, || Source::Entry(Arc::clone(from.entry))) {
-                return Offer::Done;
+                return;
             }
         }
         let ids = &receiver.ids;
@@ -259,7 +301,6 @@ impl Delivery {
             let key = conns.key_at(receiver.slot);
             self.finish_flight(conns, key, packet_id.get());
         }
-        Offer::Done
     }
 
     /// Removes readers of live messages that have gone; with `all` also the others.
@@ -269,7 +310,8 @@ impl Delivery {
 
     /// Takes a connection that ends out of the budgets of the node.
     pub(super) fn forget_output(&mut self, conns: &mut Connections, slot: u32) {
-        self.queues.drop_of(conns, slot, u64::MAX);
+        self.queues.remove(conns, slot);
+        self.holds.remove(slot);
         self.large.remove(slot);
     }
 

@@ -102,9 +102,11 @@ impl Delivery {
         true
     }
 
-    /// Queues a QoS 0 message. It counts for the rate limits now.
+    /// Queues a QoS 0 message. It counts for the rate limits now, unless it waits for a replay.
     pub(super) fn queue_qos0(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) {
-        if self.queues.push(conns, &mut self.encoded, receiver, message) {
+        if self.queues.push(conns, &mut self.encoded, receiver, message)
+            && conns.session_at(receiver.slot).is_some_and(|session| session.holding_replay().is_none())
+        {
             count_sent(conns, receiver.slot);
         }
     }
@@ -148,7 +150,7 @@ impl Delivery {
             while conns.at(slot).is_some_and(|conn| conn.unwritten() < bytes_max)
                 && self
                     .queues
-                    .first(slot)
+                    .first_due(conns, slot)
                     .is_some_and(|first| self.large.admit(conns, slot, content_bytes(&first.record.decode())))
                 && let Some(message) = self.queues.pop(conns, slot)
             {
@@ -157,6 +159,8 @@ impl Delivery {
                 if message.record.len() > LARGE_BYTES {
                     self.large.release_if_small(conns, slot);
                 }
+                // A replay may be next.
+                conns.schedule_catch_up(slot);
             }
         }
     }
@@ -168,10 +172,22 @@ impl Delivery {
         else {
             return;
         };
+        if let Some(session) = conns.session_at(slot).filter(|session| session.outbound.is_overtaken) {
+            session.outbound.replace_retained(record.topic, u64::MAX);
+        }
         let waited = u32::try_from((conns.env.now.monotonic - message.queued_at) / 1_000).unwrap_or(u32::MAX);
         let expiry = message.expiry.map(|seconds| seconds.saturating_sub(waited));
         if waited > 0 && expiry == Some(0) {
             return message_dropped(conns, slot, Dropped::Expired, record.topic);
+        }
+        if message.is_held {
+            let now = conns.env.now.monotonic;
+            if !conns.total_allows_message()
+                || conns.session_at(slot).is_none_or(|session| !session.client.may_send(now))
+            {
+                return message_dropped(conns, slot, Dropped::Limited, record.topic);
+            }
+            count_sent(conns, slot);
         }
         let form = PublishForm {
             qos: Qos::AtMostOnce,

@@ -1,7 +1,7 @@
-//! QoS 0 messages that wait behind the full output of a connection. All queues share a budget of the node.
+//! QoS 0 messages that wait behind the full output of a connection, or for retained messages. All queues share a budget of the node.
 //!
 //! A worker keeps each message once, and encodes it when its turn comes. The reader whose first message has waited longest gives way
-//! first. Invariant: no other message overtakes a queue.
+//! first. Invariant: a queue is overtaken only by the replays that it waits for, and by the log before their barriers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use crate::worker::client_events::message_dropped;
 use crate::worker::conn::List;
 use crate::worker::connections::Connections;
 use crate::worker::encoded::{EncodedPublishes, SharedRecord};
-use crate::worker::origin::Message;
+use crate::worker::origin::{Message, Origin};
 use crate::worker::subscription_index::Receiver;
 
 /// Limits of one queue. Further messages are dropped, so that a reader that is always too slow does not get ever older ones.
@@ -27,13 +27,15 @@ const YIELD_AFTER: u64 = 2_000;
 pub(super) struct Qos0Queues {
     /// By slot.
     queues: BTreeMap<u32, Queue>,
+    /// Messages for subscriptions that have not started. They join the queue behind the retained ones.
+    early: BTreeMap<u32, Queue>,
     /// Slots whose output may have room again.
     pub(super) ready: Vec<u32>,
     /// No message was queued before this monotonic time, ms.
     oldest: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Queue {
     messages: VecDeque<QueuedMessage>,
     bytes: usize,
@@ -49,7 +51,22 @@ pub(super) struct QueuedMessage {
     pub(super) expiry: Option<u32>,
     /// Monotonic time, ms.
     pub(super) queued_at: u64,
+    /// Whether it has waited for a replay. It counts for the rate limits only when it leaves, or it would starve that.
+    pub(super) is_held: bool,
+    /// Number of the last replay that comes before it.
+    after_replay: u64,
     _charge: Charge,
+}
+
+impl Queue {
+    fn push(&mut self, message: QueuedMessage) {
+        self.bytes += message.record.len();
+        self.messages.push_back(message);
+    }
+
+    fn memory(&self) -> usize {
+        self.bytes + self.messages.len() * size_of::<QueuedMessage>()
+    }
 }
 
 impl Qos0Queues {
@@ -62,10 +79,19 @@ impl Qos0Queues {
         message: Message<'_>,
     ) -> bool {
         let (slot, now, Message { record, expiry, .. }) = (receiver.slot, conns.env.now.monotonic, message);
-        if !self.make_room(conns, slot) {
+        let is_early = matches!(message.origin, Origin::Qos0 { .. })
+            && receiver.share.is_none()
+            && conns.session_at(slot).is_some_and(|session| session.matches_only_unstarted(record.topic));
+        let has_room = if is_early {
+            self.early.get(&slot).is_none_or(|early| early.memory() < conns.env.settings.out_bytes_max)
+        } else {
+            self.make_room(conns, slot)
+        };
+        if !has_room {
             message_dropped(conns, slot, Dropped::OutgoingFull, record.topic);
             return false;
         }
+        let is_held = conns.session_at(slot).is_some_and(|session| session.holding_replay().is_some());
         let count = &conns.env.context.shared.queued_qos0;
         let queued = QueuedMessage {
             record: encoded.shared_record(record, count),
@@ -73,20 +99,68 @@ impl Qos0Queues {
             ids: receiver.ids[..].into(),
             expiry,
             queued_at: now,
+            after_replay: 0,
+            is_held,
             _charge: count.charge(size_of::<QueuedMessage>() + size_of_val(&receiver.ids[..])),
         };
-        let queue =
-            self.queues.entry(slot).or_insert(Queue { messages: VecDeque::new(), bytes: 0, began_at: now });
-        queue.bytes += queued.record.len();
-        queue.messages.push_back(queued);
-        if let Some(conn) = conns.at(slot) {
-            conn.listed.enter(List::Queued);
+        if is_early {
+            self.early.entry(slot).or_default().push(queued);
+        } else {
+            self.append(conns, slot, queued);
         }
         true
     }
 
-    fn make_room(&mut self, conns: &mut Connections, slot: u32) -> bool {
-        let now = conns.env.now.monotonic;
+    fn append(&mut self, conns: &mut Connections, slot: u32, mut message: QueuedMessage) {
+        let Some(conn) = conns.at(slot) else { return };
+        conn.listed.enter(List::Queued);
+        message.after_replay = conn.session().map_or(0, |session| session.outbound.last_replay);
+        self.queues
+            .entry(slot)
+            .or_insert(Queue { began_at: message.queued_at, ..Queue::default() })
+            .push(message);
+    }
+
+    /// Queues the early messages whose subscriptions have started.
+    pub(super) fn admit_early(&mut self, conns: &mut Connections, slot: u32) {
+        for message in self.early.remove(&slot).unwrap_or_default().messages {
+            if conns
+                .session_at(slot)
+                .is_some_and(|session| session.matches_only_unstarted(message.record.decode().topic))
+            {
+                self.early.entry(slot).or_default().push(message);
+            } else {
+                self.append(conns, slot, message);
+            }
+        }
+    }
+
+    /// The connection ends.
+    pub(super) fn remove(&mut self, conns: &mut Connections, slot: u32) {
+        self.early.remove(&slot);
+        self.drop_of(conns, slot, u64::MAX);
+    }
+
+    /// The first message, unless it waits for a replay.
+    pub(super) fn first_due(&self, conns: &mut Connections, slot: u32) -> Option<&QueuedMessage> {
+        let replay = conns.session_at(slot)?.holding_replay();
+        self.first(slot).filter(|first| replay.is_none_or(|replay| replay.number > first.after_replay))
+    }
+
+    /// Whether another message may be queued.
+    pub(super) fn make_room(&mut self, conns: &mut Connections, slot: u32) -> bool {
+        let (now, bytes_max) = (conns.env.now.monotonic, conns.env.settings.out_bytes_max);
+        let is_held = conns.session_at(slot).is_some_and(|session| session.holding_replay().is_some());
+        if conns.env.settings.queued_qos0_bytes_max == 0 {
+            // There are queues only for the time of a replay.
+            let is_draining = self.queues.contains_key(&slot)
+                && conns.at(slot).is_some_and(|conn| conn.unwritten() < bytes_max);
+            return (is_held || is_draining)
+                && self.queues.get(&slot).is_none_or(|queue| queue.memory() < bytes_max);
+        }
+        if is_held {
+            self.queues.entry(slot).and_modify(|queue| queue.began_at = now);
+        }
         if let Some(queue) = self.queues.get(&slot)
             && (queue.messages.len() >= MESSAGES_MAX
                 || queue.bytes >= BYTES_MAX
@@ -127,6 +201,7 @@ impl Qos0Queues {
     pub(super) fn drop_old(&mut self, conns: &mut Connections) {
         let time = conns.env.now.monotonic.saturating_sub(YIELD_AFTER);
         if self.oldest < time
+            && conns.env.settings.queued_qos0_bytes_max > 0
             && conns.env.context.shared.queued_qos0.get() > conns.env.settings.queued_qos0_bytes_max / 2
         {
             self.drop_before(conns, time);
@@ -142,7 +217,7 @@ impl Qos0Queues {
     }
 
     /// Drops the messages of one queue that were queued before `time`.
-    pub(super) fn drop_of(&mut self, conns: &mut Connections, slot: u32, time: u64) {
+    fn drop_of(&mut self, conns: &mut Connections, slot: u32, time: u64) {
         while self.first(slot).is_some_and(|first| first.queued_at < time)
             && let Some(message) = self.pop(conns, slot)
         {

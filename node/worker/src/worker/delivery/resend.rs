@@ -84,7 +84,14 @@ pub(in crate::worker) fn resends_read(
     for (packet_id, filter, offset) in retained {
         let from = conns.env.reply_to(key, u64::from(packet_id));
         let below = vec![offset + 1; partitions];
-        let scan = RetainedScan { from, filter, below, after: RetainedPosition::default() };
+        let scan = RetainedScan {
+            from,
+            filter,
+            below,
+            after: RetainedPosition::default(),
+            hits_max: 1,
+            includes_replaced: false,
+        };
         conns.env.out.requests.push(Request::Retained(Box::new(scan)));
     }
     for (packet_id, offset) in missing {

@@ -110,7 +110,7 @@ pub(in crate::worker) fn finish_restore(
     conns.open_session(key).outbound.commit.restoring = false;
     request_resends(conns, key);
     conns.window_changed(key.slot);
-    conns.schedule_catch_up(key.slot);
+    delivery.replays_changed(conns, key.slot);
     conns.resume_reading(key);
 }
 

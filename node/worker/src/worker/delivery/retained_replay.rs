@@ -14,7 +14,7 @@ use super::large_outputs::content_bytes;
 use super::log_replay::request_log_page;
 use super::resend::resend_retained;
 use super::{Delivery, Offer, start_flight};
-use crate::session::{Flight, Source, Step};
+use crate::session::{Flight, Lag, Session, Source, Step};
 use crate::worker::connections::Connections;
 use crate::worker::encoded::PublishForm;
 use crate::worker::origin::LogPosition;
@@ -27,14 +27,14 @@ const TAG_REPLAY: u64 = 1 << 32;
 pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
     loop {
         let Some(session) = conns.session_at(slot) else { return };
-        let Some(replay) = session.outbound.retained_replays.front_mut() else { return };
-        if session.requests.restoring.is_some() {
+        let Some(replay) = session.outbound.retained_replays.front() else { return };
+        if session.requests.restoring.is_some() || session.outbound.awaits_suback() {
             // The subscription is not in place yet, so its messages would be skipped.
             return;
         }
         if let Some(hit) = replay.hits.front().cloned() {
             let filter = Arc::clone(&replay.filter);
-            if !send_retained(conns, delivery, slot, &filter, &hit) {
+            if awaits_earlier(session, &hit) || !send_retained(conns, delivery, slot, &filter, &hit) {
                 return;
             }
             let session = conns.session_at(slot).expect("it was there before");
@@ -47,19 +47,33 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
             }
             conns.window_changed(slot);
         } else if replay.is_done() {
+            if session.outbound.is_committing_retained() {
+                return;
+            }
             session.outbound.replay_done();
             conns.window_changed(slot);
-            // Newer messages may have waited for the end of a replay of the log.
-            conns.schedule_catch_up(slot);
+            delivery.replays_changed(conns, slot);
         } else if replay.log.is_some() {
             return request_log_page(conns, slot);
         } else {
-            return request_page(conns, slot);
+            return request_page(conns, slot, delivery.holds.page_hits());
         }
     }
 }
 
-fn request_page(conns: &mut Connections, slot: u32) {
+/// Whether the session has still to get a message that may be an older value of the topic.
+fn awaits_earlier(session: &Session, hit: &RetainedHit) -> bool {
+    let (outbound, partition) = (&session.outbound, hit.partition.get());
+    let is_behind = |lag: &Lag| {
+        lag.partition == partition
+            && lag.next <= hit.offset
+            && outbound.first_retained().is_some_and(|replay| lag.next < replay.held_from(partition))
+    };
+    !outbound.resend.is_empty()
+        || outbound.lags.iter().any(is_behind) && session.ordered_replays().next().is_none()
+}
+
+fn request_page(conns: &mut Connections, slot: u32, hits_max: usize) {
     let tag = TAG_REPLAY | conns.env.next_request();
     let from = conns.env.reply_to(conns.key_at(slot), tag);
     let partitions = conns.env.context.route.partitions();
@@ -72,6 +86,8 @@ fn request_page(conns: &mut Connections, slot: u32) {
         filter: replay.filter.to_string(),
         below: replay.below.to_dense(partitions),
         after,
+        hits_max,
+        includes_replaced: replay.barrier.is_some() && !session.outbound.is_overtaken,
     };
     conns.env.out.requests.push(Request::Retained(Box::new(scan)));
 }
@@ -89,10 +105,11 @@ pub(in crate::worker) fn retained_page(conns: &mut Connections, delivery: &mut D
         return;
     };
     replay.requested = None;
-    if let Some(hits) = std::mem::take(&mut replay.newer).remove_older(page.hits) {
+    if let Some(hits) = replay.newer.filter_page(page.hits) {
         replay.hits.extend(hits);
         replay.next = page.next;
     }
+    delivery.holds.advanced(page.connection.slot, conns.env.now.monotonic);
     conns.schedule_catch_up(page.connection.slot);
 }
 
@@ -104,11 +121,9 @@ fn send_retained(
     filter: &str,
     hit: &RetainedHit,
 ) -> bool {
-    let (out_bytes_max, now) = (conns.env.settings.out_bytes_max, conns.env.now.monotonic);
+    let (is_full, now) = (delivery.is_blocked(conns, slot), conns.env.now.monotonic);
     let total_allows = conns.total_allows_message();
-    let Some(conn) = conns.at(slot) else { return false };
-    let is_full = conn.is_output_full(out_bytes_max);
-    let Some(session) = conn.session() else { return false };
+    let Some(session) = conns.session_at(slot) else { return false };
     let Some(subscription) = session.subscription(filter) else { return true };
     let (record, _) = Record::decode(&hit.record).expect("the partition encoded it");
     let Some(authorized) = session.client.authorize(record.topic) else { return true };

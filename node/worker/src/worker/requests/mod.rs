@@ -171,6 +171,7 @@ impl Requests {
                 self.remove_subscription(conns, delivery, key.connection, &filter);
             }
         }
+        delivery.replays_changed(conns, key.connection.slot);
     }
 
     /// Removes the subscriptions of a refused SUBSCRIBE from the session group. Those that a later SUBSCRIBE has added again, or

@@ -8,7 +8,7 @@ use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::client_log::ClientLogKind;
 use holdfast_node_channel::{self as channel, ConnectionKey};
 use holdfast_node_state::session::op::{self, Kind};
-use holdfast_node_state::session::record::{self, Positions};
+use holdfast_node_state::session::record::{self, Position, Positions};
 use prost::Message;
 
 use super::replay::{REPLAYS_MAX, replay_start, requested_start};
@@ -134,7 +134,6 @@ impl Requests {
         }
         while let Some(started) = self.next_started(key.connection) {
             conns.open_session(key.connection).requests.subscribe_started();
-            conns.find_direct(key.connection);
             let Started { key, filters, starts } = started;
             match starts {
                 Some(starts) => {
@@ -143,6 +142,7 @@ impl Requests {
                 }
                 None => self.start_failed(conns, delivery, key, filters),
             }
+            delivery.replays_changed(conns, key.connection.slot);
             self.advance(conns, delivery, key);
         }
         conns.schedule_catch_up(key.connection.slot);
@@ -222,7 +222,7 @@ impl Requests {
         let session = conns.open_session(key);
         gone.sort_unstable();
         session.outbound.drop_replays(&gone);
-        conns.schedule_catch_up(key.slot);
+        delivery.replays_changed(conns, key.slot);
         let session = conns.open_session(key);
         session.requests.add_unsubscribe();
         let commits = usize::from((session.durable() || shared) && !gone.is_empty());
@@ -287,7 +287,7 @@ fn put_in_place(
     delivery: &mut Delivery,
     key: RequestKey,
     filters: Vec<RequestedFilter>,
-    starts: &Positions,
+    barrier: &Positions,
 ) -> Stage {
     let route = conns.env.context.route;
     let (mut added, mut joining) = (Vec::new(), Vec::new());
@@ -296,7 +296,7 @@ fn put_in_place(
     client_log::filters_changed(conns, key.connection, ClientLogKind::Subscribed, names);
     for requested in filters {
         let cover = route.covers(requested.subscription.plain());
-        let starts = starts.covered(cover);
+        let starts = barrier.covered(cover);
         let mut subscription = Subscription { starts: Some(starts.clone()), ..requested.subscription };
         let now = conns.env.now.wall;
         let session = conns.open_session(key.connection);
@@ -313,7 +313,13 @@ fn put_in_place(
         }
         if record::retained_wanted(subscription.options, existed) {
             let number = conns.open_session(key.connection).outbound.next_replay();
-            replays.push(RetainedReplay::new(Arc::clone(&subscription.filter), starts.clone(), number));
+            let below = if existed {
+                not_before_session(conns, delivery, key.connection, &starts)
+            } else {
+                starts.clone()
+            };
+            let replay = RetainedReplay::new(Arc::clone(&subscription.filter), below, number);
+            replays.push(RetainedReplay { barrier: Some(barrier.clone()), ..replay });
         }
         if let Some(start) = replay_start {
             // An existing subscription goes on from where the session is.
@@ -332,6 +338,30 @@ fn put_in_place(
     outbound.replays_after_suback.extend(replays.into_iter().map(|replay| (key.number, replay)));
     hold_newer_messages(conns, delivery, key.connection.slot);
     Stage::Commits { left, accepted: false, added, joining }
+}
+
+/// The starts, or the positions of the session where an existing subscription has gone on beyond them.
+fn not_before_session(
+    conns: &mut Connections,
+    delivery: &Delivery,
+    key: ConnectionKey,
+    starts: &Positions,
+) -> Positions {
+    let lags = &conns.open_session(key).outbound.lags;
+    let reached = |start: Position| {
+        let partition = u16::try_from(start.partition).expect("a partition number");
+        let lag = lags.iter().find(|lag| lag.partition == partition);
+        Position {
+            next: lag.map_or_else(|| delivery.tails.next(partition), |lag| lag.next).max(start.next),
+            ..start
+        }
+    };
+    // Equal positions are shared, in memory and in the session group.
+    if starts.iter().all(|start| reached(start) == start) {
+        starts.clone()
+    } else {
+        starts.iter().map(reached).collect()
+    }
 }
 
 /// Commits the subscriptions of a durable session, and the shared ones of any session. Returns the number of commits.

@@ -1,0 +1,120 @@
+//! Retained messages, or messages of the log, that a new subscription has still to get.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use holdfast_node_base::logged_message::HistoryPosition;
+use holdfast_node_channel::history::HistoryCursor;
+use holdfast_node_channel::{RetainedHit, RetainedPosition};
+use holdfast_node_state::session::record::{PendingRetained, Positions};
+
+/// Retained messages that one subscription has still to get.
+#[derive(Debug)]
+pub struct RetainedReplay {
+    /// The subscription's filter.
+    pub filter: Arc<str>,
+    /// Offsets of the covered partitions: only messages below them are sent.
+    pub below: Positions,
+    /// Messages that wait for room.
+    pub hits: VecDeque<RetainedHit>,
+    /// Start of the next page; `None`: the last page is here.
+    pub next: Option<RetainedPosition>,
+    /// Number of the request for the next page, if the hub was asked.
+    pub requested: Option<u64>,
+    /// See [`PendingRetained::number`].
+    pub number: u64,
+    /// Progress, if the log is replayed and not the retained messages.
+    pub log: Option<LogReplay>,
+    /// Messages that have overtaken it.
+    pub newer: super::NewerRetained,
+    /// Offsets of all partitions when the subscription started. `None`: on an earlier connection, which may have got newer messages.
+    pub(crate) barrier: Option<Positions>,
+}
+
+/// Progress of a replay of the log.
+#[derive(Debug)]
+pub struct LogReplay {
+    /// Position of the last message that was sent; before the first one, the start.
+    pub sent: HistoryPosition,
+    /// Start of the next page.
+    pub next: HistoryCursor,
+}
+
+impl From<HistoryPosition> for LogReplay {
+    fn from(start: HistoryPosition) -> Self {
+        Self { sent: start, next: start.into() }
+    }
+}
+
+impl RetainedReplay {
+    /// From the start, for a new subscription.
+    pub fn new(filter: Arc<str>, below: Positions, number: u64) -> Self {
+        Self {
+            filter,
+            below,
+            hits: VecDeque::new(),
+            next: Some(RetainedPosition::default()),
+            requested: None,
+            number,
+            log: None,
+            newer: Default::default(),
+            barrier: None,
+        }
+    }
+
+    /// Replays the log after `start`.
+    pub fn of_log(filter: Arc<str>, below: Positions, number: u64, start: HistoryPosition) -> Self {
+        Self { log: Some(start.into()), ..Self::new(filter, below, number) }
+    }
+
+    pub(super) fn from_record(owed: &PendingRetained) -> Self {
+        let below = owed.below.clone();
+        let next = Some(RetainedPosition::from_text(&owed.position));
+        let (filter, number) = (owed.filter.as_str().into(), owed.number);
+        let log = owed.log.parse::<HistoryPosition>().ok().map(LogReplay::from);
+        Self {
+            filter,
+            below,
+            hits: VecDeque::new(),
+            next,
+            requested: None,
+            number,
+            log,
+            newer: Default::default(),
+            barrier: None,
+        }
+    }
+
+    /// The offset from which on the messages of a partition come behind this replay.
+    pub(crate) fn held_from(&self, partition: u16) -> u64 {
+        let partition = partition.into();
+        self.below.get(partition).or_else(|| self.barrier.as_ref()?.get(partition)).unwrap_or(0)
+    }
+
+    /// Whether all messages are sent.
+    pub fn is_done(&self) -> bool {
+        self.next.is_none() && self.hits.is_empty()
+    }
+
+    /// The form in the record of the session. Messages that wait for room are read again by the next owner.
+    pub fn record(&self) -> PendingRetained {
+        let after = match (self.hits.front(), &self.next) {
+            (Some(hit), _) => {
+                RetainedPosition { partition: hit.partition.get(), topic: topic_of(hit).to_owned() }
+            }
+            (None, Some(next)) => next.clone(),
+            (None, None) => RetainedPosition { partition: u16::MAX, topic: String::new() },
+        };
+        PendingRetained {
+            filter: self.filter.to_string(),
+            below: self.below.clone(),
+            position: after.to_text(),
+            number: self.number,
+            log: self.log.as_ref().map_or_else(String::new, |log| log.sent.to_string()),
+        }
+    }
+}
+
+pub(super) fn topic_of(hit: &RetainedHit) -> &str {
+    holdfast_node_base::message::Record::decode(&hit.record).map_or("", |(record, _)| record.topic)
+}

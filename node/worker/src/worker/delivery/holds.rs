@@ -1,0 +1,112 @@
+//! Sessions whose live messages wait until a new subscription has got its retained ones.
+//!
+//! Logged messages wait in the log, from the barrier of the subscription on; QoS 0 waits in the queue of the connection. Each
+//! waits only for the replays that began before it, so a client that subscribes all the time still gets them.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_base::fault::Fault;
+
+use super::Delivery;
+use crate::worker::conn::List;
+use crate::worker::connections::Connections;
+use crate::worker::origin::{LogRecord, Origin};
+
+/// Time without an answer of the cluster after which live messages go on. Unit: ms.
+const WAIT_MAX: u64 = 5_000;
+/// Messages in the pages of all sessions of a worker, and in one page at least.
+const WORKER_HITS: usize = 16_384;
+const PAGE_HITS_MIN: usize = 64;
+const PAGE_HITS_MAX: usize = 1_024;
+
+/// By slot: the monotonic time since which a session with a replay waits for the cluster, ms.
+#[derive(Debug, Default)]
+pub(super) struct Holds(BTreeMap<u32, u64>);
+
+impl Holds {
+    /// The cluster has answered.
+    pub(super) fn advanced(&mut self, slot: u32, now: u64) {
+        self.0.entry(slot).and_modify(|since| *since = now);
+    }
+
+    pub(super) fn remove(&mut self, slot: u32) {
+        self.0.remove(&slot);
+    }
+
+    /// Messages of a page. Large pages are faster, but each session has one in memory.
+    pub(super) fn page_hits(&self) -> usize {
+        (WORKER_HITS / self.0.len().max(1)).clamp(PAGE_HITS_MIN, PAGE_HITS_MAX)
+    }
+}
+
+impl Delivery {
+    /// Replays of a session have begun or ended.
+    pub(in crate::worker) fn replays_changed(&mut self, conns: &mut Connections, slot: u32) {
+        let (now, fault) = (conns.env.now.monotonic, conns.env.settings.fault);
+        let Some(session) = conns.session_at(slot) else { return };
+        if self.holds.0.contains_key(&slot) {
+            session.outbound.lags.iter_mut().for_each(|lag| lag.held_to = self.tails.next(lag.partition));
+        }
+        if session.outbound.first_retained().is_some() {
+            session.outbound.is_overtaken |= Fault::LiveBeforeRetained.is_in(fault);
+            self.holds.0.entry(slot).or_insert(now);
+        } else {
+            session.outbound.is_overtaken = false;
+            self.holds.remove(slot);
+        }
+        self.queues.admit_early(conns, slot);
+        if self.queues.first(slot).is_some() {
+            self.queues.ready.push(slot);
+        }
+        conns.find_direct(conns.key_at(slot));
+        conns.schedule_catch_up(slot);
+    }
+
+    /// Lets the live messages of sessions go on that have waited too long. The time that a client takes does not count.
+    pub(in crate::worker) fn check_holds(&mut self, conns: &mut Connections) {
+        let (now, mut late) = (conns.env.now.monotonic, Vec::new());
+        for (slot, since) in &mut self.holds.0 {
+            let Some(session) = conns.session_at(*slot).filter(|session| session.holding_replay().is_some())
+            else {
+                continue;
+            };
+            let outbound = &mut session.outbound;
+            let has_page = outbound.retained_replays.front().is_some_and(|replay| !replay.hits.is_empty());
+            let resend = outbound.resend.front().copied().and_then(|number| outbound.get(number));
+            if has_page
+                && resend.is_none_or(|flight| flight.source.is_some())
+                && !outbound.last_flight_waits()
+                && !outbound.lags.iter().any(|lag| lag.reading)
+            {
+                *since = now;
+            } else if now >= *since + WAIT_MAX {
+                outbound.is_overtaken = true;
+                late.push(*slot);
+            }
+        }
+        late.into_iter().for_each(|slot| self.replays_changed(conns, slot));
+    }
+
+    /// Whether a message that comes before the held ones has to wait.
+    pub(super) fn is_blocked(&self, conns: &mut Connections, slot: u32) -> bool {
+        let bytes_max = conns.env.settings.out_bytes_max;
+        let Some(conn) = conns.at(slot) else { return true };
+        conn.unwritten() >= bytes_max
+            || conn.listed.has(List::Queued) && self.queues.first_due(conns, slot).is_some()
+    }
+}
+
+/// The offset from which on a session that lags may not read a partition yet.
+pub(super) fn held_from(conns: &mut Connections, slot: u32, partition: u16) -> u64 {
+    let replay = conns.session_at(slot).and_then(|session| session.holding_replay());
+    replay.map_or(u64::MAX, |replay| replay.held_from(partition))
+}
+
+/// Whether a message has waited in the log for a replay. Then it also waits for room, even at QoS 0.
+pub(super) fn has_waited(conns: &mut Connections, slot: u32, origin: Origin<'_>) -> bool {
+    let Origin::Log(LogRecord { position, .. }) = origin else { return false };
+    conns
+        .session_at(slot)
+        .and_then(|session| session.outbound.lag(position.partition))
+        .is_some_and(|lag| position.offset < lag.held_to)
+}
