@@ -120,7 +120,12 @@ fn answer_after_read<Q: RetainedQuery>(
 ) -> Option<()> {
     let (query, partition) = (Q::decode(body).ok()?, Partition::of_group(origin.group)?);
     if hub.peers.queries.received.reading.insert((origin.from, number)) {
-        let (found, next) = query.scan(partition, hub);
+        let (found, next) = query.scan(
+            partition,
+            &hub.groups,
+            hub.clock.now().group,
+            hub.maintenance.retention.led_partitions(),
+        );
         retained_reads::read(hub, found, move |hub, hits| {
             hub.peers.queries.received.reading.remove(&(origin.from, number));
             let Some(hits) = hits else { return };

@@ -231,7 +231,7 @@ impl LeaderQuery for ListCredentials {
     type Answer = CredentialRows;
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> CredentialRows {
-        let Some(table) = led_table(origin, hub) else { return CredentialRows::default() };
+        let Some(table) = led_table(origin, &hub.groups) else { return CredentialRows::default() };
         let rows = table.credentials_from(first_name(&self.prefix, self.after.as_deref()));
         let rows =
             rows.take_while(|(name, _)| name.starts_with(&self.prefix)).take(checked_limit(self.limit));
@@ -286,7 +286,7 @@ impl LeaderQuery for ListAudit {
     type Answer = AuditRows;
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> AuditRows {
-        led_table(origin, hub).map(|table| self.read(origin.group, table)).unwrap_or_default()
+        led_table(origin, &hub.groups).map(|table| self.read(origin.group, table)).unwrap_or_default()
     }
 }
 

@@ -9,6 +9,7 @@ use holdfast_node_state::access::{AccessRow, AccessTable};
 use prost::Message;
 
 use crate::Hub;
+use crate::groups::table::Groups;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
 
 /// Time that a leader has for an answer. It covers an election.
@@ -75,7 +76,7 @@ impl LeaderQuery for ReadCredential {
     type Answer = CredentialRow;
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> CredentialRow {
-        led_table(origin, hub).map(|table| CredentialRow::read(table, &self.name)).unwrap_or_default()
+        led_table(origin, &hub.groups).map(|table| CredentialRow::read(table, &self.name)).unwrap_or_default()
     }
 }
 
@@ -147,12 +148,12 @@ impl LeaderQuery for FollowCredentials {
     type Answer = CredentialChanges;
 
     fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> CredentialChanges {
-        led_table(origin, hub).map(|table| self.read(table)).unwrap_or_default()
+        led_table(origin, &hub.groups).map(|table| self.read(table)).unwrap_or_default()
     }
 }
 
 /// The rows of the group that a query is about. `None`: it is no session group.
-pub(crate) fn led_table(origin: QueryOrigin, hub: &Hub) -> Option<&AccessTable> {
-    let groups = &hub.groups;
+pub(crate) fn led_table(origin: QueryOrigin, groups: &Groups) -> Option<&AccessTable> {
+    let groups = &groups;
     groups.is_session_group(origin.group).then(|| groups.machines.sessions_of(origin.group).access())
 }

@@ -11,6 +11,7 @@ use holdfast_node_state::partition::Bounds;
 
 use super::retained_reads::{self, RetainedQuery};
 use crate::Hub;
+use crate::groups::table::Groups;
 use crate::peers::leader_queries::{self, QueryKind};
 use crate::worker_queues::WorkerQueues;
 
@@ -81,8 +82,8 @@ impl ScanQuery {
     }
 
     /// Scans the replica of this node, and adds to a page. Returns the position at which the scan continues.
-    fn run(&self, partition: Partition, hub: &Hub, page: &mut IndexPage) -> Option<String> {
-        let (state, fault) = (&hub.groups.machines.partitions[partition.index()], hub.groups.fault);
+    fn run(&self, partition: Partition, groups: &Groups, now: u64, page: &mut IndexPage) -> Option<String> {
+        let (state, fault) = (&groups.machines.partitions[partition.index()], groups.fault);
         let below = self.below.unwrap_or(u64::MAX);
         let bounds = Bounds {
             hits_max: usize::try_from(self.hits_max).unwrap_or(HITS_MAX).clamp(1, HITS_MAX),
@@ -92,7 +93,7 @@ impl ScanQuery {
             } else {
                 below
             },
-            now: hub.clock.now().group,
+            now,
         };
         let scanned = state.scan(&self.filter, &self.from, bounds);
         for hit in scanned.hits {
@@ -121,9 +122,15 @@ impl QueryKind for ScanQuery {
 }
 
 impl RetainedQuery for ScanQuery {
-    fn scan(&self, partition: Partition, hub: &Hub) -> (Vec<IndexHit>, Option<String>) {
+    fn scan(
+        &self,
+        partition: Partition,
+        groups: &Groups,
+        now: u64,
+        _led_partitions: usize,
+    ) -> (Vec<IndexHit>, Option<String>) {
         let mut page = IndexPage::default();
-        let next = self.run(partition, hub, &mut page);
+        let next = self.run(partition, groups, now, &mut page);
         (page.found, next)
     }
 
@@ -152,7 +159,7 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
     {
         let query = ScanQuery::new(&scan, partition, scan.hits_max.saturating_sub(page.found.len()));
         next = query
-            .run(partition, hub, &mut page)
+            .run(partition, &hub.groups, hub.clock.now().group, &mut page)
             .map(|topic| RetainedPosition { partition: partition.get(), topic });
     }
     if next.is_none() && page.found.is_empty() && rest.peek().is_some() {

@@ -10,6 +10,7 @@ use holdfast_node_channel::{FetchEvent, IndexHit, Mailbox, RecordLocation, Retai
 use holdfast_node_state::partition::{Match, RetainedRow};
 
 use crate::Hub;
+use crate::groups::table::Groups;
 use crate::peers::leader_queries::QueryKind;
 
 type Continuation = Box<dyn FnOnce(&mut Hub, Option<Vec<RetainedHit>>) + Send>;
@@ -17,7 +18,13 @@ type Continuation = Box<dyn FnOnce(&mut Hub, Option<Vec<RetainedHit>>) + Send>;
 /// A query to a leader whose answer has retained messages.
 pub(crate) trait RetainedQuery: QueryKind {
     /// Scans the index of this node. Also returns the position at which the scan continues.
-    fn scan(&self, partition: Partition, hub: &Hub) -> (Vec<IndexHit>, Option<String>);
+    fn scan(
+        &self,
+        partition: Partition,
+        groups: &Groups,
+        now: u64,
+        led_partitions: usize,
+    ) -> (Vec<IndexHit>, Option<String>);
 
     fn reply(hits: Vec<RetainedHit>, next: Option<String>) -> Self::Reply;
 }
@@ -33,6 +40,11 @@ pub(crate) struct RetainedReads {
 }
 
 impl RetainedReads {
+    /// What has waited for an answer of the log reader.
+    pub(super) fn finish(&mut self, number: u64) -> Option<Continuation> {
+        self.open.remove(&number)
+    }
+
     pub(super) fn reader_started(&mut self, reader: Arc<Mailbox<FetchEvent>>) {
         self.reader.insert(reader).send(&mut self.unsent);
     }
@@ -69,12 +81,5 @@ pub(crate) fn read(
     reads.unsent.push(FetchEvent::ReadRetained(reads.last, found));
     if let Some(reader) = &reads.reader {
         reader.send(&mut reads.unsent);
-    }
-}
-
-/// Takes an answer of the log reader.
-pub(super) fn finish(hub: &mut Hub, number: u64, hits: Option<Vec<RetainedHit>>) {
-    if let Some(then) = hub.node_questions.retained_reads.open.remove(&number) {
-        then(hub, hits);
     }
 }

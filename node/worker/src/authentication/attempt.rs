@@ -46,8 +46,6 @@ pub struct Attempt {
     answers: Vec<Answered>,
     /// Whether a provider has looked at the secret, and does not accept it.
     is_wrong: bool,
-    /// Whether a provider has not looked at it, because others from the address of the client guess.
-    is_held_up: bool,
     /// Whether the password was compared with that of a client id.
     is_for_client_id: bool,
     /// Whether the client has to answer a challenge.
@@ -79,7 +77,6 @@ impl Attempt {
             candidates: Vec::new(),
             answers: Vec::new(),
             is_wrong: false,
-            is_held_up: false,
             is_for_client_id: false,
             awaits_client: false,
             proof: None,
@@ -144,7 +141,7 @@ impl Attempt {
     /// Whether a provider that might have admitted the client has made no check.
     pub(crate) fn is_undecided(&self) -> bool {
         let has = |result| self.answers.iter().any(|said| said.answer.result() == result);
-        (self.is_held_up || has("unavailable")) && !has("failure")
+        (self.is_held_up() || has("unavailable")) && !has("failure")
     }
 
     /// Whether the provider that has accepted the client has verified a password or token.
@@ -326,14 +323,15 @@ impl Attempt {
     /// The current provider does not look at the secret, because others from the address of the client guess. A later one may
     /// know the client.
     pub fn hold_up(&mut self, policy: &Policy) -> AttemptStep {
-        self.is_held_up = true;
         self.candidates.clear();
         self.provider_answered(policy, ProviderAnswer::Skipped(HELD_UP.into()))
     }
 
     /// Whether a provider has not looked at the secret.
     pub fn is_held_up(&self) -> bool {
-        self.is_held_up
+        self.answers
+            .iter()
+            .any(|one| matches!(&one.answer, ProviderAnswer::Skipped(reason) if &**reason == HELD_UP))
     }
 
     /// The stored credentials by which the secret of the client is being verified.

@@ -9,63 +9,61 @@ use super::connections::Connections;
 use super::publisher::Publisher;
 use crate::session::{Outbound, Session};
 
-impl Publisher {
-    /// Keeps the session of a connection that has ended, if it has deferred publishes.
-    pub(super) fn keep_ended(
-        &mut self,
-        conns: &mut Connections,
-        key: ConnectionKey,
-        mut session: Box<Session>,
-    ) {
-        if session.inbound.deferred.is_empty() {
-            return;
-        }
-        if !session.inbound.refusals.is_empty() {
-            self.unsettled_bytes -= session.inbound.keep_only_qos0();
-        }
-        session.outbound = Outbound::default();
-        conns.ended.insert(key, session);
-        self.deferring.push(key);
+/// Keeps the session of a connection that has ended, if it has deferred publishes.
+pub(super) fn keep_ended(
+    publisher: &mut Publisher,
+    conns: &mut Connections,
+    key: ConnectionKey,
+    mut session: Box<Session>,
+) {
+    if session.inbound.deferred.is_empty() {
+        return;
     }
+    if !session.inbound.refusals.is_empty() {
+        publisher.unsettled_bytes -= session.inbound.keep_only_qos0();
+    }
+    session.outbound = Outbound::default();
+    conns.ended.insert(key, session);
+    publisher.deferring.push(key);
+}
 
-    /// A publish is settled after the end of its connection. Returns whether its session is kept here.
-    pub(super) fn settle_ended(
-        &mut self,
-        conns: &mut Connections,
-        key: ConnectionKey,
-        number: u64,
-        is_refused: bool,
-    ) -> bool {
-        let Some(session) = conns.ended.get_mut(&key) else { return false };
-        session.inbound.settle(number, ReasonCode::Success);
-        if is_refused {
-            self.unsettled_bytes -= session.inbound.keep_only_qos0();
-        }
-        if self.deferring.last() != Some(&key) {
-            self.deferring.push(key);
-        }
-        true
+/// A publish is settled after the end of its connection. Returns whether its session is kept here.
+pub(super) fn settle_ended(
+    publisher: &mut Publisher,
+    conns: &mut Connections,
+    key: ConnectionKey,
+    number: u64,
+    is_refused: bool,
+) -> bool {
+    let Some(session) = conns.ended.get_mut(&key) else { return false };
+    session.inbound.settle(number, ReasonCode::Success);
+    if is_refused {
+        publisher.unsettled_bytes -= session.inbound.keep_only_qos0();
     }
+    if publisher.deferring.last() != Some(&key) {
+        publisher.deferring.push(key);
+    }
+    true
+}
 
-    /// The intents of an ended connection were not committed, because its session has a newer owner.
-    pub(super) fn intents_stale(&mut self, conns: &mut Connections, key: ConnectionKey) {
-        let Some(session) = conns.ended.get_mut(&key) else { return };
-        self.unsettled_bytes -= session.inbound.keep_only_qos0();
-        session.inbound.committing = None;
-        self.deferring.push(key);
-    }
+/// The intents of an ended connection were not committed, because its session has a newer owner.
+pub(super) fn intents_stale(publisher: &mut Publisher, conns: &mut Connections, key: ConnectionKey) {
+    let Some(session) = conns.ended.get_mut(&key) else { return };
+    publisher.unsettled_bytes -= session.inbound.keep_only_qos0();
+    session.inbound.committing = None;
+    publisher.deferring.push(key);
+}
 
-    pub(super) fn release_if_settled(&mut self, conns: &mut Connections, key: ConnectionKey) {
-        let inbound = conns.ended.get(&key).map(|session| &session.inbound);
-        if inbound.is_some_and(|inbound| inbound.deferred.is_empty() && inbound.unsettled() == 0) {
-            conns.ended.remove(&key);
-            self.released.push(key);
-        }
+pub(super) fn release_if_settled(publisher: &mut Publisher, conns: &mut Connections, key: ConnectionKey) {
+    let inbound = conns.ended.get(&key).map(|session| &session.inbound);
+    if inbound.is_some_and(|inbound| inbound.deferred.is_empty() && inbound.unsettled() == 0) {
+        conns.ended.remove(&key);
+        publisher.released.push(key);
     }
+}
 
-    /// The boot epoch has ended, so nothing continues.
-    pub(super) fn drop_ended(&mut self, conns: &mut Connections) {
-        let deferred = conns.ended.drain().flat_map(|(_, session)| session.inbound.deferred);
-        self.unsettled_bytes -= deferred.map(|deferred| deferred.record.len()).sum::<usize>();
-    }
+/// The boot epoch has ended, so nothing continues.
+pub(super) fn drop_ended(publisher: &mut Publisher, conns: &mut Connections) {
+    let deferred = conns.ended.drain().flat_map(|(_, session)| session.inbound.deferred);
+    publisher.unsettled_bytes -= deferred.map(|deferred| deferred.record.len()).sum::<usize>();
 }

@@ -14,6 +14,7 @@ use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
+use super::ended_publishers::intents_stale;
 use super::publisher::SettleAction;
 use super::requests::{RequestKey, change_subscription};
 use super::shared::MemberFinished;
@@ -21,6 +22,7 @@ use super::{
     Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound,
     refusals, retained_limits, rights, status, tags,
 };
+use crate::worker::delivery::check_holds;
 
 impl Worker {
     /// Handles one event.
@@ -282,7 +284,7 @@ impl Worker {
         if matches!(outcome, Ok(Outcome::Stale)) {
             // The session has a newer owner, so this connection may do nothing more.
             self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
-            return self.publisher.intents_stale(&mut self.conns, key);
+            return intents_stale(&mut self.publisher, &mut self.conns, key);
         }
         let number = tag & !tags::KIND;
         match tag & tags::KIND {
@@ -407,7 +409,7 @@ impl Worker {
             refusals::limit(&mut self.conns, key, reason);
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
-        self.delivery.check_holds(&mut self.conns);
+        check_holds(&mut self.delivery, &mut self.conns);
         self.conns.resume_limited();
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.

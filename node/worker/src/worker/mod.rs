@@ -75,6 +75,7 @@ use closing::ClosingConnections;
 use connections::Connections;
 use cursors::Cursors;
 use delivery::{CatchUp, Delivery};
+use ended_publishers::{drop_ended, keep_ended};
 use environment::Environment;
 use integration::Feeds;
 use publisher::Publisher;
@@ -250,7 +251,7 @@ impl Worker {
         self.close_all(|_| true, ReasonCode::UseAnotherServer);
         self.conns.env.context.boot = boot;
         self.publisher.clear();
-        self.publisher.drop_ended(&mut self.conns);
+        drop_ended(&mut self.publisher, &mut self.conns);
         self.conns.env.settle_times.clear();
         self.requests.clear();
         self.closing.clear();
@@ -340,7 +341,7 @@ impl Worker {
             waker.wake();
         }
         if let Phase::Open(session) = phase {
-            self.publisher.keep_ended(&mut self.conns, key, session);
+            keep_ended(&mut self.publisher, &mut self.conns, key, session);
         }
         self.conns.mark_output(key.slot);
     }

@@ -17,6 +17,7 @@ use siphasher::sip::SipHasher13;
 
 use super::close::Close;
 use super::connections::Connections;
+use super::ended_publishers::release_if_settled;
 use super::publisher::{AckForm, Publisher};
 use super::qos0::Qos0Path;
 use super::tags;
@@ -119,7 +120,7 @@ impl Publisher {
                 inbound.deferred.iter().take(ready).filter_map(|deferred| deferred.intent).collect();
             if intents.is_empty() && inbound.refusals.is_empty() {
                 self.send_deferred(conns, qos0, key, ready);
-                self.release_if_settled(conns, key);
+                release_if_settled(self, conns, key);
             } else {
                 commit_intents(conns, key, ready, intents);
             }

@@ -17,7 +17,6 @@ use holdfast_log::NodeId;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest, Mailbox};
 
-use super::retained_reads;
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::fetch_message::{FetchBody, FetchMessage, FetchQuestion};
@@ -78,7 +77,11 @@ pub(crate) fn handle(hub: &mut Hub, request: FetchRequest) {
             }
             fetches.readers.insert(kind, mailbox);
         }
-        FetchRequest::RetainedRead(number, hits) => retained_reads::finish(hub, number, hits),
+        FetchRequest::RetainedRead(number, hits) => {
+            if let Some(then) = hub.node_questions.retained_reads.finish(number) {
+                then(hub, hits);
+            }
+        }
         FetchRequest::Ask(fetch) => fetches.open.add(fetch, hub.clock.monotonic()),
         FetchRequest::Answer(FetchId { node, number }, answer) => {
             fetches.answering.entry(node).or_default().remove(&number);

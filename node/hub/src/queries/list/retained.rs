@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::merge::items_per_group;
 use crate::Hub;
 use crate::delivery::retained_reads::{RetainedQuery, locate};
+use crate::groups::table::Groups;
 use crate::peers::leader_queries::{QueryKind, ask_all};
 use crate::sessions::session_questions::{ANSWER_MAX, looks_per_group};
 
@@ -58,14 +59,20 @@ impl QueryKind for ListRetained {
 }
 
 impl RetainedQuery for ListRetained {
-    fn scan(&self, partition: Partition, hub: &Hub) -> (Vec<IndexHit>, Option<String>) {
+    fn scan(
+        &self,
+        partition: Partition,
+        groups: &Groups,
+        now: u64,
+        led_partitions: usize,
+    ) -> (Vec<IndexHit>, Option<String>) {
         let bounds = Bounds {
             hits_max: (self.items_max as usize).saturating_add(1),
-            looked_max: looks_per_group(hub.maintenance.retention.led_partitions()),
+            looked_max: looks_per_group(led_partitions),
             below: u64::MAX,
-            now: hub.clock.now().group,
+            now,
         };
-        let found = hub.groups.machines.partitions[partition.index()].scan(&self.filter, &self.from, bounds);
+        let found = groups.machines.partitions[partition.index()].scan(&self.filter, &self.from, bounds);
         let (mut items, mut bytes) = (Vec::new(), 0);
         for hit in found.hits {
             // The message at the key is sent whatever its size, so that the list advances.

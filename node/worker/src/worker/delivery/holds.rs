@@ -39,61 +39,59 @@ impl Holds {
     }
 }
 
-impl Delivery {
-    /// Replays of a session have begun or ended.
-    pub(in crate::worker) fn replays_changed(&mut self, conns: &mut Connections, slot: u32) {
-        let (now, fault) = (conns.env.now.monotonic, conns.env.settings.fault);
-        let Some(session) = conns.session_at(slot) else { return };
-        if self.holds.0.contains_key(&slot) {
-            session.outbound.lags.iter_mut().for_each(|lag| lag.held_to = self.tails.next(lag.partition));
-        }
-        if session.outbound.first_retained().is_some() {
-            session.outbound.is_overtaken |= Fault::LiveBeforeRetained.is_in(fault);
-            self.holds.0.entry(slot).or_insert(now);
-        } else {
-            session.outbound.is_overtaken = false;
-            self.holds.remove(slot);
-        }
-        self.queues.admit_early(conns, slot);
-        if self.queues.first(slot).is_some() {
-            self.queues.ready.push(slot);
-        }
-        conns.find_direct(conns.key_at(slot));
-        conns.schedule_catch_up(slot);
+/// Replays of a session have begun or ended.
+pub(in crate::worker) fn replays_changed(delivery: &mut Delivery, conns: &mut Connections, slot: u32) {
+    let (now, fault) = (conns.env.now.monotonic, conns.env.settings.fault);
+    let Some(session) = conns.session_at(slot) else { return };
+    if delivery.holds.0.contains_key(&slot) {
+        session.outbound.lags.iter_mut().for_each(|lag| lag.held_to = delivery.tails.next(lag.partition));
     }
+    if session.outbound.first_retained().is_some() {
+        session.outbound.is_overtaken |= Fault::LiveBeforeRetained.is_in(fault);
+        delivery.holds.0.entry(slot).or_insert(now);
+    } else {
+        session.outbound.is_overtaken = false;
+        delivery.holds.remove(slot);
+    }
+    delivery.queues.admit_early(conns, slot);
+    if delivery.queues.first(slot).is_some() {
+        delivery.queues.ready.push(slot);
+    }
+    conns.find_direct(conns.key_at(slot));
+    conns.schedule_catch_up(slot);
+}
 
-    /// Lets the live messages of sessions go on that have waited too long. The time that a client takes does not count.
-    pub(in crate::worker) fn check_holds(&mut self, conns: &mut Connections) {
-        let (now, mut late) = (conns.env.now.monotonic, Vec::new());
-        for (slot, since) in &mut self.holds.0 {
-            let Some(session) = conns.session_at(*slot).filter(|session| session.holding_replay().is_some())
-            else {
-                continue;
-            };
-            let outbound = &mut session.outbound;
-            let has_page = outbound.retained_replays.front().is_some_and(|replay| !replay.hits.is_empty());
-            let resend = outbound.resend.front().copied().and_then(|number| outbound.get(number));
-            if has_page
-                && resend.is_none_or(|flight| flight.source.is_some())
-                && !outbound.last_flight_waits()
-                && !outbound.lags.iter().any(|lag| lag.reading)
-            {
-                *since = now;
-            } else if now >= *since + WAIT_MAX {
-                outbound.is_overtaken = true;
-                late.push(*slot);
-            }
+/// Lets the live messages of sessions go on that have waited too long. The time that a client takes does not count.
+pub(in crate::worker) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
+    let (now, mut late) = (conns.env.now.monotonic, Vec::new());
+    for (slot, since) in &mut delivery.holds.0 {
+        let Some(session) = conns.session_at(*slot).filter(|session| session.holding_replay().is_some())
+        else {
+            continue;
+        };
+        let outbound = &mut session.outbound;
+        let has_page = outbound.retained_replays.front().is_some_and(|replay| !replay.hits.is_empty());
+        let resend = outbound.resend.front().copied().and_then(|number| outbound.get(number));
+        if has_page
+            && resend.is_none_or(|flight| flight.source.is_some())
+            && !outbound.last_flight_waits()
+            && !outbound.lags.iter().any(|lag| lag.reading)
+        {
+            *since = now;
+        } else if now >= *since + WAIT_MAX {
+            outbound.is_overtaken = true;
+            late.push(*slot);
         }
-        late.into_iter().for_each(|slot| self.replays_changed(conns, slot));
     }
+    late.into_iter().for_each(|slot| replays_changed(delivery, conns, slot));
+}
 
-    /// Whether a message that comes before the held ones has to wait.
-    pub(super) fn is_blocked(&self, conns: &mut Connections, slot: u32) -> bool {
-        let bytes_max = conns.env.settings.out_bytes_max;
-        let Some(conn) = conns.at(slot) else { return true };
-        conn.unwritten() >= bytes_max
-            || conn.listed.has(List::Queued) && self.queues.first_due(conns, slot).is_some()
-    }
+/// Whether a message that comes before the held ones has to wait.
+pub(super) fn is_blocked(delivery: &Delivery, conns: &mut Connections, slot: u32) -> bool {
+    let bytes_max = conns.env.settings.out_bytes_max;
+    let Some(conn) = conns.at(slot) else { return true };
+    conn.unwritten() >= bytes_max
+        || conn.listed.has(List::Queued) && delivery.queues.first_due(conns, slot).is_some()
 }
 
 /// The offset from which on a session that lags may not read a partition yet.

@@ -43,6 +43,7 @@ use qos0_queues::Qos0Queues;
 
 pub(super) use assigned::{TAG_ASSIGNED, assigned_read};
 pub(super) use catch_up::{CatchUp, log_read};
+pub(super) use holds::{check_holds, replays_changed};
 pub(super) use log_replay::{hold_newer_messages, log_page, positions};
 pub(super) use resend::{TAG_RESEND, resends_read};
 pub(super) use restore::{begin_restore, finish_restore};
@@ -242,7 +243,7 @@ impl Delivery {
         if !is_logged {
             is_full |= is_held || receiver.share.is_none() && session.matches_only_unstarted(record.topic);
         } else if is_held {
-            is_full = self.is_blocked(conns, receiver.slot);
+            is_full = holds::is_blocked(self, conns, receiver.slot);
         }
         if !(limited || is_full || has_room) {
             return Offer::Full;

@@ -13,6 +13,7 @@ use holdfast_node_state::session::op::{Kind, Subscribe, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
 
 use super::Delivery;
+use super::holds::replays_changed;
 use super::log_replay::hold_newer_messages;
 use super::resend::request_resends;
 use crate::session::{RestoringSession, Subscription};
@@ -110,7 +111,7 @@ pub(in crate::worker) fn finish_restore(
     conns.open_session(key).outbound.commit.restoring = false;
     request_resends(conns, key);
     conns.window_changed(key.slot);
-    delivery.replays_changed(conns, key.slot);
+    replays_changed(delivery, conns, key.slot);
     conns.resume_reading(key);
 }
 

@@ -9,6 +9,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
 
+use super::holds::{is_blocked, replays_changed};
 use super::integration_queue::{self, FeedRecord};
 use super::large_outputs::content_bytes;
 use super::log_replay::request_log_page;
@@ -52,7 +53,7 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
             }
             session.outbound.replay_done();
             conns.window_changed(slot);
-            delivery.replays_changed(conns, slot);
+            replays_changed(delivery, conns, slot);
         } else if replay.log.is_some() {
             return request_log_page(conns, slot);
         } else {
@@ -121,7 +122,7 @@ fn send_retained(
     filter: &str,
     hit: &RetainedHit,
 ) -> bool {
-    let (is_full, now) = (delivery.is_blocked(conns, slot), conns.env.now.monotonic);
+    let (is_full, now) = (is_blocked(delivery, conns, slot), conns.env.now.monotonic);
     let total_allows = conns.total_allows_message();
     let Some(session) = conns.session_at(slot) else { return false };
     let Some(subscription) = session.subscription(filter) else { return true };

@@ -34,6 +34,7 @@ use super::connections::Connections;
 use super::delivery::Delivery;
 use super::{client_events, shared, tags};
 use crate::session::{Session, Subscription};
+use crate::worker::delivery::replays_changed;
 
 pub(super) use operator::change_subscription;
 
@@ -171,7 +172,7 @@ impl Requests {
                 self.remove_subscription(conns, delivery, key.connection, &filter);
             }
         }
-        delivery.replays_changed(conns, key.connection.slot);
+        replays_changed(delivery, conns, key.connection.slot);
     }
 
     /// Removes the subscriptions of a refused SUBSCRIBE from the session group. Those that a later SUBSCRIBE has added again, or

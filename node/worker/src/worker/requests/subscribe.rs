@@ -16,7 +16,7 @@ use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::session::{RetainedReplay, Subscription};
 use crate::worker::client_events::named_filters;
 use crate::worker::connections::Connections;
-use crate::worker::delivery::{Delivery, hold_newer_messages, positions};
+use crate::worker::delivery::{Delivery, hold_newer_messages, positions, replays_changed};
 use crate::worker::{client_log, quotas};
 
 /// Bytes of subscriptions in one commit, about. A SUBSCRIBE may hold more than one entry of the log takes.
@@ -142,7 +142,7 @@ impl Requests {
                 }
                 None => self.start_failed(conns, delivery, key, filters),
             }
-            delivery.replays_changed(conns, key.connection.slot);
+            replays_changed(delivery, conns, key.connection.slot);
             self.advance(conns, delivery, key);
         }
         conns.schedule_catch_up(key.connection.slot);
@@ -222,7 +222,7 @@ impl Requests {
         let session = conns.open_session(key);
         gone.sort_unstable();
         session.outbound.drop_replays(&gone);
-        delivery.replays_changed(conns, key.slot);
+        replays_changed(delivery, conns, key.slot);
         let session = conns.open_session(key);
         session.requests.add_unsubscribe();
         let commits = usize::from((session.durable() || shared) && !gone.is_empty());

@@ -84,6 +84,16 @@ impl Client {
         !self.answers().is_empty()
     }
 
+    /// Ends the replays of retained messages. Returns whether a message has waited for that.
+    fn gets_held(&mut self) -> bool {
+        self.delivery.send_queued(&mut self.conns);
+        assert_eq!(self.answers().len(), 1, "only the SUBACK");
+        self.conns.open_session(self.key).outbound.retained_replays.clear();
+        crate::worker::delivery::replays_changed(&mut self.delivery, &mut self.conns, self.key.slot);
+        self.delivery.send_queued(&mut self.conns);
+        !self.answers().is_empty()
+    }
+
     fn has(&mut self, filter: &str) -> bool {
         self.conns.open_session(self.key).subscription(filter).is_some()
     }
@@ -107,13 +117,15 @@ fn in_a_cluster_a_subscription_gets_no_qos_0_before_its_start_is_known() {
         context.shared = Arc::new(SharedState::new(context.route, 1, is_single_node));
         client.conns.find_direct(client.key);
         let first = client.subscribe(1, &["a"]);
-        assert_eq!(client.gets_qos0("a"), is_single_node);
+        assert!(!client.gets_qos0("a"));
         client.starts_known(first);
+        assert_eq!(client.gets_held(), is_single_node);
         assert!(client.gets_qos0("a"));
         let second = client.subscribe(2, &["a", "#"]);
         assert!(client.gets_qos0("a"), "a later SUBSCRIBE does not interrupt the flow [MQTT-3.8.4-3]");
-        assert_eq!(client.gets_qos0("b"), is_single_node);
+        assert!(!client.gets_qos0("b"));
         client.starts_known(second);
+        assert_eq!(client.gets_held(), is_single_node);
         assert!(client.gets_qos0("b"));
         assert!(client.conns.direct_receiver(client.key.slot).is_some());
     }
