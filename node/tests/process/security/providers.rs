@@ -215,7 +215,8 @@ fn the_first_provider_that_decides_counts_and_a_changed_one_ends_its_connections
     let mut pump = enter(cluster.node(1), "pump", &password);
     change(cluster.node(0), "DELETE", "providers/own", &Value::Null);
     pump.expect_closed(NOT_AUTHORIZED);
-    assert_eq!(connect(cluster.node(1), Connect::clean("pump"), "pump", &password).1, NOT_AUTHORIZED);
+    // Only the provider that is not available is left.
+    assert_eq!(connect(cluster.node(1), Connect::clean("pump"), "pump", &password).1, 0x88);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //!
 //! After a refusal, or intents that came too late, only QoS 0 continues: the client sends the rest again, and nothing may overtake that.
 
-use holdfast_codec::ReasonCode;
 use holdfast_node_channel::ConnectionKey;
 
 use super::connections::Connections;
@@ -25,25 +24,6 @@ pub(super) fn keep_ended(
     session.outbound = Outbound::default();
     conns.ended.insert(key, session);
     publisher.deferring.push(key);
-}
-
-/// A publish is settled after the end of its connection. Returns whether its session is kept here.
-pub(super) fn settle_ended(
-    publisher: &mut Publisher,
-    conns: &mut Connections,
-    key: ConnectionKey,
-    number: u64,
-    is_refused: bool,
-) -> bool {
-    let Some(session) = conns.ended.get_mut(&key) else { return false };
-    session.inbound.settle(number, ReasonCode::Success);
-    if is_refused {
-        publisher.unsettled_bytes -= session.inbound.keep_only_qos0();
-    }
-    if publisher.deferring.last() != Some(&key) {
-        publisher.deferring.push(key);
-    }
-    true
 }
 
 /// The intents of an ended connection were not committed, because its session has a newer owner.

@@ -18,7 +18,6 @@ use smallvec::SmallVec;
 use super::client_topics::resolve_topic;
 use super::close::Close;
 use super::connections::Connections;
-use super::ended_publishers::settle_ended;
 use super::environment::Environment;
 use super::publish_checks::{check_limits, report_forbidden};
 use super::qos0::Qos0Path;
@@ -429,7 +428,7 @@ impl Publisher {
             };
             self.unsettled_bytes -= record.bytes as usize;
             let Some(session) = conns.session(key) else {
-                if settle_ended(self, conns, key, number, run.refused.is_some()) {
+                if self.settle_ended(conns, key, number, run.refused.is_some()) {
                     continue;
                 }
                 return Some(SettleAction::SettledAfterClose(key));

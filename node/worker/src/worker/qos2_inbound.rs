@@ -104,6 +104,25 @@ impl Publisher {
         }
     }
 
+    /// A publish is settled after the end of its connection. Returns whether its session is still kept.
+    pub(super) fn settle_ended(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        number: u64,
+        is_refused: bool,
+    ) -> bool {
+        let Some(session) = conns.ended.get_mut(&key) else { return false };
+        session.inbound.settle(number, ReasonCode::Success);
+        if is_refused {
+            self.unsettled_bytes -= session.inbound.keep_only_qos0();
+        }
+        if self.deferring.last() != Some(&key) {
+            self.deferring.push(key);
+        }
+        true
+    }
+
     /// End of turn: deferred publishes continue as far as they may, with one commit for all intents of a session.
     pub(super) fn continue_deferred(&mut self, conns: &mut Connections, qos0: &mut Qos0Path<'_>) {
         while let Some(key) = self.deferring.pop() {
