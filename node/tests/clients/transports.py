@@ -230,10 +230,14 @@ def test_a_client_that_does_not_read_may_go_on_publishing(secure):
     for _ in range(500):
         client.sendall(large)
     client.sendall(frame(raw.PING))
-    heard = b""
-    # PINGRESP has a frame of its own, or comes behind a message. Queued messages may follow it.
-    while b"\x82\x02\xd0\0" not in heard and b"x\xd0\0" not in heard:
-        heard = heard[-3:] + client.recv(1 << 20)
+    heard, frames = b"", client.makefile("rb")
+    # PINGRESP comes behind a message, anywhere in a frame. Queued messages may follow it.
+    while b"x\xd0\0" not in heard:
+        length = frames.read(2)[1]
+        if length > 125:
+            length = int.from_bytes(frames.read(2 if length == 126 else 8), "big")
+        heard = heard[-2:] + frames.read(length)
+    frames.close()
     client.close()
 
 
