@@ -54,14 +54,18 @@ def test_a_user_has_so_many_retained_messages_and_bytes(nodes):
 
 
 def test_near_the_memory_limit_of_one_node_all_refuse_new_state_and_go_on_serving(tmp_path):
-    with running_cluster(tmp_path, lambda node: 'memory_max = "160MiB"' if node.directory.name == "node-0" else "") as nodes:
+    limits = 'memory_max = "160MiB"\nstorage.retained_index_bytes = "1GiB"'
+    with running_cluster(tmp_path, lambda node: limits if node.directory.name == "node-0" else "") as nodes:
         small, large, _ = sorted(nodes.values(), key=lambda node: node.directory)
         enter(small, "known", durable=True).subscribe("t", 1).close()
         heavy = enter(large, "heavy", durable=True)
         assert {granted(heavy, f"{at}/" * 127 + "+") for at in range(10)} == {0}
         heavy.close()
         filler = enter(large, "filler")
-        assert any(store(filler, f"r/{at}", bytes(100_000), retain=True) == EXCEEDED for at in range(3_000))
+        # Payloads lie on disk, so long topics fill the memory.
+        bursts = (b"".join(mqtt.publish(f"r/{at}/{one:04000}", b"x", version=5, retain=True) for one in range(25))
+                  for at in range(3_000))
+        assert any(store(filler.send(burst), "r/0", retain=True) == EXCEEDED for burst in bursts)
         assert findings(large)["memory_low"]["level"] == "bad" and metric(small, "holdfast_memory_low") == 1
         until(lambda: all("memory_low" in findings(node) for node in nodes.values()))
         known, visitor = enter(large, "known", durable=True), enter(small, "visitor").subscribe("t", 1)
