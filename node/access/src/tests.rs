@@ -154,7 +154,10 @@ fn long_lists_decide_as_short_ones() {
 
 #[test]
 fn placeholders_stand_for_one_literal_level() {
-    let policy = policy("pattern readwrite dev/%c/#\npattern read %u/in\npattern deny x-%c-%u/#\n", BEHAVIOR);
+    // A `deny` with a wildcard for a name covers its whole level.
+    let wide = policy("pattern read %u/in\npattern deny x-%c/#\n", BEHAVIOR);
+    assert_eq!(["#", "a/b"].map(|id| may_receive(&context(&wide, Some("ann"), id), "ann/in")), [false, true]);
+    let policy = policy("pattern readwrite dev/%c/#\npattern read %u/in\npattern deny x/%c-%u/#\n", BEHAVIOR);
     let mut ann = context(&policy, Some("ann"), "pump");
     assert!(ann.may_publish("dev/pump/t") && !ann.may_publish("dev/other/t") && !ann.may_publish("dev/%c/t"));
     assert!(may_receive(&ann, "ann/in") && !may_receive(&ann, "%u/in"));
@@ -241,7 +244,8 @@ fn a_new_policy_counts_from_the_next_decision_on() {
     assert_eq!(ann.update(&policy("user ann\ntopic read a\n", BEHAVIOR)), Ok(()));
     assert!(!ann.may_publish("a") && may_receive(&ann, "a") && !may_receive(&ann, "b"));
     // Its client id cannot be part of a topic.
-    assert!(ann.update(&policy("pattern read %c/#\n", BEHAVIOR)).is_err());
+    assert_eq!(ann.update(&policy("pattern read %c/#\n", BEHAVIOR)), Ok(()));
+    assert!(!may_receive(&ann, "x/1/a"));
     for users in [String::new(), format!("ann:{NEW}")] {
         let users = parse_password_file(&users).expect("a good file");
         assert_eq!(ann.update(&with_files(Some(users), None, BEHAVIOR)), Err(AccessRefusal::Withdrawn));
