@@ -343,7 +343,7 @@ fn limits_must_fit_together() {
         [(2, "retention.hard_bytes".to_owned())]
     );
     assert_eq!(
-        mistakes_of("[mqtt]\nconnect_bytes_max = \"2MiB\"\n[retention]\nbytes = \"32GiB\"\n"),
+        mistakes_of("[mqtt]\nconnect_bytes_max = \"9MiB\"\n[retention]\nbytes = \"32GiB\"\n"),
         [(4, "retention.hard_bytes".to_owned()), (2, "mqtt.connect_bytes_max".to_owned())]
     );
     let config = load_file("mqtt.packet_bytes_max = \"16KiB\"\n").expect("a small limit");
