@@ -215,6 +215,12 @@ impl Session {
             .filter(|_| !self.outbound.is_overtaken && self.client.integration.is_none())
     }
 
+    /// Whether live messages wait for a replay.
+    #[inline]
+    pub(crate) fn is_held(&self) -> bool {
+        self.holding_replay().is_some()
+    }
+
     /// The index of the subscription with exactly this filter.
     pub fn place_of(&self, filter: &str) -> Option<usize> {
         self.subscriptions.place_of(filter)

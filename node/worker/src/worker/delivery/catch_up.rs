@@ -58,8 +58,7 @@ impl CatchUp {
 
     fn catch_up(&mut self, conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
         let Some(session) = conns.session_at(slot) else { return };
-        let (is_held, is_ordered) =
-            (session.holding_replay().is_some(), session.ordered_replays().next().is_some());
+        let (is_held, is_ordered) = (session.is_held(), session.ordered_replays().next().is_some());
         let has_resent = send_resends(conns, delivery, slot);
         if is_held {
             if has_resent && !is_ordered {

@@ -65,8 +65,7 @@ pub(in crate::worker) fn replays_changed(delivery: &mut Delivery, conns: &mut Co
 pub(in crate::worker) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
     let (now, mut late) = (conns.env.now.monotonic, Vec::new());
     for (slot, since) in &mut delivery.holds.0 {
-        let Some(session) = conns.session_at(*slot).filter(|session| session.holding_replay().is_some())
-        else {
+        let Some(session) = conns.session_at(*slot).filter(|session| session.is_held()) else {
             continue;
         };
         let outbound = &mut session.outbound;

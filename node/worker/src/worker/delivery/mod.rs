@@ -192,7 +192,7 @@ impl Delivery {
             {
                 continue;
             }
-            let offer = match session.holding_replay().is_some() {
+            let offer = match session.is_held() {
                 _ if session.may_match_unstarted(topic) => Offer::Full,
                 false => self.offer(conns, receiver, message),
                 // In the queue it stays before the plain QoS 0 that follows it.
@@ -224,17 +224,17 @@ impl Delivery {
         let Some(conn) = conns.at(receiver.slot) else { return Offer::Done };
         let mut is_full = conn.is_output_full(out_bytes_max);
         let Phase::Open(session) = &mut conn.phase else { return Offer::Done };
-        let (is_logged, is_held) = (matches!(origin, Origin::Log(_)), session.holding_replay().is_some());
-        if session.outbound.is_overtaken
-            || record.retain && (!is_held || is_logged && receiver.share.is_some())
-        {
-            let offset = if let Origin::Log(from) = origin { from.position.offset } else { u64::MAX };
-            session.outbound.replace_retained(record.topic, offset);
-        }
+        let (is_logged, is_held) = (matches!(origin, Origin::Log(_)), session.is_held());
+        let overtakes = session.outbound.is_overtaken
+            || record.retain && (!is_held || is_logged && receiver.share.is_some());
+        let offset = if let Origin::Log(from) = origin { from.position.offset } else { u64::MAX };
         if receiver.no_local && session.publisher == record.publisher {
             return Offer::Done;
         }
         if session.client.feed().is_some() {
+            if overtakes {
+                session.outbound.replace_retained(record.topic, offset);
+            }
             return integration_queue::offer(conns, receiver.slot, message);
         }
         let qos = receiver.qos.min(record.qos);
@@ -261,6 +261,9 @@ impl Delivery {
                 self.queue_qos0(conns, receiver, message);
             }
             return Offer::Done;
+        }
+        if overtakes && let Some(session) = conns.session_at(receiver.slot) {
+            session.outbound.replace_retained(record.topic, offset);
         }
         self.send(conns, receiver, message, qos);
         Offer::Done

@@ -105,7 +105,7 @@ impl Delivery {
     /// Queues a QoS 0 message. It counts for the rate limits now, unless it waits for a replay.
     pub(super) fn queue_qos0(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) {
         if self.queues.push(conns, &mut self.encoded, receiver, message)
-            && conns.session_at(receiver.slot).is_some_and(|session| session.holding_replay().is_none())
+            && conns.session_at(receiver.slot).is_some_and(|session| !session.is_held())
         {
             count_sent(conns, receiver.slot);
         }
@@ -172,9 +172,6 @@ impl Delivery {
         else {
             return;
         };
-        if let Some(session) = conns.session_at(slot).filter(|session| session.outbound.is_overtaken) {
-            session.outbound.replace_retained(record.topic, u64::MAX);
-        }
         let waited = u32::try_from((conns.env.now.monotonic - message.queued_at) / 1_000).unwrap_or(u32::MAX);
         let expiry = message.expiry.map(|seconds| seconds.saturating_sub(waited));
         if waited > 0 && expiry == Some(0) {
@@ -188,6 +185,9 @@ impl Delivery {
                 return message_dropped(conns, slot, Dropped::Limited, record.topic);
             }
             count_sent(conns, slot);
+        }
+        if let Some(session) = conns.session_at(slot).filter(|session| session.outbound.is_overtaken) {
+            session.outbound.replace_retained(record.topic, u64::MAX);
         }
         let form = PublishForm {
             qos: Qos::AtMostOnce,

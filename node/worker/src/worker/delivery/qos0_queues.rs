@@ -91,7 +91,7 @@ impl Qos0Queues {
             message_dropped(conns, slot, Dropped::OutgoingFull, record.topic);
             return false;
         }
-        let is_held = conns.session_at(slot).is_some_and(|session| session.holding_replay().is_some());
+        let is_held = conns.session_at(slot).is_some_and(|session| session.is_held());
         let count = &conns.env.context.shared.queued_qos0;
         let queued = QueuedMessage {
             record: encoded.shared_record(record, count),
@@ -150,7 +150,7 @@ impl Qos0Queues {
     /// Whether another message may be queued.
     pub(super) fn make_room(&mut self, conns: &mut Connections, slot: u32) -> bool {
         let (now, bytes_max) = (conns.env.now.monotonic, conns.env.settings.out_bytes_max);
-        let is_held = conns.session_at(slot).is_some_and(|session| session.holding_replay().is_some());
+        let is_held = conns.session_at(slot).is_some_and(|session| session.is_held());
         if conns.env.settings.queued_qos0_bytes_max == 0 {
             // There are queues only for the time of a replay.
             let is_draining = self.queues.contains_key(&slot)
