@@ -238,6 +238,13 @@ pub struct RetainedScan {
     pub hits_max: usize,
     /// Whether a topic that was replaced from `below` on comes with its earlier message. Otherwise it is left out.
     pub includes_replaced: bool,
+    /// Whether the page is for a replay that waits behind others. Then it is small, and ends before a large message.
+    pub is_prefetch: bool,
+}
+
+impl RetainedScan {
+    /// The highest [`RetainedScan::hits_max`].
+    pub const HITS_MAX: usize = 1_024;
 }
 
 /// Position in a scan of retained messages: partitions in order, topics in byte order within each.

@@ -7,6 +7,7 @@ import pytest
 import raw as mqtt
 from access_api import enter, metric
 from broker import Broker, call, until
+from integration_api import running
 
 from cluster import Cluster
 
@@ -108,6 +109,37 @@ def test_a_mark_comes_behind_all_retained_messages(nodes, name, qos, mark_qos, d
             found = snapshot(client, f"{name}/+", f"mark/{name}/{number}", qos, mark_qos)
             assert sorted((one.topic, one.retain) for one in found) == [(topic, True) for topic in topics]
         client.close()
+
+
+def test_hundreds_of_filters_get_their_messages_in_the_order_of_the_filters(nodes, name):
+    # Nothing, one small message, one large message, and more than a prefetched page has.
+    retain(nodes[1], [f"{name}/{number}/a" for number in range(0, 300, 3)], b"small")
+    retain(nodes[1], [f"{name}/{number}/a" for number in range(1, 300, 30)], bytes(9000))
+    retain(nodes[1], [f"{name}/200/{number}" for number in range(100)], b"many")
+    filters = b"".join(mqtt.string(f"{name}/{number}/{'a' if number % 2 else '#'}") + b"\0" for number in range(300))
+    client = enter(nodes[0], name).send(mqtt.packet(0x82, b"\0\7\0" + filters))
+    found = snapshot(client, f"nothing/{name}", f"mark/{name}")
+    expected = sorted([*range(0, 300, 3), *range(1, 300, 30), *[200] * 100])
+    assert [int(one.topic.split("/")[-2]) for one in found] == expected
+    assert len({one.topic for one in found}) == len(expected)
+
+
+@pytest.mark.usefixtures("holdfast_only")
+def test_a_rate_limit_slows_a_replay_and_keeps_it_first(tmp_path):
+    with running(tmp_path, 'limits.client.messages_out = "20/s"') as node:
+        retain(node, [f"a/{number}" for number in range(60)], b"kept")
+        assert len(snapshot(enter(node, "limited"), "a/#", "mark", mark_qos=1)) == 60
+
+
+@pytest.mark.usefixtures("holdfast_only")
+def test_stored_messages_that_waited_for_a_replay_are_not_dropped_at_qos_0(tmp_path):
+    with running(tmp_path, 'mqtt.outgoing_bytes_max = "64KiB"') as node:
+        retain(node, ["a/1", "a/2", "a/3"], b"kept")
+        client = mqtt.Raw(node, 5).send(mqtt.connect("slow", 5, props=b"\x21\0\1"))
+        client.expect(mqtt.CONNACK)
+        client.subscribe("live", 0).subscribe("a/#", 1)
+        retain(node, ["live"] * 200, bytes(10_000))
+        assert [take(client).retain for _ in range(203)] == [True] * 3 + [False] * 200
 
 
 def test_retained_only_prints_all_beside_a_live_topic(nodes, name):

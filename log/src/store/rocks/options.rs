@@ -76,8 +76,6 @@ pub(super) fn log(config: &RocksConfig) -> Options {
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     // A write-ahead log that is missing or shorter than it was when closed is damage too.
     options.set_track_and_verify_wals_in_manifest(true);
-    // Entries are read in order, and each one of a blob file by a call of its own. So the kernel has to read ahead.
-    options.set_advise_random_on_open(false);
     options.set_max_total_wal_size(config.wal_bytes_max);
     options
 }
@@ -133,6 +131,9 @@ fn common(config: &RocksConfig) -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);
+    // Entries are read in order, each one of a blob file by a call of its own, and so is the state at a start. So the kernel has
+    // to read ahead.
+    options.set_advise_random_on_open(false);
     options.set_max_background_jobs(config.background_jobs);
     options.set_bytes_per_sync(MIB as u64);
     options.set_keep_log_file_num(4);

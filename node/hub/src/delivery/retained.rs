@@ -15,12 +15,13 @@ use crate::groups::table::Groups;
 use crate::peers::leader_queries::{self, QueryKind};
 use crate::worker_queues::WorkerQueues;
 
-/// Retained messages in one page.
-const HITS_MAX: usize = 1_024;
 /// Bytes of messages after which a page or the answer of a partition ends.
 const ANSWER_BYTES: usize = 256 * 1024;
 /// Topics that are compared for one page, about a millisecond of the hub.
 const LOOKED_MAX: usize = 2_048;
+/// The same two limits for a prefetched page. A session has up to 64 of them.
+const PREFETCH_BYTES: usize = ANSWER_BYTES / 64;
+const PREFETCH_LOOKED_MAX: usize = LOOKED_MAX / 64;
 /// Partitions whose leaders are asked at once. They share a page.
 const PARTITIONS_AHEAD: usize = 8;
 /// Time after which leaders are asked anew, if this node still serves.
@@ -44,6 +45,9 @@ pub(crate) struct ScanQuery {
     /// As [`RetainedScan::includes_replaced`]. A node of feature level 6 ignores it.
     #[prost(bool, tag = "5")]
     includes_replaced: bool,
+    /// As [`RetainedScan::is_prefetch`]. A node of feature level 6 ignores it.
+    #[prost(bool, tag = "6")]
+    is_prefetch: bool,
 }
 
 /// Retained messages of one partition.
@@ -78,6 +82,7 @@ impl ScanQuery {
             below,
             hits_max: hits_max as u64,
             includes_replaced: scan.includes_replaced,
+            is_prefetch: scan.is_prefetch,
         }
     }
 
@@ -86,8 +91,8 @@ impl ScanQuery {
         let (state, fault) = (&groups.machines.partitions[partition.index()], groups.fault);
         let below = self.below.unwrap_or(u64::MAX);
         let bounds = Bounds {
-            hits_max: usize::try_from(self.hits_max).unwrap_or(HITS_MAX).clamp(1, HITS_MAX),
-            looked_max: LOOKED_MAX,
+            hits_max: usize::try_from(self.hits_max).unwrap_or(usize::MAX).clamp(1, RetainedScan::HITS_MAX),
+            looked_max: if self.is_prefetch { PREFETCH_LOOKED_MAX } else { LOOKED_MAX },
             below: if self.includes_replaced && !Fault::ScanOmitsReplaced.is_in(fault) {
                 u64::MAX
             } else {
@@ -97,13 +102,13 @@ impl ScanQuery {
         };
         let scanned = state.scan(&self.filter, &self.from, bounds);
         for hit in scanned.hits {
-            if page.bytes >= ANSWER_BYTES {
+            let Some(version) = state.version_below(hit.retained, below) else { continue };
+            let bytes = page.bytes + version.bytes as usize;
+            if page.bytes >= ANSWER_BYTES || self.is_prefetch && bytes > PREFETCH_BYTES {
                 return Some(hit.topic.to_owned());
             }
-            if let Some(version) = state.version_below(hit.retained, below) {
-                page.bytes += version.bytes as usize;
-                page.found.push(retained_reads::locate(partition, &hit, version.offset, fault));
-            }
+            page.bytes = bytes;
+            page.found.push(retained_reads::locate(partition, &hit, version.offset, fault));
         }
         scanned.next
     }

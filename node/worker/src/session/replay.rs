@@ -91,6 +91,15 @@ impl RetainedReplay {
         self.below.get(partition).or_else(|| self.barrier.as_ref()?.get(partition)).unwrap_or(0)
     }
 
+    /// Whether its first page is missing and may be read before its turn: the result is that of the barrier at any time.
+    /// `$SYS` has no log, and so no barrier.
+    pub(crate) fn may_prefetch(&self) -> bool {
+        self.log.is_none()
+            && self.barrier.is_some()
+            && self.next == Some(RetainedPosition::default())
+            && !self.filter.starts_with("$SYS")
+    }
+
     /// Whether all messages are sent.
     pub fn is_done(&self) -> bool {
         self.next.is_none() && self.hits.is_empty()

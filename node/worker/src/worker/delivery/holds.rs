@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_node_base::fault::Fault;
+use holdfast_node_channel::RetainedScan;
 
 use super::Delivery;
 use crate::worker::conn::List;
@@ -17,7 +18,6 @@ const WAIT_MAX: u64 = 5_000;
 /// Messages in the pages of all sessions of a worker, and in one page at least.
 const WORKER_HITS: usize = 16_384;
 const PAGE_HITS_MIN: usize = 64;
-const PAGE_HITS_MAX: usize = 1_024;
 
 /// By slot: the monotonic time since which a session with a replay waits for the cluster, ms.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl Holds {
 
     /// Messages of a page. Large pages are faster, but each session has one in memory.
     pub(super) fn page_hits(&self) -> usize {
-        (WORKER_HITS / self.0.len().max(1)).clamp(PAGE_HITS_MIN, PAGE_HITS_MAX)
+        (WORKER_HITS / self.0.len().max(1)).clamp(PAGE_HITS_MIN, RetainedScan::HITS_MAX)
     }
 }
 

@@ -90,6 +90,7 @@ pub(in crate::worker) fn resends_read(
             below,
             after: RetainedPosition::default(),
             hits_max: 1,
+            is_prefetch: false,
             includes_replaced: false,
         };
         conns.env.out.requests.push(Request::Retained(Box::new(scan)));

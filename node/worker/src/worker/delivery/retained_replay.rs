@@ -23,6 +23,8 @@ use crate::worker::origin::LogPosition;
 /// Tag of pages for new subscriptions, with a number in the low bits. Without it the page is for a message that is sent
 /// again, and the tag is its Packet Identifier.
 const TAG_REPLAY: u64 = 1 << 32;
+/// Messages of a prefetched page. All of them together have as many as the page of the first replay.
+const PREFETCH_HITS: usize = 16;
 
 /// Sends the retained messages that are here, as far as there is room, and asks for the next page.
 pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
@@ -57,7 +59,7 @@ pub(super) fn replay_retained(conns: &mut Connections, delivery: &mut Delivery, 
         } else if replay.log.is_some() {
             return request_log_page(conns, slot);
         } else {
-            return request_page(conns, slot, delivery.holds.page_hits());
+            return request_pages(conns, slot, delivery.holds.page_hits());
         }
     }
 }
@@ -74,12 +76,25 @@ fn awaits_earlier(session: &Session, hit: &RetainedHit) -> bool {
         || outbound.lags.iter().any(is_behind) && session.ordered_replays().next().is_none()
 }
 
-fn request_page(conns: &mut Connections, slot: u32, hits_max: usize) {
+/// Asks for the next page of the first replay, and for a small first page of those behind it. So a SUBSCRIBE with many filters
+/// does not take a round trip for each.
+fn request_pages(conns: &mut Connections, slot: u32, hits_max: usize) {
+    request_page(conns, slot, 0, hits_max);
+    for place in 1..=hits_max / PREFETCH_HITS {
+        let Some(session) = conns.session_at(slot) else { return };
+        let Some(replay) = session.outbound.retained_replays.get(place) else { return };
+        if replay.may_prefetch() {
+            request_page(conns, slot, place, PREFETCH_HITS);
+        }
+    }
+}
+
+fn request_page(conns: &mut Connections, slot: u32, place: usize, hits_max: usize) {
     let tag = TAG_REPLAY | conns.env.next_request();
     let from = conns.env.reply_to(conns.key_at(slot), tag);
     let partitions = conns.env.context.route.partitions();
     let Some(session) = conns.session_at(slot) else { return };
-    let Some(replay) = session.outbound.retained_replays.front_mut() else { return };
+    let Some(replay) = session.outbound.retained_replays.get_mut(place) else { return };
     let (None, Some(after)) = (replay.requested, replay.next.clone()) else { return };
     replay.requested = Some(tag);
     let scan = RetainedScan {
@@ -89,6 +104,7 @@ fn request_page(conns: &mut Connections, slot: u32, hits_max: usize) {
         after,
         hits_max,
         includes_replaced: replay.barrier.is_some() && !session.outbound.is_overtaken,
+        is_prefetch: place > 0,
     };
     conns.env.out.requests.push(Request::Retained(Box::new(scan)));
 }
@@ -101,7 +117,7 @@ pub(in crate::worker) fn retained_page(conns: &mut Connections, delivery: &mut D
     let Some(session) = conns.session(page.connection) else { return };
     // The subscription may be gone, and its replay with it.
     let Some(replay) =
-        session.outbound.retained_replays.front_mut().filter(|replay| replay.requested == Some(page.tag))
+        session.outbound.retained_replays.iter_mut().find(|replay| replay.requested == Some(page.tag))
     else {
         return;
     };
