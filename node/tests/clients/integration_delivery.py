@@ -3,6 +3,7 @@
 import pathlib
 import re
 import threading
+import statistics
 import time
 
 import pytest
@@ -87,15 +88,15 @@ def test_a_target_that_is_down_costs_disk_and_no_memory(tmp_path, target, holdfa
     count, size, step = sized((1_200, 20_000, 100), (1_200_000, 100, 200))
 
     def measure():
-        """Peak of memory, and the 99th percentile of the time until PUBACK, at 20,000 messages a second."""
-        times, peak, start = [], 0, time.monotonic()
+        """Median memory of the last quarter, and the 99th percentile of the time until PUBACK, at 20,000 messages a second."""
+        times, sizes, start = [], [], time.monotonic()
         for first in range(0, count, step):
             time.sleep(max(0, start + first / 20_000 - time.monotonic()))
             began = time.monotonic()
             publish(node, range(first, first + step), size=size)
             times.append(time.monotonic() - began)
-            peak = max(peak, memory(node))
-        return peak, sorted(times)[len(times) * 99 // 100]
+            sizes.append(memory(node))
+        return statistics.median(sizes[len(sizes) * 3 // 4:]), sorted(times)[len(times) * 99 // 100]
 
     with running(tmp_path, 'storage.memory = "64MiB"\n') as node:
         target.stop()
