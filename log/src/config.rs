@@ -21,7 +21,8 @@ pub struct Config {
     /// follower at worst.
     pub inflight_messages_max: u32,
     /// Bytes that one group has proposed and not committed; beyond it proposals are refused with
-    /// `Refusal::Full`. Default 32 MiB, at least `message_bytes_max`.
+    /// `Refusal::Full`. Default 32 MiB, at least `message_bytes_max`. Groups with a history also refuse them while the node has
+    /// more than this unsynced, and drop appends above twice as much.
     pub uncommitted_bytes_max: u64,
     /// Bytes of committed entries that one group gives to the node per turn. Default 4 MiB. Bounds how long
     /// one busy group delays the others.
@@ -71,6 +72,22 @@ pub enum Sabotage {
     VoteBlindly,
     /// A replica accepts appends without comparing the terms.
     AppendBlindly,
+    /// Votes and acknowledgements leave before their write.
+    AnswerBeforeSync,
+    /// Output that has nothing to write does not wait for earlier writes.
+    EmptyReadyPassesWrite,
+    /// The end of a write also confirms the next one.
+    ConfirmOpenWrite,
+    /// A leader reveals the commit of a change of members before that is on its disk.
+    RevealChangeEarly,
+    /// A leader with a stalled disk goes on.
+    LeadWhileStalled,
+}
+
+impl Sabotage {
+    pub(crate) fn is_in(self, injected: Option<Self>) -> bool {
+        cfg!(debug_assertions) && injected == Some(self)
+    }
 }
 
 impl Default for Config {

@@ -13,14 +13,14 @@ use crate::message::Message;
 /// Output of one turn. The driver drains all of it before the next turn.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Filled by `collect`: a leader's messages, which may leave before this node's disk has synced.
+    /// Filled by `collect`: messages that wait for no write of this node, such as those of a leader.
     pub send_now: Vec<Message>,
     /// Filled by `collect`: node heartbeats with their receivers, which may leave before the sync. Empty until
     /// [`Engine::allow_hibernation`](crate::Engine::allow_hibernation) is called on this or another node.
     pub heartbeats: Vec<(NodeId, NodeHeartbeat)>,
-    /// Filled by `commit`: votes and acknowledgements, which may leave only after the sync.
+    /// Filled by `collect` and `commit`: votes and acknowledgements whose write has ended.
     pub send_after: Vec<Message>,
-    /// Filled by `commit`: entries to apply, in order within each group.
+    /// Filled by `collect` and `commit`: entries to apply, in order within each group.
     pub committed: Vec<CommittedEntry>,
     /// Filled by `collect` and `commit`: changes of leadership, in order within each group. Apply `committed`
     /// first: it has the entries that a new leader needs.

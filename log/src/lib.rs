@@ -18,6 +18,7 @@ mod load;
 mod replica;
 mod error;
 mod journal;
+mod write_queue;
 mod throttle;
 mod tail;
 mod group_table;
@@ -69,3 +70,4 @@ pub use startup::Startup;
 pub use store::{
     HalfFigures, MemoryStore, RocksConfig, RocksStore, Space, Store, StoreError, StoreView, Usage,
 };
+pub use write_queue::{FinishedWrite, LogWrite};

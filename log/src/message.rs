@@ -127,6 +127,11 @@ impl Message {
         }
     }
 
+    /// Whether it is an append with entries, which the receiver has to write.
+    pub fn has_entries(&self) -> bool {
+        self.raft.get_msg_type() == eraftpb::MessageType::MsgAppend && !self.raft.entries.is_empty()
+    }
+
     /// Index and term of the entry before the sender's log, if the message says that the receiver needs a
     /// snapshot.
     pub(crate) fn snapshot_offer(&self) -> Option<(Index, Term)> {

@@ -39,10 +39,9 @@ impl EngineCounters {
         *counter += 1;
     }
 
-    /// Counts a synced write to the log.
-    pub(super) fn log_written(&mut self, bytes: u64) {
-        self.figures.syncs += 1;
-        self.figures.log_bytes += bytes;
+    /// Sets the number of writes to the log since the start, and their bytes.
+    pub(super) fn set_log_totals(&mut self, writes: u64, bytes: u64) {
+        (self.figures.syncs, self.figures.log_bytes) = (writes, bytes);
     }
 
     /// Counts a write to the state.
@@ -94,7 +93,7 @@ mod tests {
     #[test]
     fn log_bytes_are_taken_once() {
         let mut counters = EngineCounters::default();
-        counters.log_written(7);
+        counters.set_log_totals(1, 7);
         assert_eq!((counters.take_log_bytes(), counters.take_log_bytes()), (7, 0));
         assert_eq!(counters.figures().log_bytes, 7);
     }

@@ -10,7 +10,6 @@ use crate::group::{Contacts, GroupSpec, GroupStatus};
 use crate::id::{GroupId, NodeId, ReplicaId};
 use crate::progress::Progress;
 use crate::replica::Replica;
-use crate::store::Batch;
 
 /// Groups of a node. Each group is either running or recovering.
 #[derive(Default)]
@@ -20,6 +19,8 @@ pub(super) struct Groups {
     /// Running groups that may have output: they were changed since the last turn, or it has left them busy. A turn
     /// visits only these, so an idle group costs it nothing.
     changed: BTreeSet<GroupId>,
+    /// Running groups whose output waits for a write.
+    awaiting: BTreeSet<GroupId>,
     /// Replicas that need data from a peer, or replay their log.
     recovering: BTreeMap<GroupId, RecoveringReplica>,
 }
@@ -91,9 +92,11 @@ impl Groups {
         }
     }
 
-    /// Adds all outdated hard states to a batch that will be synced.
-    pub(super) fn write_hard_states(&mut self, batch: &mut Batch) {
-        self.running.values_mut().for_each(|replica| replica.write_hard_state(batch));
+    /// Changes the groups whose output waits for a write, in order.
+    pub(super) fn for_each_awaiting(&mut self, mut visit: impl FnMut(&mut Replica)) {
+        for group in std::mem::take(&mut self.awaiting) {
+            self.running_mut(group).map(&mut visit);
+        }
     }
 
     /// Visits the changed groups, in order, until the first error.
@@ -113,7 +116,13 @@ impl Groups {
 
     /// Ends a turn: only groups that have more output count as changed.
     pub(super) fn forget_changes(&mut self) {
-        self.changed.retain(|group| self.running.get(group).is_some_and(Replica::is_busy));
+        self.changed.retain(|group| {
+            let Some(replica) = self.running.get(group) else { return false };
+            if replica.awaits_write() {
+                self.awaiting.insert(*group);
+            }
+            replica.is_busy()
+        });
         debug_assert!(
             self.all_running().all(|(group, replica)| self.changed.contains(&group) || !replica.is_busy()),
             "a replica gets output only by a change"

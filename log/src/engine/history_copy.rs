@@ -13,11 +13,13 @@ use crate::error::LogError;
 use crate::group::{Contacts, GroupSpec};
 use crate::id::{GroupId, Index, Term};
 use crate::journal::{self, Journal};
+use crate::key;
 use crate::key::history::{CopiedPart, HistoryRecord};
 use crate::key::mark::Mark;
-use crate::key::{self, origin::Origin};
+use crate::key::origin::Origin;
 use crate::log_item::LogItem;
 use crate::store::{Batch, Space};
+use crate::write_queue::WriteQueue;
 
 /// Histories that this node copies, at most one per group.
 pub(super) struct HistoryCopies {
@@ -178,21 +180,21 @@ impl HistoryCopies {
         }
     }
 
-    /// Adds entries of a peer to the copy of a running group, and appends the next request to `out`. Puts the
+    /// Adds entries of a peer to the copy of a running group, and returns the next request. Puts the
     /// copy in front of the log when it is complete.
     pub(super) fn on_entries(
         &mut self,
         spec: &GroupSpec,
         entries: &ReceivedEntries,
         peers: Candidates<'_>,
-        out: &mut Vec<PeerFrame>,
-    ) -> Result<(), LogError> {
+        writes: &mut WriteQueue,
+    ) -> Result<Option<PeerFrame>, LogError> {
         let group = spec.id;
-        let Some(copy) = self.copies.get_mut(&group) else { return Ok(()) };
+        let Some(copy) = self.copies.get_mut(&group) else { return Ok(None) };
         let (mut batch, next) = (Batch::default(), copy.next());
         if entries.asked != next {
             // The answer belongs to an earlier request, perhaps from before a crash.
-            return Ok(());
+            return Ok(None);
         }
         if entries.first.0 != next {
             // The peer has cut its log since, so this log may begin there as well.
@@ -201,26 +203,28 @@ impl HistoryCopies {
         let checked = copy.check_entries(group, &entries.values, self.journal.mark_bytes, &mut batch);
         let Some((part, marks)) = checked else {
             copy.rotation.next_peer();
-            return Ok(());
+            return Ok(None);
         };
         copy.record.copied = Some(part);
         copy.marks.extend(marks);
         copy.rotation.answered();
         if part.next.0 <= copy.record.end.0 {
             batch.put(Space::Meta, &key::history::key(group), copy.record.encode());
-            // Only the last write may be unsynced, or a start could not tell a power cut from damage.
-            self.journal.store().write_log(&batch, true)?;
-            if !entries.values.is_empty() {
-                out.extend(copy.next_request(group, self.chunk_bytes, peers));
-            }
-            return Ok(());
+            writes.batch.append(batch);
+            return Ok(if entries.values.is_empty() {
+                None
+            } else {
+                copy.next_request(group, self.chunk_bytes, peers)
+            });
         }
         if !copy.is_complete() {
             (copy.record.copied, copy.marks) = (None, Vec::new());
             copy.rotation.next_peer();
-            return Ok(());
+            return Ok(None);
         }
-        self.finish(spec, entries.values.last(), batch)
+        // Readers get the copy from the disk, and the marks of the log are written anew.
+        writes.sync()?;
+        self.finish(spec, entries.values.last(), batch).map(|()| None)
     }
 
     /// Puts the complete copy in front of the log. `end` is its last entry.
@@ -314,7 +318,11 @@ mod tests {
             ReceivedEntries { asked, first, values: range.map(entry).collect(), is_committed: true };
         let (contacts, silent_nodes, mut out) = (contacts(), SilentNodes::default(), Vec::new());
         let peers = Candidates { contacts: &contacts, silent_nodes: &silent_nodes };
-        copies.on_entries(&spec(), &entries, peers, &mut out).expect("the memory does not fail");
+        let mut writes = WriteQueue::new(Arc::clone(copies.journal.store()));
+        out.extend(
+            copies.on_entries(&spec(), &entries, peers, &mut writes).expect("the memory does not fail"),
+        );
+        writes.sync().expect("the memory does not fail");
         out
     }
 

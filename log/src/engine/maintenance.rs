@@ -1,7 +1,7 @@
 //! Persisting state, flushing it and cutting logs, which keeps restarts short and the disk small.
 //!
-//! The log is cut only behind flushed state, and state is flushed only after the log that it was derived from
-//! has been synced, commit indices included.
+//! The log is cut only behind flushed state, and state is derived only from entries that are synced. The commit index on disk
+//! may be behind it; a start then takes that of the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -104,19 +104,13 @@ impl Engine {
         self.expiry.is_flush_due()
     }
 
-    /// First step of a flush, fast: syncs the log, so that no flushed state is ahead of it. [`Flush::run`] is
-    /// next.
+    /// First step of a flush, fast: the commit indices go into the next write. [`Flush::run`] is next.
     ///
     /// # Errors
     ///
     /// [`LogError`] if the store fails. The caller ends the process.
     pub fn flush_begin(&mut self) -> Result<Flush, LogError> {
-        assert!(!self.in_turn, "a collect is followed by a commit");
-        let mut batch = Batch::default();
-        self.groups.write_hard_states(&mut batch);
-        if !batch.is_empty() {
-            self.journal.store().write_log(&batch, true)?;
-        }
+        self.writes.request_hard_states();
         self.counters.flush_begins();
         let kept = self
             .groups
@@ -158,6 +152,7 @@ impl Engine {
     ///
     /// [`LogError`] if the store fails. The caller ends the process.
     pub fn flush_state(&mut self) -> Result<(), LogError> {
+        self.sync_log()?;
         let flushed = self.flush_begin()?.run()?;
         self.flush_end(flushed);
         Ok(())
@@ -170,9 +165,16 @@ impl Engine {
     ///
     /// [`LogError`] if the store fails or an entry is damaged. The caller ends the process.
     pub fn cut_logs(&mut self) -> Result<(), LogError> {
-        assert!(!self.in_turn, "a collect is followed by a commit");
-        let mut batch = Batch::default();
-        let mut ranges = Vec::new();
+        self.queue_cuts()?;
+        Ok(self.writes.sync()?)
+    }
+
+    /// As [`Engine::cut_logs`], with the next write.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub fn queue_cuts(&mut self) -> Result<(), LogError> {
         for (group, replica) in self.groups.all_running() {
             // The receiver of a snapshot needs the entries after it.
             if self.transfers.sender.is_sending(group) {
@@ -183,18 +185,10 @@ impl Engine {
             let Some(cut) = replica.cut_point(keep_entries, keep_bytes) else { continue };
             let first = self.journal.tail(group).origin.0.next();
             let Some(term) = self.term_to_cut(group, cut)? else { continue };
-            self.journal.cut(group, (cut, term), &mut batch);
+            self.journal.cut(group, (cut, term), &mut self.writes.batch);
             let origin = Origin::new(replica.spec(), (cut, term));
-            batch.put(Space::Meta, &key::origin::key(group), origin.encode());
-            ranges.push((key::entry::key(group, first), key::entry::key(group, cut.next())));
-        }
-        if batch.is_empty() {
-            return Ok(());
-        }
-        // Synced, because the files go at once: after a power cut the log must not expect them.
-        self.journal.store().write_log(&batch, true)?;
-        for (from, to) in &ranges {
-            self.journal.store().reclaim(Range { space: Space::Entry, from, to })?;
+            self.writes.batch.put(Space::Meta, &key::origin::key(group), origin.encode());
+            self.writes.reclaim_after(group, first..cut.next());
         }
         Ok(())
     }

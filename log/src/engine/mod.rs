@@ -1,4 +1,4 @@
-//! The engine: all groups of a node, with one write and one sync per turn.
+//! The engine: all groups of a node, with one synced write for all of them at a time.
 
 mod turn;
 mod maintenance;
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use raft::eraftpb::MessageType;
 
-use crate::bulk::Bulk;
+use crate::bulk::{Bulk, BulkBody};
 use crate::config::Config;
 use crate::error::LogError;
 use crate::group::{GroupSpec, GroupStatus};
@@ -43,7 +43,8 @@ use crate::message::Message;
 use crate::proposal::{ChangeRefusal, Proposal, Refusal};
 use crate::reader::Reader;
 use crate::replica::{Replica, ReplicaStart};
-use crate::store::{Batch, Range, Space};
+use crate::store::{Range, Space};
+use crate::write_queue::{WriteNumber, WriteQueue};
 use counters::EngineCounters;
 use groups::Groups;
 use node_heartbeats::NodeHeartbeats;
@@ -59,7 +60,8 @@ use transfers::Transfers;
 /// 4. [`Engine::persist`] for each group that had something to apply;
 /// 5. again from 1, at once while [`Engine::is_busy`].
 ///
-/// Between `collect` and `commit` nothing else may be called.
+/// A driver that must not wait for the disk replaces `commit` by [`Engine::take_write`], runs the write on another thread, and
+/// goes on with its turns. After [`Engine::written`] the next `collect` has the output that waited for it.
 pub struct Engine {
     config: Config,
     journal: Arc<Journal>,
@@ -68,9 +70,9 @@ pub struct Engine {
     /// Snapshots, histories and damaged entries in transfer.
     transfers: Transfers,
     heartbeats: NodeHeartbeats,
-    batch: Batch,
-    sync: bool,
-    in_turn: bool,
+    writes: WriteQueue,
+    /// The last write whose end the replicas know.
+    released: WriteNumber,
     ticked_until: Duration,
     counters: EngineCounters,
     cuts: maintenance::Cuts,
@@ -111,9 +113,8 @@ impl Engine {
                 transfers.request_snapshot(&groups, group, None, at_least);
             }
         }
-        let (batch, counters) = (Batch::default(), EngineCounters::default());
+        let (writes, counters) = (WriteQueue::new(Arc::clone(journal.store())), EngineCounters::default());
         let cuts = maintenance::Cuts::load(&**journal.store())?;
-        let (sync, in_turn, ticked_until) = (false, false, now);
         Ok(Self {
             config,
             journal,
@@ -121,10 +122,9 @@ impl Engine {
             groups,
             transfers,
             heartbeats: NodeHeartbeats::default(),
-            batch,
-            sync,
-            in_turn,
-            ticked_until,
+            writes,
+            released: WriteNumber::default(),
+            ticked_until: now,
             counters,
             cuts,
             expiry: cache_expiry::CacheExpiry::default(),
@@ -156,7 +156,9 @@ impl Engine {
     /// proposal.
     pub fn propose(&mut self, proposal: Proposal) -> Result<(), Refusal> {
         let group = proposal.group;
-        let result = match self.running_replica(group) {
+        let is_full = self.has_more_unsynced(group, self.config.uncommitted_bytes_max);
+        let result = match self.groups.running_mut(group) {
+            Some(replica) if is_full => replica.check(&proposal).and(Err(Refusal::Full)),
             Some(replica) => replica.propose(proposal),
             None => Err(self.refusal_without_replica(group)),
         };
@@ -172,7 +174,9 @@ impl Engine {
     /// The [`Refusal`] that [`Engine::propose`] would return.
     pub fn check(&self, proposal: &Proposal) -> Result<(), Refusal> {
         let group = proposal.group;
+        let is_full = self.has_more_unsynced(group, self.config.uncommitted_bytes_max);
         match self.groups.running(group) {
+            Some(replica) if is_full => replica.check(proposal).and(Err(Refusal::Full)),
             Some(replica) => replica.check(proposal).map(drop),
             None => Err(self.refusal_without_replica(group)),
         }
@@ -190,7 +194,7 @@ impl Engine {
     /// [`Effects::members`]: crate::Effects::members
     pub fn change(&mut self, group: GroupId, changes: &[Change]) -> Result<(), ChangeRefusal> {
         let recovering = self.groups.recovering(group).is_some();
-        match self.running_replica(group) {
+        match self.groups.running_mut(group) {
             Some(replica) => replica.change(changes),
             None if recovering => Err(ChangeRefusal::NotLeader { leader: None }),
             None => Err(ChangeRefusal::Unknown(group)),
@@ -216,7 +220,7 @@ impl Engine {
     /// Lets a leader send no entries and no snapshot to the `paused` followers, and continues with all others. They
     /// still get heartbeats, and vote. A new leader begins without paused followers.
     pub fn pause_replication(&mut self, group: GroupId, paused: &[ReplicaId]) {
-        if let Some(replica) = self.running_replica(group) {
+        if let Some(replica) = self.groups.running_mut(group) {
             replica.pause_replication(paused);
         }
     }
@@ -224,7 +228,7 @@ impl Engine {
     /// Lets a follower cut its log below a log start that it has not received. The caller has learned from a leader
     /// that the log start is committed.
     pub fn raise_log_start(&mut self, group: GroupId, start: Offset) {
-        if self.running_replica(group).is_some() {
+        if self.groups.running_mut(group).is_some() {
             self.journal.raise_start(group, start);
         }
     }
@@ -247,12 +251,12 @@ impl Engine {
     ///
     /// [`LogError`] if Raft fails. The caller ends the process.
     pub fn campaign(&mut self, group: GroupId) -> Result<(), LogError> {
-        self.running_replica(group).map_or(Ok(()), Replica::campaign)
+        self.groups.running_mut(group).map_or(Ok(()), Replica::campaign)
     }
 
     /// Transfers the leadership to another replica, if this one leads and the other is up to date.
     pub fn transfer(&mut self, group: GroupId, to: ReplicaId) {
-        if let Some(replica) = self.running_replica(group) {
+        if let Some(replica) = self.groups.running_mut(group) {
             replica.transfer(to);
         }
     }
@@ -261,7 +265,7 @@ impl Engine {
     /// replica does not lead, or no voter is reachable. Proposals are refused until the transfer has
     /// succeeded or failed.
     pub fn transfer_away(&mut self, group: GroupId) -> Option<ReplicaId> {
-        self.running_replica(group)?.transfer_away()
+        self.groups.running_mut(group)?.transfer_away()
     }
 
     /// Requests the index from which on a read sees everything that was acknowledged before this call.
@@ -269,7 +273,7 @@ impl Engine {
     /// leader, or if a message is lost: ask again with a new token after a while. A duplicated message may
     /// bring the answer twice.
     pub fn read_index(&mut self, group: GroupId, token: u64) {
-        if let Some(replica) = self.running_replica(group) {
+        if let Some(replica) = self.groups.running_mut(group) {
             replica.read_index(token);
         }
     }
@@ -277,10 +281,16 @@ impl Engine {
     /// Processes a message from a peer. A message for an unknown group or another replica is dropped.
     pub fn step(&mut self, message: Message) {
         let group = message.group();
+        // Raft's window is no bound, because each heartbeat response frees a slot. The leader sends the entries again.
+        if message.has_entries()
+            && self.has_more_unsynced(group, self.config.uncommitted_bytes_max.saturating_mul(2))
+        {
+            return;
+        }
         if let Some(recovering) = self.groups.recovering_mut(group) {
             recovering.learn_contact(&message);
         }
-        let offer = self.running_replica(group).and_then(|replica| replica.step(message));
+        let offer = self.groups.running_mut(group).and_then(|replica| replica.step(message));
         if let Some((peer, at_least)) = offer {
             self.transfers.request_snapshot(&self.groups, group, Some(peer), at_least);
         }
@@ -309,15 +319,20 @@ impl Engine {
     ///
     /// [`LogError`] if the store fails. The caller ends the process.
     pub fn step_bulk(&mut self, bulk: Bulk) -> Result<(), LogError> {
-        assert!(!self.in_turn, "a collect is followed by a commit");
-        self.counters.chunks_written(self.transfers.step(&mut self.groups, bulk)?);
+        // The entries are requested again.
+        if matches!(bulk.body, BulkBody::History { .. })
+            && self.has_more_unsynced(bulk.group, self.config.uncommitted_bytes_max / 4)
+        {
+            return Ok(());
+        }
+        self.counters.chunks_written(self.transfers.step(&mut self.groups, bulk, &mut self.writes)?);
         Ok(())
     }
 
     /// Reports that a follower has installed its snapshot, or has failed to get it. Followers report this
     /// themselves in a [`Bulk`] frame. A driver that cannot reach a follower may report a failure as well.
     pub fn report_snapshot(&mut self, group: GroupId, peer: ReplicaId, success: bool) {
-        if let Some(replica) = self.running_replica(group) {
+        if let Some(replica) = self.groups.running_mut(group) {
             replica.report_snapshot(peer, success);
         }
     }
@@ -325,7 +340,7 @@ impl Engine {
     /// Reports that a message to `peer` could not be delivered. Without this report, Raft streams entries in
     /// vain to a follower that was away, until its next answer.
     pub fn unreachable(&mut self, group: GroupId, peer: ReplicaId) {
-        if let Some(replica) = self.running_replica(group) {
+        if let Some(replica) = self.groups.running_mut(group) {
             replica.unreachable(peer);
         }
     }
@@ -333,7 +348,6 @@ impl Engine {
     /// Advances the time to `now`, the monotonic time since some start. After a long stall the groups see one
     /// tick instead of many, because many would start elections before a message of the leader is read.
     pub fn tick(&mut self, now: Duration) {
-        assert!(!self.in_turn, "a collect is followed by a commit");
         let late = now.saturating_sub(self.ticked_until);
         if late < self.config.tick {
             return;
@@ -341,6 +355,7 @@ impl Engine {
         let stalled = late > self.config.tick * (self.config.heartbeat_ticks + 1);
         self.ticked_until = if stalled { now } else { self.ticked_until + self.config.tick };
         self.heartbeats.tick(&mut self.groups, self.config.heartbeat_ticks);
+        self.tick_write();
         let written = self.counters.take_log_bytes();
         self.transfers.tick(&mut self.groups, written);
         self.tick_read_throttle(written);
@@ -352,7 +367,7 @@ impl Engine {
 
     fn tick_read_throttle(&mut self, written: u64) {
         for (group, context) in self.journal.read_throttle.tick(&self.config, written) {
-            if let Some(replica) = self.running_replica(group) {
+            if let Some(replica) = self.groups.running_mut(group) {
                 replica.resume_read(context);
             }
         }
@@ -361,6 +376,8 @@ impl Engine {
     /// Whether a turn has work to do.
     pub fn is_busy(&self) -> bool {
         self.groups.is_any_busy()
+            || self.writes.is_due()
+            || self.released < self.writes.synced()
             || !self.heartbeats.outgoing.is_empty()
             || self.transfers.is_busy()
             || self.groups.all_recovering().any(|(_, group)| group.is_busy(self.transfers.may_work()))
@@ -410,7 +427,6 @@ impl Engine {
     /// [`LogError::Spec`] if the id or the voters are invalid, or the disk has another replica of the group or
     /// has retired this one; nothing has changed then. After any other [`LogError`] the caller ends the process.
     pub fn open(&mut self, spec: GroupSpec) -> Result<(), LogError> {
-        assert!(!self.in_turn, "a collect is followed by a commit");
         let group = spec.id;
         if self.groups.spec(group).is_some_and(|open| open.replica == spec.replica) {
             return Ok(());
@@ -434,8 +450,8 @@ impl Engine {
     ///
     /// [`LogError`] if the store fails. The caller ends the process.
     pub fn retire(&mut self, group: GroupId) -> Result<(), LogError> {
-        assert!(!self.in_turn, "a collect is followed by a commit");
         let Some(replica) = self.replica(group) else { return Ok(()) };
+        self.sync_log()?;
         self.groups.remove(group);
         self.cuts.group_retired(group);
         self.transfers.remove_group(group);
@@ -449,11 +465,5 @@ impl Engine {
     fn refusal_without_replica(&self, group: GroupId) -> Refusal {
         let recovering = self.groups.recovering(group).is_some();
         if recovering { Refusal::NotLeader { leader: None } } else { Refusal::Unknown(group) }
-    }
-
-    /// Returns a running replica. Panics between `collect` and `commit`.
-    fn running_replica(&mut self, group: GroupId) -> Option<&mut Replica> {
-        assert!(!self.in_turn, "a collect is followed by a commit");
-        self.groups.running_mut(group)
     }
 }

@@ -18,6 +18,7 @@ use crate::journal::Journal;
 use crate::log_item::LogItem;
 use crate::store::StoreError;
 use crate::throttle::{Budget, transfer_bytes};
+use crate::write_queue::WriteQueue;
 
 /// All transfers of a node.
 pub(super) struct Transfers {
@@ -89,7 +90,12 @@ impl Transfers {
 
     /// Processes a frame from a peer. A frame for another replica, or from an unknown one, is dropped. Returns
     /// the bytes of chunks written.
-    pub(super) fn step(&mut self, groups: &mut Groups, bulk: Bulk) -> Result<u64, LogError> {
+    pub(super) fn step(
+        &mut self,
+        groups: &mut Groups,
+        bulk: Bulk,
+        writes: &mut WriteQueue,
+    ) -> Result<u64, LogError> {
         let Bulk { group, to, from, body, .. } = bulk;
         let mine = groups.spec(group).is_some_and(|spec| spec.replica == to);
         let contacts = groups.contacts(group);
@@ -127,6 +133,7 @@ impl Transfers {
                         history_copy::read_entries(&self.journal, (group, applied), (low, high), bytes_max)
                     });
                     if answer.is_none() && high == low.next() {
+                        writes.sync()?;
                         answer = read_entry(&**self.journal.store(), (group, low), uncommitted)?;
                     }
                     out.extend(answer.map(|body| PeerFrame { group, to: from, body }));
@@ -142,11 +149,11 @@ impl Transfers {
             }
             BulkBody::History { asked, first, before, values, is_committed } => {
                 let entries = ReceivedEntries { asked, first: (first, before), values, is_committed };
-                if !self.repair(groups, group, &entries)?
+                if !self.repair(groups, group, &entries, writes)?
                     && let Some(replica) = groups.running(group)
                 {
                     let peers = Candidates { contacts: &contacts, silent_nodes: &self.silent_nodes };
-                    self.copies.on_entries(replica.spec(), &entries, peers, &mut out)?;
+                    out.extend(self.copies.on_entries(replica.spec(), &entries, peers, writes)?);
                 }
             }
         }
@@ -160,6 +167,7 @@ impl Transfers {
         groups: &mut Groups,
         group: GroupId,
         entries: &ReceivedEntries,
+        writes: &mut WriteQueue,
     ) -> Result<bool, LogError> {
         let first = entries.first.0;
         if entries.values.is_empty() {
@@ -168,6 +176,7 @@ impl Transfers {
                 self.request_snapshot(groups, group, None, at_least);
             }
             if let Some(replica) = groups.running(group) {
+                writes.sync()?;
                 self.repairs.cut_with_peer(replica, (first.before(), entries.first.1))?;
             }
         }

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use raft::eraftpb::MessageType;
+
 use super::recovering::{Recovered, RecoveringReplica};
 use super::snapshot_install::{self, SnapshotCheck};
 use super::snapshot_receive::SnapshotHeader;
 use super::transfer_queue::PeerFrame;
 use super::{Engine, state_batch};
 use crate::bulk::BulkBody;
+use crate::config::Sabotage;
 use crate::effects::{Effects, Role};
 use crate::error::LogError;
 use crate::fault::Fault;
@@ -15,19 +18,15 @@ use crate::group::StateBatch;
 use crate::id::GroupId;
 use crate::load::{self, LoadedGroup};
 use crate::replica::Replica;
-use crate::store::Batch;
+use crate::write_queue::{FinishedWrite, LogWrite};
 
 impl Engine {
-    /// First half of a turn: collects the writes and the messages of all groups.
+    /// Collects the changes of all groups in the open write, and all output that does not wait for one.
     ///
     /// # Errors
     ///
     /// [`LogError`] if the store or Raft fails. The caller ends the process.
     pub fn collect(&mut self, effects: &mut Effects) -> Result<(), LogError> {
-        assert!(!self.in_turn, "a collect is followed by a commit");
-        self.in_turn = true;
-        self.batch.clear();
-        self.sync = false;
         self.counters.chunks_written(self.transfers.advance_snapshots(&self.groups)?);
         for (group, header) in self.transfers.receiver.complete() {
             self.begin_install(group, header, effects)?;
@@ -37,48 +36,102 @@ impl Engine {
         effects.lost.append(&mut self.journal.take_lost());
         self.transfers.drain(&mut effects.bulk);
         effects.heartbeats.extend(std::mem::take(&mut self.heartbeats.outgoing));
-        self.groups.try_for_each_changed(|replica| {
-            self.sync |= replica.collect(&mut self.batch, effects)?;
-            Ok(())
-        })
+        self.collect_replicas(effects)?;
+        if self.has_resigned() {
+            // The others treat a silent node as they treat a dead one.
+            effects.send_now.retain(|message| message.raft().get_msg_type() == MessageType::MsgTimeoutNow);
+            effects.heartbeats.clear();
+        }
+        self.replay_committed(effects)
     }
 
-    /// Second half of a turn: writes and syncs the changes of all groups together.
+    fn collect_replicas(&mut self, effects: &mut Effects) -> Result<(), LogError> {
+        if self.released < self.writes.synced() {
+            self.released = self.writes.synced();
+            let synced = if Sabotage::ConfirmOpenWrite.is_in(self.config.sabotage) {
+                self.writes.open()
+            } else {
+                self.released
+            };
+            self.groups.for_each_awaiting(|replica| replica.persisted(synced, &mut effects.send_after));
+        }
+        self.groups.try_for_each_changed(|replica| replica.collect(&mut self.writes, effects))?;
+        self.keep_members()?;
+        self.groups.forget_changes();
+        self.journal.evict();
+        self.counters.set_log_totals(self.writes.taken_writes(), self.writes.taken_bytes());
+        Ok(())
+    }
+
+    /// Writes and syncs the collected changes of all groups on this thread, and adds the output that has waited for that.
     ///
     /// # Errors
     ///
     /// [`LogError`] if the store fails. The caller ends the process: after a failed sync the state of the
     /// disk is unknown, and a second sync would hide that.
     pub fn commit(&mut self, effects: &mut Effects) -> Result<(), LogError> {
-        assert!(self.in_turn, "a commit follows a collect");
-        if self.sync {
-            // A commit index alone is not worth a sync, so it is written with changes that need one.
-            self.write_hard_states()?;
-        } else {
-            assert!(self.batch.is_empty(), "every entry asks for a sync");
+        let earlier = effects.send_now.len();
+        loop {
+            self.writes.sync()?;
+            if self.released == self.writes.synced() {
+                return Ok(());
+            }
+            self.collect_replicas(effects)?;
+            effects.send_after.extend(effects.send_now.drain(earlier..));
         }
-        let mut sync_commits = false;
-        self.groups.for_each_changed(|replica| sync_commits |= replica.persisted(effects));
-        if sync_commits {
-            // The commit index of a change of members is on disk before any message reveals it; see
-            // `replica/change.rs`.
-            self.batch.clear();
-            self.write_hard_states()?;
-        }
-        self.keep_members()?;
-        self.groups.forget_changes();
-        self.replay_committed(effects)?;
-        self.journal.evict();
-        self.in_turn = false;
-        Ok(())
     }
 
-    /// Adds the outdated hard states to the batch, and writes and syncs it.
-    fn write_hard_states(&mut self) -> Result<(), LogError> {
-        self.groups.write_hard_states(&mut self.batch);
-        self.journal.store().write_log(&self.batch, true)?;
-        self.counters.log_written(self.batch.bytes());
-        Ok(())
+    /// Takes the collected changes, if there are any and no write is in flight. [`Engine::written`] has to follow.
+    pub fn take_write(&mut self) -> Option<LogWrite> {
+        self.writes.take()
+    }
+
+    /// Reports the end of a write.
+    ///
+    /// # Errors
+    ///
+    /// As [`Engine::commit`].
+    pub fn written(&mut self, write: FinishedWrite) -> Result<(), LogError> {
+        Ok(self.writes.finish(write)?)
+    }
+
+    /// Waits until all collected changes are on disk, with the commit indices. For rare operations that need the store at rest.
+    ///
+    /// # Errors
+    ///
+    /// As [`Engine::commit`].
+    pub fn sync_log(&mut self) -> Result<(), LogError> {
+        self.writes.request_hard_states();
+        Ok(self.writes.sync()?)
+    }
+
+    /// Whether a write is in flight.
+    pub fn is_writing(&self) -> bool {
+        self.writes.age_ticks().is_some()
+    }
+
+    /// Whether a write has been in flight for the longest election timeout. The replicas then give up their leadership, and
+    /// are silent until it ends. A pause of the whole process counts as one tick.
+    pub fn is_stalled(&self) -> bool {
+        self.writes.age_ticks() >= Some(*self.config.election_ticks.end())
+    }
+
+    fn has_resigned(&self) -> bool {
+        self.is_stalled() && !Sabotage::LeadWhileStalled.is_in(self.config.sabotage)
+    }
+
+    pub(super) fn tick_write(&mut self) {
+        let had_resigned = self.has_resigned();
+        self.writes.tick();
+        if self.has_resigned() && !had_resigned {
+            self.groups.update_running(Replica::resign);
+        }
+    }
+
+    /// Whether a group has to give way because the node has more than `bytes` unsynced. Those without a history never do: their
+    /// entries are few, and leases and sessions depend on them.
+    pub(super) fn has_more_unsynced(&self, group: GroupId, bytes: u64) -> bool {
+        self.writes.unsynced_bytes() > bytes && self.groups.spec(group).is_some_and(|spec| spec.history)
     }
 
     /// Persists changes of members after which the node has nothing to persist.
@@ -122,12 +175,9 @@ impl Engine {
             if header.index <= replica.progress.applied {
                 return Ok(receiver.delete_chunks(group)?);
             }
-            // The running replica is dropped, so its hard state has to be on disk.
-            let mut batch = Batch::default();
-            replica.write_hard_state(&mut batch);
-            if !batch.is_empty() {
-                store.write_log(&batch, true)?;
-            }
+            // The running replica is dropped, and its successor is loaded from disk.
+            self.writes.request_hard_states();
+            self.writes.sync()?;
             let term = replica.status().role.term;
             effects.roles.push((group, Role { leads: false, term, leader: None }));
             self.transfers.copies.remove(group);

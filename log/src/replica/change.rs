@@ -10,6 +10,7 @@ use std::sync::Arc;
 use raft::{ProgressState, eraftpb};
 
 use super::Replica;
+use crate::config::Sabotage;
 use crate::effects::Effects;
 use crate::fault::Fault;
 use crate::group::Contacts;
@@ -166,18 +167,34 @@ impl Replica {
         let able = others.filter_map(|voter| {
             let progress = raft.prs().get(voter.get())?;
             let able = progress.state == ProgressState::Replicate && self.peers.is_active(voter);
-            able.then_some((progress.matched, std::cmp::Reverse(voter)))
+            able.then_some((
+                progress.matched.max(self.raft.early_acknowledgement(voter)),
+                std::cmp::Reverse(voter),
+            ))
         });
         let (_, std::cmp::Reverse(to)) = able.max().filter(|_| leads)?;
         self.transfer(to);
         Some(to)
     }
 
-    /// Whether this leader has a committed change of members that is not applied. Its messages would reveal
-    /// the commit index, which has to be synced first.
-    pub(super) fn must_sync_commit(&self) -> bool {
+    /// Transfers the leadership at once, because the disk is stalled. Raft would wait for acknowledgements, which count only
+    /// after this replica's own write.
+    pub(crate) fn resign(&mut self) {
+        if let Some(to) = self.transfer_away() {
+            self.raft.start_election_at(to);
+        }
+    }
+
+    /// Whether this leader has committed a change of members since the last call. Its messages would reveal the commit index,
+    /// which has to be synced first.
+    pub(super) fn take_committed_change(&mut self) -> bool {
         let raft = self.raft.state();
-        self.raft.is_leader() && raft.has_pending_conf() && raft.raft_log.committed >= raft.pending_conf_index
+        let change = Index::new(raft.pending_conf_index);
+        self.raft.is_leader()
+            && raft.has_pending_conf()
+            && raft.raft_log.committed >= change.get()
+            && std::mem::replace(&mut self.unsynced.written_change, change) < change
+            && !self.raft.is_sabotaged(Sabotage::RevealChangeEarly)
     }
 
     /// Passes applied changes of members to Raft and to the driver.

@@ -44,10 +44,12 @@ pub(crate) fn requests(replica: &Replica) -> impl Iterator<Item = (NodeId, Group
 }
 
 /// Takes the response to a heartbeat of `leader`, if it is all that the replica has to send or write. Any other response
-/// leaves as a Raft message, after the sync.
+/// leaves as a Raft message.
 pub(crate) fn take_response(replica: &mut Replica, leader: ReplicaId) -> Option<GroupHeartbeat> {
-    (replica.is_history_whole() && replica.raft.take_only_heartbeat_response(leader))
-        .then(|| group_heartbeat(replica, leader))
+    (replica.is_history_whole()
+        && !replica.unsynced.is_blocked()
+        && replica.raft.take_only_heartbeat_response(leader))
+    .then(|| group_heartbeat(replica, leader))
 }
 
 fn group_heartbeat(from: &Replica, to: ReplicaId) -> GroupHeartbeat {

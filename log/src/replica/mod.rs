@@ -17,16 +17,17 @@ mod admission;
 mod peers;
 mod raft_node;
 mod sabotage;
-mod hard_state_record;
+mod redundant;
+mod unsynced;
 mod storage;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft::GetEntriesContext;
 use raft::eraftpb::{self, MessageType};
-use raft::{GetEntriesContext, Ready};
 
-use crate::config::Config;
+use crate::config::{Config, Sabotage};
 use crate::effects::{Effects, ReadReady, Role};
 use crate::envelope::{ENVELOPE_BYTES, Header};
 use crate::error::LogError;
@@ -38,12 +39,12 @@ use crate::log_item::LogItem;
 use crate::message::{Message, SenderInfo};
 use crate::progress::Progress;
 use crate::proposal::{Body, Proposal, Refusal};
-use crate::store::Batch;
+use crate::write_queue::{WriteNumber, WriteQueue};
 use admission::{Admission, NextEntry};
-use hard_state_record::HardStateRecord;
 use peers::Peers;
 use raft_node::RaftNode;
 use storage::GroupStorage;
+use unsynced::Unsynced;
 
 /// One replica of a group. It reads the journal and writes batches; it does no other IO.
 pub(crate) struct Replica {
@@ -55,21 +56,14 @@ pub(crate) struct Replica {
     /// The role that was last reported to the driver.
     role: Option<Role>,
     stopped: bool,
-    /// Hard state on disk. It is written with the next synced batch.
-    hard_state: HardStateRecord,
-    /// The turn that `collect` has begun and `persisted` will finish.
-    turn: Option<Turn>,
+    /// Whether the commit index on disk is below the one with which the replica has started.
+    stale_commit: bool,
+    unsynced: Unsynced,
     peers: Peers,
     /// This node, as named by the members.
     own_node: Option<NodeId>,
     /// Whether the members have changed since they were last written.
     members_changed: bool,
-}
-
-struct Turn {
-    ready: Ready,
-    after: Vec<eraftpb::Message>,
-    committed: Option<Index>,
 }
 
 /// Loaded data with which a replica starts.
@@ -115,8 +109,8 @@ impl Replica {
             admission: Admission::new(config.uncommitted_bytes_max),
             role: None,
             stopped: false,
-            hard_state: HardStateRecord::new(hard_state.commit, stale_commit),
-            turn: None,
+            stale_commit,
+            unsynced: Unsynced::default(),
         })
     }
 
@@ -269,74 +263,78 @@ impl Replica {
                 || self.next_change_step().is_some())
     }
 
-    /// First half of a turn: adds writes to the batch, and messages that may leave before the sync to the
-    /// effects. Returns whether the batch has to be synced.
-    pub(crate) fn collect(&mut self, batch: &mut Batch, effects: &mut Effects) -> Result<bool, LogError> {
-        assert!(self.turn.is_none(), "every collect is followed by a commit");
+    /// Whether output waits for a write.
+    pub(crate) fn awaits_write(&self) -> bool {
+        !self.unsynced.is_empty()
+    }
+
+    /// The writes up to `synced` are on disk: releases the messages that have waited for them.
+    pub(crate) fn persisted(&mut self, synced: WriteNumber, out: &mut Vec<Message>) {
+        while let Some(write) = self.unsynced.pop_synced(synced) {
+            if !self.stopped {
+                self.raft.persisted(write.ready);
+                self.send(write.messages, out);
+            }
+        }
+    }
+
+    /// Adds changes to the open write, and the output that need not wait for it to the effects.
+    pub(crate) fn collect(&mut self, writes: &mut WriteQueue, effects: &mut Effects) -> Result<(), LogError> {
         self.note_role(effects);
         self.continue_change();
-        if self.stopped || !self.raft.has_ready() {
-            return Ok(false);
+        if self.stopped {
+            return Ok(());
         }
-        let sync_commit = self.must_sync_commit();
-        self.hard_state.outdated_if(sync_commit);
+        if self.raft.has_ready() || self.stale_commit {
+            self.take_ready(writes, effects)?;
+        }
+        if self.unsynced.committed > self.progress.applied && !self.unsynced.is_blocked() {
+            self.apply_committed(self.unsynced.committed, effects);
+            self.raft.applied(self.progress.applied);
+        }
+        self.note_role(effects);
+        Ok(())
+    }
+
+    fn take_ready(&mut self, writes: &mut WriteQueue, effects: &mut Effects) -> Result<(), LogError> {
+        let (group, blocks_all) = (self.spec.id, self.take_committed_change() | self.raft.take_new_vote());
         let mut ready = self.raft.ready();
         if !ready.snapshot().is_empty() {
-            return Err(LogError::Raft {
-                group: self.spec.id,
-                detail: "a snapshot that is not installed".into(),
-            });
+            return Err(LogError::Raft { group, detail: "a snapshot that is not installed".into() });
         }
-        let sync = ready.must_sync() || sync_commit;
-        let items =
-            ready.take_entries().into_iter().map(|entry| LogItem::from_raft(self.spec.id, entry)).collect();
-        self.journal.append(self.spec.id, items, batch);
-        self.hard_state.outdated_if(ready.hs().is_some());
-        let mut after = ready.take_messages();
-        if !sync_commit {
-            self.send(std::mem::take(&mut after), &mut effects.send_now);
+        let items = ready.take_entries().into_iter().map(|entry| LogItem::from_raft(group, entry)).collect();
+        self.journal.append(group, items, &mut writes.batch);
+        if std::mem::take(&mut self.stale_commit) || blocks_all || ready.hs().is_some() {
+            writes.set_hard_state(group, self.current_hard_state());
+        }
+        if blocks_all || ready.must_sync() {
+            writes.request_hard_states();
+            self.unsynced.add_write(writes.open(), blocks_all);
         }
         effects.reads.extend(ready.take_read_states().iter().filter_map(|read| self.read_ready(read)));
-        let committed = ready.take_committed_entries().last().map(|entry| Index::new(entry.index));
-        after.extend(ready.take_persisted_messages());
-        self.turn = Some(Turn { ready, after, committed });
-        self.note_role(effects);
-        Ok(sync)
+        if let Some(last) = ready.committed_entries().last() {
+            self.unsynced.committed = Index::new(last.index);
+        }
+        let (number, is_leader) = (ready.number(), self.raft.is_leader());
+        let mut messages = if is_leader { ready.take_messages() } else { ready.take_persisted_messages() };
+        let skips_write =
+            if ready.must_sync() { Sabotage::AnswerBeforeSync } else { Sabotage::EmptyReadyPassesWrite };
+        if self.raft.is_sabotaged(skips_write) {
+            self.send(std::mem::take(&mut messages), &mut effects.send_now);
+        }
+        self.unsynced.hold(number, &mut messages, is_leader);
+        self.raft.collected(ready);
+        if self.unsynced.is_empty() {
+            self.raft.persisted(number);
+        }
+        self.send(messages, &mut effects.send_now);
+        Ok(())
     }
 
     fn read_ready(&self, read: &raft::ReadState) -> Option<ReadReady> {
         let token = read.request_ctx.get(8..16)?.try_into().expect("eight bytes were taken");
         let (token, index) = (u64::from_le_bytes(token), Index::new(read.index));
         Some(ReadReady { group: self.spec.id, token, index })
-    }
-
-    /// Adds the hard state to a batch that will be synced, if the one on disk is outdated.
-    pub(crate) fn write_hard_state(&mut self, batch: &mut Batch) {
-        if self.hard_state.is_outdated() {
-            let committed = Index::new(self.raft.state().raft_log.committed);
-            self.hard_state.write((self.spec.id, self.current_hard_state()), committed, batch);
-        }
-    }
-
-    /// Second half of a turn, after the batch was written. Returns whether the commit index has to be synced
-    /// as well before `effects.send_after` leaves.
-    pub(crate) fn persisted(&mut self, effects: &mut Effects) -> bool {
-        let Some(turn) = self.turn.take() else { return false };
-        self.send(turn.after, &mut effects.send_after);
-        let mut light = self.raft.persisted(turn.ready);
-        self.hard_state.outdated_if(light.commit_index().is_some());
-        // These messages depend on this node's own sync.
-        self.send(light.take_messages(), &mut effects.send_after);
-        let last_change = Index::new(self.raft.state().pending_conf_index);
-        let sync_commit = self.must_sync_commit() && self.hard_state.commit() < last_change;
-        self.hard_state.outdated_if(sync_commit);
-        let committed = light.committed_entries().last().map(|entry| Index::new(entry.index));
-        if let Some(last) = committed.max(turn.committed) {
-            self.apply_committed(last, effects);
-            self.raft.applied(self.progress.applied);
-        }
-        self.note_role(effects);
-        sync_commit
     }
 
     /// Applies all entries up to `last`, in memory, and makes them visible to readers.
@@ -359,10 +357,11 @@ impl Replica {
         }
     }
 
-    fn send(&mut self, messages: Vec<eraftpb::Message>, out: &mut Vec<Message>) {
+    fn send(&mut self, mut messages: Vec<eraftpb::Message>, out: &mut Vec<Message>) {
         if messages.is_empty() {
             return;
         }
+        redundant::drop_redundant(&mut messages);
         let stored_by_all = self.stored_by_all_now();
         self.peers.stored_by_all = stored_by_all;
         let sender =
@@ -406,14 +405,7 @@ impl Replica {
         HardState {
             term: Term::new(raft.term),
             vote: Some(raft.vote).filter(|id| *id != 0).map(ReplicaId::new),
-            // The commit index on disk must not be above the last entry on disk. Within a turn both are in
-            // the same batch. There it must also cover a change of members that is followed by another one: a
-            // replica that has the second entry after a crash then knows that the first is committed.
-            commit: Index::new(if self.turn.is_some() {
-                raft.raft_log.committed
-            } else {
-                raft.raft_log.committed.min(raft.raft_log.persisted)
-            }),
+            commit: Index::new(raft.raft_log.committed),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use raft::eraftpb::{self, ConfChangeV2, MessageType};
-use raft::{GetEntriesContext, LightReady, ProgressState, Raft, RawNode, Ready, SnapshotStatus, StateRole};
+use raft::{GetEntriesContext, ProgressState, Raft, RawNode, Ready, SnapshotStatus, StateRole};
 
 use super::sabotage;
 use super::storage::GroupStorage;
@@ -30,6 +30,10 @@ pub(super) struct RaftNode {
     receiving_snapshot: BTreeMap<ReplicaId, u32>,
     /// Term and index of the last response that accepted an append.
     acknowledged: Option<(Term, Index)>,
+    /// Term and vote at the last `Ready`.
+    vote: (u64, u64),
+    /// The highest response of each follower whose disk is ahead of this leader's.
+    early_responses: BTreeMap<u64, eraftpb::Message>,
     /// Number of the last request for a read index. It begins with the seed, so that another start uses others.
     read_attempt: u64,
     sabotage: Option<Sabotage>,
@@ -50,6 +54,8 @@ impl RaftNode {
         let election_timeouts = ElectionTimeouts { seed, place, ticks: config.election_ticks.clone() };
         let receiving_snapshot = BTreeMap::new();
         let mut raft = Self {
+            vote: (node.raft.term, node.raft.vote),
+            early_responses: BTreeMap::new(),
             node,
             election_timeouts,
             receiving_snapshot,
@@ -83,15 +89,25 @@ impl RaftNode {
 
     /// Begins an election.
     pub(super) fn campaign(&mut self) -> raft::Result<()> {
-        let result = self.node.campaign();
+        let result = if self.may_campaign() { self.node.campaign() } else { Ok(()) };
         self.set_election_timeout();
         result
+    }
+
+    /// An only voter wins at once, and Raft requires a new leader to have its whole log on disk.
+    fn may_campaign(&self) -> bool {
+        let raft = &self.node.raft;
+        self.is_leader()
+            || raft.raft_log.persisted == raft.raft_log.last_index()
+            || !raft.prs().has_quorum(&[raft.id].into_iter().collect())
     }
 
     /// Advances the time by one tick. Reports a failure for followers that have stopped requesting their
     /// snapshot, so that Raft offers it again.
     pub(super) fn tick(&mut self) {
-        self.node.tick();
+        if self.may_campaign() {
+            self.node.tick();
+        }
         self.set_election_timeout();
         let raft = &self.node.raft;
         let leads = raft.state == StateRole::Leader;
@@ -112,6 +128,11 @@ impl RaftNode {
     /// Processes a message from a peer. A message that Raft refuses is dropped, as a lossy network would do.
     pub(super) fn step(&mut self, mut message: eraftpb::Message) {
         sabotage::change_message(self.sabotage, &mut self.node.raft, &mut message);
+        match message.get_msg_type() {
+            MessageType::MsgTimeoutNow if !self.may_campaign() => return,
+            MessageType::MsgAppendResponse => self.limit_to_persisted(&mut message),
+            _ => {}
+        }
         let is_empty_append = message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
         let (committed, queued) = (self.node.raft.raft_log.committed, self.node.raft.msgs.len());
         let _refused = self.node.step(message);
@@ -120,6 +141,27 @@ impl RaftNode {
         }
         sabotage::change_answers(self.sabotage, &mut self.node.raft);
         self.set_election_timeout();
+    }
+
+    /// Lets an acknowledgement count only as far as this leader's own disk has come, and keeps the rest for later. So the leader
+    /// applies each entry before any follower does. Drivers rely on that: what a client was told is in the leader's state.
+    fn limit_to_persisted(&mut self, response: &mut eraftpb::Message) {
+        let persisted = self.node.raft.raft_log.persisted;
+        if self.is_leader()
+            && response.term == self.node.raft.term
+            && !response.reject
+            && response.index > persisted
+        {
+            if response.index > self.early_acknowledgement(ReplicaId::new(response.from)) {
+                self.early_responses.insert(response.from, response.clone());
+            }
+            response.index = persisted;
+        }
+    }
+
+    /// The last entry that a follower has acknowledged ahead of this leader's disk, or 0.
+    pub(super) fn early_acknowledgement(&self, follower: ReplicaId) -> u64 {
+        self.early_responses.get(&follower.get()).map_or(0, |response| response.index)
     }
 
     /// Drops the newest message if it acknowledges the same entries as the last one did, and answers an append that has
@@ -193,6 +235,11 @@ impl RaftNode {
         }
     }
 
+    /// Tells a follower to begin an election now.
+    pub(super) fn start_election_at(&mut self, follower: ReplicaId) {
+        self.node.raft.send_timeout_now(follower.get());
+    }
+
     /// Requests a read index. The context of the answer begins with `context`.
     pub(super) fn read_index(&mut self, mut context: Vec<u8>) {
         // With the same context, a late response to an earlier attempt would confirm this one at a deposed leader.
@@ -247,16 +294,32 @@ impl RaftNode {
         self.node.has_ready()
     }
 
-    /// Returns Raft's output. [`RaftNode::persisted`] has to follow.
+    /// Returns Raft's output. [`RaftNode::collected`] has to follow.
     pub(super) fn ready(&mut self) -> Ready {
         self.node.ready()
     }
 
-    /// Reports that the entries of `ready` are on disk. Returns the output that depends on it.
-    pub(super) fn persisted(&mut self, ready: Ready) -> LightReady {
-        let light = self.node.advance_append(ready);
-        self.set_election_timeout();
-        light
+    /// Whether term or vote have changed since the last call.
+    pub(super) fn take_new_vote(&mut self) -> bool {
+        let vote = (self.node.raft.term, self.node.raft.vote);
+        std::mem::replace(&mut self.vote, vote) != vote
+    }
+
+    /// Reports that the entries of `ready` are in the journal.
+    pub(super) fn collected(&mut self, ready: Ready) {
+        self.node.advance_append_async(ready);
+    }
+
+    /// Reports that all output up to the `Ready` with this number is on disk.
+    pub(super) fn persisted(&mut self, ready: u64) {
+        self.node.on_persist_ready(ready);
+        for response in std::mem::take(&mut self.early_responses).into_values() {
+            self.step(response);
+        }
+    }
+
+    pub(super) fn is_sabotaged(&self, sabotage: Sabotage) -> bool {
+        sabotage.is_in(self.sabotage)
     }
 
     /// Reports that all entries up to `index` are applied.

@@ -39,8 +39,11 @@ impl Replica {
     ) -> ReplicaStatus {
         let raft = self.raft.state();
         if replica == self.spec.replica {
-            let (matched, active, history_whole) =
-                (Some(tail.last()), !self.stopped, Some(tail.missing_below.is_none()));
+            let (matched, active, history_whole) = (
+                Some(Index::new(raft.raft_log.persisted)),
+                !self.stopped,
+                Some(tail.missing_below.is_none()),
+            );
             return ReplicaStatus { replica, node, standing, matched, active, history_whole };
         }
         let progress = raft.prs().get(replica.get()).filter(|_| self.raft.is_leader());

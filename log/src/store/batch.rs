@@ -54,6 +54,12 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// Adds the changes of another batch behind those of this one.
+    pub(crate) fn append(&mut self, other: Self) {
+        self.bytes += other.bytes;
+        self.ops.extend(other.ops);
+    }
+
     /// Sets a key.
     pub fn put(&mut self, space: Space, key: &[u8], value: impl Into<Bytes>) {
         let value = value.into();

@@ -54,7 +54,8 @@ pub struct RocksStore {
     blob_gc_cutoff: Mutex<f64>,
     /// Size at which a blob file ends.
     blob_file_bytes: u64,
-    synced: SyncedFile,
+    /// Locked during a write of the log. Only the last write may be unsynced, or a start could not tell a power cut from damage.
+    synced: Mutex<SyncedFile>,
     torn_files: Vec<PathBuf>,
     /// The last field, so it is released after the databases are closed.
     lock: FolderLock,
@@ -282,6 +283,7 @@ impl StoreView<'_> {
 
 impl Store for RocksStore {
     fn write_log(&self, batch: &Batch, sync: bool) -> Result<(), StoreError> {
+        let synced = self.synced.lock().expect("no write panics");
         self.check()?;
         assert!(batch.ops().iter().all(|op| op.space().in_log()), "only log spaces go to the log half");
         let mut options = WriteOptions::default();
@@ -290,7 +292,7 @@ impl Store for RocksStore {
         self.log.write_opt(self.translate(batch), &options).map_err(|error| self.fatal(&error))?;
         if sync
             && self.sync
-            && let Err(error) = self.synced.write(self.log.latest_sequence_number())
+            && let Err(error) = synced.write(self.log.latest_sequence_number())
         {
             self.stopped.store(true, Ordering::Release);
             return Err(io_error(&self.path, &error));

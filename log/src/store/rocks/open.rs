@@ -96,7 +96,7 @@ impl RocksStore {
         let flushed = log.latest_sequence_number();
         Ok(Self {
             path: path.to_owned(),
-            synced: SyncedFile::open(&log_path, flushed).map_err(|error| io_error(&log_path, &error))?,
+            synced: SyncedFile::open(&log_path, flushed).map_err(|error| io_error(&log_path, &error))?.into(),
             log,
             state,
             buffer: Mutex::default(),

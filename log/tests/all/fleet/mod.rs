@@ -19,6 +19,8 @@ const CHUNK_BYTES: u64 = 300;
 pub(crate) struct Node {
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) engine: Option<Engine>,
+    /// The write in flight.
+    write: Option<LogWrite>,
     started: u64,
     boot: u64,
     pub(crate) machines: BTreeMap<GroupId, Machine>,
@@ -85,6 +87,7 @@ impl Fleet {
         let node = || Node {
             store: Arc::new(MemoryStore::new()),
             engine: None,
+            write: None,
             started: 0,
             boot: 0,
             machines: BTreeMap::new(),
@@ -177,6 +180,7 @@ impl Fleet {
         let groups: Vec<_> = specs.iter().map(|spec| spec.id).collect();
         let mut startup = Startup::new(store, config, self.seed, specs)
             .unwrap_or_else(|error| panic!("seed {}: node {at}: {error:?}", self.seed));
+        self.nodes[at].write = None;
         self.nodes[at].machines.clear();
         for group in groups {
             let mut machine = Machine::default();
@@ -209,6 +213,9 @@ impl Fleet {
     pub(crate) fn crash(&mut self, at: usize) {
         self.nodes[at].engine = None;
         let kept = self.pick(3);
+        if let Some(write) = self.nodes[at].write.take().filter(|_| kept > 1) {
+            drop(write.run());
+        }
         self.nodes[at].store.crash(kept);
         if self.damaged_disk == Some(at) && self.random(3) == 0 {
             self.rot(at);
@@ -256,6 +263,12 @@ impl Fleet {
         let mut effects = Effects::default();
         let now = TICK * u32::try_from(self.now - self.nodes[at].started).unwrap();
         engine.tick(now);
+        if self.nodes[at].write.is_some()
+            && self.random(3) != 0
+            && let Some(write) = self.nodes[at].write.take()
+        {
+            engine.written(write.run()).unwrap();
+        }
         engine.collect(&mut effects).unwrap();
         let bulk: usize = effects.bulk.iter().map(Bulk::encoded_len).sum();
         assert!(bulk < 40 * CHUNK_BYTES as usize, "seed {}: {bulk} bytes of bulk in a turn", self.seed);
@@ -269,7 +282,12 @@ impl Fleet {
             self.crash(at);
             return;
         }
-        engine.commit(&mut effects).unwrap();
+        // With every other seed, writes take some turns.
+        if self.seed.is_multiple_of(2) && !self.quiet {
+            self.nodes[at].write = engine.take_write().or(self.nodes[at].write.take());
+        } else {
+            engine.commit(&mut effects).unwrap();
+        }
         self.post(at, &mut effects.send_after);
         for (group, index) in effects.installed.drain(..) {
             self.installed += 1;
