@@ -82,7 +82,7 @@ export function Refusals() {
     { title: 'Who', width: 170, cell: who },
     { title: 'User', width: 90, cell: ({ user }) => user ?? html`<span class="soft">none</span>` },
     { title: 'Address', width: 132, kind: 'mono soft optional', cell: (one) => one.address },
-    { title: 'Why', kind: 'wraps', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
+    { title: 'Why', kind: 'wraps essential', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
     { title: 'Times', width: 68, kind: 'right', cell: (one) => number(one.times) },
     { title: 'Last', width: 88, kind: 'right soft', cell: (one) => html`<${Age} at=${one.last} />` },
     { width: 112, kind: 'right', cell: remedy },
