@@ -5,9 +5,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::table::Workload;
+use holdfast_node::admin::ApiArgs;
+
+use super::metrics::metric;
+use super::table::{Setup, Workload};
 use super::{BenchArgs, TIMEOUT};
 use crate::cluster::{Cluster, ClusterConfig, Node};
+use crate::http;
 use crate::load::{self, Figures, LoadArgs};
 use crate::seed::Seed;
 
@@ -22,7 +26,15 @@ pub(super) fn measure(
 ) -> io::Result<Figures> {
     let cluster = start_balanced(binary, nodes, args.dir.clone())?;
     let load = args.load(workload, cluster.nodes()[0].mqtt().address);
-    let figures = spread_load(load, cluster.nodes()).measure()?;
+    if let Setup::SlowDisk { sync_micros } = workload.setup {
+        let no_faults = || io::Error::other(cluster.why_no_injection().unwrap_or("no faults").to_owned());
+        cluster
+            .nodes()
+            .iter()
+            .try_for_each(|node| node.faults().ok_or_else(no_faults)?.set_sync_micros(sync_micros))?;
+    }
+    let apis: Vec<_> = cluster.nodes().iter().filter_map(Node::api).cloned().collect();
+    let figures = with_window_commits(&spread_load(load, cluster.nodes()), &apis)?;
     cluster.nodes().iter().try_for_each(|node| node.stop(TIMEOUT))?;
     Ok(figures)
 }
@@ -83,4 +95,20 @@ pub(super) fn wait_for_balanced_leaders(cluster: &Cluster) -> io::Result<()> {
         std::thread::sleep(Duration::from_millis(100));
     }
     Err(io::Error::other("the leaders were not balanced over the nodes in time"))
+}
+
+/// Runs a load. If its subscribers acknowledge late and the nodes count commits of windows, those after the warm-up are a figure.
+pub(super) fn with_window_commits(load: &LoadArgs, apis: &[ApiArgs]) -> io::Result<Figures> {
+    const COUNTER: &str = "holdfast_window_commits_total";
+    if load.ack_delay == 0 || !http::get(&apis[0], "/metrics", TIMEOUT)?.1.contains(COUNTER) {
+        return load.measure();
+    }
+    let total = || apis.iter().map(|api| metric(api, COUNTER)).sum::<io::Result<f64>>();
+    let (mut figures, commits) = during_load(&LoadArgs { duration: 0.0, ..load.clone() }, || {
+        let before = total()?;
+        std::thread::sleep(Duration::from_secs_f64(load.duration));
+        Ok(total()? - before)
+    })?;
+    figures.set_round("window_commits_per_message", commits / figures.get("delivered").unwrap_or(f64::NAN));
+    Ok(figures)
 }

@@ -23,14 +23,15 @@ use table::{Better, Setup, TABLE, Workload};
 mod moves;
 mod scale;
 mod message_costs;
+mod fleet_table;
 mod table;
 mod machine;
 mod disk;
 mod access;
 mod integrations;
 mod http_sink;
-mod metrics;
 mod cluster;
+mod metrics;
 
 /// Time that a broker has to accept clients after its start, and to stop.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -99,7 +100,11 @@ impl BenchArgs {
         let mut report = machine::describe(self, &brokers)?;
         header(&mut report, &brokers);
         let mut raw = Map::new();
-        for workload in TABLE.iter().filter(|w| self.only.as_ref().is_none_or(|o| w.name.contains(o))) {
+        for workload in TABLE
+            .iter()
+            .chain(fleet_table::FLEET_TABLE)
+            .filter(|w| self.only.as_ref().is_none_or(|o| w.name.contains(o)))
+        {
             let results = self.compare(workload, &brokers);
             rows(&mut report, workload, &results);
             raw.insert(workload.name.to_owned(), json(&brokers, &results)?);
@@ -146,7 +151,9 @@ impl BenchArgs {
                 if workload.setup.is_for_holdfast_alone() && !is_holdfast {
                     continue;
                 }
-                if workload.setup != Setup::Default && matches!(broker.deployment, Deployment::Cluster(..)) {
+                if !matches!(workload.setup, Setup::Default | Setup::SlowDisk { .. })
+                    && matches!(broker.deployment, Deployment::Cluster(..))
+                {
                     // Rules, TLS and WebSocket cost the same there.
                     continue;
                 }
@@ -164,6 +171,11 @@ impl BenchArgs {
 
     fn measure(&self, workload: &Workload, deployment: &Deployment) -> io::Result<Figures> {
         match deployment {
+            Deployment::Single(broker::Launcher::Holdfast(path))
+                if matches!(workload.setup, Setup::SlowDisk { .. }) =>
+            {
+                cluster::measure(self, workload, (path, 1))
+            }
             Deployment::Single(launcher) => self.measure_one(workload, launcher),
             Deployment::Cluster(path, nodes) => cluster::measure(self, workload, (path, *nodes)),
         }
@@ -182,7 +194,7 @@ impl BenchArgs {
         let mut instance = Instance::new(self.dir.as_deref())?;
         let mut load = self.load(workload, instance.address());
         match workload.setup {
-            Setup::Default | Setup::Credentials | Setup::ChangedRoles => {}
+            Setup::Default | Setup::Credentials | Setup::ChangedRoles | Setup::SlowDisk { .. } => {}
             Setup::Integration(setup) => return integrations::measure(self, workload, setup, launcher),
             Setup::Acl(acl) => instance.set_acl(acl)?,
             Setup::Listener(transport) => {
@@ -200,6 +212,9 @@ impl BenchArgs {
                 access::import(&instance.api(), broker.pid(), count)
             }
             Setup::ChangedRoles => access::change_roles(&instance.api(), &load),
+            _ if matches!(launcher, broker::Launcher::Holdfast(_)) => {
+                cluster::with_window_commits(&load, &[instance.api()])
+            }
             _ => load.measure(),
         };
         let mut figures = measured.map_err(|error| match broker.exited() {

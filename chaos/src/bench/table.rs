@@ -28,6 +28,8 @@ pub(super) enum Setup {
     ChangedRoles,
     /// With integrations or events. Only `holdfast` has them.
     Integration(IntegrationSetup),
+    /// Each sync takes this much longer. Other brokers do not sync.
+    SlowDisk { sync_micros: u32 },
 }
 
 /// The integrations of a workload.
@@ -69,11 +71,11 @@ pub(super) enum Better {
     Lower,
 }
 
-const fn higher(key: &'static str, label: &'static str) -> Figure {
+pub(super) const fn higher(key: &'static str, label: &'static str) -> Figure {
     Figure { key, label, better: Better::Higher }
 }
 
-const fn lower(key: &'static str, label: &'static str) -> Figure {
+pub(super) const fn lower(key: &'static str, label: &'static str) -> Figure {
     Figure { key, label, better: Better::Lower }
 }
 
@@ -87,12 +89,14 @@ const STEADY_ON_DISK: &[Figure] = &[
     higher("messages_per_second", "messages/s"),
     higher("messages_per_broker_cpu_second", "messages per broker CPU second"),
     lower("latency_p99_us", "latency p99, us"),
+    lower("latency_p99_to_mean", "latency p99 to its mean"),
     higher("payload_mb_per_second", "payload published, MB/s"),
     lower("write_amplification", "bytes to disk per payload byte"),
     higher("messages_per_sync", "messages published per sync"),
     lower("cpu_percent_worker", "processor time of the workers, %"),
     lower("cpu_percent_hub", "processor time of the hub, %"),
     lower("cpu_percent_rocksdb", "processor time of flushes and compactions, %"),
+    lower("cpu_percent_log", "processor time of the log writer, %"),
     lower("cpu_percent_link", "processor time of the link to other nodes, %"),
 ];
 const PACED: &[Figure] = &[
@@ -108,6 +112,7 @@ const SINGLE_MESSAGES: &[Figure] = &[
     lower("latency_p99_us", "latency p99, us"),
     lower("cpu_percent_worker", "processor time of the workers, %"),
     lower("cpu_percent_hub", "processor time of the hub, %"),
+    lower("cpu_percent_log", "processor time of the log writer, %"),
     lower("cpu_percent_link", "processor time of the link to other nodes, %"),
 ];
 const CONNECT: &[Figure] = &[

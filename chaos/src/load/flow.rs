@@ -6,6 +6,7 @@ use std::time::Instant;
 use hdrhistogram::Histogram;
 
 use super::connections::{Connections, Handler};
+use super::delayed_acks::DelayedAcks;
 use crate::wire::{self, Ack, Level, Packet, Publish};
 
 /// One delivery in this many has its latency recorded: enough for percentiles, and cheap for the driver.
@@ -156,6 +157,9 @@ pub(super) struct Flow {
     pub(super) fault: Option<String>,
     /// Messages that the rate permits now; `None` without a rate.
     pub(super) tokens: Option<u64>,
+    /// Messages that a publisher sends at once, at most.
+    pub(super) burst_max: u64,
+    pub(super) acks: DelayedAcks,
     /// Connection that gets the next message of a rate.
     next_publisher: usize,
     qos: u8,
@@ -176,6 +180,8 @@ impl Flow {
             latency,
             fault: None,
             tokens: None,
+            burst_max: u64::MAX,
+            acks: DelayedAcks::default(),
             next_publisher: 0,
             qos,
             start: Instant::now(),
@@ -189,6 +195,9 @@ impl Flow {
         // A rate permits only a few messages at a time, so the publishers take turns.
         let first = if self.tokens.is_some() { self.next_publisher } else { 0 };
         for connection in (first..self.roles.len()).chain(0..first) {
+            if self.tokens == Some(0) {
+                break;
+            }
             let Role::Source(source) = &mut self.roles[connection] else { continue };
             let group = &mut self.groups[source.group];
             let mut allowed = group.allowance().min(source.left);
@@ -198,7 +207,7 @@ impl Flow {
             } else {
                 allowed = allowed.min(source.inflight_max - source.unacked);
             }
-            allowed = allowed.min(self.tokens.unwrap_or(u64::MAX));
+            allowed = allowed.min(self.tokens.unwrap_or(u64::MAX)).min(self.burst_max);
             if allowed == 0 {
                 continue;
             }
@@ -221,6 +230,10 @@ impl Flow {
             more |= connections.flush(connection)? && count < allowed;
         }
         Ok(more)
+    }
+
+    pub(super) fn send_due_acks(&mut self, connections: &mut Connections) -> io::Result<()> {
+        self.acks.send_due(self.start.elapsed().as_nanos() as u64, connections)
     }
 
     /// Number of published messages: the acknowledged ones, at QoS 0 the sent ones.
@@ -269,10 +282,11 @@ impl Handler for Flow {
                 if let Role::Sink(group) = self.roles[connection] {
                     self.on_delivery(group, payload);
                 }
+                let kind = if qos == 1 { Ack::Puback } else { Ack::Pubrec };
                 match qos {
                     0 => {}
-                    1 => wire::ack(out, Ack::Puback, packet_id),
-                    _ => wire::ack(out, Ack::Pubrec, packet_id),
+                    _ if self.acks.delay > 0 => self.acks.push(self.now, connection, kind, packet_id),
+                    _ => wire::ack(out, kind, packet_id),
                 }
             }
             Packet::Ack { kind: Ack::Puback | Ack::Pubcomp, code, .. } => self.on_ack(connection, code),

@@ -18,6 +18,7 @@ pub use figures::Figures;
 pub(crate) use forward::forward;
 pub(crate) use sessions::{DurableClients, store_backlog};
 
+mod latency;
 mod steady;
 mod connect;
 mod idle;
@@ -28,6 +29,7 @@ mod forward;
 mod sessions;
 mod bulk;
 mod flow;
+mod delayed_acks;
 mod clients;
 mod connections;
 mod meter;
@@ -52,6 +54,8 @@ pub enum Workload {
     Resume,
     /// Retained messages (10,000): set them all, then read them all
     Retained,
+    /// The time of single requests of each kind, beside pairs that send at --rate
+    Latency,
 }
 
 /// Arguments of `holdfast-chaos load`.
@@ -107,6 +111,15 @@ pub struct LoadArgs {
     /// Messages per second, in all; 0: as many as flow control permits
     #[arg(long, default_value_t = 0)]
     pub rate: u64,
+    /// With --rate: publishers send single messages in turn, as devices do, and a pair subscribes to its one topic
+    #[arg(long, requires = "rate", conflicts_with = "topics")]
+    pub fleet: bool,
+    /// The subscribers are members of one shared subscription (fan-in, fan-out)
+    #[arg(long)]
+    pub shared: bool,
+    /// Subscribers acknowledge after this time, as over a real network (fan-in, fan-out, p2p)
+    #[arg(long, default_value_t = 0, value_name = "MS")]
+    pub ack_delay: u32,
     /// Number of topics that each publisher uses in turn
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub topics: u32,
@@ -148,6 +161,9 @@ impl LoadArgs {
             clean: false,
             durable: false,
             rate: 0,
+            fleet: false,
+            shared: false,
+            ack_delay: 0,
             topics: 1,
             mqtt: 4,
             messages: None,
@@ -179,6 +195,7 @@ impl LoadArgs {
             Workload::Backlog => backlog::run(self),
             Workload::Resume => resume::run(self),
             Workload::Retained => retained::run(self),
+            Workload::Latency => latency::run(self),
         }
     }
 

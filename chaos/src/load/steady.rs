@@ -39,6 +39,10 @@ pub(super) fn run(args: &LoadArgs, is_done: &dyn Fn() -> bool) -> io::Result<Fig
     let participants = participants(args);
     let mut connections = args.connections(args.payload as usize)?;
     let mut flow = Flow::new(args.qos, participants.groups.clone());
+    flow.acks.delay = u64::from(args.ack_delay) * 1_000_000;
+    if args.fleet {
+        flow.burst_max = 1;
+    }
     clients::connect_all(&mut connections, &participants.subscribers)?;
     let limits = clients::connect_all(&mut connections, &participants.publishers)?;
     let group = |index: usize| if participants.groups.len() > 1 { index } else { 0 };
@@ -90,16 +94,19 @@ fn participants(args: &LoadArgs) -> Participants {
         durable: false,
         filter: None,
     };
+    let filter = |index: usize| match pairs {
+        true if args.fleet => format!("load/{run}/{index}/0"),
+        true => format!("load/{run}/{index}/#"),
+        false if args.shared => format!("$share/load/load/{run}/#"),
+        false => format!("load/{run}/#"),
+    };
     let subscriber = |index: usize| LoadClient {
         durable: args.durable,
-        filter: Some((
-            if pairs { format!("load/{run}/{index}/#") } else { format!("load/{run}/#") },
-            args.qos,
-        )),
+        filter: Some((filter(index), args.qos)),
         ..client("sub", index)
     };
     let topics = |publisher: usize| (0..args.topics).map(|t| format!("load/{run}/{publisher}/{t}")).collect();
-    let fan_out = if pairs { 1 } else { subscribers as u64 };
+    let fan_out = if pairs || args.shared { 1 } else { subscribers as u64 };
     let window = args.window.unwrap_or(match args.qos {
         0 => WINDOW_QOS_0.min(WINDOW_DELIVERIES / fan_out.max(1)),
         _ => WINDOW_QOS_1.min(WINDOW_DELIVERIES / fan_out.max(1)),
@@ -157,6 +164,7 @@ impl SteadyLoad<'_> {
     }
 
     fn poll(&mut self, timeout: Duration) -> io::Result<()> {
+        self.flow.send_due_acks(&mut self.connections)?;
         self.connections.poll_events(timeout, &mut self.flow)?;
         if let Some(fault) = self.flow.fault.take() {
             return Err(io::Error::other(fault));
@@ -217,6 +225,8 @@ fn describe(args: &LoadArgs, flow: &Flow, reading: &Reading, (published, deliver
     for (name, quantile) in [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p999", 0.999), ("max", 1.0)] {
         figures.set(&format!("latency_{name}_us"), flow.latency.value_at_quantile(quantile));
     }
+    figures
+        .set_round("latency_p99_to_mean", flow.latency.value_at_quantile(0.99) as f64 / flow.latency.mean());
     if !flow.ack_latency.is_empty() {
         for (name, quantile) in [("p50", 0.5), ("p99", 0.99), ("max", 1.0)] {
             figures.set(&format!("ack_latency_{name}_us"), flow.ack_latency.value_at_quantile(quantile));

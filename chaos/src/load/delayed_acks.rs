@@ -1,0 +1,39 @@
+//! Acknowledgements of subscribers that are far away.
+
+use std::collections::VecDeque;
+use std::io;
+
+use super::connections::Connections;
+use crate::wire::{self, Ack};
+
+/// Times are in nanoseconds since the start of the load.
+#[derive(Default)]
+pub(super) struct DelayedAcks {
+    pub(super) delay: u64,
+    waiting: VecDeque<DelayedAck>,
+}
+
+struct DelayedAck {
+    due_at: u64,
+    connection: usize,
+    kind: Ack,
+    packet_id: u16,
+}
+
+impl DelayedAcks {
+    pub(super) fn push(&mut self, now: u64, connection: usize, kind: Ack, packet_id: u16) {
+        self.waiting.push_back(DelayedAck { due_at: now + self.delay, connection, kind, packet_id });
+    }
+
+    pub(super) fn send_due(&mut self, now: u64, connections: &mut Connections) -> io::Result<()> {
+        let mut written = Vec::new();
+        while let Some(ack) = self.waiting.front().filter(|ack| ack.due_at <= now)
+            && let Some(out) = connections.write_buffer(ack.connection)
+        {
+            wire::ack(out, ack.kind, ack.packet_id);
+            written.push(ack.connection);
+            self.waiting.pop_front();
+        }
+        written.into_iter().try_for_each(|connection| connections.flush(connection).map(drop))
+    }
+}
