@@ -27,12 +27,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Assumed round trip before the first measurement, as in a LAN. The default of 333 ms would turn a lost first
 /// packet into a delay of a second.
 const INITIAL_RTT: Duration = Duration::from_millis(10);
+/// Longest wait of an ACK. It is also the pause of a sender whose congestion window has shrunk to a few packets.
+const ACK_DELAY: Duration = Duration::from_millis(10);
 /// Maximum datagram size. Ten datagrams are sent in one call, which the kernel limits to 64 KiB.
 pub(super) const MTU_BYTES_MAX: u16 = 6_400;
-/// Flow-control window of a stream in bytes. It allows a gigabyte per second at a round trip of 1 ms, and limits
+/// Flow-control window of a stream in bytes. It allows a gigabyte per second at a round trip of 4 ms, and limits
 /// the data that can delay a control frame. The windows of all streams together stay below that of the connection,
 /// so that a stream which nobody reads cannot block another.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// Maximum number of open streams. More than there are lanes, so that a new lane needs no new protocol version.
 const STREAMS_MAX: u32 = 16;
@@ -159,10 +161,14 @@ impl IdentifiedConnection {
 pub(super) fn transport_config() -> Arc<quinn::TransportConfig> {
     let mut mtu = quinn::MtuDiscoveryConfig::default();
     mtu.upper_bound(MTU_BYTES_MAX);
+    // An ACK waits for more packets than by default, so most of them travel with data.
+    let mut acks = quinn::AckFrequencyConfig::default();
+    acks.ack_eliciting_threshold(4_u32.into()).max_ack_delay(Some(ACK_DELAY));
     let mut config = quinn::TransportConfig::default();
     config
         .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("seconds fit")))
         .keep_alive_interval(Some(KEEP_ALIVE))
+        .ack_frequency_config(Some(acks))
         .initial_rtt(INITIAL_RTT)
         .mtu_discovery_config(Some(mtu))
         .stream_receive_window(STREAM_WINDOW_BYTES.into())

@@ -26,14 +26,19 @@ mod close_code;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_log::NodeId;
 use tokio::runtime;
 use tokio::sync::Notify;
 use tracing::{error, warn};
+
+use self::inbox::Inbox;
+use self::peer::PeerState;
+use self::shared::{PeerTask, Shared};
 
 pub use close_code::CloseCode;
 pub use frame::{EntryPosition, FRAME_BYTES_MAX, Frame, FrameError, Proposed};
@@ -42,10 +47,6 @@ pub use inbox::Wake;
 pub use lane::{Lane, QUEUE_NAMES, QUEUES};
 pub use net::{Incoming, Net, Peer, PeerFigures, Reply, SendError, SingleNodeNet};
 pub use tls::{CertFiles, Certificates, TlsError};
-
-use self::inbox::Inbox;
-use self::peer::PeerState;
-use self::shared::{PeerTask, Shared};
 
 /// Default interval between two checks for changed certificate files.
 pub const CERTIFICATES_CHECK: Duration = Duration::from_secs(10);
@@ -86,6 +87,7 @@ pub struct Link {
     thread: Option<JoinHandle<()>>,
     address: SocketAddr,
     asked: AtomicU64,
+    has_queued: AtomicBool,
     seed: u64,
 }
 
@@ -126,7 +128,16 @@ impl Link {
             runtime.shutdown_background();
         })?;
         let (thread, asked) = (Some(thread), AtomicU64::new(0));
-        Ok(Self { shared, runtime: handle, stop, thread, address, asked, seed: config.seed })
+        Ok(Self {
+            shared,
+            runtime: handle,
+            stop,
+            thread,
+            address,
+            asked,
+            has_queued: AtomicBool::new(false),
+            seed: config.seed,
+        })
     }
 
     /// Address that the socket is bound to.
@@ -176,12 +187,37 @@ impl Link {
     /// # Errors
     /// [`SendError`] if the frame was not queued. The caller keeps it or drops it.
     pub fn send(&self, to: NodeId, lane: Lane, frame: &Frame) -> Result<(), SendError> {
+        let (peer, bytes) = self.encode_for(to, frame)?;
+        peer.queues[lane.queue_index()].push(bytes)
+    }
+
+    /// As [`Link::send`], but the frame may wait for [`Link::flush_queued`].
+    ///
+    /// # Errors
+    /// The same.
+    pub fn queue(&self, to: NodeId, lane: Lane, frame: &Frame) -> Result<(), SendError> {
+        let (peer, bytes) = self.encode_for(to, frame)?;
+        peer.queues[lane.queue_index()].append(bytes)?;
+        self.has_queued.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Wakes the thread of the link once for all queued frames.
+    pub fn flush_queued(&self) {
+        if self.has_queued.swap(false, Ordering::AcqRel) {
+            let shared = Arc::clone(&self.shared);
+            self.runtime.spawn(async move {
+                shared.peers().values().flat_map(|peer| &peer.state.queues).for_each(queue::Queue::notify);
+            });
+        }
+    }
+
+    fn encode_for(&self, to: NodeId, frame: &Frame) -> Result<(Arc<PeerState>, Bytes), SendError> {
         let peer = self.shared.peer(to).ok_or(SendError::NotConnected)?;
         if peer.generation().is_none() {
             return Err(SendError::NotConnected);
         }
-        let bytes = frame.encode().map_err(|_| SendError::TooLarge)?;
-        peer.queues[lane.queue_index()].push(bytes)
+        Ok((peer, frame.encode().map_err(|_| SendError::TooLarge)?))
     }
 
     /// Sends a question to the node at `address` (`HOST:PORT`), which may be this node. Returns a token.
@@ -218,6 +254,10 @@ impl Link {
 impl Net for Link {
     fn send(&mut self, to: NodeId, lane: Lane, frame: &Frame) -> Result<(), SendError> {
         Link::send(self, to, lane, frame)
+    }
+
+    fn busy_time(&self) -> Option<Duration> {
+        Some(self.runtime.metrics().worker_total_busy_duration(0))
     }
 
     fn take(&mut self, out: &mut Vec<Incoming>) {

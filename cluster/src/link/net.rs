@@ -133,6 +133,14 @@ pub trait Net {
     /// keeps others if they matter.
     fn send(&mut self, to: NodeId, lane: Lane, frame: &Frame) -> Result<(), SendError>;
 
+    /// Ends a turn of the sender. A network may keep frames until then, so that they share packets.
+    fn flush(&mut self) {}
+
+    /// Time for which the network's thread has been busy. `None` if it has none.
+    fn busy_time(&self) -> Option<Duration> {
+        None
+    }
+
     /// Appends everything that has arrived to `out`.
     fn take(&mut self, out: &mut Vec<Incoming>);
 

@@ -33,16 +33,25 @@ impl Queue {
 
     /// Appends a frame if there is room. An empty queue accepts any size.
     pub(super) fn push(&self, frame: Bytes) -> Result<(), SendError> {
-        {
-            let mut queued = self.lock();
-            if !queued.frames.is_empty() && queued.bytes + frame.len() > self.bytes_max {
-                self.count_dropped(1);
-                return Err(SendError::Full);
-            }
-            queued.bytes += frame.len();
-            queued.frames.push_back(frame);
+        self.append(frame).inspect(|()| self.filled.notify_one())
+    }
+
+    /// Wakes the receiver if frames wait.
+    pub(super) fn notify(&self) {
+        if self.bytes() > 0 {
+            self.filled.notify_one();
         }
-        self.filled.notify_one();
+    }
+
+    /// As [`Queue::push`]. [`Queue::notify`] has to follow.
+    pub(super) fn append(&self, frame: Bytes) -> Result<(), SendError> {
+        let mut queued = self.lock();
+        if !queued.frames.is_empty() && queued.bytes + frame.len() > self.bytes_max {
+            self.count_dropped(1);
+            return Err(SendError::Full);
+        }
+        queued.bytes += frame.len();
+        queued.frames.push_back(frame);
         Ok(())
     }
 
