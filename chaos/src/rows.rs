@@ -24,6 +24,7 @@ pub(crate) struct Entry {
     pub(crate) sum: u32,
     /// Whether the checksum at the end of the row is right. If not, the other fields are invalid.
     pub(crate) intact: bool,
+    pub(crate) changes_members: bool,
 }
 
 /// All entries of all groups. The inner error is the key of a row that cannot be parsed.
@@ -64,6 +65,11 @@ pub(crate) fn vote(store: &dyn Store, group: u32) -> Result<Option<(u64, u64)>, 
     let key = [&[VOTE], &group.to_be_bytes()[..]].concat();
     let row = store.get(Space::Meta, &key)?;
     Ok(row.and_then(|row| Some((u64_at(&row, 1)?, u64_at(&row, 17)?))))
+}
+
+/// The replica that has got the stored vote.
+pub(crate) fn voted_for(store: &dyn Store, group: u32) -> Result<Option<u64>, StoreError> {
+    Ok(store.get(Space::Meta, &[&[VOTE], &group.to_be_bytes()[..]].concat())?.and_then(|row| u64_at(&row, 9)))
 }
 
 /// Derived state of each group that the node would use: group, applied index, checksum.
@@ -107,9 +113,16 @@ fn entry(key: &[u8], value: &[u8]) -> Option<Entry> {
     let term = u64_at(value, if *value.first()? < 128 { 16 } else { 8 })?;
     let (body, end) = value.split_last_chunk::<4>()?;
     let intact = crc32fast::hash(body).to_le_bytes() == *end;
-    Some(Entry { group, index, term, sum: crc32fast::hash(value), intact })
+    Some(Entry {
+        group,
+        index,
+        term,
+        sum: crc32fast::hash(value),
+        intact,
+        changes_members: value.starts_with(&[128, 2]),
+    })
 }
 
-fn u64_at(row: &[u8], at: usize) -> Option<u64> {
+pub(crate) fn u64_at(row: &[u8], at: usize) -> Option<u64> {
     row.get(at..at + 8)?.try_into().ok().map(u64::from_le_bytes)
 }

@@ -25,6 +25,12 @@ struct DiskFaults {
     sync_micros: u64,
     /// Additional time of the next sync.
     stall_micros: u64,
+    /// Whether the time of the current sync has passed already.
+    is_time_spent: bool,
+    /// Whether the hub has synced by itself.
+    synced_by_hub: bool,
+    /// Whether the node must have noticed that its write hangs.
+    is_stalled: bool,
     full: bool,
     /// Number of writes to the log since the last sync.
     unsynced: usize,
@@ -81,9 +87,40 @@ impl SimDisk {
         self.with(|faults| faults.sync_micros = micros);
     }
 
+    /// Makes the hub wait after its next turn, as it may when it writes state.
+    pub(super) fn stall_hub(&self, micros: u64) {
+        self.sync_wait.fetch_add(micros, Ordering::Relaxed);
+    }
+
     /// Lets the next sync take this much longer.
     pub(super) fn stall_next_sync(&self, micros: u64) {
         self.with(|faults| faults.stall_micros = micros);
+    }
+
+    /// Takes the time of the next sync.
+    pub(super) fn next_sync_micros(&self) -> u64 {
+        self.with(|faults| faults.sync_micros + std::mem::take(&mut faults.stall_micros))
+    }
+
+    /// Runs a write whose time has passed already.
+    pub(super) fn without_delay<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.with(|faults| faults.is_time_spent = true);
+        let result = write();
+        self.with(|faults| faults.is_time_spent = false);
+        result
+    }
+
+    pub(super) fn take_synced_by_hub(&self) -> bool {
+        self.with(|faults| std::mem::take(&mut faults.synced_by_hub))
+    }
+
+    /// A stall ends with the next write.
+    pub(super) fn set_stalled(&self, is_stalled: bool) {
+        self.with(|faults| faults.is_stalled = is_stalled);
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.with(|faults| faults.is_stalled)
     }
 
     /// Whether a fault of the disk explains that the node ends by itself.
@@ -146,8 +183,10 @@ impl SimDisk {
 
 impl Store for SimDisk {
     fn write_log(&self, batch: &Batch, sync: bool) -> Result<(), StoreError> {
-        if sync {
-            let micros = self.with(|faults| faults.sync_micros + std::mem::take(&mut faults.stall_micros));
+        self.set_stalled(false);
+        if sync && !self.with(|faults| faults.is_time_spent) {
+            self.with(|faults| faults.synced_by_hub = true);
+            let micros = self.next_sync_micros();
             match &self.time {
                 Some(time) => time.advance(micros),
                 None => drop(self.sync_wait.fetch_add(micros, Ordering::Relaxed)),

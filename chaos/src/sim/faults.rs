@@ -239,13 +239,18 @@ impl World {
         }
     }
 
-    /// The next sync of a node hangs, while its workers go on.
+    /// The next sync of a node hangs, or its hub, while its workers go on.
     fn stall_disk(&mut self, host: usize) {
         if self.hosts[host].is_running() {
             let micros = self.seed.below(STALL_MICROS);
-            self.hosts[host].environment.disk.stall_next_sync(micros);
+            let disk = &self.hosts[host].environment.disk;
+            if micros.is_multiple_of(3) {
+                disk.stall_hub(micros);
+            } else {
+                disk.stall_next_sync(micros);
+            }
             self.counts.add("stalled disks");
-            self.record_fault(format!("the next sync of node {} hangs for {micros} us", host + 1));
+            self.record_fault(format!("the disk of node {} hangs for {micros} us", host + 1));
             self.move_clients_away(host);
         }
     }

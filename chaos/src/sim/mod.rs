@@ -28,6 +28,8 @@ mod minority;
 mod host;
 mod owner;
 mod node;
+mod worker_thread;
+mod writer;
 mod net;
 mod raft;
 mod node_config;
@@ -38,6 +40,7 @@ mod publisher;
 mod recorder;
 mod socket;
 mod trace;
+mod durability;
 mod disk;
 mod clock;
 

@@ -3,55 +3,34 @@
 //! The work is divided as in a real node: a worker ends its turn with batches that are sent one by one, and others may
 //! run between them.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_node::channel::{ConnectionKey, Event, Mailbox, ReadRequest, Request};
+use holdfast_node::channel::{Event, Mailbox, ReadRequest, Request};
 use holdfast_node::clock::Clock;
 use holdfast_node::cluster::link::{Net, SingleNodeNet};
 use holdfast_node::hub::{self, Hub, HubConfig};
 use holdfast_node::log::{Reader, Store};
 use holdfast_node::log_reader::LogReader;
-use holdfast_node::metrics::Counters;
 use holdfast_node::routing::Routing;
 use holdfast_node::state::meta::LEVEL;
-use holdfast_node::worker::{List, Now, Outgoing, Worker, WorkerContext, WorkerCounters};
+use holdfast_node::worker::{Now, Outgoing, WorkerContext};
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
 use super::net::{SimNet, SimNetwork};
 use super::node_config::{NodeConfig, REPLICAS};
 use super::socket::Socket;
-
-/// Sockets by number.
-pub(super) type Sockets = BTreeMap<u64, Socket>;
+use super::worker_thread::{Batch, Sockets, WorkerThread, fill};
+use super::writer::SimWriter;
 
 /// Interval of the timers of workers and hub, in microseconds.
 const TICK_MICROS: u64 = 50_000;
+/// Each start takes one of them. Steps are slow, so only a long interval holds publishes for several turns.
+const COMMIT_INTERVALS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(4), Duration::from_millis(40)];
 /// Time between two publications of the `$SYS` topics.
 const SYS_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Output of a worker.
-enum Batch {
-    Hub(Vec<Request>),
-    Reads(Vec<ReadRequest>),
-    Peer(usize, Vec<Event>),
-    Write(u32),
-}
-
-struct WorkerThread {
-    worker: Worker,
-    inbox: Arc<Mailbox<Event>>,
-    /// Events that were taken from the inbox and not handled yet.
-    events: Vec<Event>,
-    batches: VecDeque<Batch>,
-    turn_open: bool,
-    ticked_at: u64,
-    /// Socket numbers by slot of the worker.
-    slots: Vec<Option<u64>>,
-}
 
 /// Clock, disk and network of a node.
 #[derive(Clone)]
@@ -80,7 +59,8 @@ pub(super) struct Node {
     hub_inbox: Arc<Mailbox<Request>>,
     requests: Vec<Request>,
     hub_tick_at: u64,
-    /// End of the current sync. Until then the hub does nothing, and its messages are not seen.
+    writer: SimWriter,
+    /// End of a wait of the hub for the disk. Until then the hub does nothing, and its messages are not seen.
     busy_until: u64,
     catchup: LogReader,
     reads: Arc<Mailbox<ReadRequest>>,
@@ -109,7 +89,7 @@ impl Node {
         let hub_inbox = Arc::new(Mailbox::blocking());
         let inboxes: Vec<Arc<Mailbox<Event>>> =
             (0..config.workers).map(|_| Arc::new(Mailbox::blocking())).collect();
-        let opened = hub::open(HubConfig {
+        let mut opened = hub::open(HubConfig {
             identity: config.identity.clone(),
             store,
             log: config.log.clone(),
@@ -122,6 +102,7 @@ impl Node {
             inbox: Arc::clone(&hub_inbox),
             workers: inboxes.clone(),
             flush_on_thread: false,
+            commit_interval: COMMIT_INTERVALS[seed as usize % COMMIT_INTERVALS.len()],
             fsync: "always".to_owned(),
             level: LEVEL,
             fault: config.fault,
@@ -151,14 +132,11 @@ impl Node {
             connected_clients: Arc::new(AtomicUsize::new(0)),
         };
         let threads = (0u32..).zip(inboxes).map(|(worker, inbox)| {
-            let place = WorkerContext { worker, ..place.clone() };
-            let worker =
-                Worker::new(place, Arc::clone(&config.settings), WorkerCounters::new(Counters::new()));
-            let (events, batches, slots) = (Vec::new(), VecDeque::new(), Vec::new());
-            WorkerThread { worker, inbox, events, batches, turn_open: false, ticked_at: 0, slots }
+            WorkerThread::new(WorkerContext { worker, ..place.clone() }, config, inbox)
         });
-        let threads = threads.collect();
+        let (threads, writes) = (threads.collect(), opened.hub.detach_writes());
         Ok(Node {
+            writer: SimWriter::new(writes, Arc::clone(&environment.disk), config.lease, seed),
             hub: opened.hub,
             hub_inbox,
             requests: Vec::new(),
@@ -195,10 +173,11 @@ impl Node {
         let now = self.environment.time.micros();
         let net =
             || self.environment.network.as_ref().is_some_and(|(network, node)| network.has_input(*node, now));
-        now >= self.busy_until && (!self.requests.is_empty() || now >= self.hub_tick_at || net())
+        now >= self.busy_until
+            && (!self.requests.is_empty() || now >= self.hub_tick_at || self.writer.is_due(now) || net())
     }
 
-    /// Runs one turn of the hub. Returns false if it had no work.
+    /// Ends a write that is due, and runs one turn of the hub. Returns false if it had no work.
     ///
     /// # Errors
     /// Description of the error if the hub failed. The node ends then.
@@ -207,8 +186,13 @@ impl Node {
             return Ok(false);
         }
         let now = self.environment.time.micros();
-        self.hub_tick_at = now + TICK_MICROS;
+        if self.writer.finish(now, &self.hub_inbox) {
+            return Ok(true);
+        }
+        fill(&self.hub_inbox, &mut self.requests);
         let turned = self.hub.turn(&mut self.requests);
+        self.hub_tick_at = now + self.hub.timeout().as_micros() as u64;
+        self.writer.hub_turned(now, self.environment.network.is_some() && self.hub.serving());
         self.busy_until = now + self.environment.disk.take_sync_wait();
         self.open |= self.hub.serving();
         turned.map(|()| true).map_err(|error| holdfast_node::bootstrap::chain(&error))
@@ -426,71 +410,4 @@ impl Node {
             }
         }
     }
-}
-
-impl WorkerThread {
-    /// Takes new events from the inbox, if the hub is not waiting for its disk.
-    fn take_events(&mut self, ready: bool) {
-        if ready {
-            fill(&self.inbox, &mut self.events);
-        }
-    }
-
-    fn input(&mut self, key: ConnectionKey, bytes: &[u8]) {
-        let used = self.worker.input(key, bytes);
-        if let Some(conn) = self.worker.conn(key)
-            && used < bytes.len()
-        {
-            conn.input = bytes[used..].to_vec();
-        }
-        self.turn_open = true;
-    }
-
-    /// Writes the output of a connection to its socket, as far as there is room. Closes the connection if it is to be
-    /// closed.
-    fn write(&mut self, slot: u32, sockets: &mut Sockets) {
-        let Some(number) = self.slots.get(slot as usize).copied().flatten() else { return };
-        let (Some(conn), Some(socket)) = (self.worker.conn_at(slot), sockets.get_mut(&number)) else {
-            return;
-        };
-        let Some(key) = socket.key else { return };
-        conn.listed.leave(List::Output);
-        let mut broken = false;
-        if !conn.blocked && conn.unwritten() > 0 {
-            let bytes = conn.unwritten().min(socket.room());
-            broken = socket.abandoned && socket.ended;
-            socket.to_client.extend_from_slice(&conn.output[conn.written..conn.written + bytes]);
-            conn.written += bytes;
-            conn.blocked = conn.unwritten() > 0;
-        }
-        let (done, room, closing) = (conn.unwritten() == 0, conn.written > 0, conn.is_closing());
-        if done {
-            self.worker.written(slot);
-        } else if room {
-            self.worker.compact(slot);
-        }
-        if room {
-            self.worker.output_written(slot);
-        }
-        if broken || closing {
-            self.remove(key, number, sockets);
-        }
-        self.turn_open |= self.worker.has_more();
-    }
-
-    fn remove(&mut self, key: ConnectionKey, number: u64, sockets: &mut Sockets) {
-        self.worker.remove(key);
-        self.slots[key.slot as usize] = None;
-        if let Some(socket) = sockets.get_mut(&number) {
-            socket.key = None;
-        }
-        self.turn_open = true;
-    }
-}
-
-/// Appends all items of a mailbox to `into`.
-fn fill<T>(mailbox: &Mailbox<T>, into: &mut Vec<T>) {
-    let mut fresh = Vec::new();
-    mailbox.take(&mut fresh);
-    into.append(&mut fresh);
 }

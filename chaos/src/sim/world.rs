@@ -5,22 +5,23 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use holdfast_node::config::Fault;
+
 use super::client::{Client, Role};
 use super::clock::Time;
 use super::host::{Host, Presence};
 use super::isolation::Isolations;
 use super::net::{NetworkSettings, SimNetwork};
-use super::node::{Node, Sockets};
+use super::node::Node;
 use super::node_config::NodeConfig;
 use super::owner::{Owner, Owners};
 use super::raft::{self, KnownCommits};
 use super::recorder::{ConnectionRef, Recorder};
-use super::scenario;
 use super::socket::Socket;
-use super::trace;
+use super::worker_thread::Sockets;
+use super::{scenario, trace};
 use crate::history::EventKind;
 use crate::seed::Seed;
-use holdfast_node::config::Fault;
 
 /// Totals that are not in the history.
 #[derive(Clone, Debug, Default)]

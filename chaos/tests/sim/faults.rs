@@ -44,6 +44,18 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::VoteBlindly, "log_matching", 3, 2),
     (Fault::AppendBlindly, "log_matching", 3, 7),
     (Fault::SkipApply, "state_machine_safety", 3, 1),
+    (Fault::PassHeldPublishes, "order_per_publisher", 3, 1),
+    (Fault::ReportPassesFlight, "acked_is_delivered", 3, 1),
+];
+
+/// The same for faults that the simulation finds while it runs, with the text of its failure.
+const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
+    (Fault::AnswerBeforeSync, "a message is ahead of the disk", 3, 1),
+    (Fault::EmptyReadyPassesWrite, "a message is ahead of the disk", 3, 1),
+    (Fault::ConfirmOpenWrite, "a message is ahead of the disk", 3, 1),
+    (Fault::RevealChangeEarly, "a change of members is revealed early", 5, 1),
+    (Fault::LeadWhileStalled, "a stalled node leads", 3, 1),
+    (Fault::RenewWhileStalled, "a stalled node has renewed its lease", 3, 1),
 ];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
@@ -55,11 +67,12 @@ in_parts! {
     #[test]
     fn simulations_find_each_fault_by_the_checker_of_the_promise_that_it_breaks(part) {
         let mut missed = Vec::new();
-        for &(fault, promise, nodes, first_seed) in part.of(FAULTS) {
+        for &(fault, promise, nodes, first_seed) in part.of(FAULTS.iter().chain(FOUND_AT_ONCE)) {
             let found = |seed: &u64| {
                 let ignore_local_replicas = WITHOUT_REPLICAS.contains(&fault);
                 let sim = Sim { fault: Some(fault), ignore_local_replicas, ..Sim::new(*seed, nodes) };
-                sim.run().broken.contains(promise)
+                let outcome = sim.run();
+                outcome.broken.contains(promise) || outcome.violations.iter().any(|text| text.contains(promise))
             };
             match [first_seed].into_iter().chain(1..=SEEDS_MAX).find(found) {
                 Some(seed) => eprintln!("| `{}` | `{promise}` | {nodes} | {seed} |", fault.name()),
@@ -74,6 +87,6 @@ in_parts! {
 fn every_promise_and_every_fault_is_tested() {
     let promises: BTreeSet<&str> = FAULTS.iter().map(|(_, promise, ..)| *promise).collect();
     assert_eq!(promises, PROMISES.iter().map(|promise| promise.name).collect());
-    let faults: BTreeSet<&str> = FAULTS.iter().map(|(fault, ..)| fault.name()).collect();
+    let faults: BTreeSet<&str> = FAULTS.iter().chain(FOUND_AT_ONCE).map(|(fault, ..)| fault.name()).collect();
     assert_eq!(faults, Fault::ALL.iter().map(|(name, _)| *name).collect());
 }

@@ -13,11 +13,12 @@ use crate::error::LogError;
 use crate::group::Contacts;
 use crate::id::{GroupId, Index, ReplicaId, Term};
 use crate::journal::Journal;
-use crate::key::{self, origin::Origin};
-use crate::load;
+use crate::key::origin::Origin;
 use crate::log_item::LogItem;
 use crate::replica::Replica;
 use crate::store::{Batch, Space, StoreError};
+use crate::write_queue::WriteQueue;
+use crate::{key, load};
 
 /// Limit of damaged entries that are requested at a time. The others are found again by the next read.
 const REPAIRS_MAX: usize = 64;
@@ -140,7 +141,12 @@ impl EntryRepairs {
 
     /// Cuts the log where a peer has cut its own, at `origin`, if that removes damaged entries. No replica
     /// needs them any more.
-    pub(super) fn cut_with_peer(&self, replica: &Replica, origin: (Index, Term)) -> Result<(), LogError> {
+    pub(super) fn cut_with_peer(
+        &self,
+        replica: &Replica,
+        origin: (Index, Term),
+        writes: &mut WriteQueue,
+    ) -> Result<(), LogError> {
         let (group, progress) = (replica.spec().id, &replica.progress);
         let mut damaged = self.entries.range((group, Index::new(0))..=(group, origin.0));
         let (held, whole) = {
@@ -151,6 +157,8 @@ impl EntryRepairs {
         if damaged.next().is_none() || !whole || !covered {
             return Ok(());
         }
+        // An earlier cut must not overwrite this one.
+        writes.sync()?;
         let mut batch = Batch::default();
         let store = self.journal.store();
         let mark = load::put_first_mark(&**store, group, origin.0, &mut batch)?;

@@ -176,8 +176,7 @@ impl Transfers {
                 self.request_snapshot(groups, group, None, at_least);
             }
             if let Some(replica) = groups.running(group) {
-                writes.sync()?;
-                self.repairs.cut_with_peer(replica, (first.before(), entries.first.1))?;
+                self.repairs.cut_with_peer(replica, (first.before(), entries.first.1), writes)?;
             }
         }
         let [value] = &entries.values[..] else { return Ok(false) };

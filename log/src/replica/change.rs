@@ -14,7 +14,7 @@ use crate::config::Sabotage;
 use crate::effects::Effects;
 use crate::fault::Fault;
 use crate::group::Contacts;
-use crate::id::{NodeId, ReplicaId};
+use crate::id::{Index, NodeId, ReplicaId};
 use crate::members::{Change, ChangeStep, Members, Standing};
 use crate::progress::{AppliedChange, KeptRecords};
 use crate::proposal::ChangeRefusal;

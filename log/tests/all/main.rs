@@ -12,6 +12,7 @@ mod member_storm;
 mod members;
 mod reading;
 mod recovery;
+mod slow_writes;
 mod snapshot;
 mod store_conformance;
 mod unknown_entries;

@@ -61,11 +61,27 @@ pub enum Fault {
     ScanOmitsReplaced,
     /// The row of a retained message is sent even if a later message has replaced it.
     RetainedRowUnchecked,
+    /// Votes and acknowledgements leave before their write.
+    AnswerBeforeSync,
+    /// Output of Raft that has nothing to write does not wait for earlier writes.
+    EmptyReadyPassesWrite,
+    /// The end of a write also confirms the next one.
+    ConfirmOpenWrite,
+    /// A leader reveals the commit of a change of members before that is on its disk.
+    RevealChangeEarly,
+    /// A node with a stalled disk goes on leading.
+    LeadWhileStalled,
+    /// A node with a stalled disk renews its lease.
+    RenewWhileStalled,
+    /// Other requests pass the publishes that wait for the commit interval.
+    PassHeldPublishes,
+    /// The delivery watermark passes unacknowledged messages that no window has.
+    ReportPassesFlight,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 28] = [
+    pub const ALL: [(&str, Fault); 36] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -94,6 +110,14 @@ impl Fault {
         ("live-before-retained", Fault::LiveBeforeRetained),
         ("scan-omits-replaced", Fault::ScanOmitsReplaced),
         ("retained-row-unchecked", Fault::RetainedRowUnchecked),
+        ("answer-before-sync", Fault::AnswerBeforeSync),
+        ("empty-ready-passes-write", Fault::EmptyReadyPassesWrite),
+        ("confirm-open-write", Fault::ConfirmOpenWrite),
+        ("reveal-change-early", Fault::RevealChangeEarly),
+        ("lead-while-stalled", Fault::LeadWhileStalled),
+        ("renew-while-stalled", Fault::RenewWhileStalled),
+        ("pass-held-publishes", Fault::PassHeldPublishes),
+        ("report-passes-flight", Fault::ReportPassesFlight),
     ];
 
     /// The fault with this name.
@@ -113,6 +137,11 @@ impl Fault {
             Some(Self::VoteTwice) => Some(Sabotage::VoteTwice),
             Some(Self::VoteBlindly) => Some(Sabotage::VoteBlindly),
             Some(Self::AppendBlindly) => Some(Sabotage::AppendBlindly),
+            Some(Self::AnswerBeforeSync) => Some(Sabotage::AnswerBeforeSync),
+            Some(Self::EmptyReadyPassesWrite) => Some(Sabotage::EmptyReadyPassesWrite),
+            Some(Self::ConfirmOpenWrite) => Some(Sabotage::ConfirmOpenWrite),
+            Some(Self::RevealChangeEarly) => Some(Sabotage::RevealChangeEarly),
+            Some(Self::LeadWhileStalled) => Some(Sabotage::LeadWhileStalled),
             _ => None,
         }
     }

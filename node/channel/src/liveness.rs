@@ -34,12 +34,12 @@ impl Liveness {
         self.has_lease_ended(self.boot.load(Ordering::Acquire), now)
     }
 
-    /// Counts a commit of the hub, also an empty one. Each turn has at least one.
+    /// Counts the end of a write of the log, or a turn of the hub without one.
     pub fn count_commit(&self) {
         self.commits.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The number of commits. It stands still only while the hub is stalled.
+    /// The number of commits. It stands still only while the hub or its disk is stalled.
     pub fn commits(&self) -> u64 {
         self.commits.load(Ordering::Relaxed)
     }

@@ -1,9 +1,10 @@
 //! Requests: messages to the hub from workers and the admin API.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_log::{FinishedFlush, GroupId, StoreError};
+use holdfast_log::{FinishedFlush, FinishedWrite, GroupId, StoreError};
 use holdfast_node_access::FileAccess;
 use holdfast_node_base::message::PackedRecords;
 use holdfast_node_base::routing::{Cover, Partition};
@@ -124,6 +125,8 @@ pub enum Request {
     },
     /// The derived state has been written out.
     Flushed(FlushResult),
+    /// A write of the log has ended, after this time.
+    Written(Box<FinishedWrite>, Duration),
     /// Lists the retained messages that count for the quota of a subject.
     OwnedRetained {
         /// Gets the answer.
@@ -141,11 +144,18 @@ pub enum Request {
 }
 
 impl Request {
+    /// Whether the hub need not be woken for it during a commit interval.
+    pub fn can_wait(&self) -> bool {
+        matches!(self, Self::Publish(batch) if !batch.is_urgent)
+    }
+
     /// Whether the request belongs to a connection. Such requests are ignored after the node has stopped serving.
     pub fn needs_boot(&self) -> bool {
         match self {
             Self::Qos0(_) | Self::Interest(_) | Self::Query(_) | Self::Flushed(_) | Self::Stop => false,
-            Self::AccessFiles(_) | Self::AccessInForce { .. } | Self::LeaseEnded(_) => false,
+            Self::AccessFiles(_) | Self::AccessInForce { .. } | Self::LeaseEnded(_) | Self::Written(..) => {
+                false
+            }
             // The hub checks each of these messages by itself.
             Self::ShareMessage { .. } | Self::MembersReported(_) | Self::Fetch(_) => false,
             Self::Publish(_)
@@ -219,6 +229,8 @@ pub struct PublishBatch {
     /// Number of refusals that the worker had received for the partition. A batch that was sent before the worker knew of the latest
     /// refusal is refused too: clients send the refused messages again, and later ones must not overtake them.
     pub refusals: u64,
+    /// Whether a client may be waiting for it before it sends more. Then it does not wait for the commit interval.
+    pub is_urgent: bool,
     /// Records that fit one entry. They are acknowledged cumulatively, in order.
     pub records: PackedRecords,
 }

@@ -409,6 +409,8 @@ pub struct Storage {
     pub retained_index_bytes: u64,
     /// Time for which a message stays in the tail cache.
     pub tail_cache_age: Duration,
+    /// Time for which publishes wait for others to share their sync; zero: they do not.
+    pub commit_interval: Duration,
     /// Time without progress of the hub after which the process ends.
     pub stall_timeout: Duration,
     /// Whether writes are synced before they are acknowledged.

@@ -1,8 +1,8 @@
 //! The hub: the thread that owns the log engine and the replicated state machines.
 //!
 //! A turn handles the requests of the workers and the messages of other nodes, packs the requests into one proposal per
-//! group, lets the engine write and sync once for all groups, applies committed entries, and sends the results to the
-//! workers in batches. The hub uses no sockets, and waits only for requests and for the disk.
+//! group, hands one write for all groups to the log writer, applies committed entries, and sends the results to the
+//! workers in batches. The hub uses no sockets, and waits for the disk only in rare operations such as the move of a replica.
 //!
 //! Invariant: a `Settled`, `Attached` or `OpCommitted` is sent only after its entry is committed, which the engine
 //! reports only after a majority has synced it.
@@ -25,13 +25,15 @@ mod proposals;
 mod peers;
 mod groups;
 mod worker_queues;
+mod commit_interval;
 mod stop_phase;
 
 use std::collections::VecDeque;
+use std::sync::mpsc;
 use std::time::Duration;
 
-use holdfast_log::{GroupId, Refusal};
-use holdfast_node_base::metrics::{Latencies, set_retained_index_bytes};
+use holdfast_log::{Effects, GroupId, LogWrite, Refusal};
+use holdfast_node_base::metrics::set_retained_index_bytes;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::{Event, Request};
@@ -62,7 +64,7 @@ use shared::exchange::ShareExchange;
 use shared::orphans;
 use stop_phase::StopPhase;
 use storage::maintenance::{Maintenance, MaintenanceAction, propose_expired};
-use storage::retention;
+use storage::{log_writer, retention};
 use worker_queues::WorkerQueues;
 
 pub use groups::error::HubError;
@@ -146,17 +148,35 @@ impl Hub {
     /// process.
     pub fn run(mut self) -> Result<(), HubError> {
         let mut requests = Vec::new();
+        if self.maintenance.flush_on_thread {
+            log_writer::spawn(self.detach_writes(), self.workers.inbox())?;
+        }
         while self.stop != StopPhase::Stopping {
-            let due = self.serving.as_ref().and_then(|serving| serving.outbox.events_due_at());
-            self.workers
-                .wait(due.map_or(TICK, |due| due.saturating_sub(self.clock.monotonic())), &mut requests);
+            self.workers.wait(self.clock.monotonic(), self.timeout(), &mut requests);
             self.turn(&mut requests)?;
         }
         leadership::hand_over_leaders(&mut self)?;
         self.flush_before_exit()
     }
 
-    /// Handles a batch of requests completely. Without requests it does what is due by the clock.
+    /// From now on the caller runs the writes of the log, and answers each with [`Request::Written`].
+    #[doc(hidden)]
+    pub fn detach_writes(&mut self) -> mpsc::Receiver<LogWrite> {
+        let (writer, writes) = mpsc::channel();
+        self.groups.writer = Some(writer);
+        writes
+    }
+
+    /// Time until the next turn, if nothing arrives.
+    #[doc(hidden)]
+    pub fn timeout(&self) -> Duration {
+        let (now, interval) = (self.clock.monotonic(), &self.workers.interval);
+        let events = self.serving.as_ref().and_then(|serving| serving.outbox.events_due_at());
+        let timeout = events.map_or(TICK, |due| due.saturating_sub(now));
+        if interval.is_empty() { timeout } else { timeout.min(interval.left(now)) }
+    }
+
+    /// Handles a batch of requests. Without requests it does what is due by the clock.
     ///
     /// # Errors
     /// As [`Hub::run`].
@@ -166,9 +186,7 @@ impl Hub {
         self.receive_from_peers()?;
         // After a pause of the process, no request may be answered under the old lease.
         self.check_lease();
-        for request in requests.drain(..) {
-            self.handle_request(request)?;
-        }
+        self.handle_requests(requests)?;
         feeds::before_sync(self);
         barriers::start_requested(self);
         if let Some(serving) = &mut self.serving {
@@ -212,11 +230,14 @@ impl Hub {
         }
         self.shares.flush(&mut self.peers, &mut self.workers);
         self.workers.flush();
+        self.peers.net().flush();
         self.lease.publish_serving();
         list::answer_next(self);
         self.node_questions.check_deadlines(self.clock.monotonic());
         session_limit::advance(self);
         query_kinds::send_queries(&self.groups, &mut self.peers, &self.clock);
+        self.peers.net().flush();
+        self.maintenance.busy.hub += self.clock.monotonic() - start;
         // An answer may have made proposals.
         if answered || self.peers.has_local_input() {
             self.workers.wake_hub();
@@ -224,7 +245,7 @@ impl Hub {
         self.nodes.check_local_node(self.groups.meta(), self.serving.is_some())
     }
 
-    /// Proposes, writes and applies until nothing is left that needs no other node.
+    /// Proposes and applies until all that is left waits for the disk or for another node.
     fn run_until_idle(&mut self) -> Result<(), HubError> {
         for round in 0..ROUNDS_MAX {
             let new = match self.propose() {
@@ -252,26 +273,34 @@ impl Hub {
         serving.proposals.send(self.clock.now(), serving.takeovers.gate(), &mut self.groups, &mut self.peers)
     }
 
+    /// Sends the messages of the engine, and begins the next write of the log.
+    fn send_and_write(&mut self, effects: &mut Effects) -> Result<(), HubError> {
+        let start = self.clock.monotonic();
+        self.groups.engine.collect(effects)?;
+        effects.send_after.append(&mut effects.send_now);
+        send_raft_messages(&self.groups, &mut self.peers, &mut self.feeds, &mut effects.send_after);
+        self.peers.send_heartbeats(&mut effects.heartbeats);
+        self.peers.send_bulk(&mut effects.bulk);
+        if !self.groups.engine.is_writing() {
+            self.groups.leaders.shared().liveness.count_commit();
+        }
+        let Some(writer) = &self.groups.writer else {
+            self.groups.engine.commit(effects)?;
+            send_raft_messages(&self.groups, &mut self.peers, &mut self.feeds, &mut effects.send_after);
+            return Ok(());
+        };
+        if let Some(write) = self.groups.engine.take_write() {
+            self.groups.latencies.append.record(self.clock.monotonic() - start);
+            writer.send(write).expect("the writer ends after the hub");
+        }
+        Ok(())
+    }
+
     /// Writes the log and applies committed entries. They may lead to new proposals.
     fn commit_and_apply(&mut self) -> Result<(), HubError> {
         let mut effects = std::mem::take(&mut self.groups.effects);
+        self.send_and_write(&mut effects)?;
         let start = self.clock.monotonic();
-        self.groups.engine.collect(&mut effects)?;
-        send_raft_messages(&self.groups, &mut self.peers, &mut self.feeds, &mut effects.send_now);
-        self.peers.send_heartbeats(&mut effects.heartbeats);
-        self.peers.send_bulk(&mut effects.bulk);
-        let collected = self.clock.monotonic();
-        let syncs = self.groups.engine.figures().syncs;
-        self.groups.engine.commit(&mut effects)?;
-        self.groups.leaders.shared().liveness.count_commit();
-        let synced = self.clock.monotonic();
-        if self.groups.engine.figures().syncs > syncs {
-            let Latencies { append, fsync, .. } = &self.groups.latencies;
-            append.record(collected - start);
-            fsync.record(synced - collected);
-            self.maintenance.syncs.record(synced - collected);
-        }
-        send_raft_messages(&self.groups, &mut self.peers, &mut self.feeds, &mut effects.send_after);
         if let Some((group, fault)) = effects.stopped.first() {
             return Err(HubError::Stopped { group: *group, fault: fault.to_string() });
         }
@@ -300,7 +329,7 @@ impl Hub {
             }
         }
         if any {
-            self.groups.latencies.apply.record(self.clock.monotonic() - synced);
+            self.groups.latencies.apply.record(self.clock.monotonic() - start);
         }
         effects.clear();
         self.groups.effects = effects;
@@ -347,6 +376,13 @@ impl Hub {
     /// Does what is due by the clock: deadlines, disk space, retention, flushes.
     fn run_maintenance(&mut self) -> Result<(), HubError> {
         let now = self.clock.now();
+        if self.groups.engine.is_stalled()
+            && !self.peers.is_single_node()
+            && self.maintenance.syncs.note_stall(now.monotonic)
+        {
+            tracing::warn!("a write of the log hangs: this node gives its leaders away");
+            self.peers.send_status_soon();
+        }
         let mut actions = Vec::new();
         self.maintenance.run(now, &self.groups, &self.peers, &mut actions)?;
         for action in actions {
@@ -365,6 +401,7 @@ impl Hub {
                     let resent = serving.as_mut().map_or(0, |serving| serving.proposals.take_resent());
                     self.peers.traffic.resent(resent);
                     set_retained_index_bytes(self.groups.machines.retained_memory.index_bytes());
+                    self.maintenance.busy.publish(now.monotonic, self.peers.net().busy_time());
                     gauges::update_gauges(&self.view(), &self.maintenance)?;
                 }
             }
@@ -385,11 +422,14 @@ impl Hub {
     /// Syncs and flushes everything before the process ends.
     fn flush_before_exit(mut self) -> Result<(), HubError> {
         let mut requests = Vec::new();
+        self.groups.writer = None;
         self.workers.inbox().take(&mut requests);
+        // No publish may stay behind in the commit interval.
+        requests.push(Request::Stop);
         self.turn(&mut requests)?;
         // The store must not close while another thread uses it.
         while self.maintenance.is_flushing() {
-            self.workers.wait(TICK, &mut requests);
+            self.workers.wait(self.clock.monotonic(), TICK, &mut requests);
             self.turn(&mut requests)?;
         }
         Ok(self.groups.engine.flush_state()?)

@@ -20,6 +20,7 @@ use holdfast_node_state::meta::ClusterKey;
 
 use crate::Hub;
 use crate::access::control::AccessControl;
+use crate::commit_interval::CommitInterval;
 use crate::delivery::feeds::PartitionFeeds;
 use crate::delivery::sys_topics::SysTopicsPublisher;
 use crate::groups::error::HubError;
@@ -71,8 +72,10 @@ pub struct HubConfig {
     pub inbox: Arc<Mailbox<Request>>,
     /// Mailbox of each worker.
     pub workers: Vec<Arc<Mailbox<Event>>>,
-    /// Whether derived state is flushed on a thread of its own, or within the turn, as a simulation needs it.
+    /// Whether state is flushed, and in [`Hub::run`] the log is written, on threads of their own. A simulation has none.
     pub flush_on_thread: bool,
+    /// `storage.commit_interval`.
+    pub commit_interval: Duration,
     /// Name of the sync mode (`storage.fsync`), for the admin API.
     pub fsync: String,
     /// Highest feature level that this node knows.
@@ -199,6 +202,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         stop: StopPhase::default(),
         node_questions: NodeQuestions::new(node, config.seed),
     };
+    hub.workers.interval = CommitInterval::new(config.commit_interval);
     hub.nodes.local.level.check(hub.groups.meta())?;
     hub.access.load(hub.groups.meta(), &mut hub.workers);
     hub.update_peers();

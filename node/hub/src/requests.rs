@@ -3,11 +3,13 @@
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::Direction;
+use holdfast_node_channel::query::backup::BackupQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query};
 use holdfast_node_channel::sys_topics::reads_sys_topics;
-use holdfast_node_channel::{Event, Refused, Request, RetainedScan, ShareMessageKind};
+use holdfast_node_channel::{Event, Refused, ReplyTo, Request, RetainedScan, ShareMessageKind};
 use holdfast_node_state::meta::{MetaKind, PlacementOp};
 use holdfast_node_state::session::op::Kind;
 use tokio::sync::oneshot;
@@ -32,8 +34,26 @@ use crate::stop_phase::StopPhase;
 use crate::{Hub, access, credentials, query_kinds};
 
 impl Hub {
+    /// Handles the requests of a turn, and the publishes that are due.
+    pub(crate) fn handle_requests(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
+        for request in requests.drain(..) {
+            if !Fault::PassHeldPublishes.is_in(self.groups.fault) {
+                for batch in self.workers.interval.release_before(&request, || self.clock.monotonic()) {
+                    publishes::accept(self, batch);
+                }
+            }
+            self.handle_request(request)?;
+        }
+        for batch in
+            self.workers.interval.release_due(self.clock.monotonic(), self.groups.engine.is_writing())
+        {
+            publishes::accept(self, batch);
+        }
+        Ok(())
+    }
+
     /// Handles a request of a worker, of the admin API, or of the process.
-    pub(crate) fn handle_request(&mut self, request: Request) -> Result<(), HubError> {
+    fn handle_request(&mut self, request: Request) -> Result<(), HubError> {
         if self.serving.is_none() && request.needs_boot() {
             // The connection is closed already, or will be when its worker learns that this node does not serve.
             return Ok(());
@@ -41,18 +61,8 @@ impl Hub {
         match request {
             Request::Qos0(batch) => self.feeds.forward_qos0(batch, &self.groups, &mut self.peers),
             Request::Interest(changes) => self.feeds.change_filters(changes, self.groups.route),
-            Request::Publish(batch) => publishes::accept(self, batch),
-            Request::SessionOp { from, group, op } => match *op {
-                Kind::Subscribe(_) if self.maintenance.space.refuses(group) => {
-                    self.workers.reply(from, Err(Refused::Full));
-                }
-                Kind::Attach(attach) => takeover::connect(self, Box::new(attach), false),
-                Kind::Subscribe(op) if op.owed.iter().any(|replay| !replay.log.is_empty()) => {
-                    let tag = OnApplied::Replay(from, crate::storage::log_bounds::replays_of(&op));
-                    self.push_op(group, Kind::Subscribe(op), tag);
-                }
-                op => self.push_op(group, op, OnApplied::Reply(from)),
-            },
+            Request::Publish(batch) => self.workers.interval.hold(batch),
+            Request::SessionOp { from, group, op } => self.propose_for_session(from, group, *op),
             Request::Reconnect(attach) => takeover::connect(self, attach, true),
             Request::UnansweredSessionOp { group, op } => self.push_op(group, *op, OnApplied::Nothing),
             Request::ShareMessage { to, message } => self.send_share_message(NodeId::new(to), *message),
@@ -82,13 +92,17 @@ impl Hub {
             }
             Request::Released(released) => takeover::released(self, *released),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
-            Request::Query(query) => self.answer_query(query),
+            Request::Query(query) => self.answer_query(query)?,
             Request::AccessFiles(files) => {
                 self.access.files_changed(files, self.groups.meta(), &mut self.workers);
             }
             Request::AccessInForce { worker, number } => self.access.worker_follows(worker, number),
             Request::FindCredentials { from, user, client_id } => {
                 credentials::look_up(self, from, user.as_deref(), &client_id);
+            }
+            Request::Written(write, time) => {
+                self.groups.engine.written(*write)?;
+                self.maintenance.log_written(time, &self.groups);
             }
             Request::Flushed(flushed) => {
                 self.groups.engine.flush_end(flushed.0?);
@@ -100,6 +114,20 @@ impl Hub {
             Request::Stop => self.stop = StopPhase::Stopping,
         }
         Ok(())
+    }
+
+    fn propose_for_session(&mut self, from: ReplyTo, group: GroupId, op: Kind) {
+        match op {
+            Kind::Subscribe(_) if self.maintenance.space.refuses(group) => {
+                self.workers.reply(from, Err(Refused::Full));
+            }
+            Kind::Attach(attach) => takeover::connect(self, Box::new(attach), false),
+            Kind::Subscribe(op) if op.owed.iter().any(|replay| !replay.log.is_empty()) => {
+                let tag = OnApplied::Replay(from, crate::storage::log_bounds::replays_of(&op));
+                self.push_op(group, Kind::Subscribe(op), tag);
+            }
+            op => self.push_op(group, op, OnApplied::Reply(from)),
+        }
     }
 
     fn publish_for_operator(
@@ -129,7 +157,7 @@ impl Hub {
         self.workers.send(scan.from.worker, Event::Retained(Box::new(page)));
     }
 
-    fn answer_query(&mut self, query: Query) {
+    fn answer_query(&mut self, query: Query) -> Result<(), HubError> {
         // The receiver of a reply may have given up, so errors are ignored.
         match query {
             Query::Node { node, action, reply } => self.run_node_action(node, action, reply),
@@ -144,6 +172,10 @@ impl Hub {
                 let _ = reply.send(());
             }
             Query::Backup(query) => {
+                // Its view of the store needs both halves at rest, and no cut may delete files under it.
+                if matches!(query, BackupQuery::StandStill { .. }) {
+                    self.groups.engine.sync_log()?;
+                }
                 let reads = self.serving.as_mut().map(|serving| &mut serving.reads);
                 self.maintenance.backups.answer(query, reads, self.clock.monotonic(), &mut self.groups);
             }
@@ -178,6 +210,7 @@ impl Hub {
             | Query::Limits { .. } => access::queries::answer(query, self),
             other => self.view().answer(other),
         }
+        Ok(())
     }
 
     /// Proposes an operator's action on a node. The reply follows when it is committed.
@@ -266,6 +299,9 @@ impl Hub {
                     match Message::decode(bytes) {
                         Ok(message) => {
                             self.peers.traffic.raft(message.kind(), Direction::In, size);
+                            if message.has_entries() {
+                                self.workers.interval.peer_entries_arrived();
+                            }
                             self.groups.engine.step(message);
                         }
                         Err(error) => {

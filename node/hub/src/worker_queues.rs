@@ -14,10 +14,13 @@ use holdfast_node_state::session::Outcome;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
+use crate::commit_interval::CommitInterval;
+
 /// All queues of one hub.
 #[derive(Debug)]
 pub(crate) struct WorkerQueues {
     inbox: Arc<Mailbox<Request>>,
+    pub(crate) interval: CommitInterval,
     queues: Vec<WorkerQueue>,
 }
 
@@ -48,7 +51,11 @@ impl WorkerQueue {
 
 impl WorkerQueues {
     pub(crate) fn new(inbox: Arc<Mailbox<Request>>, workers: Vec<Arc<Mailbox<Event>>>) -> Self {
-        Self { inbox, queues: workers.into_iter().map(WorkerQueue::new).collect() }
+        Self {
+            inbox,
+            interval: CommitInterval::default(),
+            queues: workers.into_iter().map(WorkerQueue::new).collect(),
+        }
     }
 
     /// The mailbox of the hub.
@@ -61,9 +68,12 @@ impl WorkerQueues {
         self.inbox.wake_reader();
     }
 
-    /// Waits for requests, for at most `timeout`.
-    pub(crate) fn wait(&self, timeout: Duration, requests: &mut Vec<Request>) {
-        self.inbox.wait(timeout, requests);
+    /// Waits for requests, for at most `timeout`. During a commit interval, those that can wait for its end do so.
+    pub(crate) fn wait(&self, now: Duration, timeout: Duration, requests: &mut Vec<Request>) {
+        let left = self.interval.left(now).min(timeout);
+        if !self.inbox.poll(left, requests) && self.interval.is_empty() {
+            self.inbox.wait(timeout - left, requests);
+        }
     }
 
     /// Number of workers.

@@ -58,7 +58,15 @@ struct SharedLink(Arc<Link>);
 
 impl Net for SharedLink {
     fn send(&mut self, to: NodeId, lane: link::Lane, frame: &link::Frame) -> Result<(), link::SendError> {
-        self.0.send(to, lane, frame)
+        self.0.queue(to, lane, frame)
+    }
+
+    fn flush(&mut self) {
+        self.0.flush_queued();
+    }
+
+    fn busy_time(&self) -> Option<Duration> {
+        self.0.busy_time()
     }
 
     fn take(&mut self, out: &mut Vec<link::Incoming>) {

@@ -116,6 +116,7 @@ impl NodeChannels {
             inbox: Arc::clone(&self.inbox),
             workers: self.workers.clone(),
             flush_on_thread: true,
+            commit_interval: config.storage.commit_interval,
             fsync: fsync_name(config.storage.fsync).to_owned(),
             level: config.pretence.level.unwrap_or(LEVEL),
             fault: config.fault,

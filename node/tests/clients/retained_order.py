@@ -142,6 +142,14 @@ def test_stored_messages_that_waited_for_a_replay_are_not_dropped_at_qos_0(tmp_p
         assert [take(client).retain for _ in range(203)] == [True] * 3 + [False] * 200
 
 
+@pytest.mark.parametrize("qos", [0, 1])
+def test_a_subscribe_sees_what_its_client_has_just_retained_or_deleted(nodes, name, qos):
+    for payload in [b"1", b"2", b""] * 5:
+        client = enter(nodes[0], name).send(mqtt.publish(name, payload, qos, 9, retain=True, version=5))
+        found = snapshot(client, name, f"mark/{name}")
+        assert [(one.retain, one.payload) for one in found] == ([(True, payload)] if payload else [])
+
+
 def test_retained_only_prints_all_beside_a_live_topic(nodes, name):
     retain(nodes[1], [f"{name}/{number}" for number in range(900)], b"kept")
     live = ["mosquitto_pub", "-p", str(nodes[1].port), "-t", f"{name}/live", "-m", "live"]

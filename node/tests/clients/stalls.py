@@ -69,6 +69,26 @@ def test_a_node_with_a_stalled_disk_closes_its_clients_before_their_wills_and_sh
         until(lambda: call(stalled, "GET", "/healthz")[0] == 200)
 
 
+def test_qos_0_subscribe_and_the_api_go_on_while_a_sync_hangs(tmp_path):
+    disk, node = Disk(tmp_path), Broker(tmp_path)
+    node.environment = disk.environment
+    node.start()
+    try:
+        writer, reader = enter(node, "writer"), enter(node, "reader")
+        disk.delay(3600)
+        writer.send(mqtt.publish("stored", b"", 1, 1, version=5))
+        until(lambda: call(node, "GET", "/readyz")[0] == 503)
+        reader.subscribe("#", 1).send(mqtt.publish("live", b"", version=5))
+        assert reader.message().topic == "live" and call(node, "GET", "cluster")[0] == 200
+        writer.send(mqtt.PING).expect(mqtt.PINGRESP)
+        disk.delay(0)
+        writer.expect(mqtt.PUBACK, 1)
+        assert reader.message().topic == "stored"
+        until(lambda: metric(node, 'holdfast_thread_busy_ratio{thread="writer"}') > 0.1)
+    finally:
+        node.kill()
+
+
 def test_the_time_of_a_commit_includes_the_disks_of_the_other_nodes(tmp_path):
     disk = Disk(tmp_path)
     with running_cluster(tmp_path, disk.of("node-1", "node-2")) as nodes:

@@ -85,6 +85,7 @@ impl Bench {
             inbox: Arc::clone(&inbox),
             workers: vec![Arc::clone(&worker)],
             flush_on_thread: true,
+            commit_interval: Duration::ZERO,
             fsync: "always".to_owned(),
             level: LEVEL,
             fault: None,

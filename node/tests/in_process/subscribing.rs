@@ -201,6 +201,7 @@ fn plan(store: &Arc<MemoryStore>, clock: &Arc<TestClock>, events: &Arc<Mailbox<E
         inbox: Arc::new(Mailbox::blocking()),
         workers: vec![Arc::clone(events)],
         flush_on_thread: false,
+        commit_interval: Duration::ZERO,
         fsync: "always".to_owned(),
         level: LEVEL,
         fault: None,

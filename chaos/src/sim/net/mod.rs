@@ -21,10 +21,12 @@ use holdfast_node::log::NodeId;
 
 use super::clock::Time;
 use super::disk::SimDisk;
+use super::durability;
 use super::raft::LeaderSightings;
 use crate::seed::Seed;
-pub(super) use link::FrameCounts;
 use link::{Degradation, Link, OutgoingFrame};
+
+pub(super) use link::FrameCounts;
 
 /// Length field in front of an encoded frame, in bytes.
 const LENGTH_BYTES: usize = 4;
@@ -369,6 +371,12 @@ pub(super) fn number(node: usize) -> NodeId {
 impl Net for SimNet {
     fn send(&mut self, to: NodeId, lane: Lane, frame: &Frame) -> Result<(), SendError> {
         let to = usize::try_from(to.get() - 1).map_err(|_| SendError::NotConnected)?;
+        if let Frame::Raft(messages) = frame {
+            messages
+                .iter()
+                .try_for_each(|message| durability::check(message, &self.disk))
+                .expect("reads do not fail");
+        }
         let now = self.time.micros() + self.disk.sync_wait();
         self.network.lock().send((self.node, to), lane, frame, now)
     }

@@ -1,4 +1,4 @@
-//! Series about the process and its files, which other threads than the hub write.
+//! Series about the process and its files.
 
 use std::time::Duration;
 
@@ -33,4 +33,14 @@ pub fn set_memory_low(is_low: bool) {
 /// Sets the memory of the index of retained messages. Unit: bytes.
 pub fn set_retained_index_bytes(bytes: u64) {
     gauge!("holdfast_retained_index_bytes").set(bytes as f64);
+}
+
+/// Sets the share of the time in which a thread was busy, from 0 to 1.
+pub fn set_busy_ratio(thread: &'static str, ratio: f64) {
+    gauge!("holdfast_thread_busy_ratio", "thread" => thread).set(ratio);
+}
+
+/// Counts commits of the windows of durable sessions.
+pub fn count_window_commits(commits: u64) {
+    counter!("holdfast_window_commits_total").increment(commits);
 }

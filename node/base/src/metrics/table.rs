@@ -186,6 +186,16 @@ pub const METRICS: &[Metric] = &[
         "Unfinished writes that the start of this node has dropped. None was acknowledged.",
     ),
     metric(
+        "holdfast_thread_busy_ratio",
+        Sort::Gauge,
+        Unit::Count,
+        "Share of the last five seconds in which a thread (hub, writer, link) was busy, from 0 to 1.",
+    ),
+    total(
+        "holdfast_window_commits_total",
+        "Commits of the position and the unfinished messages of a connected durable session.",
+    ),
+    metric(
         "holdfast_stall_seconds",
         Sort::Gauge,
         Unit::Seconds,

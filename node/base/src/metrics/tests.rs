@@ -178,5 +178,7 @@ fn set_health() {
     set_stall(Duration::ZERO);
     set_certificate_end("link.pem".to_owned(), 1);
     set_memory_low(false);
+    set_busy_ratio("hub", 0.5);
+    count_window_commits(0);
     set_retained_index_bytes(0);
 }

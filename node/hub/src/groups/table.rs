@@ -1,14 +1,17 @@
 //! The replicated groups of this node: the log engine, the state machines, and the leaders.
 
 use std::collections::BTreeMap;
+use std::sync::mpsc::Sender;
 
 use holdfast_cluster::placement::GroupMember;
 use holdfast_log::{
-    Body, Change, Effects, Engine, GroupId, GroupStatus, Index, LostEntry, NodeId, Proposal, Reader, Refusal,
-    ReplicaId, Role, Term,
+    Body, Change, Effects, Engine, GroupId, GroupStatus, Index, LogWrite, LostEntry, NodeId, Proposal,
+    Reader, Refusal, ReplicaId, Role, Term,
 };
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::metrics::{GroupKind, Latencies, count_lost_entries, count_producer_fences};
+use holdfast_node_base::metrics::{
+    GroupKind, Latencies, count_lost_entries, count_producer_fences, count_window_commits,
+};
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::sys_topics::Stored;
 use holdfast_node_state::meta::Meta;
@@ -28,6 +31,8 @@ pub(crate) struct Groups {
     pub(crate) node: NodeId,
     pub(crate) route: Routing,
     pub(crate) engine: Engine,
+    /// Gets the writes of the log. `None`: the hub does them within its turn, as during its start and its end.
+    pub(crate) writer: Option<Sender<LogWrite>>,
     pub(crate) reader: Reader,
     pub(crate) machines: StateMachines,
     pub(crate) leaders: Leaders,
@@ -65,10 +70,12 @@ impl Groups {
     pub(crate) fn new(engine: Engine, machines: StateMachines, leaders: Leaders, route: Routing) -> Self {
         count_lost_entries(0);
         count_producer_fences(0);
+        count_window_commits(0);
         Self {
             node: leaders.node(),
             route,
             reader: engine.reader(),
+            writer: None,
             engine,
             machines,
             leaders,

@@ -77,7 +77,7 @@ pub(crate) fn hand_over_leaders(hub: &mut Hub) -> Result<(), HubError> {
     {
         hub.groups.leaders.balance_soon();
         balance_leaders(hub);
-        hub.workers.wait(Duration::from_millis(20), &mut requests);
+        hub.workers.wait(hub.clock.monotonic(), Duration::from_millis(20), &mut requests);
         hub.turn(&mut requests)?;
     }
     hub.peers.send_leaving();

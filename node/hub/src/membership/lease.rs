@@ -78,6 +78,8 @@ pub(crate) struct LeaseView {
     pub(crate) earlier_closed: bool,
     /// This node leads the meta group.
     pub(crate) leads_meta: bool,
+    /// A write of the log hangs. The clients of such a node are better off elsewhere.
+    pub(crate) is_stalled: bool,
 }
 
 /// Action that the hub carries out.
@@ -163,7 +165,11 @@ impl BootLease {
     /// Advances the state by the clock.
     pub(crate) fn advance(&mut self, now: Duration, view: &LeaseView) -> Vec<LeaseAction> {
         if self.state == BootState::Requesting {
-            return if view.may_request { vec![LeaseAction::Request] } else { Vec::new() };
+            return if view.may_request && !view.is_stalled {
+                vec![LeaseAction::Request]
+            } else {
+                Vec::new()
+            };
         }
         if self.is_over(now) {
             return vec![LeaseAction::StopServing(LEASE_ENDED)];
@@ -176,7 +182,7 @@ impl BootLease {
         if self.single_node {
             return actions;
         }
-        if now >= self.renew_at {
+        if now >= self.renew_at && !view.is_stalled {
             self.renew_at = now + RENEW_INTERVAL;
             actions.push(LeaseAction::Renew);
         }

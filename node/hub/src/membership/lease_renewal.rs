@@ -5,6 +5,7 @@
 
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::{Index, Term};
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::routing::META;
 use holdfast_node_state::meta::MetaKind;
 
@@ -48,6 +49,7 @@ pub(crate) fn advance_lease(hub: &mut Hub) {
         hub.lease.answer_undrain(hub.groups.meta().member_state(hub.node()));
     }
     let view = LeaseView {
+        is_stalled: hub.groups.engine.is_stalled() && !Fault::RenewWhileStalled.is_in(hub.groups.fault),
         may_request: hub.lease.is_requesting()
             && (hub.groups.meta().member_state(hub.node()) == MemberState::Full
                 || hub.lease.is_undraining()

@@ -234,6 +234,7 @@ impl Peers {
             // A node that does not get it notices the closed connection.
             let _ = self.net.send(*node, Lane::Control, &Frame::Leaving);
         }
+        self.net.flush();
     }
 
     /// The network, for parts that send frames of their own.

@@ -38,6 +38,8 @@ pub(crate) struct ProposalQueue {
     pub(crate) deferred: BTreeMap<Partition, Vec<PublishBatch>>,
     /// Boots of other nodes whose end was proposed to all partitions.
     closed_boots: HighestEpochs,
+    /// Number of the last entry that ends what has expired, by group.
+    expiries: BTreeMap<GroupId, u64>,
     /// Batches that an injected fault has acknowledged and not proposed.
     delayed_by_fault: Vec<PublishBatch>,
 }
@@ -60,6 +62,7 @@ impl ProposalQueue {
             ops: BTreeMap::new(),
             deferred: BTreeMap::new(),
             closed_boots: HighestEpochs::default(),
+            expiries: BTreeMap::new(),
             delayed_by_fault: Vec::new(),
         }
     }
@@ -105,6 +108,16 @@ impl ProposalQueue {
     pub(crate) fn push_op_first(&mut self, group: GroupId, op: Kind) {
         let ops = Ops { ops: vec![op.into()], received: self.completed_entries(group) };
         self.push(group, Body::Command(ops.encode_to_vec().into()), OnCommit::Ops(vec![OnApplied::Nothing]));
+    }
+
+    /// Whether the caller may now propose the end of what has expired. A deadline stays due until that is committed.
+    pub(crate) fn begin_expiry(&mut self, group: GroupId) -> bool {
+        let completed = self.completed_entries(group);
+        let is_idle = self.expiries.get(&group).is_none_or(|last| *last <= completed);
+        if is_idle {
+            self.expiries.insert(group, completed + self.pending(group) as u64 + 1);
+        }
+        is_idle
     }
 
     /// The operations of this turn.

@@ -13,6 +13,7 @@ use holdfast_node_state::session::op::{Expire, Kind};
 use holdfast_node_state::session::{Backlog, BacklogCount};
 
 use super::backup::Backups;
+use super::busy_times::BusyTimes;
 use super::disk_space::{DiskSpace, DiskUsage, StorageLimits, lacks_room};
 use super::retention::Retention;
 use super::sync_times::{FirstSlow, OtherDisks, SyncTimes};
@@ -38,6 +39,7 @@ pub(crate) struct Maintenance {
     pub(crate) limits: StorageLimits,
     pub(crate) space: DiskSpace,
     pub(crate) syncs: SyncTimes,
+    pub(crate) busy: BusyTimes,
     pub(crate) retention: Retention,
     pub(crate) backups: Backups,
     /// Backlog of each session group that this node leads. Counting looks at each session, so it is done in steps.
@@ -50,7 +52,7 @@ pub(crate) struct Maintenance {
     deadlines_at: Duration,
     /// A flush is running.
     flushing: bool,
-    flush_on_thread: bool,
+    pub(crate) flush_on_thread: bool,
 }
 
 /// Action that the hub carries out.
@@ -74,6 +76,7 @@ impl Maintenance {
             limits,
             space: DiskSpace::default(),
             syncs: SyncTimes::default(),
+            busy: BusyTimes::default(),
             retention: Retention::new(subscribe_time_max),
             backups: Backups::default(),
             backlogs: BTreeMap::new(),
@@ -206,8 +209,10 @@ impl Maintenance {
         if self.backups.any_reading() {
             return Ok(());
         }
-        groups.engine.cut_logs()?;
+        groups.engine.queue_cuts()?;
         if self.space.is_full() {
+            // A compaction frees only what is deleted already.
+            groups.engine.sync_log()?;
             groups.engine.request_compaction();
         }
         Ok(())
@@ -226,10 +231,11 @@ impl Maintenance {
         if self.flushing || !(groups.engine.wants_flush() || frees_memory) {
             return Ok(());
         }
-        if !self.flush_on_thread {
-            return Ok(groups.engine.flush_state()?);
-        }
         let flush = groups.engine.flush_begin()?;
+        if !self.flush_on_thread {
+            groups.engine.flush_end(flush.run()?);
+            return Ok(());
+        }
         let inbox = workers.inbox();
         self.flushing = true;
         let spawned = std::thread::Builder::new().name("flush".to_owned()).spawn(move || {
@@ -237,6 +243,14 @@ impl Maintenance {
         });
         spawned.map_err(HubError::Thread)?;
         Ok(())
+    }
+
+    /// A write of the log has ended after `time`.
+    pub(crate) fn log_written(&mut self, time: Duration, groups: &Groups) {
+        self.syncs.record(time);
+        self.busy.writer += time;
+        groups.latencies.fsync.record(time);
+        groups.leaders.shared().liveness.count_commit();
     }
 
     /// Whether a flush is running on its thread.
@@ -255,10 +269,13 @@ impl Maintenance {
 pub(crate) fn propose_expired(now: u64, groups: &Groups, proposals: &mut ProposalQueue) {
     for (group, _) in groups.led() {
         if let Some(partition) = Partition::of_group(group) {
-            if groups.machines.partitions[partition.index()].due(now) {
+            if groups.machines.partitions[partition.index()].due(now) && proposals.begin_expiry(group) {
                 proposals.push_command(partition, CommandKind::Purge(Purge {}), OnCommit::Nothing);
             }
-        } else if group != META && groups.machines.sessions_of(group).is_deadline_due(now) {
+        } else if group != META
+            && groups.machines.sessions_of(group).is_deadline_due(now)
+            && proposals.begin_expiry(group)
+        {
             proposals.push_op(group, Kind::Expire(Expire {}), OnApplied::Nothing);
         }
     }

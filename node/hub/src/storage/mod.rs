@@ -6,3 +6,5 @@ mod backup;
 pub(crate) mod retention;
 pub(crate) mod disk_space;
 mod sync_times;
+pub(crate) mod log_writer;
+pub(crate) mod busy_times;

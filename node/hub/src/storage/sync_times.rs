@@ -11,6 +11,8 @@ const SLOW_FACTOR: u32 = 10;
 const SLOW_FOR: Duration = Duration::from_secs(30);
 /// Time for which it has to be good before the node leads again.
 const GOOD_FOR: Duration = Duration::from_secs(600);
+/// Time after a stalled write for which the node leads nothing.
+const SLOW_AFTER_STALL: Duration = Duration::from_secs(30);
 /// Syncs of which the median is taken, at most.
 const SAMPLES_MAX: usize = 64;
 
@@ -22,6 +24,8 @@ pub(crate) struct SyncTimes {
     /// Median of the last check that had samples.
     median: Option<Duration>,
     is_slow: bool,
+    /// Last moment of a recent stall.
+    stalled_at: Option<Duration>,
     /// Time since which all checks have contradicted `is_slow`.
     differs_since: Option<Duration>,
 }
@@ -60,11 +64,19 @@ impl SyncTimes {
 
     /// Whether this node should lead nothing.
     pub(crate) fn is_slow(&self) -> bool {
-        self.is_slow
+        self.is_slow || self.stalled_at.is_some()
+    }
+
+    /// A write is stalled now. Returns whether that is news.
+    pub(crate) fn note_stall(&mut self, now: Duration) -> bool {
+        self.stalled_at.replace(now).is_none()
     }
 
     /// Compares the syncs since the last check with those of the others. Only one node counts as slow at a time.
     pub(crate) fn check(&mut self, now: Duration, mut others: OtherDisks) {
+        self.stalled_at.take_if(|at| {
+            now >= *at + SLOW_AFTER_STALL || now > *at && others.first_slow == FirstSlow::Lower
+        });
         let is_measured = !self.samples.is_empty();
         self.median = median(&mut self.samples).or(self.median);
         self.samples.clear();
@@ -146,6 +158,21 @@ mod tests {
         assert!(
             run(&mut times, 101..102, (500, 2), FirstSlow::Higher)
                 && !run(&mut times, 102..103, (500, 2), FirstSlow::Lower)
+        );
+    }
+
+    #[test]
+    fn a_node_leads_nothing_for_30_seconds_after_a_stall_unless_a_lower_one_is_slow_too() {
+        let mut times = SyncTimes::default();
+        times.note_stall(Duration::ZERO);
+        assert!(
+            run(&mut times, 0..30, (2, 2), FirstSlow::Higher)
+                && !run(&mut times, 30..31, (2, 2), FirstSlow::None)
+        );
+        times.note_stall(Duration::from_secs(40));
+        assert!(
+            run(&mut times, 40..41, (2, 2), FirstSlow::Lower)
+                && !run(&mut times, 41..42, (2, 2), FirstSlow::Lower)
         );
     }
 }

@@ -211,7 +211,11 @@ async fn end_turns(driver: Rc<Driver>) {
         driver.end_turn.notified().await;
         driver.turn_ending.set(false);
         driver.worker.borrow_mut().end_turn(&mut outgoing);
-        driver.channels.hub.send(&mut outgoing.requests);
+        if outgoing.requests.iter().all(Request::can_wait) {
+            driver.channels.hub.send_lazily(&mut outgoing.requests);
+        } else {
+            driver.channels.hub.send(&mut outgoing.requests);
+        }
         driver.channels.reads.send(&mut outgoing.reads);
         if let Some(counts) = outgoing.topic_counts.take() {
             driver.channels.history.send_one(HistoryRequest::Counted(counts));

@@ -15,6 +15,9 @@ use holdfast_node_base::message::{EntryFlags, Record, Token};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_state::session::record::{Core, Intent};
 
+/// Ten commit intervals of the default length: a client that is slower loses a tenth of its rate at most.
+const URGENT_GAP_MS: u16 = 40;
+
 /// Publishes that are not acknowledged.
 #[derive(Debug, Default)]
 pub struct Inbound {
@@ -32,6 +35,10 @@ pub struct Inbound {
     pub refusals: Vec<u32>,
     /// Number of retained QoS 0 publishes that are proposed and not settled. Only retained ones go through the log.
     pub logged_qos0: u32,
+    /// Time of the last publish to the log: monotonic ms, wrapping.
+    published_at: u16,
+    /// Whether a retained message has come since all publishes were settled.
+    has_retained: bool,
     next_token: u64,
 }
 
@@ -134,6 +141,22 @@ pub struct ReadyAck {
 }
 
 impl Inbound {
+    /// Notes a PUBLISH with RETAIN.
+    pub(crate) fn note_retained(&mut self) {
+        self.has_retained = true;
+    }
+
+    /// Whether a retained message may be on its way to the log.
+    pub(crate) fn is_retaining(&self) -> bool {
+        self.has_retained && !(self.queue.is_empty() && self.deferred.is_empty())
+    }
+
+    /// Notes a publish to the log at `now`, monotonic ms. Returns whether it follows the last one so soon that the client may be
+    /// waiting for each acknowledgement.
+    pub(crate) fn note_publish(&mut self, now: u64) -> bool {
+        (now as u16).wrapping_sub(std::mem::replace(&mut self.published_at, now as u16)) < URGENT_GAP_MS
+    }
+
     /// Continues from the record of a resumed session. `can_refuse`: the client can be told of refusals.
     pub fn resume(core: &Core, can_refuse: bool) -> Self {
         let mut inbound = Self { next_token: core.next_token.max(1), ..Self::default() };
@@ -314,6 +337,7 @@ impl Inbound {
             let reason = self.queue.front()?.done?;
             let queued = self.queue.pop_front().expect("just seen");
             self.base += 1;
+            self.has_retained = self.is_retaining();
             if queued.ack != Ack::None {
                 return Some(ReadyAck { ack: queued.ack, packet_id: queued.packet_id, reason });
             }

@@ -378,6 +378,16 @@ impl Outbound {
             && self.replays_after_suback.is_empty()
     }
 
+    /// Whether all that is unfinished are live messages of QoS 1, which the log gives again from any earlier position.
+    pub(crate) fn only_awaits_pubacks(&self) -> bool {
+        let is_live =
+            |flight: &Flight| flight.share.is_none() && flight.retained.is_none() && !flight.replayed;
+        self.lags.is_empty()
+            && self.retained_replays.is_empty()
+            && self.replays_after_suback.is_empty()
+            && self.flights().all(|flight| !flight.exactly_once && is_live(flight))
+    }
+
     /// Cursor and window for the session group. `tail` returns the next offset of a partition; `read` are the
     /// partitions that the session reads. With `own` the window does not follow the watermark.
     pub fn record(&self, read: impl Iterator<Item = u16>, tail: impl Fn(u16) -> u64, own: bool) -> Window {

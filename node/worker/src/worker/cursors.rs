@@ -5,6 +5,8 @@
 //! watermark only behind the windows of all sessions with unfinished messages below them. A session that returns to
 //! following commits the offsets that it has reached, because the watermark may be older.
 
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::metrics::count_window_commits;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_channel::{ConnectionKey, DeliveryProgress, Request};
 use holdfast_node_state::session::op::{Kind, WindowOp};
@@ -14,9 +16,12 @@ use super::connections::Connections;
 use super::delivery::Delivery;
 use super::tags;
 use super::tail::Tails;
+use crate::session::Flight;
 
 /// Milliseconds between commits of windows that no packet waits for.
 const WINDOW_INTERVAL: u64 = 100;
+/// Milliseconds for which a report waits. A message that is acknowledged within this time needs no commit.
+const REPORT_DELAY: u64 = 300;
 
 /// Commits of cursors and windows.
 #[derive(Debug, Default)]
@@ -27,14 +32,16 @@ pub(super) struct Cursors {
     reported: Positions,
     /// Boot epoch of the hub's request, until it is answered.
     report_for: Option<u64>,
+    /// Monotonic time from which on it is answered, ms.
+    report_at: u64,
 }
 
 impl Cursors {
-    /// The hub asks for the offsets of this moment. They are sent behind the next commits of windows.
+    /// The hub asks for the offsets of this moment. They are sent after a delay, behind the commits of windows.
     pub(super) fn report_requested(&mut self, conns: &Connections, delivery: &Delivery, boot: u64) {
         let read = &delivery.subscriptions.durable_reads;
         self.reported = read.positions(conns.env.context.route, &delivery.tails).collect();
-        self.report_for = Some(boot);
+        (self.report_for, self.report_at) = (Some(boot), conns.env.now.monotonic + REPORT_DELAY);
     }
 
     /// End of turn: commits windows that a packet waits for.
@@ -53,10 +60,16 @@ impl Cursors {
     /// Commits changed windows if their interval has passed, and tells the hub how far delivery has come.
     pub(super) fn commit_due(&mut self, conns: &mut Connections, delivery: &Delivery) {
         let (now, tails) = (conns.env.now.monotonic, &delivery.tails);
-        if now < self.windows_committed_at + WINDOW_INTERVAL {
+        let report_for = self.report_for.take_if(|_| now >= self.report_at);
+        if now < self.windows_committed_at + WINDOW_INTERVAL && report_for.is_none() {
             return;
         }
         self.windows_committed_at = now;
+        let reports = report_for.is_some() && !Fault::ReportPassesFlight.is_in(conns.env.settings.fault);
+        // Another worker may report a partition that this one no longer reads.
+        let is_passed = |flight: &Flight| {
+            self.reported.get(flight.partition.into()).is_none_or(|next| flight.offset < next)
+        };
         for key in conns.take_changed_windows() {
             let Some(session) = conns.session(key) else { continue };
             let outbound = &mut session.outbound;
@@ -64,15 +77,21 @@ impl Cursors {
             if !outbound.commit.changed || outbound.commit.restoring {
                 continue;
             }
-            if outbound.is_caught_up() && outbound.commit.follows_tail && !outbound.needs_reservation() {
+            let follows = outbound.commit.follows_tail && !outbound.needs_reservation();
+            if follows && outbound.is_caught_up() {
                 // It follows the watermark as before. Messages that it has received and finished since need no record.
                 outbound.commit.changed = false;
+            } else if follows
+                && outbound.only_awaits_pubacks()
+                && !(reports && outbound.flights().any(is_passed))
+            {
+                conns.window_changed(key.slot);
             } else {
                 commit_window(conns, tails, key, false);
             }
         }
         let current = delivery.subscriptions.durable_reads.positions(conns.env.context.route, tails);
-        let progress = match self.report_for.take() {
+        let progress = match report_for {
             Some(boot) => DeliveryProgress::Report { boot, next: self.reported.clone() },
             None if conns.env.context.boot == 0 || current.eq(self.reported.iter()) => return,
             None => DeliveryProgress::Advanced,
@@ -83,6 +102,7 @@ impl Cursors {
 
 /// Commits the window of a session; see [`window`].
 fn commit_window(conns: &mut Connections, tails: &Tails, key: ConnectionKey, own: bool) {
+    count_window_commits(1);
     let window = window(conns, tails, key, own);
     let session = conns.open_session(key);
     let tag = tags::WINDOW | session.outbound.commit.start(&window);
@@ -125,7 +145,7 @@ mod tests {
     use holdfast_codec::{SubscribeOptions, TopicFilter, Version};
 
     use super::*;
-    use crate::session::Subscription;
+    use crate::session::{Step, Subscription};
 
     /// A worker whose tails are at offset 7.
     struct Parts {
@@ -162,7 +182,7 @@ mod tests {
 
         /// The requests of the next interval, as text.
         fn requests(&mut self) -> Vec<String> {
-            self.conns.env.now.monotonic += WINDOW_INTERVAL;
+            self.conns.env.now.monotonic += REPORT_DELAY;
             self.cursors.commit_due(&mut self.conns, &self.delivery);
             let text = |kind, next: &Positions| {
                 format!("{kind} {:?}", Vec::from_iter(next.iter().map(|one| one.next)))
@@ -212,5 +232,34 @@ mod tests {
         }
         parts.move_tails(9);
         assert!(parts.requests().is_empty());
+    }
+
+    #[test]
+    fn a_message_that_awaits_its_puback_is_committed_only_before_a_report_that_passes_it() {
+        let mut parts = Parts::new();
+        let key = parts.subscribe("#", 60);
+        parts.requests();
+        parts.request_report();
+        let outbound = &mut parts.conns.open_session(key).outbound;
+        let packet_id = outbound.take_id().get();
+        outbound.push(Flight {
+            packet_id,
+            partition: 1,
+            exactly_once: false,
+            offset: 7,
+            bytes: 1,
+            step: Step::Published,
+            source: None,
+            retained: None,
+            share: None,
+            replayed: false,
+            options: 1,
+        });
+        parts.conns.window_changed(key.slot);
+        parts.move_tails(8);
+        assert_eq!(parts.requests(), ["report [7, 7, 7, 7]"]);
+        assert_eq!(parts.requests(), ["advanced"]);
+        parts.request_report();
+        assert_eq!(parts.requests(), ["own [8, 8, 8, 8]", "report [8, 8, 8, 8]"]);
     }
 }

@@ -218,6 +218,7 @@ impl Worker {
         }
         self.conns.end_turn_of_totals();
         self.cursors.commit_urgent(&mut self.conns, &self.delivery.tails);
+        self.requests.barriers.send_due(&mut self.conns);
         let env = &mut self.conns.env;
         self.publisher.add_events(env);
         self.publisher.send_batches(env);

@@ -30,6 +30,8 @@ pub(super) struct Publisher {
     batches: Vec<PartitionBatch>,
     /// Partitions with records in their batch.
     filled: Vec<Partition>,
+    /// See [`PublishBatch::is_urgent`].
+    is_urgent: bool,
     /// Connections whose deferred publishes may continue.
     pub(super) deferring: Vec<ConnectionKey>,
     /// Ended connections whose last deferred publish was settled in this turn.
@@ -117,6 +119,7 @@ impl Publisher {
         Self {
             batches,
             filled: Vec::new(),
+            is_urgent: false,
             deferring: Vec::new(),
             released: Vec::new(),
             unsettled_bytes: 0,
@@ -174,6 +177,9 @@ impl Publisher {
             && let Some(limit) = retained_limits::count(conns, key, topic, publish)
         {
             return self.refuse_limited(conns, key, publish, limit);
+        }
+        if publish.retain {
+            conns.open_session(key).inbound.note_retained();
         }
         let properties = without_position(&publish.properties.forward);
         let record = Record {
@@ -307,7 +313,7 @@ impl Publisher {
         let AckForm { ack, packet_id } = form;
         record.slot = conns.env.context.route.topic_slot(record.topic);
         let partition = conns.env.context.route.partition_of_slot(record.slot);
-        let session = conns.open_session(key);
+        let (now, session) = (conns.env.now.monotonic, conns.open_session(key));
         let flags = record.entry_flags();
         if session.inbound.must_defer() || self.is_refusing(partition) {
             let deferred = DeferredPublish {
@@ -319,6 +325,7 @@ impl Publisher {
             };
             return self.defer(conns, key, deferred);
         }
+        self.is_urgent |= session.inbound.note_publish(now);
         let number = session.inbound.push(packet_id, ack);
         let waiter = Waiter::Client { key, number };
         self.add_record(partition, flags, waiter, |batch| record.encode(batch));
@@ -335,6 +342,7 @@ impl Publisher {
         let inbound = &mut conns.known_publisher(key).inbound;
         let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
         let waiter = Waiter::Client { key, number };
+        self.is_urgent = true;
         let record = &deferred.record;
         self.add_record(partition, deferred.flags, waiter, |batch| batch.extend_from_slice(record));
     }
@@ -381,6 +389,7 @@ impl Publisher {
     /// End of turn: sends the batches to the hub.
     pub(super) fn send_batches(&mut self, env: &mut Environment) {
         let (worker, boot) = (env.context.worker, env.context.boot);
+        let is_urgent = std::mem::take(&mut self.is_urgent);
         for partition in self.filled.drain(..) {
             let batch = &mut self.batches[partition.index()];
             batch.last_bytes = batch.entries[0].bytes().min(ENTRY_BYTES_MAX);
@@ -391,6 +400,7 @@ impl Publisher {
                     boot,
                     partition,
                     refusals: batch.refusals_at_first,
+                    is_urgent,
                     records,
                 }));
             }

@@ -17,6 +17,7 @@
 mod operator;
 mod replay;
 mod subscribe;
+mod own_writes;
 #[cfg(test)]
 mod tests;
 
@@ -42,6 +43,7 @@ pub(super) use operator::change_subscription;
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     open: BTreeMap<RequestKey, Request>,
+    pub(super) barriers: own_writes::HeldBarriers,
 }
 
 /// A request of a connection. Requests of one connection are ordered by arrival.

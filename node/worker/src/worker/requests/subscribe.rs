@@ -101,7 +101,7 @@ impl Requests {
         self.open.insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named });
         delivery.subscriptions.send_filter_changes(&mut conns.env);
         let from = conns.env.reply_to(key, request.tag());
-        conns.env.out.requests.push(channel::Request::Barrier(from, covers));
+        self.barriers.request(conns, key, channel::Request::Barrier(from, covers));
     }
 
     /// Replays that earlier SUBSCRIBEs of a connection ask for and that have not begun.
