@@ -339,6 +339,9 @@ fn a_retired_replica_is_never_opened_again() {
 #[test]
 fn a_paused_follower_gets_no_entries_and_catches_up_afterwards() {
     let mut fleet = fleet(4, true);
+    // A pause ends with its leader.
+    fleet.cuts_power = false;
+    run(&mut fleet, 100);
     let leader = fleet.leader(GROUP).unwrap();
     let follower = (leader + 1) % 3;
     let status = |fleet: &Fleet, at: usize| fleet.engine(at).status(GROUP).unwrap();

@@ -51,6 +51,8 @@ pub(crate) struct Fleet {
     pub(crate) loss: u64,
     /// Whether proposals and power cuts have ended.
     pub(crate) quiet: bool,
+    /// Whether the power is cut at random until then.
+    pub(crate) cuts_power: bool,
     /// The disk on which entries are damaged, if there is one.
     pub(crate) damaged_disk: Option<usize>,
     /// The first content that was applied at an offset.
@@ -109,6 +111,7 @@ impl Fleet {
             cut: BTreeSet::new(),
             loss: 0,
             quiet: false,
+            cuts_power: true,
             damaged_disk: None,
             content: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
@@ -277,7 +280,7 @@ impl Fleet {
         self.post_bulk(at, &mut effects.bulk);
         // A power cut between sending and syncing: the messages of a leader have left, and its disk has
         // nothing.
-        if !self.quiet && self.random(400) == 0 {
+        if !self.quiet && self.random(400) == 0 && self.cuts_power {
             drop(engine);
             self.crash(at);
             return;
@@ -449,7 +452,7 @@ impl Fleet {
             // were.
             if flush {
                 engine.flush_state().unwrap();
-                if !self.quiet && self.random(8) == 0 {
+                if !self.quiet && self.random(8) == 0 && self.cuts_power {
                     self.crash(to);
                 }
             }
