@@ -136,7 +136,7 @@ impl Node {
         });
         let (threads, writes) = (threads.collect(), opened.hub.detach_writes());
         Ok(Node {
-            writer: SimWriter::new(writes, Arc::clone(&environment.disk), config.lease, seed),
+            writer: SimWriter::new(writes, Arc::clone(&environment.disk), seed),
             hub: opened.hub,
             hub_inbox,
             requests: Vec::new(),
@@ -192,7 +192,7 @@ impl Node {
         fill(&self.hub_inbox, &mut self.requests);
         let turned = self.hub.turn(&mut self.requests);
         self.hub_tick_at = now + self.hub.timeout().as_micros() as u64;
-        self.writer.hub_turned(now, self.environment.network.is_some() && self.hub.serving());
+        self.writer.hub_turned(now, self.hub.serving().then(|| self.hub.renewal_due_at()));
         self.busy_until = now + self.environment.disk.take_sync_wait();
         self.open |= self.hub.serving();
         turned.map(|()| true).map_err(|error| holdfast_node::bootstrap::chain(&error))

@@ -20,7 +20,7 @@ pub(super) struct SimWriter {
     writes: Receiver<LogWrite>,
     disk: Arc<SimDisk>,
     seed: Seed,
-    lease_ticks: u64,
+    renewal_due_at: Option<Duration>,
     in_flight: Option<InFlight>,
 }
 
@@ -35,15 +35,9 @@ struct InFlight {
 }
 
 impl SimWriter {
-    pub(super) fn new(writes: Receiver<LogWrite>, disk: Arc<SimDisk>, lease: Duration, seed: u64) -> Self {
+    pub(super) fn new(writes: Receiver<LogWrite>, disk: Arc<SimDisk>, seed: u64) -> Self {
         disk.set_stalled(false);
-        Self {
-            writes,
-            disk,
-            seed: Seed::new(seed),
-            lease_ticks: lease.as_micros() as u64 / TICK_MICROS,
-            in_flight: None,
-        }
+        Self { writes, disk, seed: Seed::new(seed), renewal_due_at: None, in_flight: None }
     }
 
     pub(super) fn is_due(&self, now: u64) -> bool {
@@ -62,8 +56,8 @@ impl SimWriter {
         self.seed.below(4) == 0
     }
 
-    /// Takes the write of a turn of the hub, and checks that a node with a stalled one loses its lease.
-    pub(super) fn hub_turned(&mut self, now: u64, has_lease: bool) {
+    /// Takes the write of a turn of the hub, and checks that a node with a stalled one renews no lease.
+    pub(super) fn hub_turned(&mut self, now: u64, renewal_due_at: Option<Duration>) {
         if self.disk.take_synced_by_hub()
             && let Some(write) = &mut self.in_flight
         {
@@ -78,10 +72,9 @@ impl SimWriter {
         if let Some(write) = self.in_flight.as_mut().filter(|write| now >= write.ticked_at + TICK_MICROS) {
             (write.ticks, write.ticked_at) = (write.ticks + 1, now);
             self.disk.set_stalled(write.ticks > STALL_TICKS);
-            assert!(
-                !has_lease || write.ticks <= STALL_TICKS + self.lease_ticks,
-                "a stalled node has renewed its lease"
-            );
         }
+        let before = std::mem::replace(&mut self.renewal_due_at, renewal_due_at);
+        let has_renewed = before.is_some() && renewal_due_at > before;
+        assert!(!(has_renewed && self.disk.is_stalled()), "a stalled node has renewed its lease");
     }
 }

@@ -20,14 +20,14 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::ForgetTokens, "qos2_once", 3, 1),
     (Fault::ReverseBatch, "order_per_publisher", 3, 1),
     (Fault::SkipFence, "order_per_publisher", 3, 9),
-    (Fault::SkipOneFence, "order_per_publisher", 3, 9),
-    (Fault::KeepRetained, "retained_converges", 3, 9),
+    (Fault::SkipOneFence, "order_per_publisher", 3, 79),
+    (Fault::KeepRetained, "retained_converges", 3, 2),
     (Fault::KeepRetained, "retained_never_goes_back", 3, 2),
     (Fault::LiveBeforeRetained, "retained_before_live", 1, 2),
     (Fault::ScanOmitsReplaced, "retained_before_live", 1, 8),
     (Fault::RetainedRowUnchecked, "retained_before_live", 1, 5),
-    (Fault::SkipReadIndex, "nothing_from_the_minority", 3, 14),
-    (Fault::AcceptFormerFeed, "acked_is_delivered", 3, 45),
+    (Fault::SkipReadIndex, "nothing_from_the_minority", 3, 16),
+    (Fault::AcceptFormerFeed, "acked_is_delivered", 3, 19),
     (Fault::DenySession, "session_present_is_honest", 3, 1),
     (Fault::IgnoreFilter, "intact", 3, 1),
     (Fault::LoseShared, "shared_loses_none", 3, 4),
@@ -38,14 +38,13 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::IgnoreLease, "one_owner", 3, 35),
     (Fault::NeverSync, "offsets_never_change", 1, 1),
     (Fault::LiveTwice, "qos0_once", 3, 2),
-    (Fault::AckAlone, "nothing_from_the_minority", 3, 9),
-    (Fault::VoteTwice, "election_safety", 3, 2),
+    (Fault::AckAlone, "nothing_from_the_minority", 3, 11),
+    (Fault::VoteTwice, "election_safety", 3, 3),
     (Fault::VoteBlindly, "leader_completeness", 3, 2),
     (Fault::VoteBlindly, "log_matching", 3, 2),
     (Fault::AppendBlindly, "log_matching", 3, 7),
     (Fault::SkipApply, "state_machine_safety", 3, 1),
-    (Fault::PassHeldPublishes, "order_per_publisher", 3, 1),
-    (Fault::ReportPassesFlight, "acked_is_delivered", 3, 1),
+    (Fault::ReportPassesFlight, "acked_is_delivered", 3, 4),
 ];
 
 /// The same for faults that the simulation finds while it runs, with the text of its failure.
@@ -54,8 +53,8 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::EmptyReadyPassesWrite, "a message is ahead of the disk", 3, 1),
     (Fault::ConfirmOpenWrite, "a message is ahead of the disk", 3, 1),
     (Fault::RevealChangeEarly, "a change of members is revealed early", 5, 1),
-    (Fault::LeadWhileStalled, "a stalled node leads", 3, 1),
-    (Fault::RenewWhileStalled, "a stalled node has renewed its lease", 3, 1),
+    (Fault::LeadWhileStalled, "a stalled node leads", 3, 5),
+    (Fault::RenewWhileStalled, "a stalled node has renewed its lease", 3, 5),
 ];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];

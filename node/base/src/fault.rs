@@ -73,15 +73,13 @@ pub enum Fault {
     LeadWhileStalled,
     /// A node with a stalled disk renews its lease.
     RenewWhileStalled,
-    /// Other requests pass the publishes that wait for the commit interval.
-    PassHeldPublishes,
     /// The delivery watermark passes unacknowledged messages that no window has.
     ReportPassesFlight,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 36] = [
+    pub const ALL: [(&str, Fault); 35] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -116,7 +114,6 @@ impl Fault {
         ("reveal-change-early", Fault::RevealChangeEarly),
         ("lead-while-stalled", Fault::LeadWhileStalled),
         ("renew-while-stalled", Fault::RenewWhileStalled),
-        ("pass-held-publishes", Fault::PassHeldPublishes),
         ("report-passes-flight", Fault::ReportPassesFlight),
     ];
 

@@ -111,6 +111,12 @@ impl Hub {
         self.lease.serving()
     }
 
+    /// Monotonic time at which the next renewal of the lease is due.
+    #[doc(hidden)]
+    pub fn renewal_due_at(&self) -> Duration {
+        self.lease.renew_at
+    }
+
     /// The current boot epoch.
     fn boot(&self) -> Option<u64> {
         self.serving.as_ref().map(|serving| serving.boot)

@@ -3,7 +3,6 @@
 use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
-use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::Direction;
 use holdfast_node_channel::query::backup::BackupQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
@@ -37,10 +36,8 @@ impl Hub {
     /// Handles the requests of a turn, and the publishes that are due.
     pub(crate) fn handle_requests(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
         for request in requests.drain(..) {
-            if !Fault::PassHeldPublishes.is_in(self.groups.fault) {
-                for batch in self.workers.interval.release_before(&request, || self.clock.monotonic()) {
-                    publishes::accept(self, batch);
-                }
+            for batch in self.workers.interval.release_before(&request, || self.clock.monotonic()) {
+                publishes::accept(self, batch);
             }
             self.handle_request(request)?;
         }

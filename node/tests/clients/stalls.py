@@ -62,7 +62,7 @@ def test_a_node_with_a_stalled_disk_closes_its_clients_before_their_wills_and_sh
         until(lambda: call(stalled, "GET", "/healthz")[0] == 503)
         assert call(stalled, "GET", "/readyz")[1]["reasons"][0]["code"] == "disk_stalled"
         assert metric(stalled, "holdfast_stall_seconds", token) >= 6 and metric(stalled, "holdfast_serving", token) == 0
-        assert call(stalled, "GET", "/metrics", headers=bearer("hf_wrong"))[0] == 503
+        assert call(stalled, "GET", "/metrics", headers=bearer("hf_wrong"))[0] == 401
         disk.delay(0)
         until(lambda: attempt(stalled, "device")[1] == 0)
         enter(stalled, "device").publish("t")

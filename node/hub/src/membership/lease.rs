@@ -57,7 +57,7 @@ pub(crate) struct BootLease {
     ends_at: Duration,
     /// Answered renewals that do not count yet: when each was sent, and the index of the meta group that it needs.
     answered: Vec<(Duration, Index)>,
-    renew_at: Duration,
+    pub(crate) renew_at: Duration,
     /// Leases of all nodes.
     pub(crate) cluster: ClusterLeases,
 }
