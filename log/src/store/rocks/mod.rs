@@ -50,6 +50,8 @@ pub struct RocksStore {
     buffer: Mutex<WriteBuffer>,
     sync: bool,
     stopped: AtomicBool,
+    /// Whether compactions of [`Space::State`] are on.
+    compacts_state: AtomicBool,
     /// Part of the blob files, from the oldest on, whose garbage compactions collect.
     blob_gc_cutoff: Mutex<f64>,
     /// Size at which a blob file ends.
@@ -187,6 +189,15 @@ impl RocksStore {
         Ok(true)
     }
 
+    /// The change writes a file. If that fails, the next flush tries again.
+    fn start_state_compactions(&self) {
+        if !self.compacts_state.load(Ordering::Relaxed) {
+            let (db, cf) = self.db(Space::State);
+            let is_set = db.set_options_cf(cf, &[("disable_auto_compactions", "false")]).is_ok();
+            self.compacts_state.store(is_set, Ordering::Relaxed);
+        }
+    }
+
     fn blob_files(&self) -> Result<BlobFiles, StoreError> {
         let figure = |name| sum(self, [Space::Entry, Space::Meta], name);
         Ok(BlobFiles {
@@ -316,6 +327,7 @@ impl Store for RocksStore {
         self.check()?;
         self.write_buffered(&mut self.buffer())?;
         let spaces = [self.db(Space::State).1, self.db(Space::Side).1];
+        self.start_state_compactions();
         let mut options = FlushOptions::default();
         options.set_wait(true);
         self.state.flush_cfs_opt(&spaces, &options).map_err(|error| self.fatal(&error))

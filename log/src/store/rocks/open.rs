@@ -102,6 +102,7 @@ impl RocksStore {
             buffer: Mutex::default(),
             sync: config.sync,
             stopped: AtomicBool::new(false),
+            compacts_state: false.into(),
             blob_gc_cutoff: Mutex::new(0.0),
             blob_file_bytes: config.log_memtable_bytes as u64,
             torn_files,

@@ -115,6 +115,8 @@ pub(super) fn state_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFam
     let mut state = space(cache);
     state.set_write_buffer_size(config.state_memtable_bytes);
     state.set_compression_type(DBCompressionType::Lz4);
+    // A start reads all rows, and a compaction that the last process has left would share the disk. The first flush ends this.
+    state.set_disable_auto_compactions(true);
     let mut side = space(cache);
     side.set_write_buffer_size(config.state_memtable_bytes);
     side.set_compression_type(DBCompressionType::Lz4);

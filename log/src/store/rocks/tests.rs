@@ -82,3 +82,17 @@ fn a_flush_of_the_log_frees_its_memtables_and_keeps_the_entries() {
     store.flush_log().unwrap();
     assert_eq!((megabytes(), store.get(Space::Entry, &[199]).unwrap().unwrap().len()), (0, 10_000));
 }
+
+#[test]
+fn the_state_is_compacted_from_its_first_flush_on() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = RocksStore::open(folder.path(), &RocksConfig::default()).unwrap();
+    for _ in 0..4 {
+        let mut batch = Batch::default();
+        batch.put(Space::State, b"key", "value");
+        store.write_state(&batch).unwrap();
+        store.flush_state().unwrap();
+    }
+    store.state.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+    assert_eq!(store.figures().unwrap()[1].level0_files, 0);
+}
