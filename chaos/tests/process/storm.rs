@@ -63,6 +63,9 @@ fn a_storm_reveals_a_node_that_acknowledges_before_the_sync() {
     let mut config = config(1);
     config.environment = vec![("HOLDFAST_FAULT".to_owned(), "ack-before-sync".to_owned())];
     let cluster = Cluster::local(&config, &mut Seed::new(3)).expect("there is room for a node");
+    // With slow syncs a kill finds messages that wait for the next write.
+    let faults = cluster.nodes()[0].faults().expect("it is a local process");
+    faults.set_sync_micros(100_000).expect("the file can be written");
     let outcome = run_storm(cluster, 3, &["kill"], 10);
     assert!(outcome.violations("acked_is_delivered") > 0, "{}", outcome.summary());
     remove(outcome);
