@@ -301,3 +301,16 @@ fn a_connect_that_this_node_is_slow_to_read_or_to_answer_has_its_time_all_the_sa
     (46..=60).for_each(|second| fixture.tick(second, false));
     assert!(!fixture.is_open(), "it said nothing");
 }
+
+#[test]
+fn a_connect_is_answered_although_the_boot_has_changed_since_its_socket_was_opened() {
+    let mut fixture = Fixture::connected(Connect::clean("c"));
+    for (boot, code) in [(0, 0x88), (2, 0)] {
+        fixture.key = fixture.worker.accept("127.0.0.1:9".parse().expect("an address"));
+        fixture.worker.event(Event::Boot(boot));
+        fixture.send(&Connect::clean("late").bytes(5));
+        fixture.answer();
+        let received = fixture.received();
+        assert_eq!((received[0], received[3]), (wire::CONNACK, code));
+    }
+}

@@ -249,7 +249,8 @@ impl Worker {
         if self.conns.env.context.boot == boot {
             return;
         }
-        self.close_all(|_| true, ReasonCode::UseAnotherServer);
+        // A connection belongs to a boot from its CONNECT on.
+        self.close_all(|conn| !matches!(conn.phase, Phase::AwaitingConnect), ReasonCode::UseAnotherServer);
         self.conns.env.context.boot = boot;
         self.publisher.clear();
         drop_ended(&mut self.publisher, &mut self.conns);
