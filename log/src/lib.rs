@@ -1,4 +1,4 @@
-//! A multi-Raft log: many groups, one RocksDB, one sync per turn.
+//! A multi-Raft log: many groups, one RocksDB, one sync for all of them.
 //!
 //! The log stores opaque bytes in order on a majority of disks and returns them by offset. It knows nothing
 //! of MQTT, sockets or the time of day: messages, time and randomness are arguments and return values, and

@@ -49,6 +49,7 @@ use counters::EngineCounters;
 use groups::Groups;
 use node_heartbeats::NodeHeartbeats;
 use transfers::Transfers;
+use turn::Appended;
 
 /// Engine for all groups of a node. One thread drives it in turns:
 ///
@@ -156,7 +157,7 @@ impl Engine {
     /// proposal.
     pub fn propose(&mut self, proposal: Proposal) -> Result<(), Refusal> {
         let group = proposal.group;
-        let is_full = self.has_more_unsynced(group, self.config.uncommitted_bytes_max);
+        let is_full = self.has_no_room(group, Appended::Proposal);
         let result = match self.groups.running_mut(group) {
             Some(replica) if is_full => replica.check(&proposal).and(Err(Refusal::Full)),
             Some(replica) => replica.propose(proposal),
@@ -174,7 +175,7 @@ impl Engine {
     /// The [`Refusal`] that [`Engine::propose`] would return.
     pub fn check(&self, proposal: &Proposal) -> Result<(), Refusal> {
         let group = proposal.group;
-        let is_full = self.has_more_unsynced(group, self.config.uncommitted_bytes_max);
+        let is_full = self.has_no_room(group, Appended::Proposal);
         match self.groups.running(group) {
             Some(replica) if is_full => replica.check(proposal).and(Err(Refusal::Full)),
             Some(replica) => replica.check(proposal).map(drop),
@@ -282,9 +283,7 @@ impl Engine {
     pub fn step(&mut self, message: Message) {
         let group = message.group();
         // Raft's window is no bound, because each heartbeat response frees a slot. The leader sends the entries again.
-        if message.has_entries()
-            && self.has_more_unsynced(group, self.config.uncommitted_bytes_max.saturating_mul(2))
-        {
+        if message.has_entries() && self.has_no_room(group, Appended::Replicated) {
             return;
         }
         if let Some(recovering) = self.groups.recovering_mut(group) {
@@ -320,9 +319,7 @@ impl Engine {
     /// [`LogError`] if the store fails. The caller ends the process.
     pub fn step_bulk(&mut self, bulk: Bulk) -> Result<(), LogError> {
         // The entries are requested again.
-        if matches!(bulk.body, BulkBody::History { .. })
-            && self.has_more_unsynced(bulk.group, self.config.uncommitted_bytes_max / 4)
-        {
+        if matches!(bulk.body, BulkBody::History { .. }) && self.has_no_room(bulk.group, Appended::History) {
             return Ok(());
         }
         self.counters.chunks_written(self.transfers.step(&mut self.groups, bulk, &mut self.writes)?);

@@ -20,6 +20,16 @@ use crate::load::{self, LoadedGroup};
 use crate::replica::Replica;
 use crate::write_queue::{FinishedWrite, LogWrite};
 
+/// Where entries come from. When the disk falls behind, the first gives way first.
+#[derive(Clone, Copy)]
+pub(super) enum Appended {
+    /// Old entries for a new replica. No client waits for them.
+    History,
+    Proposal,
+    /// A leader has accepted them already.
+    Replicated,
+}
+
 impl Engine {
     /// Collects the changes of all groups in the open write, and all output that does not wait for one.
     ///
@@ -128,9 +138,14 @@ impl Engine {
         }
     }
 
-    /// Whether a group has to give way because the node has more than `bytes` unsynced. Those without a history never do: their
+    /// Whether a group has to give way because the node has too many unsynced bytes. Those without a history never do: their
     /// entries are few, and leases and sessions depend on them.
-    pub(super) fn has_more_unsynced(&self, group: GroupId, bytes: u64) -> bool {
+    pub(super) fn has_no_room(&self, group: GroupId, appended: Appended) -> bool {
+        let bytes = match appended {
+            Appended::History => self.config.uncommitted_bytes_max / 4,
+            Appended::Proposal => self.config.uncommitted_bytes_max,
+            Appended::Replicated => self.config.uncommitted_bytes_max.saturating_mul(2),
+        };
         self.writes.unsynced_bytes() > bytes && self.groups.spec(group).is_some_and(|spec| spec.history)
     }
 

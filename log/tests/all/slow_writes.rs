@@ -137,3 +137,26 @@ fn a_follower_drops_appends_above_64_mib_of_unsynced_entries_and_gets_them_later
     }
     assert_eq!(trio.applied_records(), [10; 3]);
 }
+
+#[test]
+fn the_unsynced_entries_of_one_partition_fill_the_others_of_the_node_but_no_session_group() {
+    let mut fleet = Fleet::new(1, 1, 1, &[(1, true), (2, true), (3, true), (4, false)]);
+    fleet.quiet = true;
+    fleet.rounds(60);
+    let proposal = |group, seq, bytes| Proposal {
+        group: GroupId::new(group),
+        node: node_id(0),
+        boot: BootEpoch::new(1),
+        seq: Sequence::new(seq),
+        body: Body::Records { count: 1, bytes: vec![0; bytes].into() },
+        stamp: Stamp::new(1),
+    };
+    let (engine, mut effects) = (fleet.engine_mut(0), Effects::default());
+    for (group, seq) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        engine.propose(proposal(group, seq, 8 * MIB)).unwrap();
+        engine.collect(&mut effects).unwrap();
+    }
+    assert_eq!([3, 4].map(|group| engine.propose(proposal(group, 1, 1))), [Err(Refusal::Full), Ok(())]);
+    engine.commit(&mut effects).unwrap();
+    assert_eq!(engine.propose(proposal(3, 1, 1)), Ok(()));
+}

@@ -193,7 +193,7 @@ impl Hub {
         // After a pause of the process, no request may be answered under the old lease.
         self.check_lease();
         self.handle_requests(requests)?;
-        feeds::before_sync(self);
+        feeds::send_unlogged(self);
         barriers::start_requested(self);
         if let Some(serving) = &mut self.serving {
             serving.outbox.start_events(start, &self.groups, &mut serving.proposals);
@@ -218,7 +218,7 @@ impl Hub {
         leadership::balance_leaders(self);
         takeover_driver::tick(self);
         credentials::advance(self);
-        query_kinds::before_sync(self);
+        query_kinds::advance(self);
         self.run_until_idle()?;
         self.maintenance.check_index(&self.groups, &self.peers);
         leadership::announce_changes(&mut self.groups, &mut self.peers);

@@ -73,8 +73,8 @@ fn continue_finished(hub: &mut Hub) {
     }
 }
 
-/// Does everything that need not wait for the sync of this turn.
-pub(crate) fn before_sync(hub: &mut Hub) {
+/// Does everything that need not wait for the entries that this turn applies.
+pub(crate) fn advance(hub: &mut Hub) {
     continue_finished(hub);
     answer_ready(hub);
     send_queries(&hub.groups, &mut hub.peers, &hub.clock);

@@ -370,22 +370,20 @@ impl Outbound {
             && self.resend.is_empty())
     }
 
+    fn has_sent_all(&self) -> bool {
+        self.lags.is_empty() && self.retained_replays.is_empty() && self.replays_after_suback.is_empty()
+    }
+
     /// Whether the position of the session is the tail and no message is unfinished.
     pub fn is_caught_up(&self) -> bool {
-        self.flights.is_empty()
-            && self.lags.is_empty()
-            && self.retained_replays.is_empty()
-            && self.replays_after_suback.is_empty()
+        self.flights.is_empty() && self.has_sent_all()
     }
 
     /// Whether all that is unfinished are live messages of QoS 1, which the log gives again from any earlier position.
     pub(crate) fn only_awaits_pubacks(&self) -> bool {
         let is_live =
             |flight: &Flight| flight.share.is_none() && flight.retained.is_none() && !flight.replayed;
-        self.lags.is_empty()
-            && self.retained_replays.is_empty()
-            && self.replays_after_suback.is_empty()
-            && self.flights().all(|flight| !flight.exactly_once && is_live(flight))
+        self.has_sent_all() && self.flights().all(|flight| !flight.exactly_once && is_live(flight))
     }
 
     /// Cursor and window for the session group. `tail` returns the next offset of a partition; `read` are the

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_channel::history::HistoryCursor;
+use holdfast_node_channel::sys_topics::reads_sys_topics;
 use holdfast_node_channel::{RetainedHit, RetainedPosition};
 use holdfast_node_state::session::record::{PendingRetained, Positions};
 
@@ -97,7 +98,7 @@ impl RetainedReplay {
         self.log.is_none()
             && self.barrier.is_some()
             && self.next == Some(RetainedPosition::default())
-            && !self.filter.starts_with("$SYS")
+            && !reads_sys_topics(&self.filter)
     }
 
     /// Whether all messages are sent.

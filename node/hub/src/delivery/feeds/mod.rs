@@ -291,8 +291,8 @@ pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos
     }
 }
 
-/// Sends QoS 0 messages and changes of interest. They do not wait for the sync of this turn.
-pub(crate) fn before_sync(hub: &mut Hub) {
+/// Sends QoS 0 messages and changes of interest. They wait for no commit.
+pub(crate) fn send_unlogged(hub: &mut Hub) {
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let now = clock.monotonic();
     feeds.qos0.flush(peers);
