@@ -1,6 +1,5 @@
 //! A queue between threads whose reader takes all items at once: one lock and at most one wake-up per batch.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,16 +14,26 @@ pub trait Wake: Send + Sync {
 
 /// The mailbox of one thread. It has no limit: senders limit the number of items that they have outstanding.
 pub struct Mailbox<T> {
-    queue: Mutex<Vec<T>>,
+    queue: Mutex<Queue<T>>,
     filled: Condvar,
     wake: Option<Box<dyn Wake>>,
-    woken: AtomicBool,
-    /// Whether the reader waits, so that a wake-up is worth its system call. It changes under the lock, as do the next two.
-    is_waiting: AtomicBool,
-    /// Whether that wait ends soon by itself.
-    is_polling: AtomicBool,
-    /// Whether all items were sent without a wake-up, because of that.
-    is_unannounced: AtomicBool,
+}
+
+struct Queue<T> {
+    items: Vec<T>,
+    /// Whether [`Mailbox::wake_reader`] was called since the last wait.
+    is_woken: bool,
+    reader: Reader,
+}
+
+/// What the reader of a blocking mailbox does. A wake-up is a system call, so it gets one only if it needs one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    /// It works, or its wake-up is on the way.
+    Awake,
+    Waiting,
+    /// Its wait ends soon by itself.
+    Polling,
 }
 
 impl<T> std::fmt::Debug for Mailbox<T> {
@@ -36,15 +45,8 @@ impl<T> std::fmt::Debug for Mailbox<T> {
 impl<T> Mailbox<T> {
     /// A mailbox whose reader waits in [`Mailbox::wait`].
     pub fn blocking() -> Self {
-        Self {
-            queue: Mutex::new(Vec::new()),
-            filled: Condvar::new(),
-            wake: None,
-            woken: AtomicBool::new(false),
-            is_waiting: AtomicBool::new(false),
-            is_polling: AtomicBool::new(false),
-            is_unannounced: AtomicBool::new(false),
-        }
+        let queue = Queue { items: Vec::new(), is_woken: false, reader: Reader::Awake };
+        Self { queue: Mutex::new(queue), filled: Condvar::new(), wake: None }
     }
 
     /// A mailbox whose reader is woken by `wake`.
@@ -73,11 +75,15 @@ impl<T> Mailbox<T> {
     }
 
     /// Whether the reader has to be woken for items that are added now.
-    fn announces(&self, queue: &[T], is_lazy: bool) -> bool {
-        let is_first = queue.is_empty() || self.is_unannounced.load(Ordering::Relaxed);
-        let is_left = is_first && is_lazy && self.is_polling.load(Ordering::Relaxed);
-        self.is_unannounced.store(is_left, Ordering::Relaxed);
-        is_first && !is_left
+    fn announces(&self, queue: &mut Queue<T>, is_lazy: bool) -> bool {
+        match queue.reader {
+            Reader::Awake => self.wake.is_some() && queue.items.is_empty(),
+            Reader::Polling if is_lazy => false,
+            Reader::Polling | Reader::Waiting => {
+                queue.reader = Reader::Awake;
+                true
+            }
+        }
     }
 
     fn add(&self, batch: &mut Vec<T>, is_lazy: bool) -> bool {
@@ -85,11 +91,11 @@ impl<T> Mailbox<T> {
             return false;
         }
         let mut queue = self.lock();
-        let wakes = self.announces(&queue, is_lazy);
-        if queue.is_empty() {
-            std::mem::swap(&mut *queue, batch);
+        let wakes = self.announces(&mut queue, is_lazy);
+        if queue.items.is_empty() {
+            std::mem::swap(&mut queue.items, batch);
         } else {
-            queue.append(batch);
+            queue.items.append(batch);
         }
         drop(queue);
         if batch.capacity() > KEPT {
@@ -102,8 +108,8 @@ impl<T> Mailbox<T> {
     /// Adds one item.
     pub fn send_one(&self, one: T) {
         let mut queue = self.lock();
-        let wakes = self.announces(&queue, false);
-        queue.push(one);
+        let wakes = self.announces(&mut queue, false);
+        queue.items.push(one);
         drop(queue);
         if wakes {
             self.notify();
@@ -112,7 +118,7 @@ impl<T> Mailbox<T> {
 
     /// Whether no item waits.
     pub fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.lock().items.is_empty()
     }
 
     /// Swaps the content into `into`, which must be empty.
@@ -121,56 +127,55 @@ impl<T> Mailbox<T> {
         if into.capacity() > KEPT {
             *into = Vec::new();
         }
-        std::mem::swap(&mut *self.lock(), into);
+        std::mem::swap(&mut self.lock().items, into);
     }
 
     /// As [`Mailbox::take`], but waits up to `timeout` for an item.
     pub fn wait(&self, timeout: Duration, into: &mut Vec<T>) {
-        self.block(timeout, false, into);
+        self.block(timeout, Reader::Waiting, into);
     }
 
     /// As [`Mailbox::wait`], for a short time; see [`Mailbox::send_lazily`]. Returns whether an item or a wake-up has come.
     pub fn poll(&self, timeout: Duration, into: &mut Vec<T>) -> bool {
-        self.block(timeout, true, into) || !into.is_empty()
+        self.block(timeout, Reader::Polling, into) || !into.is_empty()
     }
 
     /// Returns whether [`Mailbox::wake_reader`] was called.
-    fn block(&self, timeout: Duration, is_polling: bool, into: &mut Vec<T>) -> bool {
+    fn block(&self, timeout: Duration, reader: Reader, into: &mut Vec<T>) -> bool {
         if into.capacity() > KEPT {
             *into = Vec::new();
         }
-        let queue = self.lock();
-        self.is_waiting.store(true, Ordering::Relaxed);
-        self.is_polling.store(is_polling, Ordering::Relaxed);
+        let mut queue = self.lock();
+        queue.reader = reader;
         let (mut queue, _) = self
             .filled
-            .wait_timeout_while(queue, timeout, |queue| {
-                queue.is_empty() && !self.woken.load(Ordering::Acquire)
-            })
+            .wait_timeout_while(queue, timeout, |queue| queue.items.is_empty() && !queue.is_woken)
             .unwrap_or_else(PoisonError::into_inner);
-        self.is_waiting.store(false, Ordering::Relaxed);
-        self.is_polling.store(false, Ordering::Relaxed);
-        std::mem::swap(&mut *queue, into);
-        self.woken.swap(false, Ordering::AcqRel)
+        queue.reader = Reader::Awake;
+        std::mem::swap(&mut queue.items, into);
+        std::mem::take(&mut queue.is_woken)
     }
 
     /// Wakes the reader without an item. If it is not waiting, its next wait ends at once.
     pub fn wake_reader(&self) {
-        self.woken.store(true, Ordering::Release);
-        drop(self.lock());
-        self.notify();
+        let mut queue = self.lock();
+        queue.is_woken = true;
+        let wakes = self.announces(&mut queue, false) || self.wake.is_some();
+        drop(queue);
+        if wakes {
+            self.notify();
+        }
     }
 
     /// Wakes the reader for the items of [`Mailbox::append`].
     pub fn notify(&self) {
         match &self.wake {
             Some(wake) => wake.wake(),
-            None if self.is_waiting.load(Ordering::Relaxed) => self.filled.notify_one(),
-            None => {}
+            None => self.filled.notify_one(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<T>> {
+    fn lock(&self) -> MutexGuard<'_, Queue<T>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -180,11 +185,11 @@ mod tests {
     use super::*;
 
     /// Runs `send` while the reader waits for an hour, and returns what the reader gets.
-    fn received(is_polling: bool, send: impl FnOnce(&Mailbox<u8>)) -> Vec<u8> {
+    fn received(reader: Reader, send: impl FnOnce(&Mailbox<u8>)) -> Vec<u8> {
         let (mailbox, mut items) = (Mailbox::blocking(), Vec::new());
         std::thread::scope(|scope| {
-            scope.spawn(|| mailbox.block(Duration::from_secs(3_600), is_polling, &mut items));
-            while !mailbox.is_waiting.load(Ordering::Relaxed) {
+            scope.spawn(|| mailbox.block(Duration::from_secs(3_600), reader, &mut items));
+            while mailbox.lock().reader == Reader::Awake {
                 std::thread::yield_now();
             }
             send(&mailbox);
@@ -194,7 +199,7 @@ mod tests {
 
     #[test]
     fn lazy_items_wake_a_reader_that_does_not_poll() {
-        assert_eq!(received(false, |mailbox| mailbox.send_lazily(&mut vec![1])), [1]);
+        assert_eq!(received(Reader::Waiting, |mailbox| mailbox.send_lazily(&mut vec![1])), [1]);
     }
 
     #[test]
@@ -203,6 +208,6 @@ mod tests {
             assert!(!mailbox.add(&mut vec![1], true));
             mailbox.send_one(2);
         };
-        assert_eq!(received(true, send), [1, 2]);
+        assert_eq!(received(Reader::Polling, send), [1, 2]);
     }
 }
