@@ -16,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const ROUNDS_MIN: usize = 9;
 /// Longest pause before a request, in microseconds. Without one, each would begin just after a sync.
 const PAUSE_MICROS: u64 = 60_000;
+/// Time in which the writes that follow a request end, on a disk that syncs in 60 ms.
+const SETTLE_TIME: Duration = Duration::from_millis(150);
 
 pub(super) fn run(args: &LoadArgs) -> io::Result<Figures> {
     if args.rate == 0 {
@@ -32,7 +34,7 @@ pub(super) fn run(args: &LoadArgs) -> io::Result<Figures> {
 /// Runs rounds on one node after the other, and returns the medians.
 fn measure(args: &LoadArgs) -> io::Result<Figures> {
     let (mut samples, end) =
-        (Samples { times: BTreeMap::new(), seed: Seed::new(1) }, Instant::now() + args.duration());
+        (Samples { times: BTreeMap::new(), seed: Seed::new(1), is_at_rest: args.rate == 0 }, Instant::now() + args.duration());
     let rounds = (0..).take_while(|round| *round < ROUNDS_MIN || Instant::now() < end);
     for (_, endpoint) in rounds.zip(args.endpoints()?.iter().cycle()) {
         samples.round(endpoint, &format!("load-{}", args.run_id()))?;
@@ -48,6 +50,7 @@ fn measure(args: &LoadArgs) -> io::Result<Figures> {
 struct Samples {
     times: BTreeMap<&'static str, Vec<Duration>>,
     seed: Seed,
+    is_at_rest: bool,
 }
 
 impl Samples {
@@ -72,6 +75,9 @@ impl Samples {
 
     fn time<T>(&mut self, name: &'static str, request: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         std::thread::sleep(Duration::from_micros(self.seed.below(PAUSE_MICROS)));
+        if self.is_at_rest {
+            std::thread::sleep(SETTLE_TIME);
+        }
         let start = Instant::now();
         request().inspect(|_| self.times.entry(name).or_default().push(start.elapsed()))
     }
