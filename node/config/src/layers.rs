@@ -49,10 +49,21 @@ pub(crate) fn read(sources: &Sources, mistakes: &mut Mistakes) -> Layers {
             KEYS.iter().find(|key| key.flag == Some(name)).expect("every flag of start has its row in KEYS");
         layers.put(key.name, value::read(key.kind, text), Origin::Flag(name), mistakes);
     }
+    layers.lengthen_commit_interval();
     layers
 }
 
 impl Layers {
+    /// Doubles the default in a cluster, where each entry also costs packets, and a sync on each replica.
+    fn lengthen_commit_interval(&mut self) {
+        if matches!(self.values.get("cluster.seeds"), Some((Value::List(seeds), _)) if !seeds.is_empty())
+            && let Some((Value::Time(interval), Origin::Default)) =
+                self.values.get_mut("storage.commit_interval")
+        {
+            *interval *= 2;
+        }
+    }
+
     fn put(&mut self, key: &str, value: Result<Value, String>, origin: Origin, mistakes: &mut Mistakes) {
         match value {
             Ok(value) => {
