@@ -33,8 +33,10 @@ pub(super) fn run(args: &LoadArgs) -> io::Result<Figures> {
 
 /// Runs rounds on one node after the other, and returns the medians.
 fn measure(args: &LoadArgs) -> io::Result<Figures> {
-    let (mut samples, end) =
-        (Samples { times: BTreeMap::new(), seed: Seed::new(1), is_at_rest: args.rate == 0 }, Instant::now() + args.duration());
+    let (mut samples, end) = (
+        Samples { times: BTreeMap::new(), seed: Seed::new(1), is_at_rest: args.rate == 0 },
+        Instant::now() + args.duration(),
+    );
     let rounds = (0..).take_while(|round| *round < ROUNDS_MIN || Instant::now() < end);
     for (_, endpoint) in rounds.zip(args.endpoints()?.iter().cycle()) {
         samples.round(endpoint, &format!("load-{}", args.run_id()))?;

@@ -105,12 +105,12 @@ fn the_benchmarks_of_integrations_complete() {
     assert!(report.contains("none matches") && !report.contains("failed)"), "{report}");
 }
 
-/// `IDLE_CLIENTS` connect; `just test-long` sets it to 10,000.
+/// `IDLE_CLIENTS` connect; `just test-long` sets it to 10,000. With few, a megabyte that the process needs once would decide.
 #[test]
 fn an_idle_client_costs_less_than_10_kib_over_tls_and_5_kib_over_websocket() {
     for (transport, kib) in [(Transport::Tls, 10.0), (Transport::WebSocket, 5.0)] {
         let figures = run_over(transport, Workload::Idle, |load| {
-            let count = std::env::var("IDLE_CLIENTS").map_or(1_000, |text| text.parse().expect("a number"));
+            let count = std::env::var("IDLE_CLIENTS").map_or(4_000, |text| text.parse().expect("a number"));
             load.subscribers = Some(count);
         });
         let bytes = figures.get("rss_growth_bytes_per_connection").expect("it is measured");
