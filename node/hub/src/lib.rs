@@ -297,6 +297,7 @@ impl Hub {
         };
         if let Some(write) = self.groups.engine.take_write() {
             self.groups.latencies.append.record(self.clock.monotonic() - start);
+            self.maintenance.busy.writing_since = Some(start);
             writer.send(write).expect("the writer ends after the hub");
         }
         Ok(())

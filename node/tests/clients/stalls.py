@@ -81,10 +81,10 @@ def test_qos_0_subscribe_and_the_api_go_on_while_a_sync_hangs(tmp_path):
         reader.subscribe("#", 1).send(mqtt.publish("live", b"", version=5))
         assert reader.message().topic == "live" and call(node, "GET", "cluster")[0] == 200
         writer.send(mqtt.PING).expect(mqtt.PINGRESP)
+        until(lambda: metric(node, 'holdfast_thread_busy_ratio{thread="writer"}') > 0.1)
         disk.delay(0)
         writer.expect(mqtt.PUBACK, 1)
         assert reader.message().topic == "stored"
-        until(lambda: metric(node, 'holdfast_thread_busy_ratio{thread="writer"}') > 0.1)
     finally:
         node.kill()
 

@@ -12,24 +12,54 @@ const PERIOD: Duration = Duration::from_secs(5);
 pub(crate) struct BusyTimes {
     pub(crate) hub: Duration,
     /// With its waits for the disk.
-    pub(crate) writer: Duration,
+    writer: Duration,
+    /// Start of the write in flight.
+    pub(crate) writing_since: Option<Duration>,
+    /// The part of that write which earlier periods have counted.
+    write_counted: Duration,
     /// The total of the link when the period began.
     link_before: Duration,
     began_at: Option<Duration>,
 }
 
 impl BusyTimes {
+    /// The write in flight has ended after `time`.
+    pub(crate) fn write_ended(&mut self, time: Duration) {
+        self.writer += time.saturating_sub(std::mem::take(&mut self.write_counted));
+        self.writing_since = None;
+    }
+
+    /// The time of the writer since the last call. A write that hangs counts while it lasts.
+    fn take_writer(&mut self, now: Duration) -> Duration {
+        let so_far = self.writing_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
+        std::mem::take(&mut self.writer)
+            + so_far.saturating_sub(std::mem::replace(&mut self.write_counted, so_far))
+    }
+
     /// Sets the gauges if a period has ended. `link` is the total of that thread, if there is one.
     pub(crate) fn publish(&mut self, now: Duration, link: Option<Duration>) {
         let period = self.began_at.map_or(PERIOD, |began_at| now - began_at);
         if period < PERIOD {
             return;
         }
-        let link = link.unwrap_or_default();
-        for (thread, busy) in [("hub", self.hub), ("writer", self.writer), ("link", link - self.link_before)]
-        {
+        let (writer, link) = (self.take_writer(now), link.unwrap_or_default());
+        for (thread, busy) in [("hub", self.hub), ("writer", writer), ("link", link - self.link_before)] {
             set_busy_ratio(thread, busy.div_duration_f64(period).min(1.0));
         }
-        *self = Self { link_before: link, began_at: Some(now), ..Self::default() };
+        (self.hub, self.link_before, self.began_at) = (Duration::ZERO, link, Some(now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_write_counts_once_in_the_periods_that_it_covers() {
+        let seconds = Duration::from_secs;
+        let mut times = BusyTimes { writing_since: Some(seconds(3)), ..BusyTimes::default() };
+        assert_eq!([5, 10].map(|now| times.take_writer(seconds(now))), [2, 5].map(seconds));
+        times.write_ended(seconds(8));
+        assert_eq!([15, 20].map(|now| times.take_writer(seconds(now))), [1, 0].map(seconds));
     }
 }

@@ -248,7 +248,7 @@ impl Maintenance {
     /// A write of the log has ended after `time`.
     pub(crate) fn log_written(&mut self, time: Duration, groups: &Groups) {
         self.syncs.record(time);
-        self.busy.writer += time;
+        self.busy.write_ended(time);
         groups.latencies.fsync.record(time);
         groups.leaders.shared().liveness.count_commit();
     }
