@@ -2,8 +2,7 @@
 
 use std::hash::Hash;
 
-use hashbrown::HashTable;
-
+use super::sharded::ShardedTable;
 use super::values::Values;
 
 /// One filter. Its hash is stored so that the table can grow without reading the strings again.
@@ -17,12 +16,12 @@ struct Slot<T> {
 /// Filters without wildcards. Invariant: no slot is without a value.
 #[derive(Debug)]
 pub(super) struct Exact<T> {
-    table: HashTable<Slot<T>>,
+    table: ShardedTable<Slot<T>>,
 }
 
 impl<T: Copy + Eq + Hash> Exact<T> {
     pub(super) fn new() -> Self {
-        Self { table: HashTable::new() }
+        Self { table: ShardedTable::default() }
     }
 
     /// Adds `value` to `filter`, whose hash is `hash`; false if it was there.
@@ -31,18 +30,17 @@ impl<T: Copy + Eq + Hash> Exact<T> {
             return slot.values.insert(value);
         }
         let slot = Slot { hash, filter: filter.into(), values: Values::One(value) };
-        self.table.insert_unique(hash, slot, |slot| slot.hash);
+        self.table.insert_unique(slot, |slot| slot.hash);
         true
     }
 
     /// Removes `value` from `filter`; false if it was not there.
     pub(super) fn remove(&mut self, hash: u64, filter: &str, value: &T) -> bool {
-        let Ok(mut entry) = self.table.find_entry(hash, |slot| &*slot.filter == filter) else {
-            return false;
-        };
-        let removed = entry.get_mut().values.remove(value);
-        if entry.get().values.is_empty() {
-            entry.remove();
+        let is_it = |slot: &Slot<T>| &*slot.filter == filter;
+        let Some(slot) = self.table.find_mut(hash, is_it) else { return false };
+        let removed = slot.values.remove(value);
+        if slot.values.is_empty() {
+            self.table.remove(hash, is_it);
         }
         removed
     }

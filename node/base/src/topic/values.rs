@@ -2,10 +2,12 @@
 //!
 //! Adding and removing is constant time at any size; the order is not kept.
 
-use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::hash::Hash;
 
 use foldhash::fast::RandomState;
+
+use super::sharded::ShardedTable;
 
 /// From this many values on, an index finds a value; below, a scan of two or three cache lines is cheaper.
 const INDEX_MIN: usize = 32;
@@ -23,7 +25,8 @@ pub(super) enum Values<T> {
 #[derive(Debug)]
 pub(super) struct Many<T> {
     list: Vec<T>,
-    index: HashMap<T, u32, RandomState>,
+    index: ShardedTable<(T, u32)>,
+    hasher: RandomState,
 }
 
 impl<T: Copy + Eq + Hash> Values<T> {
@@ -38,7 +41,11 @@ impl<T: Copy + Eq + Hash> Values<T> {
             Values::One(one) if *one == value => return false,
             Values::One(one) => {
                 let list = vec![*one, value];
-                *self = Values::Many(Box::new(Many { list, index: HashMap::default() }));
+                *self = Values::Many(Box::new(Many {
+                    list,
+                    index: ShardedTable::default(),
+                    hasher: RandomState::default(),
+                }));
             }
             Values::Many(many) => return many.insert(value),
         }
@@ -80,7 +87,9 @@ impl<T: Copy + Eq + Hash> Many<T> {
         if self.index.is_empty() {
             return self.list.iter().position(|held| held == value);
         }
-        self.index.get(value).map(|place| *place as usize)
+        self.index
+            .find(self.hasher.hash_one(value), |(held, _)| held == value)
+            .map(|(_, place)| *place as usize)
     }
 
     fn insert(&mut self, value: T) -> bool {
@@ -88,10 +97,11 @@ impl<T: Copy + Eq + Hash> Many<T> {
             return false;
         }
         self.list.push(value);
-        if !self.index.is_empty() {
-            self.index.insert(value, number(self.list.len() - 1));
-        } else if self.list.len() >= INDEX_MIN {
-            self.index = self.list.iter().enumerate().map(|(place, value)| (*value, number(place))).collect();
+        if !self.index.is_empty() || self.list.len() >= INDEX_MIN {
+            for place in self.index.len()..self.list.len() {
+                self.index
+                    .insert_unique((self.list[place], number(place)), |(held, _)| self.hasher.hash_one(held));
+            }
         }
         true
     }
@@ -100,12 +110,15 @@ impl<T: Copy + Eq + Hash> Many<T> {
         let Some(place) = self.place(value) else { return false };
         self.list.swap_remove(place);
         if self.list.len() < INDEX_MIN / 2 {
-            self.index = HashMap::default();
+            self.index = ShardedTable::default();
             self.list.shrink_to(INDEX_MIN);
         } else if !self.index.is_empty() {
-            self.index.remove(value);
-            if let Some(moved) = self.list.get(place) {
-                self.index.insert(*moved, number(place));
+            self.index.remove(self.hasher.hash_one(value), |(held, _)| held == value);
+            if let Some(moved) = self.list.get(place)
+                && let Some((_, at)) =
+                    self.index.find_mut(self.hasher.hash_one(moved), |(held, _)| held == moved)
+            {
+                *at = number(place);
             }
         }
         true
