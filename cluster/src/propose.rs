@@ -22,6 +22,8 @@ pub struct Proposals<T> {
     queues: BTreeMap<GroupId, GroupQueue<T>>,
     /// Groups that may have pending proposals. [`Proposals::send`] visits only these.
     open: BTreeSet<GroupId>,
+    /// The weight of a proposal, and the sum from which on those of a group wait for commits.
+    window: (fn(&T) -> usize, usize),
     /// Number of proposals that had to be sent again.
     resent: u64,
 }
@@ -52,7 +54,14 @@ pub struct PendingProposal<T> {
 impl<T> Proposals<T> {
     /// Starts without proposals. `boot` is the epoch that the meta group granted to this process alone.
     pub fn new(node: NodeId, boot: BootEpoch) -> Self {
-        Self { node, boot, queues: BTreeMap::new(), open: BTreeSet::new(), resent: 0 }
+        Self { node, boot, queues: BTreeMap::new(), open: BTreeSet::new(), resent: 0, window: (|_| 0, 1) }
+    }
+
+    /// Sends no more proposals of a group while the weights of those that are sent reach `sum_max`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_window(self, weight: fn(&T) -> usize, sum_max: usize) -> Self {
+        Self { window: (weight, sum_max), ..self }
     }
 
     /// Queues a proposal for `group`. The next [`Proposals::send`] sends it.
@@ -88,9 +97,14 @@ impl<T> Proposals<T> {
             if queue.next_unsent > 0 && now > queue.progress_at + RESEND_AFTER {
                 self.resent += queue.rewind(0);
             }
+            let (weight, sum_max) = self.window;
             while now >= queue.paused_until
                 && let Some(proposal) = queue.pending.get(queue.next_unsent)
             {
+                let sent = queue.pending.range(..queue.next_unsent).map(|sent| weight(&sent.tag));
+                if weight(&proposal.tag) > 0 && sent.sum::<usize>() >= sum_max {
+                    break;
+                }
                 let proposal = Proposal {
                     group: *group,
                     node: self.node,
@@ -267,5 +281,24 @@ mod tests {
         assert_eq!((complete(&mut proposals, 1), complete(&mut proposals, 2)), (vec![], vec![]));
         assert_eq!(complete(&mut proposals, 3), [3]);
         assert_eq!((proposals.pending(GROUP), proposals.completed(GROUP)), (0, Sequence::new(3)));
+    }
+
+    #[test]
+    fn a_full_window_holds_proposals_until_one_is_committed() {
+        let (group, now) = (GroupId::new(1), Duration::ZERO);
+        let mut proposals =
+            Proposals::new(NodeId::new(1), BootEpoch::new(1)).with_window(|tag: &usize| *tag, 4);
+        [3, 3, 3, 3].into_iter().for_each(|weight| proposals.push(group, Body::Command("x".into()), weight));
+        for wanted in [&[1, 2][..], &[3]] {
+            let mut sent = Vec::new();
+            proposals
+                .send(Stamp::new(0), now, |proposal| {
+                    sent.push(proposal.seq.get());
+                    Ok(())
+                })
+                .unwrap();
+            assert_eq!(sent, wanted);
+            proposals.take_committed(group, Sequence::new(1), now);
+        }
     }
 }

@@ -58,6 +58,10 @@ pub struct Config {
     /// times the bytes that it wrote in the last tick, if that is more. Default 512 KiB, which is 10 MiB a
     /// second; 1 or more. An idle node reads up to `bulk_bytes_per_tick`.
     pub catch_up_bytes_per_tick: u64,
+    /// Whether one `collect` gives the driver little to do, so that it can end its turn in time. Default false. A replica
+    /// without history that does not lead then applies one entry, and a snapshot comes in `Effects::snapshot_rows`.
+    #[doc(hidden)]
+    pub in_steps: bool,
     /// Rule of Raft to break on purpose, so that a test can see its checker fail. Default none. Ignored in
     /// builds without debug assertions.
     pub sabotage: Option<Sabotage>,
@@ -109,6 +113,7 @@ impl Default for Config {
             chunk_bytes: MIB,
             bulk_bytes_per_tick: 4 * MIB,
             catch_up_bytes_per_tick: MIB / 2,
+            in_steps: false,
             sabotage: None,
         }
     }

@@ -34,6 +34,9 @@ pub struct Effects {
     /// state that it had derived and loads [`Engine::state`](crate::Engine::state) before it applies
     /// `committed`, which continues after this index.
     pub installed: Vec<(GroupId, Index)>,
+    /// Filled by `collect` with `Config::in_steps`: the state of a snapshot, in parts before `installed` names its group.
+    #[doc(hidden)]
+    pub snapshot_rows: Vec<SnapshotRows>,
     /// Filled by `collect` and `commit`: new members of groups, in order. If this replica is no longer a
     /// member, delete its data with [`Engine::retire`](crate::Engine::retire).
     pub members: Vec<(GroupId, Arc<Members>)>,
@@ -43,6 +46,18 @@ pub struct Effects {
     ///
     /// [`ReadError::Lost`]: crate::ReadError::Lost
     pub lost: Vec<LostEntry>,
+}
+
+/// A part of the derived state of a snapshot.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct SnapshotRows {
+    /// The group.
+    pub group: GroupId,
+    /// Whether the driver has to drop the state that it has.
+    pub is_first: bool,
+    /// Keys and values, in the order of the keys.
+    pub rows: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 /// Entry that no replica can read.
@@ -65,6 +80,7 @@ impl Effects {
             && self.reads.is_empty()
             && self.bulk.is_empty()
             && self.installed.is_empty()
+            && self.snapshot_rows.is_empty()
             && self.members.is_empty()
             && self.stopped.is_empty()
             && self.lost.is_empty()
@@ -80,6 +96,7 @@ impl Effects {
         self.reads.clear();
         self.bulk.clear();
         self.installed.clear();
+        self.snapshot_rows.clear();
         self.members.clear();
         self.stopped.clear();
         self.lost.clear();

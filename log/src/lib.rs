@@ -50,7 +50,7 @@ pub use committed_entry::CommittedEntry;
 pub use config::{Config, Sabotage};
 pub use copy::{CopyError, GroupWriter, VisitRecord, read_groups};
 pub use deprecated::*;
-pub use effects::{Effects, LostEntry, ReadReady, Role};
+pub use effects::{Effects, LostEntry, ReadReady, Role, SnapshotRows};
 pub use engine::{Engine, EngineFigures, FinishedFlush, Flush};
 pub use entry::Entry;
 pub use envelope::{EnvelopeError, Kind};

@@ -22,6 +22,7 @@ use super::peer_rotation::PeerRotation;
 use super::snapshot_install;
 use super::snapshot_receive::SnapshotHeader;
 use super::transfer_queue::PeerFrame;
+use crate::effects::SnapshotRows;
 use crate::effects::{Effects, Role};
 use crate::error::LogError;
 use crate::group::{Contacts, GroupSpec, GroupStatus};
@@ -33,11 +34,14 @@ use crate::log_item::LogItem;
 use crate::message::Message;
 use crate::progress::Progress;
 use crate::replica::ReplicaStart;
+use crate::store::Range;
 use crate::store::{Batch, Space, Store, StoreError};
 
 /// Replica that does not take part in its group yet.
 pub(crate) struct RecoveringReplica {
     spec: GroupSpec,
+    /// Key from which on the driver has not got the rows of an installed snapshot.
+    unread_from: Option<Vec<u8>>,
     stage: RecoveryStage,
     /// Replica that sent the snapshot. It gets a report when the snapshot is installed.
     source: Option<ReplicaId>,
@@ -98,6 +102,7 @@ impl RecoveringReplica {
             rotation: PeerRotation::default(),
             contacts,
             unreadable_at: BTreeSet::new(),
+            unread_from: None,
         }
     }
 
@@ -165,7 +170,16 @@ impl RecoveringReplica {
         replaces_log: bool,
     ) -> Self {
         let (stage, rotation) = (RecoveryStage::Installing(0, header), PeerRotation::default());
-        Self { spec, stage, source, replaces_log, rotation, contacts, unreadable_at: BTreeSet::new() }
+        Self {
+            spec,
+            stage,
+            source,
+            replaces_log,
+            rotation,
+            contacts,
+            unreadable_at: BTreeSet::new(),
+            unread_from: None,
+        }
     }
 
     /// Whether the next snapshot replaces the log: the peers have cut the entries that are damaged here.
@@ -184,6 +198,24 @@ impl RecoveringReplica {
     /// Whether all data is there, and the group can be loaded again.
     pub(super) fn wants_load(&self) -> bool {
         matches!(self.stage, RecoveryStage::NeedsLoad)
+    }
+
+    /// The next rows of the snapshot that was installed; `None` after the last.
+    pub(super) fn read_rows(&mut self, store: &dyn Store) -> Result<Option<SnapshotRows>, StoreError> {
+        let Some(first) = self.unread_from.take() else { return Ok(None) };
+        let (group, mut rows, mut bytes) = (self.spec.id, Vec::new(), 0);
+        let (from, (_, to)) = (key::derived::key(group, &first), key::derived::range(group));
+        store.scan(Range { space: Space::State, from: &from, to: &to }, &mut |key, value| {
+            let key = key::derived::rest_of(key).to_vec();
+            if rows.len() == STEP_ROWS || bytes >= STEP_BYTES {
+                self.unread_from = Some(key);
+                return false;
+            }
+            bytes += value.len();
+            rows.push((key, value.to_vec()));
+            true
+        })?;
+        Ok(Some(SnapshotRows { group, is_first: first.is_empty(), rows }))
     }
 
     /// Advances the time by one tick. Returns a request for a damaged entry, if one is due.
@@ -214,6 +246,7 @@ impl RecoveringReplica {
     /// Notes that a flush has made the installed snapshot durable.
     pub(super) fn on_flushed(&mut self) {
         if self.wants_flush() {
+            self.unread_from = Some(Vec::new());
             self.stage = RecoveryStage::NeedsLoad;
         }
     }
@@ -365,6 +398,9 @@ impl RecoveringReplica {
 
 /// Limit of contacts, far more than a group has members.
 const CONTACTS_MAX: usize = 32;
+/// Rows and bytes of a snapshot that the driver gets at once. With debug assertions they are few, so that tests have several parts.
+const STEP_ROWS: usize = if cfg!(debug_assertions) { 16 } else { 512 };
+const STEP_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {

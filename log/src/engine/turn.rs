@@ -209,7 +209,11 @@ impl Engine {
     fn advance_recovering(&mut self, effects: &mut Effects) -> Result<(), LogError> {
         for group in self.recovering_groups() {
             let recovering = self.groups.recovering_mut(group).expect("it was just seen");
-            if recovering.wants_load() {
+            if self.config.in_steps
+                && let Some(rows) = recovering.read_rows(&**self.journal.store())?
+            {
+                effects.snapshot_rows.push(rows);
+            } else if recovering.wants_load() {
                 self.reload_group(group, effects)?;
             } else if self.transfers.may_work()
                 && let Some(batch) = recovering.install_chunk(&**self.journal.store())?

@@ -64,6 +64,8 @@ pub(crate) struct Replica {
     own_node: Option<NodeId>,
     /// Whether the members have changed since they were last written.
     members_changed: bool,
+    /// Whether it applies one entry at a time while it does not lead. A leader applies each entry before its followers do.
+    applies_in_steps: bool,
 }
 
 /// Loaded data with which a replica starts.
@@ -102,6 +104,7 @@ impl Replica {
             own_node: progress.members.node(spec.replica),
             peers: Peers::new(*config.election_ticks.start()),
             members_changed: true,
+            applies_in_steps: config.in_steps && !spec.history,
             spec,
             raft,
             journal,
@@ -259,8 +262,13 @@ impl Replica {
     pub(crate) fn is_busy(&self) -> bool {
         !self.stopped
             && (self.raft.has_ready()
+                || self.may_apply()
                 || self.role != Some(self.role_now())
                 || self.next_change_step().is_some())
+    }
+
+    fn may_apply(&self) -> bool {
+        self.unsynced.committed > self.progress.applied && !self.unsynced.is_blocked()
     }
 
     /// Whether output waits for a write.
@@ -288,8 +296,12 @@ impl Replica {
         if self.raft.has_ready() || self.stale_commit {
             self.take_ready(writes, effects)?;
         }
-        if self.unsynced.committed > self.progress.applied && !self.unsynced.is_blocked() {
-            self.apply_committed(self.unsynced.committed, effects);
+        if self.may_apply() {
+            let is_step = self.applies_in_steps && !self.leads();
+            self.apply_committed(
+                if is_step { self.progress.applied.next() } else { self.unsynced.committed },
+                effects,
+            );
             self.raft.applied(self.progress.applied);
         }
         self.note_role(effects);
