@@ -33,7 +33,11 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 /// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last serving member; the entries of a recovery |
 /// | 6 | quotas of roles, the owner of a retained message, and escapes in rules |
 /// | 7 | rules of listeners, mount points, ordered rules, more settings of providers, integrations on topics such as `$aws/#`, birth certificates |
-pub const LEVEL: u32 = 7;
+/// | 8 | sweeps: session groups close boots and end sessions in steps |
+pub const LEVEL: u32 = 8;
+
+/// Feature level from which session groups have sweeps.
+pub const SWEEP_LEVEL: u32 = 8;
 
 /// Feature level from which subjects name listeners and mount points.
 pub const MOUNTS_LEVEL: u32 = 7;

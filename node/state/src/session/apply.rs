@@ -5,52 +5,28 @@
 //! lower epoch changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use super::event::{BY_OPERATOR, ConnectionEvent, NODE_LOST};
-use super::offset_vectors::{OffsetVectors, put_row};
+use super::event::{BY_OPERATOR, ConnectionEvent};
+use super::group::Sessions;
+use super::offset_vectors::put_row;
 use super::op::{
     Attach, ChangeSubscription, Detach, Kind, RequestNumber, Subscribe, SubscriptionOutcome, Unsubscribe,
 };
-use super::outbox::{ForgetTokens, LeaveShare, Outbox, Task};
+use super::outbox::{ForgetTokens, LeaveShare, Task};
 use super::outcome::Outcome;
-use super::previous_owners::{EndedSession, OwnerHistory};
-use super::publishers::PublisherIndex;
+use super::previous_owners::EndedSession;
 use super::record::{Core, SessionRecord, Subscription, Window};
-use super::share::Shares;
 use super::subscription_change::{ClientOps, client_ops};
-use super::totals::Totals;
-use super::user_counts::UserCounts;
+use super::sweep;
 use super::watermarks::Watermarks;
 use super::windows::{add_replay, put_window, replace_window};
 use super::{intents, key};
-use crate::access::{AccessTable, OperationTime};
+use crate::access::OperationTime;
 use crate::changes::Changes;
 
 /// Packet Identifiers that a CONNECT of a durable session reserves.
 const PACKET_IDS_RESERVED: u64 = 4_096;
-
-/// State of one session group.
-#[derive(Debug, Default)]
-pub struct Sessions {
-    /// Number of the group, in the high bits of all its incarnations.
-    pub(super) number: u64,
-    /// The records are boxed, because the nodes of the map are often half empty.
-    pub(super) sessions: BTreeMap<String, Box<SessionRecord>>,
-    /// Totals of `sessions`.
-    pub(super) totals: Totals,
-    pub(super) users: UserCounts,
-    pub(super) publishers: PublisherIndex,
-    /// Group time in milliseconds at which sessions end or wills are due, and the client id.
-    pub(super) deadlines: BTreeSet<(u64, String)>,
-    pub(super) watermarks: Watermarks,
-    pub(super) vectors: OffsetVectors,
-    pub(super) shares: Shares,
-    pub(super) outbox: Outbox,
-    pub(super) previous_owners: OwnerHistory,
-    /// Last epoch, incarnation, outbox number or version of a credential.
-    pub(super) counter: u64,
-    pub(super) access: AccessTable,
-}
 
 impl Sessions {
     /// An empty session group.
@@ -60,6 +36,8 @@ impl Sessions {
 
     /// Applies one operation. `stamp`: group time of its entry in milliseconds.
     pub fn apply(&mut self, stamp: u64, op: &Kind, changes: &mut Changes) -> Outcome {
+        self.sessions.encode_oldest();
+        sweep::prepare(self, stamp, op, changes);
         match op {
             Kind::Attach(op) => self.attach(stamp, op, changes),
             Kind::Configure(op) => self.configure(stamp, op, changes),
@@ -85,8 +63,9 @@ impl Sessions {
                 changes.put(key::core(&op.client_id), core);
             }),
             Kind::RecordTarget(op) => self.record_target(op, changes),
+            Kind::Sweep(op) => sweep::apply(self, stamp, *op, changes),
             Kind::Expire(_) => {
-                self.expire(stamp, changes);
+                sweep::expire(self, stamp, changes);
                 Outcome::Done
             }
             Kind::OutboxDone(op) => {
@@ -126,23 +105,7 @@ impl Sessions {
 
     /// Closes the boots of `node` up to `boot`: their sessions are disconnected at `stamp`.
     pub fn close_boot(&mut self, stamp: u64, node: u64, boot: u64, changes: &mut Changes) {
-        for (id, tokens) in self.previous_owners.close_boot(node, boot, changes) {
-            self.forget_tokens(&id, tokens, changes);
-        }
-        let closed: Vec<String> = self
-            .sessions
-            .values()
-            .filter(|record| record.core.owner.is_some_and(|owner| owner.node == node && owner.boot <= boot))
-            .map(|record| record.core.client_id.clone())
-            .collect();
-        for client_id in closed {
-            self.previous_owners.interrupt(node, boot, changes);
-            self.add_event(&client_id, changes, |core| ConnectionEvent::ended(stamp, core, NODE_LOST));
-            self.freeze_tail(&client_id, changes);
-            self.disconnect(stamp, &client_id, changes);
-        }
-        self.watermarks.close_boot(node, boot, changes);
-        self.expire(stamp, changes);
+        sweep::close_boot(self, stamp, node, boot, changes);
     }
 
     /// Advances the counter and the tokens of all sessions by `gap`, after a recovery. Partitions may know the tokens of lost
@@ -153,7 +116,9 @@ impl Sessions {
     pub fn skip_lost_numbers(&mut self, gap: u64, changes: &mut Changes) {
         self.counter += gap;
         changes.put_counter(self.counter);
-        for (id, record) in &mut self.sessions {
+        for id in &Vec::from_iter(self.sessions.slots_after(None).map(|(id, _)| Arc::clone(id))) {
+            self.sessions.encode_oldest();
+            let record = self.session(id);
             record.core.next_token += gap;
             record.core.intents.clear();
             record.core.refused.clear();
@@ -163,38 +128,44 @@ impl Sessions {
 
     fn attach(&mut self, stamp: u64, op: &Attach, changes: &mut Changes) -> Outcome {
         // A will whose delay has passed is published: this connection is too late to cancel it.
-        self.expire(stamp, changes);
+        sweep::expire_for(self, stamp, &op.client_id, changes);
         let id = &op.client_id;
-        if self.sessions.get(id).is_some_and(|record| !op.may_have_session_of(&record.core.username)) {
+        let found = self.sessions.get(id);
+        if found.is_some_and(|record| !op.may_have_session_of(&record.core.username)) {
             return Outcome::OwnedByAnother;
         }
         self.counter += 1;
         let epoch = self.counter;
-        let before = self.sessions.get(id).map(|record| (record.core.owner, record.core.epoch));
+        let before = found.map(|record| (record.core.owner, record.core.epoch));
         if let Some((Some(owner), epoch)) = before {
             self.previous_owners.add(id, owner, epoch, changes);
             self.freeze_tail(id, changes);
             self.add_event(id, changes, |core| ConnectionEvent::taken_over(stamp, core, op));
             self.take_over(stamp, id, op.clean_start, changes);
         }
-        let ends = self.sessions.get(id).is_some_and(|record| {
+        let ends = before.and_then(|_| self.sessions.get(id)).is_some_and(|record| {
             op.clean_start || !record.core.durable() || record.core.ends_at().is_some_and(|at| at <= stamp)
         });
         if ends {
             self.end_session(id, changes);
         }
-        self.remove_deadlines(id);
-        let session_present = self.sessions.contains_key(id);
-        let incarnation = self.number | epoch;
-        self.publishers.insert(id);
-        let record = self.sessions.entry(id.clone()).or_insert_with(|| {
-            let core = Core { client_id: id.clone(), incarnation, next_token: 1, ..Core::default() };
-            Box::new(SessionRecord { core, ..SessionRecord::default() })
-        });
+        let session_present = before.is_some() && !ends;
+        if session_present {
+            self.remove_deadlines(id);
+        } else {
+            self.insert(Core {
+                client_id: id.clone(),
+                incarnation: self.number | epoch,
+                next_token: 1,
+                ..Core::default()
+            });
+        }
+        let record = self.sessions.get_mut(id).expect("it was found or inserted");
         let core = &mut record.core;
         core.previous_epoch = std::mem::replace(&mut core.epoch, epoch);
         core.owner = Some(op.owner);
         self.totals.connected += 1;
+        self.boots.add(core.owner);
         core.expiry = op.expiry;
         core.since = stamp;
         core.will = op.will.clone().map(Box::new);
@@ -224,10 +195,10 @@ impl Sessions {
     /// continues and the will has a delay, in which the new connection cancels it [MQTT-3.1.3-9].
     fn take_over(&mut self, stamp: u64, id: &str, clean_start: bool, changes: &mut Changes) {
         self.totals.connected -= 1;
-        let core = &mut self.session(id).core;
+        let core = &mut self.sessions.get_mut(id).expect("the caller looked it up").core;
         let continues = core.durable() && !clean_start;
         let will = core.will.take();
-        core.owner = None;
+        self.boots.remove(core.owner.take());
         core.since = stamp;
         if let Some(will) = will
             && (!continues || will.delay == 0)
@@ -269,26 +240,24 @@ impl Sessions {
                 this.add_task(&op.client_id, Task::Event(Box::new(event)), changes);
             }
             this.disconnect(stamp, &op.client_id, changes);
-            this.expire(stamp, changes);
+            sweep::expire_for(this, stamp, &op.client_id, changes);
         })
     }
 
     pub(super) fn disconnect(&mut self, stamp: u64, id: &str, changes: &mut Changes) {
         self.totals.connected -= 1;
-        let core = &mut self.session(id).core;
-        core.owner = None;
+        let core = &mut self.sessions.get_mut(id).expect("the caller looked it up").core;
+        self.boots.remove(core.owner.take());
         core.since = stamp;
         let due = [core.ends_at(), core.will_due_at()];
         changes.put(key::core(id), core);
-        for at in due.into_iter().flatten() {
-            self.deadlines.insert((at, id.to_owned()));
-        }
+        self.add_deadlines(id, due);
     }
 
     fn change_subscription(&mut self, op: &ChangeSubscription, changes: &mut Changes) -> Outcome {
         self.counter += 1;
         changes.put_counter(self.counter);
-        match client_ops(self.sessions.get(&op.change.client_id).map(Box::as_ref), op, self.counter) {
+        match client_ops(self.sessions.get(&op.change.client_id), op, self.counter) {
             Ok(ClientOps::Subscribe(op, join)) => {
                 self.subscribe(&op, changes);
                 Outcome::Subscription(SubscriptionOutcome::Done, join)
@@ -371,29 +340,10 @@ impl Sessions {
 
     /// Gives a session that follows the delivery watermark of its owner's node a cursor of its own.
     pub(super) fn freeze_tail(&mut self, id: &str, changes: &mut Changes) {
-        let record = &self.sessions[id];
+        let record = self.sessions.get(id).expect("the caller looked it up");
         if record.window.follows_tail {
-            let (next, reserved) = (self.watermarks.positions(record), record.window.reserved);
+            let (next, reserved) = (self.positions(record), record.window.reserved);
             self.set_window(id, Window { next, reserved, ..Window::default() }, changes);
-        }
-    }
-
-    /// Publishes due wills and ends due sessions.
-    fn expire(&mut self, stamp: u64, changes: &mut Changes) {
-        while let Some(first) = self.deadlines.first().filter(|(at, _)| *at <= stamp).cloned() {
-            self.deadlines.remove(&first);
-            let id = first.1;
-            let Some(record) = self.sessions.get_mut(&id) else { continue };
-            if record.core.will_due_at().is_some_and(|at| at <= stamp) {
-                let will = record.core.will.take().expect("a will is due");
-                changes.put(key::core(&id), &record.core);
-                self.add_task(&id, Task::Will(will), changes);
-            }
-            let core = &self.sessions[&id].core;
-            if core.ends_at().is_some_and(|at| at <= stamp) {
-                changes.expired += u64::from(core.durable());
-                self.end_session(&id, changes);
-            }
         }
     }
 
@@ -402,6 +352,7 @@ impl Sessions {
         self.remove_deadlines(id);
         let Some(record) = self.sessions.remove(id) else { return };
         self.totals.remove(&record);
+        self.boots.remove(record.core.owner);
         self.users.remove(&record.core);
         self.vectors.release_record(&record, changes);
         self.publishers.remove(id);
@@ -437,19 +388,19 @@ impl Sessions {
         Outcome::Done
     }
 
-    fn forget_tokens(&mut self, id: &str, tokens: Vec<ForgetTokens>, changes: &mut Changes) {
+    pub(super) fn forget_tokens(&mut self, id: &str, tokens: Vec<ForgetTokens>, changes: &mut Changes) {
         for tokens in tokens {
             self.add_task(id, Task::ForgetTokens(tokens), changes);
         }
     }
 
-    fn add_task(&mut self, id: &str, task: Task, changes: &mut Changes) {
+    pub(super) fn add_task(&mut self, id: &str, task: Task, changes: &mut Changes) {
         self.counter += 1;
         changes.put_counter(self.counter);
         self.outbox.add(self.counter, id, task, changes);
     }
 
-    fn add_event(
+    pub(super) fn add_event(
         &mut self,
         id: &str,
         changes: &mut Changes,
@@ -460,10 +411,21 @@ impl Sessions {
         }
     }
 
+    /// Adds the session of a new client id.
+    pub(super) fn insert(&mut self, core: Core) {
+        self.publishers.insert(self.sessions.insert(SessionRecord { core, ..SessionRecord::default() }));
+    }
+
+    pub(super) fn add_deadlines(&mut self, id: &str, due: [Option<u64>; 2]) {
+        for at in due.into_iter().flatten() {
+            self.deadlines.extend(self.sessions.key(id).map(|id| (at, Arc::clone(id))));
+        }
+    }
+
     fn remove_deadlines(&mut self, id: &str) {
         let Some(record) = self.sessions.get(id) else { return };
         for at in [record.core.ends_at(), record.core.will_due_at()].into_iter().flatten() {
-            self.deadlines.remove(&(at, id.to_owned()));
+            self.deadlines.remove(&(at, id.into()));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use holdfast_node_base::routing::{Partition, Routing};
 
-use super::apply::Sessions;
+use super::group::Sessions;
 use super::record::{Position, SessionRecord};
 
 /// Positions that take as long as the look at a session itself, about.
@@ -50,7 +50,8 @@ impl FloorSearch {
     /// Reads sessions until they have `positions_max` positions. Returns the floors, one for each partition, when it is done.
     pub fn step(&mut self, group: &Sessions, route: Routing, positions_max: usize) -> Option<&[u64]> {
         let mut positions = 0;
-        for record in group.sessions_after(self.after.as_deref()) {
+        for (id, slot) in group.sessions.slots_after(self.after.as_deref()) {
+            let record = &*slot.read(id);
             // The caller has the floors of integrations, whose backlog is limited.
             if record.core.durable() && record.core.configured == 0 && record.core.since < self.ignored_since
             {
@@ -84,7 +85,7 @@ impl FloorSearch {
 }
 
 fn lower_for_session(group: &Sessions, record: &SessionRecord, route: Routing, floors: &mut [u64]) {
-    let watermark = group.watermarks.followed_by(record);
+    let watermark = group.followed_by(record);
     for flight in record.window.flights.iter().filter(|flight| flight.retained.is_none()) {
         lower_one(floors, flight.partition, flight.offset);
     }

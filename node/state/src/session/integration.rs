@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_node_base::topic::is_reserved;
 
-use super::apply::Sessions;
+use super::group::Sessions;
 use super::key;
 use super::offset_vectors::put_row;
 use super::op::{Configure, RecordTarget};
@@ -67,11 +67,10 @@ impl Sessions {
             next_token: 1,
             ..Core::default()
         };
-        self.publishers.insert(id);
-        let record = self
-            .sessions
-            .entry(id.clone())
-            .or_insert_with(|| Box::new(SessionRecord { core, ..Default::default() }));
+        if self.sessions.key(id).is_none() {
+            self.insert(core);
+        }
+        let record = self.sessions.get_mut(id).expect("it was found or inserted");
         self.totals.subscriptions -= record.subscriptions.len() as u64;
         record.subscriptions.iter().for_each(|old| changes.delete(key::subscription(id, &old.filter)));
         record.window.retained_replays.iter().for_each(|old| changes.delete(key::replay(id, old.number)));

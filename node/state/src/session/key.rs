@@ -15,8 +15,11 @@
 //! | `O` node, boot, sequence, big endian | `EntryOutcomes` that their proposer may still ask for |
 //! | `p`, `q`, `i` node, big endian | `ProducerEpoch`: registered, fenced, closed while it had owners |
 //! | `n` | counter, big endian |
+//! | `z` | `SweepRow`, from feature level 8 on |
 //! | `a` kind, name; `j` version | credentials and audit records, see [`crate::access`] |
 
+/// Key of the progress of sweeps.
+pub(super) const SWEEPS: &[u8] = b"z";
 /// First byte of the key of a registered producer epoch.
 pub(super) const REGISTERED: u8 = b'p';
 /// First byte of the key of a fenced producer epoch.

@@ -4,7 +4,7 @@ use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Cover, Routing};
 use smallvec::SmallVec;
 
-use super::apply::Sessions;
+use super::group::Sessions;
 use super::record::{Position, SessionRecord};
 use super::share::Share;
 
@@ -99,6 +99,8 @@ const FURTHEST_MIN: usize = 16;
 pub const SLOW_BEHIND: u64 = 10_000;
 /// Slow consumers of one group that are kept.
 const SLOW_MAX: usize = 8;
+/// Sessions without a backlog that are skipped in the time that counting one takes.
+const LOOKS_PER_COUNT: usize = 16;
 
 impl BacklogCount {
     /// Client ids of some slow consumers.
@@ -120,19 +122,28 @@ impl BacklogCount {
     /// complete. Then the next call begins a new one.
     pub fn step(&mut self, group: &Sessions, route: Routing, ends: &[u64], max: usize) -> bool {
         let BacklogSummary { total, furthest, slow } = &mut self.so_far;
-        let mut last = None;
-        for record in group.sessions_after(self.after.as_deref()).take(max) {
+        let (mut last, mut looks) = (None, 0);
+        for (id, slot) in group.sessions.slots_after(self.after.as_deref()) {
+            if looks >= max.saturating_mul(LOOKS_PER_COUNT) {
+                break;
+            }
+            last = Some(id);
+            if slot.summary().follows_tail {
+                looks += 1;
+                continue;
+            }
+            looks += LOOKS_PER_COUNT;
+            let record = slot.read(id);
             let behind = record.lag(route, ends).iter().map(|(_, messages)| messages).sum::<u64>();
             total.sessions += behind;
             furthest.extend((behind > 0).then(|| (behind, record.core.client_id.clone())));
             if behind > SLOW_BEHIND && record.core.owner.is_some() && slow.len() < SLOW_MAX {
                 slow.push(record.core.client_id.clone());
             }
-            last = Some(&record.core.client_id);
         }
         furthest.sort_by(|one, other| other.cmp(one));
         furthest.truncate((2 * FURTHEST_MAX / usize::from(route.session_groups())).max(FURTHEST_MIN));
-        self.after = last.cloned();
+        self.after = last.map(|id| id.to_string());
         if last.is_none() {
             total.shares = group.shares().map(|(_, share)| share.lag(ends)).sum();
             self.complete = std::mem::take(&mut self.so_far);

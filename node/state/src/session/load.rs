@@ -1,20 +1,24 @@
 //! Loading the derived state of a session group, and read access to it.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use prost::Message;
 
-use super::apply::Sessions;
+use super::boots::SweepRow;
+use super::group::Sessions;
 use super::key;
 use super::offset_vectors::PositionRow;
 use super::op::{Kind, Watermark};
 use super::outbox::{Entry, Outbox};
 use super::outcome::Attached;
 use super::previous_owners::{OwnerHistory, PreviousOwners};
+use super::record::Owner;
 use super::record::{Core, PendingRetained, Positions, SessionRecord, Subscription, Window};
 use super::share::{Share, ShareRow};
 use super::totals::Totals;
+use super::watermarks;
 use crate::access::{self, AccessTable};
 use crate::meta::ClusterKey;
 
@@ -55,7 +59,7 @@ impl Sessions {
                 if core.client_id != text()? {
                     return Err(invalid());
                 }
-                self.loading(text()?).core = core;
+                self.load_core(core);
             }
             b'r' => {
                 let replay = self.decode_row::<PendingRetained>(key, value)?;
@@ -74,7 +78,8 @@ impl Sessions {
                 if subscription.filter != filter {
                     return Err(invalid());
                 }
-                self.loading(client_id).subscriptions.push(subscription);
+                self.totals.subscriptions += 1;
+                self.loading(client_id).add([subscription].into_iter());
             }
             b'o' => {
                 let number = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);
@@ -101,6 +106,7 @@ impl Sessions {
                 let boot = u64::from_le_bytes(value.try_into().map_err(|_| invalid())?);
                 self.previous_owners.load_closed(node, boot);
             }
+            _ if key == key::SWEEPS => self.boots.sweeps = SweepRow::decode(value).map_err(damaged)?,
             b'n' if rest.is_empty() => {
                 self.counter = u64::from_be_bytes(value.try_into().map_err(|_| invalid())?)
             }
@@ -117,22 +123,29 @@ impl Sessions {
         self.vectors.resolve(row).ok_or_else(|| Damaged { key: key.to_vec(), source: None })
     }
 
-    /// Computes the state that is not stored. Called after the last row.
+    fn load_core(&mut self, core: Core) {
+        self.totals.connected += u64::from(core.owner.is_some());
+        self.boots.add(core.owner);
+        self.users.add(&core);
+        let (id, due) = (core.client_id.clone(), [core.ends_at(), core.will_due_at()]);
+        self.loading(&id).core = core;
+        self.add_deadlines(&id, due);
+    }
+
+    /// Called after the last row.
     pub fn finish_loading(&mut self) {
-        (self.totals, self.users) = Default::default();
-        for (id, record) in &mut self.sessions {
-            record.subscriptions.shrink_to_fit();
-            self.totals.add(record);
-            self.users.add(&record.core);
-            for at in [record.core.ends_at(), record.core.will_due_at()].into_iter().flatten() {
-                self.deadlines.insert((at, id.clone()));
-            }
-        }
+        self.free_memory();
+    }
+
+    /// Encodes the records again that reads have decoded.
+    #[doc(hidden)]
+    pub fn free_memory(&mut self) {
+        self.sessions.encode_oldest();
     }
 
     /// Begins to keep the index for [`Sessions::client_id_of`]. The first call looks at all sessions.
     pub fn index_publishers(&mut self, key: &ClusterKey) {
-        self.publishers.build(key, self.sessions.keys());
+        self.publishers.build(key, self.sessions.slots_after(None).map(|(id, _)| id));
     }
 
     /// The client id with this hash, if it has a session in this group.
@@ -146,12 +159,16 @@ impl Sessions {
     }
 
     fn loading(&mut self, client_id: &str) -> &mut SessionRecord {
-        self.sessions.entry(client_id.to_owned()).or_default()
+        self.sessions.encode_oldest();
+        if self.sessions.key(client_id).is_none() {
+            self.insert(Core { client_id: client_id.to_owned(), ..Core::default() });
+        }
+        self.session(client_id)
     }
 
     /// A session by client id.
     pub fn get(&self, client_id: &str) -> Option<&SessionRecord> {
-        self.sessions.get(client_id).map(Box::as_ref)
+        self.sessions.get(client_id)
     }
 
     /// Sessions with client ids after `after`, in order.
@@ -167,7 +184,33 @@ impl Sessions {
         &'a self,
         from: Bound<&str>,
     ) -> impl Iterator<Item = &'a SessionRecord> + use<'a> {
-        self.sessions.range::<str, _>((from, Bound::Unbounded)).map(|(_, record)| &**record)
+        self.sessions.slots_from(from).map(|(id, slot)| self.sessions.keep_decoded(id, slot))
+    }
+
+    /// The same for a list: the records take no more memory afterwards.
+    #[doc(hidden)]
+    pub fn scan_from<'a>(
+        &'a self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = (&'a str, Cow<'a, SessionRecord>)> + use<'a> {
+        self.sessions.slots_from(from).map(|(id, slot)| (&**id, slot.read(id)))
+    }
+
+    /// The owner of a session, unless its boot is closed.
+    #[doc(hidden)]
+    pub fn live_owner(&self, core: &Core) -> Option<Owner> {
+        core.owner.filter(|owner| self.boots.closed((owner.node, owner.boot)).is_none())
+    }
+
+    /// Whether a sweep of `step` sessions has work at `now`. The first one is due when the group has more sessions than that.
+    #[doc(hidden)]
+    pub fn is_sweep_due(&self, now: u64, step: u32) -> bool {
+        if self.boots.sweeps.step == 0 {
+            return self.len() > step as usize;
+        }
+        self.is_deadline_due(now)
+            || !self.boots.sweeps.closed.is_empty()
+            || !self.previous_owners.of_closed_boots(1).is_empty()
     }
 
     /// Number of sessions.
@@ -223,7 +266,20 @@ impl Sessions {
 
     /// The positions of a session, with the delivery watermark that it follows.
     pub fn positions(&self, record: &SessionRecord) -> Positions {
-        self.watermarks.positions(record)
+        watermarks::positions(record, self.followed_by(record))
+    }
+
+    /// The offsets of the watermark that a session follows.
+    pub(super) fn followed_by(&self, record: &SessionRecord) -> Option<&Positions> {
+        let Owner { node, boot, .. } = record.core.owner.filter(|_| record.window.follows_tail)?;
+        match self.boots.closed((node, boot)) {
+            Some(closed) => closed.watermark.as_ref(),
+            None => self
+                .watermarks
+                .get(node)
+                .filter(|watermark| watermark.boot == boot)
+                .map(|watermark| &watermark.next),
+        }
     }
 
     /// The last delivery watermark of a node that was committed in this group.

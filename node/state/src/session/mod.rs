@@ -5,6 +5,10 @@ mod lag;
 mod load;
 mod integration;
 mod apply;
+mod sweep;
+mod group;
+mod table;
+mod boots;
 mod kept_outcomes;
 mod outcome;
 mod subscription_change;
@@ -27,8 +31,8 @@ pub mod key;
 #[cfg(test)]
 mod tests;
 
-pub use apply::Sessions;
 pub use floors::FloorSearch;
+pub use group::Sessions;
 pub use integration::cursor;
 pub use kept_outcomes::{EntryOutcomes, KeptOutcomes};
 pub use lag::{Backlog, BacklogCount, FURTHEST_MAX, SLOW_BEHIND};

@@ -9,6 +9,7 @@
 //! node uses another epoch, it registers that here and then reads the list.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::key;
 use super::outbox::ForgetTokens;
@@ -70,6 +71,8 @@ pub(super) struct EndedSession {
 #[derive(Debug, Default)]
 pub struct OwnerHistory {
     clients: BTreeMap<String, PreviousOwners>,
+    /// Node, boot and client id of the owners in `clients`.
+    by_boot: BTreeSet<(u64, u64, String)>,
     /// Highest closed boot of each node.
     closed: BTreeMap<u64, u64>,
     registered: HighestEpochs,
@@ -88,6 +91,8 @@ impl OwnerHistory {
 
     /// Adds a stored row of a client id.
     pub(super) fn load(&mut self, client_id: &str, owners: PreviousOwners) {
+        self.by_boot
+            .extend(owners.owners.iter().map(|one| (one.owner.node, one.owner.boot, client_id.to_owned())));
         self.clients.insert(client_id.to_owned(), owners);
     }
 
@@ -111,10 +116,29 @@ impl OwnerHistory {
         self.clients.get(client_id).map_or(&[], |previous| &previous.owners)
     }
 
-    /// Previous owners on a node, with their client ids.
+    /// Previous owners on a node whose boot is not closed, with their client ids.
     pub fn on_node(&self, node: u64) -> impl Iterator<Item = (&str, PreviousOwner)> {
-        let all = self.clients.iter().flat_map(|(id, all)| all.owners.iter().map(|one| (id.as_str(), *one)));
-        all.filter(move |(_, previous)| previous.owner.node == node)
+        self.on_boots(node, self.first_open(node), u64::MAX).flat_map(move |(boot, id)| {
+            let owners =
+                self.of(id).iter().filter(move |one| (one.owner.node, one.owner.boot) == (node, boot));
+            owners.map(move |one| (id, *one))
+        })
+    }
+
+    fn first_open(&self, node: u64) -> u64 {
+        self.closed.get(&node).map_or(0, |closed| closed.saturating_add(1))
+    }
+
+    /// Boot and client id of the previous owners on the boots `first` to `last` of a node.
+    fn on_boots(&self, node: u64, first: u64, last: u64) -> impl Iterator<Item = (u64, &str)> {
+        let from = self.by_boot.range((node, first, String::new())..);
+        from.take_while(move |key| (key.0, key.1) <= (node, last)).map(|(_, boot, id)| (*boot, id.as_str()))
+    }
+
+    /// Up to `max` client ids with a previous owner whose boot is closed.
+    pub(super) fn of_closed_boots(&self, max: usize) -> BTreeSet<String> {
+        let all = self.closed.iter().flat_map(|(node, last)| self.on_boots(*node, 0, *last));
+        all.take(max).map(|(_, id)| id.to_owned()).collect()
     }
 
     /// Whether a boot is closed in this group.
@@ -179,6 +203,7 @@ impl OwnerHistory {
             return;
         }
         let number = self.registered(owner.node, owner.boot).number;
+        self.by_boot.insert((owner.node, owner.boot, id.to_owned()));
         let previous = self.clients.entry(id.to_owned()).or_default();
         previous.owners.push(PreviousOwner { owner, epoch, number, by_operator: false });
         changes.put(key::past(id), previous);
@@ -186,38 +211,36 @@ impl OwnerHistory {
 
     /// Removes an owner whose messages are all settled. Returns the tokens that can be removed.
     pub(super) fn released(&mut self, id: &str, epoch: u64, changes: &mut Changes) -> Vec<ForgetTokens> {
-        let Some(previous) = self.clients.get_mut(id) else { return Vec::new() };
-        let before = previous.owners.len();
-        previous.owners.retain(|owner| owner.epoch != epoch);
-        if previous.owners.len() < before { self.take_ended(id, changes) } else { Vec::new() }
+        self.remove(id, &[epoch], changes)
     }
 
-    /// Closes the boots of a node: their owners can propose nothing more. Returns the tokens that can be removed, by
-    /// client id.
-    pub(super) fn close_boot(
-        &mut self,
-        node: u64,
-        boot: u64,
-        changes: &mut Changes,
-    ) -> Vec<(String, Vec<ForgetTokens>)> {
+    /// The same for the owners whose boot is closed.
+    pub(super) fn remove_closed(&mut self, id: &str, changes: &mut Changes) -> Vec<ForgetTokens> {
+        let closed = self.of(id).iter().filter(|one| self.is_closed(one.owner.node, one.owner.boot));
+        let epochs: Vec<u64> = closed.map(|one| one.epoch).collect();
+        self.remove(id, &epochs, changes)
+    }
+
+    fn remove(&mut self, id: &str, epochs: &[u64], changes: &mut Changes) -> Vec<ForgetTokens> {
+        let Some(previous) = self.clients.get_mut(id) else { return Vec::new() };
+        let removed: Vec<_> = previous.owners.extract_if(.., |one| epochs.contains(&one.epoch)).collect();
+        for PreviousOwner { owner, .. } in &removed {
+            if !previous.owners.iter().any(|other| other.owner.has_boot_of(*owner)) {
+                self.by_boot.remove(&(owner.node, owner.boot, id.to_owned()));
+            }
+        }
+        if removed.is_empty() { Vec::new() } else { self.take_ended(id, changes) }
+    }
+
+    /// Closes the boots of a node: their owners can propose nothing more. The caller removes them.
+    pub(super) fn close_boot(&mut self, node: u64, boot: u64, changes: &mut Changes) {
+        if self.on_boots(node, self.first_open(node), boot).next().is_some() {
+            self.interrupt(node, boot, changes);
+        }
         if self.closed.get(&node).copied().unwrap_or_default() < boot {
             self.closed.insert(node, boot);
             changes.put_bytes(key::closed(node), boot.to_le_bytes().to_vec());
         }
-        let closed = |one: &PreviousOwner| one.owner.node == node && one.owner.boot <= boot;
-        let changed = self.clients.iter().filter(|(_, previous)| previous.owners.iter().any(closed));
-        let changed: Vec<String> = changed.map(|(id, _)| id.clone()).collect();
-        if !changed.is_empty() {
-            self.interrupt(node, boot, changes);
-        }
-        let tokens = changed.into_iter().map(|id| {
-            if let Some(previous) = self.clients.get_mut(&id) {
-                previous.owners.retain(|owner| !closed(owner));
-            }
-            let tokens = self.take_ended(&id, changes);
-            (id, tokens)
-        });
-        tokens.collect()
     }
 
     /// Adds a session that has ended. Returns the tokens that can be removed.

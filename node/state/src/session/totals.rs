@@ -12,12 +12,6 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Adds a session.
-    pub(super) fn add(&mut self, record: &SessionRecord) {
-        self.connected += u64::from(record.core.owner.is_some());
-        self.subscriptions += record.subscriptions.len() as u64;
-    }
-
     /// Subtracts a session.
     pub(super) fn remove(&mut self, record: &SessionRecord) {
         self.connected -= u64::from(record.core.owner.is_some());

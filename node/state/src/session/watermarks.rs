@@ -95,28 +95,22 @@ impl Watermarks {
             changes.delete(key::watermark(node));
         }
     }
+}
 
-    /// The offsets of the watermark that a session follows.
-    pub(super) fn followed_by(&self, record: &SessionRecord) -> Option<&Positions> {
-        let owner = record.core.owner.filter(|_| record.window.follows_tail)?;
-        self.get(owner.node).filter(|watermark| watermark.boot == owner.boot).map(|watermark| &watermark.next)
-    }
-
-    /// The positions of a session: in each partition that it reads, the higher of its window and its watermark.
-    pub(super) fn positions(&self, record: &SessionRecord) -> Positions {
-        let Some(watermark) = self.followed_by(record) else { return record.window.next.clone() };
-        // A shared subscription has a cursor of its own.
-        let plain = record.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/"));
-        let mut read = Vec::new();
-        for subscription in plain {
-            let before = read.len();
-            read.extend(subscription.starts.iter().filter_map(|Position { partition, .. }| {
-                Some(Position { partition, next: watermark.get(partition)? })
-            }));
-            if read.len() - before == watermark.len() {
-                break;
-            }
+/// The positions of a session: in each partition that it reads, the higher of its window and its watermark.
+pub(super) fn positions(record: &SessionRecord, followed: Option<&Positions>) -> Positions {
+    let Some(watermark) = followed else { return record.window.next.clone() };
+    // A shared subscription has a cursor of its own.
+    let plain = record.subscriptions.iter().filter(|one| !one.filter.starts_with("$share/"));
+    let mut read = Vec::new();
+    for subscription in plain {
+        let before = read.len();
+        read.extend(subscription.starts.iter().filter_map(|Position { partition, .. }| {
+            Some(Position { partition, next: watermark.get(partition)? })
+        }));
+        if read.len() - before == watermark.len() {
+            break;
         }
-        record.window.next.iter().chain(read).collect()
     }
+    record.window.next.iter().chain(read).collect()
 }

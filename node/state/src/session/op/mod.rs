@@ -28,7 +28,7 @@ pub struct Op {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
     #[prost(
         oneof = "Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 50, 51"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 50, 51, 52"
     )]
     pub kind: Option<Kind>,
 }
@@ -105,6 +105,9 @@ pub enum Kind {
     /// The session of a bridge at its target.
     #[prost(message, tag = "23")]
     RecordTarget(RecordTarget),
+    /// A step of the work that closed boots and deadlines cause. From feature level 8 on.
+    #[prost(message, tag = "52")]
+    Sweep(Sweep),
 }
 
 /// The session of a bridge at its target, replaced as a whole.
@@ -371,6 +374,14 @@ pub struct Release {
 /// End due sessions and publish due wills.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Expire {}
+
+/// Disconnect sessions of closed boots, end due sessions and publish due wills.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Sweep {
+    /// Sessions that each of these changes, here and in later entries.
+    #[prost(uint32, tag = "1")]
+    pub sessions_max: u32,
+}
 
 /// A task of the outbox is done.
 #[derive(Clone, Copy, PartialEq, prost::Message)]

@@ -114,6 +114,7 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
             })
         }
         13 => Kind::Release(Release { client_id, epoch, packet_ids: vec![u32::from(x % 4)] }),
+        15 if x > 127 => Kind::Sweep(Sweep { sessions_max: 1 }),
         14..=15 => Kind::Expire(Expire {}),
         16 => Kind::OutboxDone(OutboxDone { number: machine.outbox().lowest_open().unwrap_or(0) }),
         17 if x > 200 => Kind::Forget(Forget { client_id }),

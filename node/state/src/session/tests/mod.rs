@@ -5,6 +5,7 @@ mod offsets;
 mod past;
 mod reload;
 mod share;
+mod sweep;
 
 use std::collections::BTreeMap;
 
@@ -94,7 +95,7 @@ macro_rules! into_kind {
     };
 }
 into_kind!(Attach => Attach, Detach => Detach, Subscribe => Subscribe, Unsubscribe => Unsubscribe,
-    WindowOp => Window, Intents => Intents, Release => Release, Expire => Expire, OutboxDone => OutboxDone,
+    WindowOp => Window, Intents => Intents, Release => Release, Expire => Expire, Sweep => Sweep, OutboxDone => OutboxDone,
     Forget => Forget, Watermark => Watermark, ShareJoin => ShareJoin, ShareLeave => ShareLeave, ShareWindow => ShareWindow, OwnerReleased => OwnerReleased);
 
 fn owner(boot: u64, connection: u64) -> Owner {

@@ -26,7 +26,7 @@ fn damaged_rows_are_errors() {
         }
     }
     let row = good.rows.values().next().unwrap();
-    for key in [&b""[..], b"z", b"s\xff", b"w\xff", b"fclient", b"h\xff", b"o1234567", b"o123456789"] {
+    for key in [&b""[..], b"y", b"z1", b"s\xff", b"w\xff", b"fclient", b"h\xff", b"o1234567", b"o123456789"] {
         assert!(Sessions::new(3).load(key, row).is_err(), "{key:?}");
     }
     let empty_task = outbox::Entry { client_id: ID.into(), task: None };
