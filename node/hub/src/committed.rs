@@ -89,6 +89,7 @@ impl Hub {
     /// Loads the state of groups that were replaced by a snapshot. If one is local, the node stops serving: its
     /// proposals may be in the snapshot or not. Only the meta group stays local while it waits for a snapshot.
     pub(crate) fn install_snapshots(&mut self, effects: &mut Effects) -> Result<(), HubError> {
+        effects.snapshot_rows.drain(..).try_for_each(|part| self.groups.machines.preload(&part))?;
         for (group, _) in effects.installed.drain(..) {
             self.groups.load_snapshot(group)?;
             self.feeds.group_changed(group);

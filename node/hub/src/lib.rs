@@ -78,6 +78,8 @@ pub use storage::disk_space::StorageLimits;
 pub(crate) const TICK: Duration = Duration::from_millis(50);
 /// Rounds of proposing and applying in one turn. The progress of one group may lead to proposals for others.
 const ROUNDS_MAX: usize = 64;
+/// Time that the rounds after the first may take.
+const ROUNDS_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// The hub of one node.
 pub struct Hub {
@@ -137,6 +139,7 @@ impl Hub {
             stopping: self.stop.is_leaving(),
             maintenance: &self.maintenance,
             now: self.clock.now(),
+            wide_filters: self.feeds.local.wide_len(),
         }
     }
 
@@ -152,7 +155,13 @@ impl Hub {
     /// # Errors
     /// [`HubError`] if the disk failed, an entry cannot be applied, or this node was removed. The caller ends the
     /// process.
-    pub fn run(mut self) -> Result<(), HubError> {
+    pub fn run(self) -> Result<(), HubError> {
+        self.run_observed(|| ())
+    }
+
+    /// As [`Hub::run`], and calls `turned` after each turn.
+    #[doc(hidden)]
+    pub fn run_observed(mut self, turned: fn()) -> Result<(), HubError> {
         let mut requests = Vec::new();
         if self.maintenance.flush_on_thread {
             log_writer::spawn(self.detach_writes(), self.workers.inbox())?;
@@ -160,6 +169,7 @@ impl Hub {
         while self.stop != StopPhase::Stopping {
             self.workers.wait(self.clock.monotonic(), self.timeout(), &mut requests);
             self.turn(&mut requests)?;
+            turned();
         }
         leadership::hand_over_leaders(&mut self)?;
         self.flush_before_exit()
@@ -173,12 +183,26 @@ impl Hub {
         writes
     }
 
+    /// Lets a sweep change so few sessions that a simulation needs several.
+    #[doc(hidden)]
+    pub fn set_sweep_step(&mut self, sessions: u32) {
+        self.maintenance.sweep_step = sessions;
+    }
+
+    /// Entries that the replicas of this node have applied, and queries that it has begun since its start.
+    #[doc(hidden)]
+    pub fn entries_and_queries(&self) -> (u64, u64) {
+        (self.groups.statuses().map(|status| status.applied.get()).sum(), self.peers.queries.sent.started)
+    }
+
     /// Time until the next turn, if nothing arrives.
     #[doc(hidden)]
     pub fn timeout(&self) -> Duration {
         let (now, interval) = (self.clock.monotonic(), &self.workers.interval);
         let events = self.serving.as_ref().and_then(|serving| serving.outbox.events_due_at());
-        let timeout = events.map_or(TICK, |due| due.saturating_sub(now));
+        let barriers = self.serving.as_ref().and_then(|serving| serving.barriers.due_at());
+        let timeout =
+            events.into_iter().chain(barriers).min().map_or(TICK, |due| due.saturating_sub(now).min(TICK));
         if interval.is_empty() { timeout } else { timeout.min(interval.left(now)) }
     }
 
@@ -253,6 +277,7 @@ impl Hub {
 
     /// Proposes and applies until all that is left waits for the disk or for another node.
     fn run_until_idle(&mut self) -> Result<(), HubError> {
+        let mut deadline = None;
         for round in 0..ROUNDS_MAX {
             let new = match self.propose() {
                 Err(Refusal::Closed) => {
@@ -265,6 +290,10 @@ impl Hub {
                 return Ok(());
             }
             self.commit_and_apply()?;
+            let now = self.clock.monotonic();
+            if now > *deadline.get_or_insert(now + ROUNDS_TIME_MAX) {
+                break;
+            }
         }
         // The next turn begins at once and does the rest.
         self.workers.wake_hub();
@@ -395,7 +424,13 @@ impl Hub {
         for action in actions {
             match (action, &mut self.serving) {
                 (MaintenanceAction::ProposeExpired, Some(serving)) => {
-                    propose_expired(now.group, &self.groups, &mut serving.proposals);
+                    self.groups.machines.sessions.iter_mut().for_each(|group| group.free_memory());
+                    propose_expired(
+                        now.group,
+                        self.maintenance.sweep_step,
+                        &self.groups,
+                        &mut serving.proposals,
+                    );
                     serving.proposals.push_delayed();
                 }
                 (MaintenanceAction::ProposeExpired, None) => {}

@@ -226,7 +226,7 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
     let placement = initial_placement(node, &config.members);
     let specs = specs(config, route, &placement)?;
     let existing: BTreeSet<GroupId> = specs.iter().map(|spec| spec.id).collect();
-    let log = Config { sabotage: Fault::of_log(config.fault), ..config.log.clone() };
+    let log = Config { sabotage: Fault::of_log(config.fault), in_steps: true, ..config.log.clone() };
     let mut startup = Startup::new(Arc::clone(&config.store), log, config.seed, specs)?;
     let mut machines = StateMachines::new(route, node, config.limits.retained_cache_bytes, config.fault);
     restore_all(&mut startup, &mut machines, route, &existing)?;
@@ -264,6 +264,8 @@ fn restore_all(
 ) -> Result<(), OpenError> {
     for group in existing.iter().copied() {
         restore(startup, machines, group)?;
+        // The meta group comes first, and has the key.
+        machines.index_publishers();
     }
     for (partition, next) in route.all_partitions().zip(&mut machines.next_offsets) {
         *next = startup.reader().bounds(partition.group()).map_or(0, |(_, next)| next.get());

@@ -417,6 +417,7 @@ impl Hub {
             slow: self.maintenance.syncs.is_slow(),
             memory_low: self.groups.leaders.shared().memory.is_low_here(),
             retained_index_full: self.maintenance.is_index_full(&self.groups),
+            catching_up: self.groups.catching_up(),
             serving: boot.is_some(),
             stopping: self.stop.is_leaving(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),

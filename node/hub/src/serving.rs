@@ -9,6 +9,7 @@ use holdfast_node_state::session::op::Kind;
 
 use crate::credentials::CredentialView;
 use crate::delivery::barriers::Barriers;
+use crate::delivery::shared_pages::SharedPages;
 use crate::groups::reads::Reads;
 use crate::groups::table::Groups;
 use crate::proposals::on_commit::{OnApplied, OnCommit};
@@ -27,6 +28,7 @@ pub(crate) struct Serving {
     pub(crate) proposals: ProposalQueue,
     pub(crate) watermarks: WatermarkCommits,
     pub(crate) barriers: Barriers,
+    pub(crate) pages: SharedPages,
     pub(crate) reads: Reads,
     pub(crate) outbox: OutboxProgress,
     pub(crate) dispatchers: DispatcherTerms,
@@ -53,6 +55,7 @@ impl Serving {
             proposals,
             watermarks: WatermarkCommits::default(),
             barriers: Barriers::default(),
+            pages: SharedPages::default(),
             reads: Reads::default(),
             outbox: OutboxProgress::new(route),
             dispatchers: DispatcherTerms::default(),

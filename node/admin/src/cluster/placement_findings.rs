@@ -31,7 +31,23 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
             "With fewer than two for each node the load is uneven. Their number is fixed at the founding.";
         findings.push(finding("few_partitions", Level::Warn, detail, advice));
     }
+    let groups = cluster.session_groups.len();
+    if has_spare && (1..nodes).contains(&groups) {
+        let detail =
+            format!("The cluster has {} for {nodes} nodes.", counted(groups as u64, "session group"));
+        let advice =
+            "Some nodes do the connects of all. Their number is fixed at the founding (--nodes-expected).";
+        findings.push(finding("few_session_groups", Level::Warn, detail, advice));
+    }
+    findings.extend(unrouted_filters(cluster.nodes.iter().filter_map(|node| node.load.wide_filters).sum()));
     findings
+}
+
+fn unrouted_filters(count: u64) -> Option<Finding> {
+    const WARNED_FROM: u64 = 100_000;
+    let detail = format!("{count} filters with wildcards read all partitions, and every leader keeps them.");
+    let advice = "Let devices subscribe to whole topics, or found the cluster with routing_rules for them.";
+    (count >= WARNED_FROM).then(|| finding("unrouted_filters", Level::Warn, detail, advice))
 }
 
 fn finding(code: &str, level: Level, detail: String, advice: &str) -> Finding {
@@ -101,5 +117,11 @@ mod tests {
         assert_eq!(moves(&Moves::default()), None);
         let some = Moves { running: 3, waiting: 38, seconds: 250, ..Moves::default() };
         assert_eq!(moves(&some).unwrap().detail, "The cluster moves 3 of 41 groups, about 4 min.");
+    }
+
+    #[test]
+    fn a_wide_filter_for_each_device_is_a_finding() {
+        assert!(unrouted_filters(99_999).is_none());
+        assert!(unrouted_filters(100_000).unwrap().advice.contains("routing_rules"));
     }
 }

@@ -106,6 +106,9 @@ pub struct NodeLoad {
     /// Start of its process. For a dead node: the time at which it was heard last.
     #[schema(required)]
     pub since: Option<Time>,
+    /// Different Topic Filters of its clients that read all partitions. A single node reports 0.
+    #[serde(default)]
+    pub wide_filters: Option<u64>,
 }
 
 /// One node.

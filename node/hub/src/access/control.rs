@@ -25,7 +25,7 @@ use crate::proposals::confirmations::{ChangeAnswer, Confirmations, Confirmed};
 use crate::sessions::session_limit::NewSessions;
 use crate::worker_queues::WorkerQueues;
 
-/// Time for which changes of credentials are collected. Each collection costs a look at every connection.
+/// Time for which changes of credentials are collected.
 const COLLECT_TIME: Duration = Duration::from_millis(50);
 
 /// Changes that operators may make in the meta group through one node.

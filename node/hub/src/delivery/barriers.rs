@@ -24,6 +24,11 @@ use crate::groups::reads::{READ_RETRY, READ_TIMEOUT};
 use crate::groups::table::Groups;
 use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
 
+/// Time that a round over all partitions counts for each leader that it asks: 50 ms for 128 of them.
+const QUERY_INTERVAL: Duration = Duration::from_micros(390);
+/// Sum of these times up to which such rounds start at once. Beyond it requests wait, and more of them share a round.
+const BURST: Duration = Duration::from_millis(100);
+
 /// Current and requested rounds.
 #[derive(Debug, Default)]
 pub(crate) struct Barriers {
@@ -32,6 +37,10 @@ pub(crate) struct Barriers {
     requests: Vec<(Waiter, Vec<Cover>)>,
     /// Offsets of the last round that has ended. While nothing is published, all subscriptions share them.
     last_starts: Arc<[u64]>,
+    /// Time at which the rounds so far would have ended at the pace of [`QUERY_INTERVAL`].
+    paced_until: Duration,
+    /// Whether one of the requests covers all partitions.
+    is_wide: bool,
 }
 
 /// The receiver of a barrier's answer.
@@ -117,7 +126,14 @@ impl LeaderQuery for EndOffset {
 impl Barriers {
     /// Requests a barrier over the partitions of `covers`.
     pub(crate) fn request(&mut self, waiter: Waiter, covers: Vec<Cover>) {
+        self.is_wide |= covers.contains(&Cover::All);
         self.requests.push((waiter, covers));
+    }
+
+    /// Time from which on the requests may start their round; `None`: there are none.
+    pub(crate) fn due_at(&self) -> Option<Duration> {
+        let due = if self.is_wide { self.paced_until.saturating_sub(BURST) } else { Duration::ZERO };
+        (!self.requests.is_empty()).then_some(due)
     }
 
     /// Notes the commit index that a local replica has asked for.
@@ -204,7 +220,15 @@ pub(crate) fn request(hub: &mut Hub, waiter: Waiter, covers: Vec<Cover>) {
 /// Starts the rounds for the requests of this turn. The feeds follow the filters of this turn already.
 pub(crate) fn start_requested(hub: &mut Hub) {
     let Some(serving) = &mut hub.serving else { return };
-    let requests = serving.barriers.requests.drain(..);
+    let (barriers, groups, now) = (&mut serving.barriers, &hub.groups, hub.clock.monotonic());
+    if barriers.due_at().is_none_or(|due| now < due) {
+        return;
+    }
+    if std::mem::take(&mut barriers.is_wide) {
+        let asked = groups.route.all_partitions().filter(|partition| !groups.is_local(partition.group()));
+        barriers.paced_until = barriers.paced_until.max(now) + QUERY_INTERVAL * asked.count() as u32;
+    }
+    let requests = barriers.requests.drain(..);
     let (readers, subscriptions) = requests.partition(|(waiter, _)| matches!(waiter, Waiter::Reader { .. }));
     start_round(hub, readers, None);
     start_round(hub, subscriptions, Some(READ_TIMEOUT));
@@ -287,10 +311,7 @@ fn ask_for_end(hub: &mut Hub, partition: Partition, token: u64) -> End {
 /// Answers the rounds that have passed or failed. Returns the subscriptions of operators, with their starts.
 pub(crate) fn finish(hub: &mut Hub) -> Vec<(SubscriptionRequest, Arc<[u64]>)> {
     let Hub { serving: Some(serving), groups, feeds, workers, clock, .. } = hub else { return Vec::new() };
-    let Barriers { rounds, requests, last_starts } = &mut serving.barriers;
-    if !requests.is_empty() {
-        workers.wake_hub();
-    }
+    let Barriers { rounds, last_starts, .. } = &mut serving.barriers;
     let has_ended = |round: &mut BarrierRound| {
         let now = clock.monotonic();
         round.advance(now, groups, feeds);

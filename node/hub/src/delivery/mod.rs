@@ -9,3 +9,4 @@ mod interest;
 pub(crate) mod sys_topics;
 pub(crate) mod retained;
 pub(crate) mod retained_reads;
+pub(crate) mod shared_pages;

@@ -10,6 +10,7 @@ use holdfast_node_channel::{Event, IndexHit, RetainedHit, RetainedPage, Retained
 use holdfast_node_state::partition::Bounds;
 
 use super::retained_reads::{self, RetainedQuery};
+use super::shared_pages::{PageKey, copy};
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::leader_queries::{self, QueryKind};
@@ -185,6 +186,22 @@ pub(crate) fn send_page(hub: &mut Hub, scan: RetainedScan) {
 
 /// Makes a page from the answers of the leaders of `asked`. The scan continues with the partition `following`.
 fn ask_leaders(hub: &mut Hub, scan: RetainedScan, asked: Vec<Partition>, following: Option<Partition>) {
+    let key = scan.includes_replaced.then(|| PageKey {
+        below: asked.iter().map(|one| (one.get(), below(&scan, *one))).collect(),
+        filter: scan.filter.clone(),
+        after: ScanQuery::new(&scan, asked[0], 0).from,
+        is_prefetch: scan.is_prefetch,
+    });
+    let scan = match (&key, &mut hub.serving) {
+        (Some(key), Some(serving)) => {
+            if let Some(page) = serving.pages.get(key, hub.clock.monotonic()) {
+                return finish(&mut hub.workers, &scan, copy(page, scan.from), following);
+            }
+            let Some(first) = serving.pages.join(key, scan) else { return };
+            first
+        }
+        _ => scan,
+    };
     let query = |one: &Partition| (one.group(), ScanQuery::new(&scan, *one, scan.hits_max / asked.len()));
     let (queries, boot): (Vec<_>, _) = (asked.iter().map(query).collect(), hub.boot());
     leader_queries::ask_all(hub, queries, TIMEOUT, move |hub: &mut Hub, answers: Option<Vec<ScanAnswer>>| {
@@ -193,16 +210,23 @@ fn ask_leaders(hub: &mut Hub, scan: RetainedScan, asked: Vec<Partition>, followi
         }
         let is_sound =
             |answer: &ScanAnswer| answer.hits.iter().all(|hit| Record::decode(&hit.record).is_some());
-        let Some(answers) = answers.filter(|answers| answers.iter().all(is_sound)) else {
-            return send_page(hub, scan);
-        };
-        let mut page = empty_page(&scan);
-        for (partition, answer) in asked.into_iter().zip(answers) {
-            if page.next.is_none() {
-                append(&mut page, partition, answer);
+        let page = answers.filter(|answers| answers.iter().all(is_sound)).map(|answers| {
+            let mut page = empty_page(&scan);
+            for (partition, answer) in asked.into_iter().zip(answers) {
+                if page.next.is_none() {
+                    append(&mut page, partition, answer);
+                }
+            }
+            page
+        });
+        let (kept, now) = (page.as_ref().map(|page| copy(page, scan.from)), hub.clock.monotonic());
+        let others = key.zip(hub.serving.as_mut()).map(|(key, serving)| serving.pages.finish(key, kept, now));
+        for scan in [scan].into_iter().chain(others.unwrap_or_default()) {
+            match &page {
+                Some(page) => finish(&mut hub.workers, &scan, copy(page, scan.from), following),
+                None => send_page(hub, scan),
             }
         }
-        finish(&mut hub.workers, &scan, page, following);
     });
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_log::SnapshotRows;
 use holdfast_log::{
     Body, BootEpoch, CommittedEntry, Engine, GroupId, Kind, LogError, NodeId, Proposal, Proposer, Refusal,
     StateBatch,
@@ -37,6 +38,8 @@ pub(crate) struct StateMachines {
     pub(crate) next_offsets: Vec<u64>,
     /// Number of sessions of each session group that have expired since the last [`StateMachines::take_expired`].
     expired: Vec<u64>,
+    /// Groups that have got the rows of a snapshot whose installation is not reported yet.
+    pub(crate) preloaded: BTreeSet<GroupId>,
     /// A fault that is injected to test the checkers.
     fault: Option<Fault>,
 }
@@ -89,6 +92,7 @@ impl StateMachines {
             retained_memory,
             admissions: route.all_partitions().map(|_| Admission::default()).collect(),
             refused_producers: BTreeSet::new(),
+            preloaded: BTreeSet::new(),
             next_offsets: vec![0; usize::from(route.partitions())],
             expired: vec![0; usize::from(route.session_groups())],
             fault: fault.filter(|fault| *fault != Fault::SkipApply || node.get() == 2),
@@ -134,6 +138,22 @@ impl StateMachines {
         Ok(loaded)
     }
 
+    /// Loads a part of a snapshot. The meta group is in use meanwhile and small, so it is loaded at the end.
+    ///
+    /// # Errors
+    /// [`StateMachineError::Row`] if a row is damaged. The caller ends the process.
+    pub(crate) fn preload(&mut self, part: &SnapshotRows) -> Result<(), StateMachineError> {
+        if part.group == META {
+            return Ok(());
+        }
+        if part.is_first {
+            self.reset(part.group);
+            self.index_publishers();
+            self.preloaded.insert(part.group);
+        }
+        part.rows.iter().try_for_each(|(key, value)| self.load(part.group, key, value))
+    }
+
     fn load(&mut self, group: GroupId, key: &[u8], value: &[u8]) -> Result<(), StateMachineError> {
         let loaded = match Partition::of_group(group) {
             Some(partition) => self.partitions[partition.index()].load(key, value),
@@ -153,16 +173,22 @@ impl StateMachines {
 
     /// Clears the derived state of a group: a snapshot replaces it, or its replica is retired.
     pub(crate) fn reset(&mut self, group: GroupId) {
+        self.preloaded.remove(&group);
         match Partition::of_group(group) {
             Some(partition) => {
                 self.next_offsets[partition.index()] = 0;
-                self.partitions[partition.index()] =
-                    PartitionState::within(Arc::clone(&self.retained_memory), self.partitions.len());
+                let empty = PartitionState::within(Arc::clone(&self.retained_memory), self.partitions.len());
+                let old = std::mem::replace(&mut self.partitions[partition.index()], empty);
+                free(old.retained_len(), old);
                 self.admissions[partition.index()].clear();
             }
             None if group == META => self.meta = Meta::default(),
             None => {
-                self.sessions[Self::session_index(group)] = Sessions::new(group.get());
+                let old = std::mem::replace(
+                    &mut self.sessions[Self::session_index(group)],
+                    Sessions::new(group.get()),
+                );
+                free(old.len(), old);
                 self.outcomes[Self::session_index(group)] = KeptOutcomes::default();
             }
         }
@@ -350,6 +376,14 @@ impl StateMachines {
 
 fn unknown(group: GroupId) -> StateMachineError {
     StateMachineError::Unknown { group }
+}
+
+/// Drops the state of a group with so many sessions or topics. A large one gets a thread, if one can be started.
+fn free(items: usize, state: impl Send + 'static) {
+    const ITEMS_MAX: usize = 4_096;
+    if items > ITEMS_MAX {
+        drop(std::thread::Builder::new().name("free".to_owned()).spawn(move || drop(state)));
+    }
 }
 
 /// Converts changes to a batch. Of several changes of a key the last one counts.

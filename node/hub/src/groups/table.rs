@@ -174,9 +174,11 @@ impl Groups {
 
     /// Replaces the derived state of `group` with the snapshot that the engine has installed.
     pub(crate) fn load_snapshot(&mut self, group: GroupId) -> Result<(), HubError> {
-        self.machines.reset(group);
-        let engine = &self.engine;
-        self.machines.load_rows(group, |visit| engine.state(group, visit))??;
+        if !self.machines.preloaded.remove(&group) {
+            self.machines.reset(group);
+            let engine = &self.engine;
+            self.machines.load_rows(group, |visit| engine.state(group, visit))??;
+        }
         if let Some(partition) = Partition::of_group(group) {
             let next = self.engine.status(group).map_or(0, |status| status.next_offset.get());
             self.machines.next_offsets[partition.index()] = next;
@@ -217,7 +219,7 @@ impl Groups {
         self.leaders.unresolved().filter(known).collect()
     }
 
-    fn node_of(&self, group: GroupId, replica: ReplicaId) -> Option<NodeId> {
+    pub(crate) fn node_of(&self, group: GroupId, replica: ReplicaId) -> Option<NodeId> {
         let status = self.engine.status(group)?;
         status.replicas.iter().find(|peer| peer.replica == replica).map(|peer| peer.node)
     }
@@ -287,6 +289,20 @@ impl Groups {
     /// Status of all replicas of this node.
     pub(crate) fn statuses(&self) -> impl Iterator<Item = GroupStatus> {
         self.route.all_groups().filter_map(|group| self.engine.status(group))
+    }
+
+    /// Numbers of the groups whose replica here has so much to apply that it could not lead at once.
+    pub(crate) fn catching_up(&self) -> Vec<u32> {
+        const UNAPPLIED_MAX: u64 = 64;
+        let lags = |status: &GroupStatus| {
+            let committed = self
+                .reports
+                .get(status.group)
+                .map_or(0, |report| report.committed)
+                .max(status.committed.get());
+            self.is_session_group(status.group) && committed > status.applied.get() + UNAPPLIED_MAX
+        };
+        self.statuses().filter(lags).map(|status| status.group.get()).collect()
     }
 
     /// The groups that this node leads, with their terms.

@@ -60,8 +60,12 @@ pub(crate) fn balance_leaders(hub: &mut Hub) {
             || lacks_boot,
         may_lead: &|node| hub.peers.may_lead(node),
     };
-    for (group, to) in groups.leaders.transfers(now, groups.route, &view, |group| groups.engine.status(group))
-    {
+    let mut transfers =
+        groups.leaders.transfers(now, groups.route, &view, |group| groups.engine.status(group));
+    transfers.retain(|&(group, to)| {
+        view.leave || groups.node_of(group, to).is_none_or(|node| !hub.peers.is_catching_up(node, group))
+    });
+    for (group, to) in transfers {
         hub.groups.engine.transfer(group, to);
     }
 }

@@ -153,6 +153,8 @@ impl LeaderQueries {
 
 /// Queries of this node that have no answer yet. `T` is returned with the answers.
 pub(crate) struct SentQueries<T> {
+    /// Number of all queries so far.
+    pub(crate) started: u64,
     next_number: u64,
     /// Queries that were started together. Their numbers follow the key.
     sets: BTreeMap<u64, QuerySet<T>>,
@@ -179,7 +181,7 @@ struct OpenQuery {
 impl<T> SentQueries<T> {
     fn new(next_number: u64) -> Self {
         let (sets, open, unsent) = Default::default();
-        Self { next_number, sets, open, unsent, finished: Vec::new(), check_at: Duration::ZERO }
+        Self { started: 0, next_number, sets, open, unsent, finished: Vec::new(), check_at: Duration::ZERO }
     }
 
     fn start(&mut self, parts: Vec<QueryPart>, deadline: Duration, then: T) {
@@ -193,6 +195,7 @@ impl<T> SentQueries<T> {
             self.unsent.insert(number);
         }
         self.next_number += missing as u64;
+        self.started += missing as u64;
         self.sets.insert(set, QuerySet { answers: vec![Bytes::new(); missing], missing, deadline, then });
     }
 

@@ -203,6 +203,11 @@ impl Peers {
         self.is_up(node) && self.recent_status(node).is_some_and(able)
     }
 
+    /// Whether the node has much of the log of a group to apply.
+    pub(crate) fn is_catching_up(&self, node: NodeId, group: GroupId) -> bool {
+        self.recent_status(node).is_some_and(|status| status.catching_up.contains(&group.get()))
+    }
+
     /// Whether any other node is able to lead.
     pub(crate) fn any_may_lead(&self) -> bool {
         self.others.iter().any(|node| self.may_lead(*node))

@@ -125,6 +125,9 @@ pub(crate) struct NodeStatus {
     /// Its index of retained messages has no room for more topics.
     #[prost(bool, tag = "61")]
     pub(crate) retained_index_full: bool,
+    /// Groups that it should not lead yet, because it has not applied their logs.
+    #[prost(uint32, repeated, tag = "62")]
+    pub(crate) catching_up: Vec<u32>,
     /// It has a boot epoch, so it serves clients or is about to.
     #[prost(bool, tag = "3")]
     pub(crate) serving: bool,
@@ -184,6 +187,9 @@ pub(crate) struct NodeFigures {
     /// Its zone.
     #[prost(string, optional, tag = "12")]
     pub(crate) zone: Option<String>,
+    /// Different filters of its clients that read all partitions.
+    #[prost(uint64, optional, tag = "13")]
+    pub(crate) wide_filters: Option<u64>,
 }
 
 /// Request to confirm that a change of access control is in force.

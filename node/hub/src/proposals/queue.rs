@@ -24,6 +24,15 @@ use crate::peers::link::Peers;
 use crate::peers::producer_gate::ProducerGate;
 use crate::worker_queues::WorkerQueues;
 
+/// Operations of one entry. A replica applies an entry without a pause.
+const ENTRY_OPS_MAX: usize = 128;
+/// Operations that a node has at the leader of one session group, which applies them in one turn. Further ones wait here.
+const SENT_OPS_MAX: usize = 256;
+
+fn operations(tag: &OnCommit) -> usize {
+    if let OnCommit::Ops(tags) = tag { tags.len() } else { 0 }
+}
+
 /// Proposals of one boot epoch: those that are packed in this turn, and those that are not committed yet.
 #[derive(Debug)]
 pub(crate) struct ProposalQueue {
@@ -55,7 +64,7 @@ impl ProposalQueue {
     /// Starts without proposals, for `boot` of `node`.
     pub(crate) fn new(node: NodeId, boot: u64, route: Routing) -> Self {
         Self {
-            pending: Proposals::new(node, BootEpoch::new(boot)),
+            pending: Proposals::new(node, BootEpoch::new(boot)).with_window(operations, SENT_OPS_MAX),
             partitions: route.all_partitions().map(|_| Vec::new()).collect(),
             times: CommitTimes::new(),
             touched: Vec::new(),
@@ -368,7 +377,9 @@ fn chunks(ops: Vec<Op>) -> Vec<Ops> {
     for op in ops {
         let length = op.encoded_len();
         match chunks.last_mut() {
-            Some(Ops { ops, .. }) if bytes + length <= ENTRY_BYTES_MAX => ops.push(op),
+            Some(Ops { ops, .. }) if bytes + length <= ENTRY_BYTES_MAX && ops.len() < ENTRY_OPS_MAX => {
+                ops.push(op)
+            }
             _ => {
                 chunks.push(Ops { ops: vec![op], received: 0 });
                 bytes = 0;

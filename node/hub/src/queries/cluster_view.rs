@@ -41,6 +41,8 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) maintenance: &'a Maintenance,
     pub(crate) stopping: bool,
     pub(crate) now: Now,
+    /// Filters of this node that cover all partitions.
+    pub(crate) wide_filters: usize,
 }
 
 impl ClusterView<'_> {
@@ -165,6 +167,7 @@ impl ClusterView<'_> {
             disk_free_bytes: usage.free,
             stored_bytes: usage.used,
             started: self.started(),
+            wide_filters: Some(self.wide_filters as u64),
             partition_bytes_max: own_partition_bytes_max(
                 self.groups,
                 self.maintenance.space.retention_bytes(),
@@ -303,6 +306,7 @@ impl ClusterView<'_> {
         };
         let load = figures.map_or_else(NodeLoad::default, |figures| NodeLoad {
             clients: Some(figures.clients),
+            wide_filters: figures.wide_filters,
             disk_bytes: Some(figures.disk_bytes),
             disk_free_bytes: Some(figures.disk_free_bytes),
             stored_bytes: Some(figures.stored_bytes),

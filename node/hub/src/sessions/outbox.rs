@@ -28,6 +28,8 @@ use crate::proposals::queue::ProposalQueue;
 
 /// Sessions in one command to a partition, at most.
 const FORGOTTEN_MAX: usize = 2_048;
+/// Entries of one outbox that are started at once. The next ones follow with the lifecycle events.
+const STARTED_MAX: usize = 2_048;
 /// Shortest time between two starts of lifecycle events. Each start costs two syncs, and an entry in each group that it concerns.
 const EVENTS_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -98,7 +100,11 @@ impl OutboxProgress {
         let outbox = groups.machines.sessions[at].outbox();
         let Some(lowest_open) = outbox.lowest_open() else { return };
         let mut forgets: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
-        for (number, entry) in outbox.entries_after(self.started[at]) {
+        for (count, (number, entry)) in outbox.entries_after(self.started[at]).enumerate() {
+            if count == STARTED_MAX {
+                self.deferred.insert(group, self.started[at]);
+                break;
+            }
             if self.wills.must_wait(group, number, entry.task.as_ref(), groups) {
                 break;
             }
@@ -129,20 +135,9 @@ impl OutboxProgress {
                         proposals.push_from_outbox(partition, &repeated, (group, number));
                     }
                 }
-                Some(Task::Event(event)) => event_message(&entry.client_id, event).write(|record| {
-                    // Every leader proposes the open entries in order, so the partition has all lower ones before this one.
-                    let token = Token {
-                        incarnation: u64::from(group.get()) << 48,
-                        token: number,
-                        lowest_open: number,
-                    };
-                    let partition = groups.route.partition_of_slot(record.slot);
-                    proposals.push_from_outbox(
-                        partition,
-                        &Record { token: Some(token), ..record },
-                        (group, number),
-                    );
-                }),
+                Some(Task::Event(event)) => {
+                    push_event(&entry.client_id, event, (group, number), groups.route, proposals)
+                }
                 Some(Task::LeaveShare(leave)) => {
                     let to = groups.route.session_group(&leave.share);
                     let op = ShareLeave {
@@ -172,6 +167,26 @@ fn push_forgets(group: GroupId, partition: Partition, ended: &[(u64, u64)], prop
         let forget = CommandKind::Forget(Forget { incarnations });
         proposals.push_command(partition, forget, OnCommit::Outbox(group, numbers));
     }
+}
+
+/// Proposes a lifecycle event. `origin` is its session group and its number there.
+fn push_event(
+    client_id: &str,
+    event: &ConnectionEvent,
+    origin: (GroupId, u64),
+    route: Routing,
+    proposals: &mut ProposalQueue,
+) {
+    let (group, number) = origin;
+    event_message(client_id, event).write(|record| {
+        // Every leader proposes the open entries in order, so the partition has all lower ones before this one.
+        let token = Token { incarnation: u64::from(group.get()) << 48, token: number, lowest_open: number };
+        proposals.push_from_outbox(
+            route.partition_of_slot(record.slot),
+            &Record { token: Some(token), ..record },
+            origin,
+        );
+    });
 }
 
 /// Nobody can be told of a refusal, so a will on a new topic is published without RETAIN while the index is full.

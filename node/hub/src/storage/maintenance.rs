@@ -7,8 +7,10 @@ use std::time::Duration;
 use holdfast_log::GroupId;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_channel::{FlushResult, Request};
+use holdfast_node_state::meta::SWEEP_LEVEL;
 use holdfast_node_state::meta::{MetaKind, PLACEMENT_LEVEL};
 use holdfast_node_state::partition::{CommandKind, Purge};
+use holdfast_node_state::session::op::Sweep;
 use holdfast_node_state::session::op::{Expire, Kind};
 use holdfast_node_state::session::{Backlog, BacklogCount};
 
@@ -32,6 +34,10 @@ const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 const COUNTED_MAX: usize = 128;
 /// Turns in a row that count. Then the count pauses for a tick, so that it takes a small part of the time.
 const COUNTING_TURNS: u32 = 4;
+/// Sessions that a sweep changes, about 2 ms. A group has at most one sweep in a tick.
+const SWEEP_STEP: u32 = 256;
+/// The same for all groups that a node leads.
+const SWEPT_MAX: u32 = 2_048;
 
 /// Maintenance of one node.
 #[derive(Debug)]
@@ -53,6 +59,7 @@ pub(crate) struct Maintenance {
     /// A flush is running.
     flushing: bool,
     pub(crate) flush_on_thread: bool,
+    pub(crate) sweep_step: u32,
 }
 
 /// Action that the hub carries out.
@@ -85,6 +92,7 @@ impl Maintenance {
             counting_turns: 0,
             deadlines_at: Duration::ZERO,
             flushing: false,
+            sweep_step: SWEEP_STEP,
             flush_on_thread,
         }
     }
@@ -266,17 +274,24 @@ impl Maintenance {
 
 /// Proposes the end of sessions, retained messages and blocks whose time is over, in the groups that this node leads.
 /// `now` is group time in milliseconds.
-pub(crate) fn propose_expired(now: u64, groups: &Groups, proposals: &mut ProposalQueue) {
+pub(crate) fn propose_expired(now: u64, sweep_step: u32, groups: &Groups, proposals: &mut ProposalQueue) {
+    let sweep_step = sweep_step.min(SWEPT_MAX / groups.led_session_groups().count().max(1) as u32);
     for (group, _) in groups.led() {
         if let Some(partition) = Partition::of_group(group) {
             if groups.machines.partitions[partition.index()].due(now) && proposals.begin_expiry(group) {
                 proposals.push_command(partition, CommandKind::Purge(Purge {}), OnCommit::Nothing);
             }
-        } else if group != META
-            && groups.machines.sessions_of(group).is_deadline_due(now)
-            && proposals.begin_expiry(group)
-        {
-            proposals.push_op(group, Kind::Expire(Expire {}), OnApplied::Nothing);
+        } else if group != META {
+            let sessions = groups.machines.sessions_of(group);
+            let sweeps = groups.meta().level() >= SWEEP_LEVEL && sessions.is_sweep_due(now, sweep_step);
+            if (sweeps || sessions.is_deadline_due(now)) && proposals.begin_expiry(group) {
+                let op = if sweeps {
+                    Kind::Sweep(Sweep { sessions_max: sweep_step })
+                } else {
+                    Kind::Expire(Expire {})
+                };
+                proposals.push_op(group, op, OnApplied::Nothing);
+            }
         }
     }
     if groups.leads(META)

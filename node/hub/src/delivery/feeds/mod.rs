@@ -16,6 +16,7 @@ mod source;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +44,8 @@ use source::{FeedSources, PartitionLogs};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of one read of the log.
 const READ_BYTES: u64 = 256 * 1024;
+/// Changes of interest after which a turn applies no further message.
+const TURN_CHANGES_MAX: usize = 4_096;
 
 /// Interest, feeds and QoS 0 messages of one node, in both directions.
 #[derive(Debug)]
@@ -51,6 +54,9 @@ pub(crate) struct PartitionFeeds {
     pub(crate) local: LocalInterest,
     /// Filters that were reported to this node.
     remote: RemoteInterest,
+    /// Messages about them that wait for a later turn, and the changes that this one has applied.
+    updates: VecDeque<(NodeId, InterestUpdate)>,
+    turn_changes: usize,
     /// By partition.
     pub(crate) sinks: Vec<FeedSink>,
     sources: FeedSources,
@@ -69,6 +75,8 @@ impl PartitionFeeds {
         Self {
             local: LocalInterest::new(route.partitions(), version),
             remote: RemoteInterest::default(),
+            updates: VecDeque::new(),
+            turn_changes: 0,
             sinks: route.all_partitions().map(FeedSink::new).collect(),
             sources: FeedSources::default(),
             qos0: Qos0Exchange::new(shared),
@@ -106,6 +114,7 @@ impl PartitionFeeds {
     /// Starts again with a node whose connection has begun or ended.
     pub(crate) fn set_connected(&mut self, node: NodeId, connected: bool, groups: &Groups) {
         self.local.remove_peer(node);
+        self.updates.retain(|(from, _)| *from != node);
         self.remote.set_connected(node, connected);
         self.sinks.iter_mut().for_each(|sink| sink.remove_node(node));
         self.sources.remove_node(node);
@@ -168,6 +177,15 @@ impl PartitionFeeds {
     fn qos0_after(&self, partition: Partition, node: NodeId, groups: &Groups) -> u64 {
         let (end, state) = (groups.end(partition), &groups.machines.partitions[partition.index()]);
         self.sources.matches_below(partition, node, end).or(state.retained_qos0_end()).unwrap_or(end)
+    }
+
+    fn apply_updates(&mut self, groups: &Groups) {
+        while self.turn_changes < TURN_CHANGES_MAX
+            && let Some((from, update)) = self.updates.pop_front()
+        {
+            self.turn_changes += update.changes.len();
+            self.receive_update(from, update, groups);
+        }
     }
 
     fn receive_update(&mut self, from: NodeId, update: InterestUpdate, groups: &Groups) {
@@ -256,7 +274,10 @@ pub(crate) fn receive(
     message: FeedMessage,
 ) {
     match message.kind {
-        Some(FeedMessageKind::Update(update)) => feeds.receive_update(from, update, groups),
+        Some(FeedMessageKind::Update(update)) => {
+            feeds.updates.push_back((from, update));
+            feeds.apply_updates(groups);
+        }
         Some(FeedMessageKind::Acknowledged(version)) => feeds.local.acknowledged(from, version),
         Some(FeedMessageKind::Batches(frame)) => feeds.receive_batches(from, frame.batches, workers),
         None => {}
@@ -296,6 +317,11 @@ pub(crate) fn send_unlogged(hub: &mut Hub) {
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let now = clock.monotonic();
     feeds.qos0.flush(peers);
+    feeds.apply_updates(groups);
+    feeds.turn_changes = 0;
+    if feeds.remote.remove_cleared() || !feeds.updates.is_empty() {
+        workers.wake_hub();
+    }
     if now >= feeds.check_at {
         feeds.check_at = now + CHECK_INTERVAL;
         feeds.qos0.expire(now, |partition| feeds.sinks[partition.index()].follows_replica(), workers);

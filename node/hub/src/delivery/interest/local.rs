@@ -13,6 +13,7 @@
 //! Invariant: when a SUBSCRIBE is answered, the leader of every covered partition sends the messages that match it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use holdfast_log::NodeId;
@@ -25,7 +26,9 @@ use crate::peers::feed_message::{ChangeKind, InterestChange, InterestUpdate};
 /// Approximate bytes of filters in one message.
 const MESSAGE_BYTES: usize = 128 * 1024;
 /// Messages to one node in a turn. Proposals use the same lane.
-const MESSAGES_MAX: usize = 4;
+const MESSAGES_MAX: usize = 2;
+/// Changes in one message.
+const CHANGES_MAX: usize = 1_024;
 
 /// The interest of this node, and which version each leader knows.
 #[derive(Debug)]
@@ -62,10 +65,25 @@ struct Filters {
 struct PeerProgress {
     /// Number of partitions whose filters it gets.
     partitions: usize,
-    /// Changes, each with the version that it completes.
-    unsent: VecDeque<(InterestChange, Option<u64>)>,
+    unsent: VecDeque<Unsent>,
     /// Highest version that it has applied.
     acknowledged: u64,
+}
+
+#[derive(Debug)]
+enum Unsent {
+    /// A change, with the version that it completes.
+    Change(InterestChange, Option<u64>),
+    /// The filters of a partition, or the wide ones, from a bound on. They are read when it is their turn: later changes of them
+    /// follow all the same.
+    Filters(Option<Partition>, Bound<Arc<str>>),
+}
+
+impl Unsent {
+    fn change(partition: Option<Partition>, kind: ChangeKind, version: Option<u64>) -> Self {
+        let partition = partition.map(|partition| u32::from(partition.get()));
+        Self::Change(InterestChange { partition, kind: Some(kind) }, version)
+    }
 }
 
 impl LocalInterest {
@@ -84,6 +102,11 @@ impl LocalInterest {
     /// The newest version.
     pub(crate) fn version(&self) -> u64 {
         self.version
+    }
+
+    /// Number of the filters that cover all partitions.
+    pub(crate) fn wide_len(&self) -> usize {
+        self.wide.counts.len()
     }
 
     /// The lowest version that has all present filters of a partition.
@@ -196,7 +219,10 @@ impl LocalInterest {
     pub(crate) fn send(&mut self, mut send: impl FnMut(NodeId, InterestUpdate) -> bool) -> bool {
         let mut more = false;
         for (node, peer) in &mut self.peers {
-            more |= (0..MESSAGES_MAX).all(|_| peer.send_next(|update| send(*node, update)));
+            more |= (0..MESSAGES_MAX).all(|_| {
+                peer.read_filters(&self.wide, &self.narrow);
+                peer.send_next(|update| send(*node, update))
+            });
         }
         more
     }
@@ -204,20 +230,40 @@ impl LocalInterest {
 
 impl PeerProgress {
     fn push(&mut self, partition: Option<Partition>, kind: ChangeKind, version: Option<u64>) {
-        let partition = partition.map(|partition| u32::from(partition.get()));
-        self.unsent.push_back((InterestChange { partition, kind: Some(kind) }, version));
+        self.unsent.push_back(Unsent::change(partition, kind, version));
     }
 
     fn push_filters(&mut self, partition: Option<Partition>, filters: &Filters) {
+        if filters.counts.len() > CHANGES_MAX {
+            return self.unsent.push_back(Unsent::Filters(partition, Bound::Unbounded));
+        }
         for filter in filters.counts.keys() {
             self.push(partition, ChangeKind::Add(filter.to_string()), None);
+        }
+    }
+
+    /// Makes changes of the next filters, if it is their turn.
+    fn read_filters(&mut self, wide: &Filters, narrow: &[Filters]) {
+        while let Some(Unsent::Filters(partition, from)) =
+            self.unsent.pop_front_if(|first| matches!(first, Unsent::Filters(..)))
+        {
+            let all = &partition.map_or(wide, |partition| &narrow[partition.index()]).counts;
+            let next: Vec<_> =
+                all.range((from, Bound::Unbounded)).map(|(filter, _)| filter).take(CHANGES_MAX).collect();
+            if let Some(last) = next.last() {
+                self.unsent.push_front(Unsent::Filters(partition, Bound::Excluded(Arc::clone(last))));
+            }
+            for filter in next.into_iter().rev() {
+                self.unsent.push_front(Unsent::change(partition, ChangeKind::Add(filter.to_string()), None));
+            }
         }
     }
 
     /// Sends one message. Returns `false` if there is none, or no room.
     fn send_next(&mut self, send: impl FnOnce(InterestUpdate) -> bool) -> bool {
         let (mut update, mut bytes) = (InterestUpdate::default(), 0);
-        for (change, version) in &self.unsent {
+        for unsent in self.unsent.iter().take(CHANGES_MAX) {
+            let Unsent::Change(change, version) = unsent else { break };
             update.changes.push(change.clone());
             update.version = version.or(update.version);
             bytes += change.encoded_len();

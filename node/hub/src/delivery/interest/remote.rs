@@ -16,6 +16,8 @@ use crate::peers::feed_message::ChangeKind;
 
 /// Cached topics; a power of two.
 const CACHE_ENTRIES: usize = 1_024;
+/// Cleared filters that leave the trie at once.
+const REMOVED_MAX: usize = 2_048;
 
 /// The interest of all nodes.
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ pub(crate) struct RemoteInterest {
     nodes: BTreeMap<NodeId, NodeInterest>,
     trie: Trie<NodeId>,
     cache: Vec<CachedNodes>,
+    /// Cleared filters that are still in the trie. Until they leave it, their node gets more than it needs.
+    cleared: Vec<(NodeId, Option<Partition>, BTreeSet<String>)>,
 }
 
 #[derive(Debug, Default)]
@@ -94,9 +98,23 @@ impl RemoteInterest {
     }
 
     fn remove_node(&mut self, node: NodeId) {
-        for filter in self.nodes.remove(&node).unwrap_or_default().filters.values().flatten() {
-            self.trie.remove(filter, &node);
+        let filters = self.nodes.remove(&node).unwrap_or_default().filters;
+        self.cleared.extend(filters.into_iter().map(|(cover, filters)| (node, cover, filters)));
+        self.remove_cleared();
+    }
+
+    /// Takes some cleared filters out of the trie, unless they were reported again. Returns whether more are left.
+    pub(crate) fn remove_cleared(&mut self) -> bool {
+        for _ in 0..REMOVED_MAX {
+            let Some((node, cover, filters)) = self.cleared.last_mut() else { break };
+            let current = self.nodes.get(node).and_then(|interest| interest.filters.get(cover));
+            match filters.pop_first() {
+                Some(filter) if current.is_some_and(|current| current.contains(&filter)) => {}
+                Some(filter) => drop(self.trie.remove(&filter, node)),
+                None => drop(self.cleared.pop()),
+            }
         }
+        !self.cleared.is_empty()
     }
 
     /// Applies a change that a node reports. Returns `false` if it is ignored: it was meant for an earlier connection.
@@ -120,8 +138,10 @@ impl RemoteInterest {
             }
             (ChangeKind::Clear(()), Some(cleared)) => {
                 interest.complete.remove(&cleared);
-                for filter in interest.filters.remove(&partition).unwrap_or_default() {
-                    self.trie.remove(&filter, &node);
+                self.cleared
+                    .extend(interest.filters.remove(&partition).map(|filters| (node, partition, filters)));
+                if self.cleared.len() == 1 {
+                    self.remove_cleared();
                 }
             }
             _ => {}

@@ -186,3 +186,24 @@ fn damaged_records_are_not_forwarded() {
     let selected = Exchange::new().leaders[0].select(FIRST, TERM, &batch);
     assert_eq!(selected, [NodeRecords { node: HERE, count: 1, records: records(&["a"]) }]);
 }
+
+#[test]
+fn many_filters_reach_a_leader_in_steps_and_survive_the_removal_of_their_old_copies() {
+    let mut exchange = Exchange::new();
+    (0..9_000).for_each(|number| exchange.change(&number.to_string(), true));
+    assert!((0..20).any(|_| exchange.send(9)));
+    exchange.lead(FIRST, 1, TERM + 1);
+    exchange.lead(FIRST, 0, TERM + 2);
+    exchange.change("8999", false);
+    exchange.send(9);
+    assert!(!exchange.leaders[0].is_complete(HERE, FIRST, TERM + 2));
+    for _ in 0..20 {
+        exchange.send(9);
+    }
+    let leader = &mut exchange.leaders[0];
+    while leader.remove_cleared() {}
+    assert!(leader.is_complete(HERE, FIRST, TERM + 2));
+    assert!(
+        (0..9_000).all(|number| leader.interested_nodes(&number.to_string()).is_empty() == (number == 8_999))
+    );
+}

@@ -51,9 +51,10 @@ pub(super) fn page(
     };
     let ends = groups.ends();
     let (mut items, mut last) = (Vec::new(), None::<&str>);
-    let sessions = sessions.sessions_from(from);
-    let sessions = sessions.take_while(|record| record.core.client_id.starts_with(prefix));
-    for (looked, record) in sessions.enumerate() {
+    for (looked, (id, record)) in
+        sessions.scan_from(from).take_while(|(id, _)| id.starts_with(prefix)).enumerate()
+    {
+        let record = &*record;
         let fits = fits(filter, record);
         if looked == looked_max || fits && items.len() == page.limit {
             return Page { items, next: last.map(str::to_owned) };
@@ -61,7 +62,7 @@ pub(super) fn page(
         if fits {
             items.push(client(record, groups, &ends));
         }
-        last = Some(&record.core.client_id);
+        last = Some(id);
     }
     Page { items, next: None }
 }

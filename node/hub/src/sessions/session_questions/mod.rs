@@ -89,7 +89,9 @@ fn answer(question: SessionQuestion, group: GroupId, hub: &Hub) -> String {
         SessionQuestion::Client(id) => {
             json(&sessions.get(&id).map(|record| client(record, groups, &groups.ends())))
         }
-        SessionQuestion::Owner(id) => json(&sessions.get(&id).and_then(|record| record.core.owner)),
+        SessionQuestion::Owner(id) => {
+            json(&sessions.get(&id).and_then(|record| sessions.live_owner(&record.core)))
+        }
         SessionQuestion::Session { client_id, topic } => {
             json(&sessions.get(&client_id).map(|record| trace::session(groups, record, topic.as_deref())))
         }

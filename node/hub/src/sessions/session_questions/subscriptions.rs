@@ -1,5 +1,6 @@
 //! Subscriptions of one session group, in the order of client id and filter.
 
+use std::borrow::Cow;
 use std::ops::Bound;
 
 use holdfast_node_api::answer::{Lag, Subscription};
@@ -24,12 +25,15 @@ pub(super) fn page(
 ) -> Option<RecordedSubscriptions> {
     let filter = SubscriptionFilter { filter: search.filter.clone(), topic: search.topic.clone() };
     let Some(client_id) = &search.client_id else {
-        return Some(read(sessions.sessions_from(Bound::Included(start(page).0)), &filter, page, looked_max));
+        return Some(read(sessions.scan_from(Bound::Included(start(page).0)), &filter, page, looked_max));
     };
     let record = sessions.get(client_id)?;
     let lag = record.lag(groups.route, &groups.ends()).into_iter();
     let lag = Some(lag.map(|(partition, messages)| Lag { partition, messages }).collect());
-    Some(RecordedSubscriptions { lag, ..read(std::iter::once(record), &filter, page, usize::MAX) })
+    Some(RecordedSubscriptions {
+        lag,
+        ..read(std::iter::once((&**client_id, Cow::Borrowed(record))), &filter, page, usize::MAX)
+    })
 }
 
 /// Client id and filter after which a page begins.
@@ -40,21 +44,20 @@ fn start(page: &PageQuery) -> (&str, &str) {
 
 /// Reads sessions until there are more subscriptions than the page takes, or `looked_max` looks.
 fn read<'a>(
-    records: impl Iterator<Item = &'a SessionRecord>,
+    records: impl Iterator<Item = (&'a str, Cow<'a, SessionRecord>)>,
     wanted: &SubscriptionFilter,
     page: &PageQuery,
     looked_max: usize,
 ) -> RecordedSubscriptions {
     let (client_id, filter) = start(page);
     let (mut found, mut looked, mut last) = (RecordedSubscriptions::default(), 0, "");
-    for record in records {
-        let own = &record.core.client_id;
+    for (own, record) in records {
         if looked >= looked_max {
             found.page.next = Some(Subscription::end_of(last));
             break;
         }
         if let Some(owner) = record.core.owner.filter(|_| !record.core.durable()) {
-            found.connections.push((own.clone(), owner));
+            found.connections.push((own.to_owned(), owner));
             looked += ASKED_COST - 1;
         }
         let first = record.subscriptions.partition_point(|one| own == client_id && *one.filter <= *filter);

@@ -9,6 +9,7 @@ use holdfast_node_state::session::op::Attach;
 use holdfast_node_state::session::record::Owner;
 use prost::Message as _;
 
+use super::connect_window::ConnectWindow;
 use super::context::{Action, Context, REPEAT_INTERVAL, Route};
 use super::freshness::Freshness;
 use crate::peers::takeover_message::{AttachRefused, AttachedPart, MessageKind, RequestAttach};
@@ -25,6 +26,7 @@ pub(super) struct PendingConnects {
     clients: BTreeMap<String, VecDeque<PendingConnect>>,
     /// Connections that have ended since the last check.
     ended: BTreeSet<Owner>,
+    window: ConnectWindow,
     next_check: Duration,
 }
 
@@ -45,19 +47,29 @@ impl PendingConnects {
         if !cx.is_own(attach.owner) {
             return;
         }
-        let queue = self.clients.entry(attach.client_id.clone()).or_default();
-        let mut pending = PendingConnect {
-            group: cx.route.session_group(&attach.client_id),
-            request: Box::new(RequestAttach { attach, only_replaces, ..RequestAttach::default() }),
-            retry_at: cx.now,
-            retry: Duration::ZERO,
-            answer: Vec::new(),
-            answer_hash: 0,
-        };
-        if queue.is_empty() {
-            pending.send(cx);
+        let group = cx.route.session_group(&attach.client_id);
+        self.window
+            .push(group, Box::new(RequestAttach { attach, only_replaces, ..RequestAttach::default() }));
+        self.fill_window(group, cx);
+    }
+
+    fn fill_window(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        while let Some(request) = self.window.pop(group, cx.route.session_groups()) {
+            let queue = self.clients.entry(request.attach.client_id.clone()).or_default();
+            let mut pending = PendingConnect {
+                group,
+                request,
+                retry_at: cx.now,
+                retry: Duration::ZERO,
+                answer: Vec::new(),
+                answer_hash: 0,
+            };
+            if queue.is_empty() {
+                self.window.opened(group);
+                pending.send(cx);
+            }
+            queue.push_back(pending);
         }
-        queue.push_back(pending);
     }
 
     fn get(&mut self, client_id: &str, owner: Owner) -> Option<&mut PendingConnect> {
@@ -67,12 +79,18 @@ impl PendingConnects {
     /// Removes a CONNECT, and sends the next one of its client id. Returns whether it was pending.
     pub(super) fn remove(&mut self, client_id: &str, owner: Owner, cx: &mut Context<'_>) -> bool {
         let Some(queue) = self.clients.get_mut(client_id) else { return false };
-        if queue.pop_front_if(|first| first.request.attach.owner == owner).is_none() {
+        let Some(PendingConnect { group, .. }) =
+            queue.pop_front_if(|first| first.request.attach.owner == owner)
+        else {
             return false;
-        }
+        };
         match queue.front_mut() {
             Some(next) => next.send(cx),
-            None => drop(self.clients.remove(client_id)),
+            None => {
+                self.clients.remove(client_id);
+                self.window.closed(group);
+                self.fill_window(group, cx);
+            }
         }
         true
     }
@@ -121,23 +139,29 @@ impl PendingConnects {
 
     /// A connection has ended. Its CONNECT must not take the session from a later connection.
     pub(super) fn connection_ended(&mut self, owner: Owner) {
-        self.ended.insert(owner);
+        if !self.window.withdraw(owner) {
+            self.ended.insert(owner);
+        }
     }
 
     /// Removes the CONNECTs of ended connections. One that was sent may be committed, so it still needs an answer.
-    fn withdraw_ended(&mut self) {
+    fn withdraw_ended(&mut self, cx: &mut Context<'_>) {
         let ended = std::mem::take(&mut self.ended);
         if ended.is_empty() {
             return;
         }
-        self.clients.retain(|_, queue| {
+        self.clients.retain(|client_id, queue| {
             queue.retain_mut(|pending| {
                 let request = &mut *pending.request;
                 request.has_ended |= ended.contains(&request.attach.owner);
                 !request.has_ended || request.attempt > 0
             });
+            if queue.is_empty() {
+                self.window.closed(cx.route.session_group(client_id));
+            }
             !queue.is_empty()
         });
+        cx.route.all_session_groups().for_each(|group| self.fill_window(group, cx));
     }
 
     /// Sends the requests of a group again.
@@ -154,7 +178,7 @@ impl PendingConnects {
         let now = cx.now;
         if now >= self.next_check {
             self.next_check = now + REPEAT_INTERVAL;
-            self.withdraw_ended();
+            self.withdraw_ended(cx);
             let sent = self.clients.values_mut().filter_map(VecDeque::front_mut);
             sent.filter(|pending| now >= pending.retry_at).for_each(|pending| pending.send(cx));
         }

@@ -241,7 +241,7 @@ impl OpenRequest {
             return Stage::Finished;
         }
         let core = sessions.get(client_id).map(|record| &record.core);
-        let owner = core.and_then(|core| core.owner);
+        let owner = core.and_then(|core| sessions.live_owner(core));
         match self.stage {
             Stage::Committed if owner == Some(new) => self.answer_if_ready(sessions, probes, fences, cx),
             _ if owner == Some(new) => Stage::Committed,
@@ -321,6 +321,9 @@ impl OpenRequest {
         let Attach { client_id, owner: new, .. } = &self.message.attach;
         let mut waits = sessions.outbox().holds_will_of(client_id);
         for &previous in sessions.owners().of(client_id) {
+            if sessions.owners().is_closed(previous.owner.node, previous.owner.boot) {
+                continue;
+            }
             let (producer, direct) = (previous.producer(), Route::direct(previous.owner.node));
             let route = if previous.owner.has_boot_of(*new) {
                 // A node serves one connection of a client id at a time, so a fence is not enough.

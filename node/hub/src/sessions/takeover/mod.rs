@@ -15,6 +15,7 @@
 
 mod leader;
 mod connects;
+mod connect_window;
 mod lost_sessions;
 mod freshness;
 mod fences;

@@ -27,6 +27,8 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(10);
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which a round goes on with the last report of a silent group.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Time of each tick that searches for floors get: a twentieth.
+const SEARCH_TIME: Duration = Duration::from_micros(2_500);
 
 /// The state of retention.
 #[derive(Debug)]
@@ -35,6 +37,7 @@ pub(crate) struct Retention {
     next_round: Duration,
     partitions: BTreeMap<Partition, LedPartition>,
     searches: FloorSearches,
+    search_at: Duration,
     /// Session groups that have not reported in this round.
     missing: BTreeSet<GroupId>,
     /// Session groups with an open query.
@@ -60,6 +63,7 @@ impl Retention {
             next_round: RETENTION_INTERVAL,
             partitions: BTreeMap::new(),
             searches: FloorSearches::default(),
+            search_at: Duration::ZERO,
             missing: BTreeSet::new(),
             asked: BTreeSet::new(),
             ask_at: Duration::ZERO,
@@ -134,8 +138,10 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
         propose_log_starts(hub);
     }
     let own = &mut hub.maintenance.retention;
-    if own.searches.step(now, &hub.groups) {
-        hub.workers.wake_hub();
+    if now >= own.search_at {
+        own.search_at = now + crate::TICK;
+        let until = hub.clock.monotonic() + SEARCH_TIME;
+        while own.searches.step(now, &hub.groups) && hub.clock.monotonic() < until {}
     }
     if own.missing.is_empty() || now < own.ask_at {
         return;
