@@ -69,6 +69,47 @@ pub struct Channels {
     pub transports: Arc<[TransportConfig]>,
 }
 
+impl Channels {
+    /// The time for the next call of the worker.
+    pub fn now(&self) -> Now {
+        let monotonic = u64::try_from(self.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
+        Now { monotonic, wall: monotonic + self.clock_offset.load(Ordering::Relaxed) }
+    }
+
+    /// Sends the batches of a turn.
+    pub fn send(&self, outgoing: &mut Outgoing) {
+        if outgoing.requests.iter().all(Request::can_wait) {
+            self.hub.send_lazily(&mut outgoing.requests);
+        } else {
+            self.hub.send(&mut outgoing.requests);
+        }
+        self.reads.send(&mut outgoing.reads);
+        if let Some(counts) = outgoing.topic_counts.take() {
+            self.history.send_one(HistoryRequest::Counted(counts));
+        }
+        for request in outgoing.replays.drain(..) {
+            self.read_history(request);
+        }
+        self.verifiers.send(&mut outgoing.secret_checks, &mut outgoing.service_calls);
+        for (peer, events) in self.peers.iter().zip(&mut outgoing.peers) {
+            peer.send(events);
+        }
+    }
+
+    /// Asks for a page of the log that is replayed to a session.
+    fn read_history(&self, ReplayRequest { from, query }: ReplayRequest) {
+        let inbox = Arc::clone(&self.inbox);
+        let reply = move |page: Result<HistoryPage, HistoryError>| {
+            if let Err(error) = &page {
+                tracing::warn!(%error, "cannot replay the log to a client");
+            }
+            let (connection, tag) = (from.connection, from.tag);
+            inbox.send_one(Event::Replay(Box::new(ReplayPage { connection, tag, page: page.ok() })));
+        };
+        self.history.send_one(HistoryRequest::Page(Box::new(query), Box::new(reply)));
+    }
+}
+
 /// Wakes the thread of a worker.
 pub struct NotifyWake(pub Arc<Notify>);
 
@@ -211,22 +252,7 @@ async fn end_turns(driver: Rc<Driver>) {
         driver.end_turn.notified().await;
         driver.turn_ending.set(false);
         driver.worker.borrow_mut().end_turn(&mut outgoing);
-        if outgoing.requests.iter().all(Request::can_wait) {
-            driver.channels.hub.send_lazily(&mut outgoing.requests);
-        } else {
-            driver.channels.hub.send(&mut outgoing.requests);
-        }
-        driver.channels.reads.send(&mut outgoing.reads);
-        if let Some(counts) = outgoing.topic_counts.take() {
-            driver.channels.history.send_one(HistoryRequest::Counted(counts));
-        }
-        for request in outgoing.replays.drain(..) {
-            driver.read_history(request);
-        }
-        driver.channels.verifiers.send(&mut outgoing.secret_checks, &mut outgoing.service_calls);
-        for (peer, events) in driver.channels.peers.iter().zip(&mut outgoing.peers) {
-            peer.send(events);
-        }
+        driver.channels.send(&mut outgoing);
         driver.worker.borrow_mut().take_dirty(&mut dirty);
         for slot in dirty.drain(..) {
             driver.write(slot);
@@ -245,9 +271,7 @@ async fn end_turns(driver: Rc<Driver>) {
 
 impl Driver {
     pub(crate) fn set_now(&self) {
-        let monotonic = u64::try_from(self.channels.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
-        let wall = monotonic + self.channels.clock_offset.load(Ordering::Relaxed);
-        self.worker.borrow_mut().now = Now { monotonic, wall };
+        self.worker.borrow_mut().now = self.channels.now();
     }
 
     /// Ends the turn after all events that are ready now were handled.
@@ -255,19 +279,6 @@ impl Driver {
         if !self.turn_ending.replace(true) {
             self.end_turn.notify_one();
         }
-    }
-
-    /// Asks for a page of the log that is replayed to a session.
-    fn read_history(&self, ReplayRequest { from, query }: ReplayRequest) {
-        let inbox = Arc::clone(&self.channels.inbox);
-        let reply = move |page: Result<HistoryPage, HistoryError>| {
-            if let Err(error) = &page {
-                tracing::warn!(%error, "cannot replay the log to a client");
-            }
-            let (connection, tag) = (from.connection, from.tag);
-            inbox.send_one(Event::Replay(Box::new(ReplayPage { connection, tag, page: page.ok() })));
-        };
-        self.channels.history.send_one(HistoryRequest::Page(Box::new(query), Box::new(reply)));
     }
 
     fn resume_paused(&self) {

@@ -64,6 +64,10 @@ impl Flights {
         self.newest = id;
         self.open += 1;
         self.bytes += flight.bytes as usize;
+        if self.queue.capacity() == 0 {
+            // A broadcast gives each session one flight, and a queue would make room for four.
+            self.queue.reserve_exact(1);
+        }
         self.queue.push_back(Some(flight));
         number
     }
@@ -136,11 +140,8 @@ impl Flights {
         self.queue.iter_mut().flatten()
     }
 
-    /// Frees the memory of many flights once all are finished. Returns whether some are not.
+    /// Frees the memory of the flights once all are finished. Returns whether some are not.
     pub(super) fn free_memory(&mut self) -> bool {
-        if self.queue.capacity() <= 256 {
-            return false;
-        }
         if self.open == 0 {
             self.queue = VecDeque::new();
         }

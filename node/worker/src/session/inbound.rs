@@ -141,6 +141,13 @@ pub struct ReadyAck {
 }
 
 impl Inbound {
+    /// Frees the memory of publishes that are all acknowledged.
+    pub(crate) fn free_memory(&mut self) {
+        if self.queue.is_empty() {
+            self.queue = VecDeque::new();
+        }
+    }
+
     /// Notes a PUBLISH with RETAIN.
     pub(crate) fn note_retained(&mut self) {
         self.has_retained = true;

@@ -260,6 +260,9 @@ impl Outbound {
 
     /// Frees the memory of a large window once all messages are finished. Returns whether it is still in use.
     pub fn free_memory(&mut self) -> bool {
+        if self.lags.is_empty() {
+            self.lags = Vec::new();
+        }
         self.flights.free_memory()
     }
 

@@ -11,6 +11,7 @@ use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::sockets::{Permit, Sockets};
 use holdfast_node_state::session::op::Attach;
 
+use super::connection_index::Followed;
 use super::delivery_cutoff::DeliveryCutoff;
 use crate::authentication::Attempt;
 use crate::session::{IntegrationClient, Session};
@@ -35,6 +36,7 @@ pub struct Peer {
     pub(crate) is_foreign_page: bool,
     /// Client id of a CONNECT that is not answered yet.
     pub(super) claimed_id: Option<Arc<str>>,
+    pub(super) followed: Followed,
 }
 
 impl Peer {
@@ -47,6 +49,7 @@ impl Peer {
             listener: 0,
             is_foreign_page: false,
             claimed_id: None,
+            followed: Followed::default(),
         }
     }
 

@@ -8,27 +8,28 @@ use foldhash::fast::RandomState;
 use holdfast_node_access::Policy;
 use holdfast_node_base::metrics::Limited;
 use holdfast_node_channel::ConnectionKey;
-use slab::Slab;
 
+use super::conn::Phase;
 use super::conn::{Conn, DirectReceiver, List};
+use super::connection_index::ConnectionIndex;
 use super::environment::Environment;
+use super::idle_buffers::IdleBuffers;
+use super::slots::Slots;
 use super::totals::ClusterTotals;
 use crate::session::{Lag, Session};
 
 /// The connections of a worker.
 pub(super) struct Connections {
     pub(super) env: Environment,
-    slots: Slab<Conn>,
+    slots: Slots<Conn>,
+    pub(super) index: ConnectionIndex,
     /// Sessions whose connection has ended before their deferred publishes could continue.
     pub(super) ended: HashMap<ConnectionKey, Box<Session>, RandomState>,
     /// Generation of the newest connection.
     generation: u32,
     /// Connections with something to write.
     with_output: Vec<u32>,
-    /// Connections that keep an empty output buffer until the next second.
-    buffered: Vec<u32>,
-    /// Second in which buffers were freed last.
-    buffers_freed_at: u32,
+    buffered: IdleBuffers,
     /// Connections whose session may read on in the log.
     catching_up: VecDeque<u32>,
     /// Durable sessions with something to commit.
@@ -47,12 +48,12 @@ impl Connections {
     pub(super) fn new(env: Environment) -> Self {
         let mut new = Self {
             env,
-            slots: Slab::new(),
+            slots: Slots::new(),
+            index: ConnectionIndex::default(),
             ended: HashMap::default(),
             generation: 0,
             with_output: Vec::new(),
-            buffered: Vec::new(),
-            buffers_freed_at: 0,
+            buffered: IdleBuffers::default(),
             catching_up: VecDeque::new(),
             changed_windows: Vec::new(),
             urgent_windows: Vec::new(),
@@ -70,12 +71,22 @@ impl Connections {
         let output_max = 2 * self.env.settings.out_bytes_max;
         let conn = Conn::new(self.generation, peer, self.env.second(), output_max);
         let slot = u32::try_from(self.slots.insert(conn)).expect("fewer connections than 2^32");
+        self.index.unopened.insert(slot);
         ConnectionKey { slot, generation: self.generation }
     }
 
     /// Removes a connection, which must exist.
     pub(super) fn remove(&mut self, key: ConnectionKey) {
+        self.index.unopened.remove(&key.slot);
         self.slots.remove(key.slot as usize);
+    }
+
+    /// Gives a connection, which must exist, its session.
+    pub(super) fn open(&mut self, key: ConnectionKey, session: Session) -> &mut Conn {
+        self.index.opened(key.slot, &session);
+        let conn = self.slots.get_mut(key.slot as usize).expect("the caller has seen it");
+        (conn.phase, conn.peer.followed) = (Phase::Open(Box::new(session)), self.index.newest);
+        conn
     }
 
     /// Number of connections.
@@ -88,9 +99,17 @@ impl Connections {
         self.slots.is_empty()
     }
 
-    /// All connections.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (ConnectionKey, &Conn)> {
-        self.slots.iter().map(|(slot, conn)| (conn.key(u32::try_from(slot).expect("inserted as u32")), conn))
+    /// The connections from a slot on.
+    pub(super) fn iter_from(&self, first: u32) -> impl Iterator<Item = (ConnectionKey, &Conn)> {
+        self.slots.iter_from(first as usize).map(|(slot, conn)| (conn.key(slot as u32), conn))
+    }
+
+    /// The connections of [`ConnectionIndex::members`].
+    pub(super) fn members(&self) -> impl Iterator<Item = (ConnectionKey, &Conn)> {
+        self.index
+            .members
+            .iter()
+            .filter_map(|slot| self.slots.get(*slot as usize).map(|conn| (conn.key(*slot), conn)))
     }
 
     /// A number above all slots in use.
@@ -163,7 +182,7 @@ impl Connections {
 
     /// The key of the connection in a slot that is in use.
     pub(super) fn key_at(&self, slot: u32) -> ConnectionKey {
-        self.slots[slot as usize].key(slot)
+        self.slots.get(slot as usize).expect("the slot is in use").key(slot)
     }
 
     /// Appends a packet to a connection's output.
@@ -227,30 +246,13 @@ impl Connections {
         conn.output.clear();
         conn.written = 0;
         if conn.listed.enter(List::Buffered) {
-            self.buffered.push(slot);
+            self.buffered.slots.push_back(slot);
         }
     }
 
     /// Frees the empty output buffers and delivery windows of the last second.
     pub(super) fn free_buffers(&mut self) {
-        let second = self.env.second();
-        if second <= self.buffers_freed_at {
-            return;
-        }
-        self.buffers_freed_at = second;
-        let slots = &mut self.slots;
-        self.buffered.retain(|slot| {
-            let Some(conn) = slots.get_mut(*slot as usize) else { return false };
-            if !conn.output.is_empty() {
-                return true;
-            }
-            conn.output = Vec::new();
-            let stays = conn.session().is_some_and(|session| session.outbound.free_memory());
-            if !stays {
-                conn.listed.leave(List::Buffered);
-            }
-            stays
-        });
+        self.buffered.free(&mut self.slots, self.env.second());
     }
 
     /// Wakes the reader of a connection, because its pause may have ended. A reader can pause while no packet waits.

@@ -10,10 +10,12 @@ use holdfast_node_base::metrics::count_window_commits;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_channel::{ConnectionKey, DeliveryProgress, Request};
 use holdfast_node_state::session::op::{Kind, WindowOp};
+use holdfast_node_state::session::record::Position;
 use holdfast_node_state::session::record::{Positions, Window};
 
 use super::connections::Connections;
 use super::delivery::Delivery;
+use super::delivery::broadcasts;
 use super::tags;
 use super::tail::Tails;
 use crate::session::Flight;
@@ -22,6 +24,10 @@ use crate::session::Flight;
 const WINDOW_INTERVAL: u64 = 100;
 /// Milliseconds for which a report waits. A message that is acknowledged within this time needs no commit.
 const REPORT_DELAY: u64 = 300;
+/// Milliseconds without an answer after which open commits hold up no further ones: their group may have no leader.
+const ANSWER_MAX: u64 = 250;
+/// Sessions that a turn looks at for each commit that may be open.
+const LOOKS_PER_COMMIT: usize = 4;
 
 /// Commits of cursors and windows.
 #[derive(Debug, Default)]
@@ -34,22 +40,42 @@ pub(super) struct Cursors {
     report_for: Option<u64>,
     /// Monotonic time from which on it is answered, ms.
     report_at: u64,
+    pass: Option<Pass>,
+    /// Commits of passes without an answer. At a step of them the pass waits, so after a broadcast it finds most sessions
+    /// acknowledged, however slow they are.
+    open_commits: usize,
+    /// Monotonic time of the last answer, ms.
+    answered_at: u64,
+}
+
+/// A walk over the windows that had changed when it began.
+#[derive(Debug)]
+struct Pass {
+    left: std::vec::IntoIter<ConnectionKey>,
+    /// Boot epoch of the report that follows it.
+    report_for: Option<u64>,
 }
 
 impl Cursors {
     /// The hub asks for the offsets of this moment. They are sent after a delay, behind the commits of windows.
     pub(super) fn report_requested(&mut self, conns: &Connections, delivery: &Delivery, boot: u64) {
         let read = &delivery.subscriptions.durable_reads;
-        self.reported = read.positions(conns.env.context.route, &delivery.tails).collect();
+        let reached = |tail: Position| Position {
+            next: delivery.broadcasts.first_open(tail.partition).unwrap_or(tail.next),
+            ..tail
+        };
+        self.reported = read.positions(conns.env.context.route, &delivery.tails).map(reached).collect();
+        self.pass.iter_mut().for_each(|pass| pass.report_for = None);
         (self.report_for, self.report_at) = (Some(boot), conns.env.now.monotonic + REPORT_DELAY);
     }
 
     /// End of turn: commits windows that a packet waits for.
-    pub(super) fn commit_urgent(&self, conns: &mut Connections, tails: &Tails) {
+    pub(super) fn commit_urgent(&self, conns: &mut Connections, delivery: &mut Delivery) {
         for key in conns.take_urgent_windows() {
+            broadcasts::settle(conns, delivery, key.slot);
             let Some(session) = conns.session(key) else { continue };
             if session.outbound.commit.urgent && !session.outbound.commit.restoring {
-                commit_window(conns, tails, key, true);
+                commit_window(conns, &delivery.tails, key, true);
                 // A session that is caught up returns to the tail with the next interval, or its cursor would stand.
                 let outbound = &mut conns.open_session(key).outbound;
                 outbound.commit.changed = outbound.is_caught_up();
@@ -58,19 +84,45 @@ impl Cursors {
     }
 
     /// Commits changed windows if their interval has passed, and tells the hub how far delivery has come.
-    pub(super) fn commit_due(&mut self, conns: &mut Connections, delivery: &Delivery) {
-        let (now, tails) = (conns.env.now.monotonic, &delivery.tails);
-        let report_for = self.report_for.take_if(|_| now >= self.report_at);
-        if now < self.windows_committed_at + WINDOW_INTERVAL && report_for.is_none() {
+    pub(super) fn commit_due(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
+        let now = conns.env.now.monotonic;
+        if now >= self.answered_at + ANSWER_MAX {
+            (self.open_commits, self.answered_at) = (0, now);
+        }
+        if self.pass.is_some() {
             return;
         }
-        self.windows_committed_at = now;
+        let report_for = self.report_for.take_if(|_| now >= self.report_at);
+        if now >= self.windows_committed_at + WINDOW_INTERVAL || report_for.is_some() {
+            self.windows_committed_at = now;
+            self.pass = Some(Pass { left: conns.take_changed_windows().into_iter(), report_for });
+            self.continue_pass(conns, delivery);
+        }
+    }
+
+    /// The commit of a window is answered. `now` is monotonic, ms.
+    pub(super) fn commit_answered(&mut self, now: u64) {
+        (self.open_commits, self.answered_at) = (self.open_commits.saturating_sub(1), now);
+    }
+
+    /// Whether a pass can go on.
+    pub(super) fn has_more(&self, conns: &Connections) -> bool {
+        self.pass.is_some() && self.open_commits < conns.env.step
+    }
+
+    /// Does the next step of the pass, and reports at its end.
+    pub(super) fn continue_pass(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
+        let Some(Pass { ref mut left, report_for }) = self.pass else { return };
         let reports = report_for.is_some() && !Fault::ReportPassesFlight.is_in(conns.env.settings.fault);
         // Another worker may report a partition that this one no longer reads.
         let is_passed = |flight: &Flight| {
             self.reported.get(flight.partition.into()).is_none_or(|next| flight.offset < next)
         };
-        for key in conns.take_changed_windows() {
+        for _ in 0..LOOKS_PER_COMMIT * conns.env.step {
+            let Some(key) = (self.open_commits < conns.env.step).then(|| left.next()).flatten() else {
+                break;
+            };
+            broadcasts::settle(conns, delivery, key.slot);
             let Some(session) = conns.session(key) else { continue };
             let outbound = &mut session.outbound;
             outbound.commit.listed = false;
@@ -87,10 +139,16 @@ impl Cursors {
             {
                 conns.window_changed(key.slot);
             } else {
-                commit_window(conns, tails, key, false);
+                commit_window(conns, &delivery.tails, key, false);
+                self.open_commits += 1;
             }
         }
-        let current = delivery.subscriptions.durable_reads.positions(conns.env.context.route, tails);
+        if left.len() > 0 {
+            return;
+        }
+        self.pass = None;
+        let current =
+            delivery.subscriptions.durable_reads.positions(conns.env.context.route, &delivery.tails);
         let progress = match report_for {
             Some(boot) => DeliveryProgress::Report { boot, next: self.reported.clone() },
             None if conns.env.context.boot == 0 || current.eq(self.reported.iter()) => return,
@@ -183,7 +241,7 @@ mod tests {
         /// The requests of the next interval, as text.
         fn requests(&mut self) -> Vec<String> {
             self.conns.env.now.monotonic += REPORT_DELAY;
-            self.cursors.commit_due(&mut self.conns, &self.delivery);
+            self.cursors.commit_due(&mut self.conns, &mut self.delivery);
             let text = |kind, next: &Positions| {
                 format!("{kind} {:?}", Vec::from_iter(next.iter().map(|one| one.next)))
             };
@@ -261,5 +319,21 @@ mod tests {
         assert_eq!(parts.requests(), ["advanced"]);
         parts.request_report();
         assert_eq!(parts.requests(), ["own [8, 8, 8, 8]", "report [8, 8, 8, 8]"]);
+    }
+
+    #[test]
+    fn a_pass_waits_for_its_commits_and_reports_behind_the_last() {
+        let mut parts = Parts::new();
+        parts.conns.env.step = 2;
+        for filter in ["a", "b", "c"] {
+            parts.subscribe(filter, 60);
+        }
+        parts.request_report();
+        assert_eq!(parts.requests(), ["follows [7]"; 2]);
+        assert!(!parts.cursors.has_more(&parts.conns));
+        parts.cursors.commit_answered(0);
+        parts.cursors.continue_pass(&mut parts.conns, &mut parts.delivery);
+        let rest = parts.requests();
+        assert!(rest.len() == 2 && rest[0] == "follows [7]" && rest[1].starts_with("report"), "{rest:?}");
     }
 }

@@ -91,6 +91,10 @@ pub(super) struct Environment {
     pub(super) events: EventQueue,
     pub(super) settle_times: SettleTimes,
     last_request: u64,
+    /// Sessions that one turn handles of work that may concern all.
+    pub(super) step: usize,
+    /// Subscriptions above which a message is a broadcast, and is delivered in such steps.
+    pub(super) receivers_max: usize,
 }
 
 impl Environment {
@@ -107,6 +111,8 @@ impl Environment {
             events: EventQueue::default(),
             settle_times: SettleTimes::default(),
             last_request: 0,
+            step: 1_024,
+            receivers_max: 8_192,
         }
     }
 

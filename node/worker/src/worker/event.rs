@@ -4,23 +4,24 @@ use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
 use holdfast_log::{Entry, GroupId};
-use holdfast_node_access::Policy;
 use holdfast_node_base::metrics::Connect;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{
-    AccessChanged, ConnectionKey, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, Request, SelectedRecords,
+    ConnectionKey, Event, FeedEvent, ReadAnswer, Refused, ReplayPage, SelectedRecords,
 };
 use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
+use super::delivery::broadcasts;
 use super::ended_publishers::intents_stale;
 use super::publisher::SettleAction;
 use super::requests::{RequestKey, change_subscription};
 use super::shared::MemberFinished;
+use super::walks;
 use super::{
     Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound,
-    refusals, retained_limits, rights, status, tags,
+    refusals, retained_limits, status, tags,
 };
 use crate::worker::delivery::check_holds;
 
@@ -28,6 +29,18 @@ impl Worker {
     /// Handles one event.
     pub fn event(&mut self, event: Event) {
         self.follow_clock();
+        if let Some(change) = &mut self.walks.boot_change {
+            return change.deferred.push(event);
+        }
+        if !self.delivery.broadcasts.is_empty()
+            && let Some(key) = session_of(&event)
+        {
+            broadcasts::settle(&mut self.conns, &mut self.delivery, key.slot);
+        }
+        self.dispatch(event);
+    }
+
+    fn dispatch(&mut self, event: Event) {
         let (conns, delivery) = (&mut self.conns, &mut self.delivery);
         let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
         match event {
@@ -40,7 +53,7 @@ impl Worker {
             event @ (Event::SecretChecked { .. }
             | Event::ServiceAnswered { .. }
             | Event::CredentialsFound { .. }) => self.continue_authentication(event),
-            Event::AccessChanged(change) => self.access_changed(&change),
+            Event::AccessChanged(change) => walks::change_access(self, change.into()),
             Event::OpCommitted { connection, tag, outcome } => self.op_committed(connection, tag, outcome),
             Event::BarrierPassed { connection, tag, starts } => {
                 self.qos0.barrier_passed(&self.conns.env);
@@ -66,7 +79,7 @@ impl Worker {
             Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
             Event::Connections(question) => status::read_connections(conns, tails, &question),
             Event::SlowConsumers(search) => status::find_slow_consumers(conns, tails, &search),
-            Event::CountClosed(question) => rights::count_closed(conns, &question),
+            Event::CountClosed(question) => walks::count_closed(self, question),
             Event::OwnedRetained { connection, tag, found } => self.retained_listed(connection, tag, found),
             Event::RetainedMissing(key, topics) => retained_limits::found_missing(conns, key, &topics),
             Event::CountSubscribers(question) => status::count_subscribers(subscriptions, &question),
@@ -76,7 +89,7 @@ impl Worker {
             Event::Feed(request) => self.feeds.handle(conns, request, self.stopping),
             Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
             Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
-            Event::Stop => self.stop(),
+            Event::Stop => walks::stop(self),
             event @ (Event::DispatcherTerm(..)
             | Event::ShareGroupReady(..)
             | Event::MembersRequested(..)
@@ -200,8 +213,7 @@ impl Worker {
         };
         let session = connect::session(&self.conns.env, &mut pending, attached);
         let durable = session.durable();
-        let conn = self.conns.get(key).expect("it was there before");
-        conn.phase = Phase::Open(Box::new(session));
+        let conn = self.conns.open(key, session);
         // A client that has taken the place of its former connection is counted now.
         conn.peer.admit();
         conn.keep_alive.start(second, pending.keep_alive);
@@ -220,7 +232,7 @@ impl Worker {
         }
         // Users and rules may have changed since the client was accepted.
         if let Some(policy) = self.conns.env.context.shared.policy() {
-            self.follow_policy(key, &policy);
+            walks::follow_policy(self, key, &policy);
         }
         self.conns.follow_limits(key);
     }
@@ -230,42 +242,6 @@ impl Worker {
         let Some(Phase::Connecting(pending)) = self.conns.get(key).map(|conn| &conn.phase) else { return };
         let version = pending.version;
         if let Err(close) = self.refuse_connect(key, version, reason) {
-            self.close(key, close);
-        }
-    }
-
-    /// Users, rules or credentials have changed. Every decision from now on follows the new ones.
-    fn access_changed(&mut self, change: &AccessChanged) {
-        if !change.stale_groups.is_empty() {
-            let route = self.conns.env.context.route;
-            let is_stale = |conn: &Conn| rights::uses_credential_of(conn, &change.stale_groups, route);
-            self.close_all(is_stale, ReasonCode::UseAnotherServer);
-        }
-        self.delivery.subscriptions.rights_changed();
-        self.conns.follow_totals();
-        for key in self.conns.iter().map(|(key, _)| key).collect::<Vec<_>>() {
-            if let Some(policy) = &change.policy {
-                self.follow_policy(key, policy);
-            }
-            if !change.credentials.is_empty() {
-                self.follow_credentials(key, &change.credentials);
-            }
-            self.conns.follow_limits(key);
-        }
-        let worker = self.conns.env.context.worker;
-        self.conns.env.out.requests.push(Request::AccessInForce { worker, number: change.number });
-    }
-
-    fn follow_credentials(&mut self, key: ConnectionKey, changed: &rights::ChangedCredentials) {
-        let (conns, delivery, requests) = (&mut self.conns, &mut self.delivery, &mut self.requests);
-        if let Err(close) = rights::follow_credentials(conns, delivery, requests, key, changed) {
-            self.close(key, close);
-        }
-    }
-
-    fn follow_policy(&mut self, key: ConnectionKey, policy: &Arc<Policy>) {
-        let (conns, delivery, requests) = (&mut self.conns, &mut self.delivery, &mut self.requests);
-        if let Err(close) = rights::follow_policy(conns, delivery, requests, key, policy) {
             self.close(key, close);
         }
     }
@@ -281,6 +257,9 @@ impl Worker {
     }
 
     fn op_committed(&mut self, key: ConnectionKey, tag: u64, outcome: Result<Outcome, Refused>) {
+        if tag & tags::KIND == tags::WINDOW {
+            self.cursors.commit_answered(self.now.monotonic);
+        }
         if matches!(outcome, Ok(Outcome::Stale)) {
             // The session has a newer owner, so this connection may do nothing more.
             self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
@@ -338,6 +317,7 @@ impl Worker {
         let Some(key) = answer.connection else {
             return self.dispatcher.log_read(&mut conns.env, &delivery.tails, answer);
         };
+        delivery.shared_reads.answered(conns, &delivery.tails, answer);
         if conns.session(key).is_none() {
             return;
         }
@@ -369,28 +349,19 @@ impl Worker {
         self.closing.release(&mut self.conns.env, key, window);
     }
 
-    fn stop(&mut self) {
-        self.stopping = true;
-        self.close_all(|_| true, ReasonCode::ServerShuttingDown);
-    }
-
-    pub(super) fn close_all(&mut self, which: impl Fn(&Conn) -> bool, reason: ReasonCode) {
-        let keys = self.conns.iter().filter(|(_, conn)| which(conn)).map(|(key, _)| key);
-        for key in keys.collect::<Vec<_>>() {
-            self.close(key, Close::ByBroker(reason));
-        }
-    }
-
     /// This node has had no news of a session group for so long that another node may have taken sessions over.
     fn group_stale(&mut self, group: GroupId) {
         let is = |conn: &Conn| matches!(&conn.phase, Phase::Open(session) if session.group == group);
-        self.close_all(is, ReasonCode::UseAnotherServer);
+        walks::close_all(self, is);
     }
 
     /// Handles the timers: Keep Alive, deadlines of CONNECT, and commits. `unread` tells whether bytes of a client wait
     /// in its socket.
     pub fn tick(&mut self, unread: impl Fn(ConnectionKey) -> bool) {
         self.follow_clock();
+        if self.walks.boot_change.is_some() {
+            return;
+        }
         let second = self.conns.env.second();
         self.conns.free_buffers();
         let mut due = Vec::new();
@@ -415,7 +386,7 @@ impl Worker {
         // An assigned message may wait for the entry of a partition that is no longer local.
         self.catch_up.entries_arrived(&mut self.conns);
         self.delivery.members.check_local_partitions(&mut self.conns);
-        self.cursors.commit_due(&mut self.conns, &self.delivery);
+        self.cursors.commit_due(&mut self.conns, &mut self.delivery);
         self.delivery.remove_watchers(&self.conns.env, false);
         let env = &mut self.conns.env;
         env.out.topic_counts = env.topic_counts.take_complete(env.now.wall).or(env.out.topic_counts.take());
@@ -493,5 +464,21 @@ impl Worker {
         if let Some(due) = idle.into_iter().chain(expiry).min() {
             self.wheel.set(key, due);
         }
+    }
+}
+
+/// The connection whose subscriptions, positions or output an event may use.
+fn session_of(event: &Event) -> Option<ConnectionKey> {
+    match event {
+        Event::OpCommitted { connection, .. }
+        | Event::BarrierPassed { connection, .. }
+        | Event::BarrierFailed { connection, .. }
+        | Event::CloseConnection { connection, .. }
+        | Event::ShareJoined { connection, .. }
+        | Event::ChangeSubscription(connection, _) => Some(*connection),
+        Event::Retained(page) => Some(page.connection),
+        Event::Replay(page) => Some(page.connection),
+        Event::Read(answer) => answer.connection,
+        _ => None,
     }
 }

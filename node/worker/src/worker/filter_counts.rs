@@ -1,37 +1,50 @@
 //! Topic filters of a worker, which the hub reports to the other nodes: each filter once, however many sessions have
 //! it.
 
-use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
+use holdfast_node_base::topic::ShardedTable;
 use holdfast_node_channel::FilterChange;
 
 /// The filters of a worker's subscriptions.
 #[derive(Debug, Default)]
 pub(super) struct FilterCounts {
-    /// Number of subscriptions for each filter.
-    filters: HashMap<Arc<str>, u32, RandomState>,
+    filters: ShardedTable<FilterCount>,
+    hasher: RandomState,
     /// Changes that were not sent to the hub yet.
     unsent: Vec<FilterChange>,
 }
 
+#[derive(Debug)]
+struct FilterCount {
+    hash: u64,
+    filter: Arc<str>,
+    subscriptions: u32,
+}
+
 impl FilterCounts {
     pub(super) fn add(&mut self, filter: &str) {
-        if let Some(count) = self.filters.get_mut(filter) {
-            *count += 1;
+        let hash = self.hasher.hash_one(filter);
+        if let Some(count) = self.filters.find_mut(hash, |one| *one.filter == *filter) {
+            count.subscriptions += 1;
             return;
         }
         let filter: Arc<str> = filter.into();
-        self.filters.insert(Arc::clone(&filter), 1);
+        self.filters
+            .insert_unique(FilterCount { hash, filter: Arc::clone(&filter), subscriptions: 1 }, |one| {
+                one.hash
+            });
         self.unsent.push(FilterChange { filter, wanted: true });
     }
 
     pub(super) fn remove(&mut self, filter: &str) {
-        let Some(count) = self.filters.get_mut(filter) else { return };
-        *count -= 1;
-        if *count == 0
-            && let Some((filter, _)) = self.filters.remove_entry(filter)
+        let (hash, is_it) = (self.hasher.hash_one(filter), |one: &FilterCount| *one.filter == *filter);
+        let Some(count) = self.filters.find_mut(hash, is_it) else { return };
+        count.subscriptions -= 1;
+        if count.subscriptions == 0
+            && let Some(FilterCount { filter, .. }) = self.filters.remove(hash, is_it)
         {
             self.unsent.push(FilterChange { filter, wanted: false });
         }

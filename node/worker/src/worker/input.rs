@@ -11,7 +11,9 @@ use holdfast_node_state::session::op::Kind;
 use super::authentication::ConnectStep;
 use super::client_topics::{resolve_filters, with_filters};
 use super::conn::AcceptedConnect;
+use super::delivery::broadcasts;
 use super::delivery_cutoff::DeliveryCutoff;
+use super::walks;
 use super::{
     Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound, refusals,
     retained_limits,
@@ -22,6 +24,10 @@ impl Worker {
     /// packet, or must wait because reading is paused.
     pub fn input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {
         self.follow_clock();
+        if self.walks.boot_change.is_some() {
+            walks::close_if_of_boot(self, key);
+        }
+        broadcasts::settle(&mut self.conns, &mut self.delivery, key.slot);
         self.conns.env.update_demand();
         let used = self.handle_input(key, bytes);
         self.conns.input_handled(key);
@@ -201,7 +207,7 @@ impl Worker {
     fn connect(&mut self, key: ConnectionKey, connect: &Connect<'_>) -> Result<(), Close> {
         client_log::connect_received(&mut self.conns, key, connect.client_id);
         let (policy, env) = (self.conns.policy(key), &self.conns.env);
-        let unavailable = self.stopping || env.context.boot == 0;
+        let unavailable = self.stopping || env.context.boot == 0 || self.walks.boot_change.is_some();
         let checked = if unavailable {
             Err(ReasonCode::ServerUnavailable)
         } else {

@@ -10,6 +10,7 @@
 
 mod input;
 mod event;
+mod walks;
 mod closing;
 mod ended_publishers;
 mod on_demand;
@@ -39,7 +40,10 @@ mod client_log;
 mod status;
 mod quotas;
 mod connections;
+mod idle_buffers;
 mod conn;
+mod connection_index;
+mod slots;
 mod environment;
 mod event_queue;
 mod local_demand;
@@ -84,6 +88,8 @@ use requests::Requests;
 use shared::Dispatcher;
 use wheel::Wheel;
 
+use self::delivery::broadcasts;
+
 pub use close::Close;
 pub use conn::{Conn, List, Phase};
 pub use counters::WorkerCounters;
@@ -106,6 +112,7 @@ pub struct Worker {
     closing: ClosingConnections,
     feeds: Feeds,
     wheel: Wheel,
+    walks: walks::Walks,
     stopping: bool,
 }
 
@@ -127,6 +134,7 @@ impl Worker {
             closing: ClosingConnections::default(),
             feeds: Feeds::default(),
             wheel: Wheel::default(),
+            walks: walks::Walks::default(),
             stopping: false,
             conns: Connections::new(env),
         }
@@ -185,7 +193,18 @@ impl Worker {
 
     /// Whether the next turn has work that waits for nothing.
     pub fn has_more(&self) -> bool {
-        self.conns.catching_up() > 0 || self.dispatcher.has_more() || self.delivery.has_ready_queues()
+        self.conns.catching_up() > 0
+            || self.dispatcher.has_more()
+            || self.delivery.has_ready_queues()
+            || !self.delivery.broadcasts.is_empty()
+            || self.cursors.has_more(&self.conns)
+            || self.walks.has_more()
+    }
+
+    /// Makes steps so small that a simulation needs several.
+    #[doc(hidden)]
+    pub fn set_step(&mut self, sessions: usize) {
+        (self.conns.env.step, self.conns.env.receivers_max) = (sessions, sessions - 1);
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -200,6 +219,16 @@ impl Worker {
     /// Ends a turn. The batches are put into `outgoing`, which must be empty.
     pub fn end_turn(&mut self, outgoing: &mut Outgoing) {
         self.follow_clock();
+        self.continue_boot_change();
+        if self.walks.boot_change.is_none() {
+            self.finish_work();
+        }
+        self.delivery.subscriptions.send_filter_changes(&mut self.conns.env);
+        std::mem::swap(&mut self.conns.env.out, outgoing);
+    }
+
+    fn finish_work(&mut self) {
+        walks::step(self);
         for key in self.conns.take_unanswerable() {
             self.close(key, Close::ByBroker(ReasonCode::PacketTooLarge));
         }
@@ -210,6 +239,7 @@ impl Worker {
         for key in self.publisher.released.drain(..) {
             self.closing.publish_settled(&mut self.conns.env, key);
         }
+        broadcasts::step(&mut self.conns, &mut self.delivery);
         self.delivery.send_queued(&mut self.conns);
         self.catch_up.end_turn(&mut self.conns, &mut self.delivery);
         for key in self.feeds.end_turn(&mut self.conns) {
@@ -217,15 +247,14 @@ impl Worker {
             self.remove(key);
         }
         self.conns.end_turn_of_totals();
-        self.cursors.commit_urgent(&mut self.conns, &self.delivery.tails);
+        self.cursors.continue_pass(&mut self.conns, &mut self.delivery);
+        self.cursors.commit_urgent(&mut self.conns, &mut self.delivery);
         self.requests.barriers.send_due(&mut self.conns);
         let env = &mut self.conns.env;
         self.publisher.add_events(env);
         self.publisher.send_batches(env);
         self.dispatcher.end_turn(env, &self.delivery.tails);
         self.qos0.flush(env, &self.dispatcher);
-        self.delivery.subscriptions.send_filter_changes(env);
-        std::mem::swap(&mut env.out, outgoing);
     }
 
     /// Takes over [`Worker::now`], and closes all clients if the lease has ended by then. The driver reads the clock after a
@@ -235,6 +264,7 @@ impl Worker {
         let env = &mut self.conns.env;
         let before = std::mem::replace(&mut env.now, self.now);
         if before.monotonic != self.now.monotonic
+            && self.walks.boot_change.is_none()
             && env.context.shared.liveness.has_lease_ended(env.context.boot, self.now.monotonic)
             && !Fault::IgnoreLease.is_in(env.settings.fault)
         {
@@ -249,8 +279,18 @@ impl Worker {
         if self.conns.env.context.boot == boot {
             return;
         }
-        // A connection belongs to a boot from its CONNECT on.
-        self.close_all(|conn| !matches!(conn.phase, Phase::AwaitingConnect), ReasonCode::UseAnotherServer);
+        // No session gets them any more, and none commits a position.
+        self.delivery.broadcasts = Default::default();
+
+        self.walks.boot_change = Some(walks::BootChange { boot, next_slot: 0, deferred: Vec::new() });
+        self.continue_boot_change();
+    }
+
+    fn continue_boot_change(&mut self) {
+        let Some(walks::BootChange { boot, deferred, .. }) = walks::continue_boot_change(self) else {
+            return;
+        };
+        self.cursors = Cursors::default();
         self.conns.env.context.boot = boot;
         self.publisher.clear();
         drop_ended(&mut self.publisher, &mut self.conns);
@@ -258,6 +298,7 @@ impl Worker {
         self.requests.clear();
         self.closing.clear();
         self.delivery.remove_watchers(&self.conns.env, true);
+        deferred.into_iter().for_each(|event| self.event(event));
     }
 
     /// The parts that publishes pass through.
@@ -318,6 +359,7 @@ impl Worker {
     }
 
     fn close_reported(&mut self, key: ConnectionKey, close: Close) {
+        broadcasts::settle(&mut self.conns, &mut self.delivery, key.slot);
         let Some(conn) = self.conns.get(key).filter(|conn| !conn.is_closing()) else { return };
         let has_connected = conn.has_connected();
         // The client may connect again as soon as it learns of the end, before its socket is removed.
@@ -343,6 +385,7 @@ impl Worker {
             waker.wake();
         }
         if let Phase::Open(session) = phase {
+            self.conns.index.closed(key.slot, &session);
             keep_ended(&mut self.publisher, &mut self.conns, key, session);
         }
         self.conns.mark_output(key.slot);

@@ -64,7 +64,9 @@ pub(super) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code:
         ReasonCode::QuotaExceeded if is_listener_full => {
             ("limits", "the listener is full (listener.*.connections_max)")
         }
-        ReasonCode::QuotaExceeded if is_node_full => ("limits", "the node is full (mqtt.connections_max)"),
+        ReasonCode::QuotaExceeded if is_node_full => {
+            ("limits", "the node is full (mqtt.connections_max, ulimit -n)")
+        }
         ReasonCode::QuotaExceeded => (
             "limits",
             "there is no room for its session (mqtt.sessions_max, quotas of its roles, memory_max)",

@@ -126,16 +126,13 @@ fn readable_shares(session: &Session) -> Vec<Arc<str>> {
     readable.map(|subscription| Arc::clone(&subscription.filter)).collect()
 }
 
-/// Counts the connections that a change of access would close.
-pub(super) fn count_closed(conns: &Connections, question: &CountClosed) {
-    let closes = |conn: &Conn| {
-        let Phase::Open(session) = &conn.phase else { return false };
-        let Session { client, client_id, .. } = &**session;
-        let names = ClientNames { client_id, user: client.user(), address: conn.peer.address().ip() };
-        client.integration.is_none()
-            && (question.policy.blocks().find(names, conns.env.now.wall).is_some()
-                || client.credential().is_some_and(|id| question.ended.contains(id))
-                || !client.is_admitted_by(question.policy.of_listener(conn.peer.listener()), client_id))
-    };
-    question.tally.add(&[conns.iter().filter(|(_, conn)| closes(conn)).count() as u64]);
+/// Whether a change of access would close a connection. `now` is group time, ms.
+pub(super) fn would_close(conn: &Conn, question: &CountClosed, now: u64) -> bool {
+    let Phase::Open(session) = &conn.phase else { return false };
+    let Session { client, client_id, .. } = &**session;
+    let names = ClientNames { client_id, user: client.user(), address: conn.peer.address().ip() };
+    client.integration.is_none()
+        && (question.policy.blocks().find(names, now).is_some()
+            || client.credential().is_some_and(|id| question.ended.contains(id))
+            || !client.is_admitted_by(question.policy.of_listener(conn.peer.listener()), client_id))
 }

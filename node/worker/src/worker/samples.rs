@@ -9,7 +9,6 @@ use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::shared_state::SharedState;
 
-use super::conn::Phase;
 use super::connections::Connections;
 use super::environment::{Environment, Now, WorkerContext};
 use super::{Settings, WorkerCounters};
@@ -64,7 +63,7 @@ impl Connections {
             outbound: Outbound::clean(10),
             aliases: TopicAliases::default(),
         };
-        self.get(key).expect("just inserted").phase = Phase::Open(Box::new(session));
+        self.open(key, session);
         key
     }
 }

@@ -14,12 +14,15 @@ use smallvec::SmallVec;
 
 use super::connections::Connections;
 use super::origin::LogPosition;
+use crate::session::Session;
 use crate::session::Subscription;
 
 /// Topics whose receivers are kept; a power of two.
 const CACHE_ENTRIES: usize = 1_024;
 /// Marks the value of a shared subscription.
 const SHARE: u64 = 1 << 63;
+/// Subscriptions to one topic that are counted. More would take too long.
+const COUNTED_MAX: usize = 200_000;
 
 /// Subscriptions of a worker by topic filter.
 #[derive(Default)]
@@ -37,6 +40,13 @@ struct Cached {
     topic: Box<str>,
     version: u64,
     receivers: Rc<[Receiver]>,
+}
+
+/// The receivers of a message.
+pub(super) struct Matches {
+    pub(super) receivers: Rc<[Receiver]>,
+    /// Of a broadcast: the slots of its sessions, once for each subscription. `receivers` has only shared subscriptions then.
+    pub(super) slots: Vec<u32>,
 }
 
 /// One receiver of a message. Overlapping subscriptions of a session are one receiver.
@@ -146,6 +156,9 @@ impl SubscriptionIndex {
         }
         self.trie.matches(topic, &mut self.found);
         *budget = budget.saturating_sub(self.found.len());
+        if self.found.len() > COUNTED_MAX {
+            return None;
+        }
         let receiver = |value: u64| if value & SHARE == 0 { value >> 32 } else { value };
         let is_subscriber = |value: &u64| value & SHARE == 0 || (value & !SHARE) < u64::from(first_watcher);
         let mut found: Vec<u64> = self.found.iter().copied().filter(is_subscriber).map(receiver).collect();
@@ -156,19 +169,19 @@ impl SubscriptionIndex {
 
     /// The receivers of messages to `topic`, without sessions whose clients may not read it.
     #[inline]
-    pub(super) fn receivers(&mut self, topic: &str, conns: &mut Connections) -> Rc<[Receiver]> {
+    pub(super) fn receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
         self.cached(self.last, topic).unwrap_or_else(|| self.find_receivers(topic, conns))
     }
 
     #[inline]
-    fn cached(&self, at: usize, topic: &str) -> Option<Rc<[Receiver]>> {
+    fn cached(&self, at: usize, topic: &str) -> Option<Matches> {
         let cached = self.cache.get(at)?.as_ref()?;
         (cached.version == self.trie.version() && is_same(&cached.topic, topic))
-            .then(|| Rc::clone(&cached.receivers))
+            .then(|| Matches { receivers: Rc::clone(&cached.receivers), slots: Vec::new() })
     }
 
     #[inline(never)]
-    fn find_receivers(&mut self, topic: &str, conns: &mut Connections) -> Rc<[Receiver]> {
+    fn find_receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
         let version = self.trie.version();
         let at = usize::try_from(hash(topic.as_bytes()) % CACHE_ENTRIES as u64).expect("below the size");
         self.last = at;
@@ -177,13 +190,20 @@ impl SubscriptionIndex {
         }
         self.found.clear();
         self.trie.matches(topic, &mut self.found);
+        if self.found.len() > conns.env.receivers_max {
+            let mut slots = Vec::with_capacity(self.found.len());
+            slots.extend(
+                self.found.extract_if(.., |value| *value & SHARE == 0).map(|value| (value >> 32) as u32),
+            );
+            return Matches { receivers: merge(&self.found, topic, conns).into(), slots };
+        }
         self.found.sort_unstable();
         let receivers: Rc<[Receiver]> = merge(&self.found, topic, conns).into();
         if self.cache.is_empty() {
             self.cache.resize_with(CACHE_ENTRIES, || None);
         }
         self.cache[at] = Some(Cached { topic: topic.into(), version, receivers: Rc::clone(&receivers) });
-        receivers
+        Matches { receivers, slots: Vec::new() }
     }
 }
 
@@ -222,6 +242,14 @@ fn merge(found: &[u64], topic: &str, conns: &mut Connections) -> Vec<Receiver> {
         }
     }
     receivers
+}
+
+/// A session as the receiver of a live message: what [`merge`] would give for it.
+pub(super) fn live_receiver(session: &Session, slot: u32, topic: &str) -> Option<Receiver> {
+    let mut matching = session.plain_subscriptions().filter(|one| matches_filter(one.plain(), topic));
+    let mut receiver = Receiver::of(slot, matching.next()?, session.client.authorize(topic)?);
+    matching.for_each(|subscription| receiver.merge(subscription));
+    Some(receiver)
 }
 
 /// The session in `slot` as a receiver of a logged message, by its own filters and starts; `None`: no subscription matches, or

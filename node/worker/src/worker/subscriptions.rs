@@ -5,7 +5,6 @@
 //! that their leaders know the filter too.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_node_base::routing::Partition;
@@ -15,7 +14,8 @@ use super::connections::Connections;
 use super::environment::Environment;
 use super::filter_counts::FilterCounts;
 use super::read_partitions::ReadPartitions;
-use super::subscription_index::{Receiver, SubscriptionIndex};
+use super::subscription_index::Matches;
+use super::subscription_index::SubscriptionIndex;
 use crate::session::Subscription;
 
 /// Subscriptions of the sessions of this worker, and the shared subscriptions that it dispatches.
@@ -35,6 +35,10 @@ impl LocalSubscriptions {
         self.index.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.index.len()
+    }
+
     /// Whether one of them gets the QoS 0 messages that are not in the log.
     pub(super) fn wants_qos0(&self) -> bool {
         self.index.len() > self.of_integrations.len()
@@ -46,7 +50,7 @@ impl LocalSubscriptions {
     }
 
     /// The receivers of messages to `topic`.
-    pub(super) fn receivers(&mut self, topic: &str, conns: &mut Connections) -> Rc<[Receiver]> {
+    pub(super) fn receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
         self.index.receivers(topic, conns)
     }
 
@@ -82,7 +86,9 @@ impl LocalSubscriptions {
         let (filter, plain_at) = (Arc::clone(&subscription.filter), subscription.filter_at);
         let shared = subscription.is_shared();
         let at = conns.open_session(key).subscriptions.add(subscription);
-        if !shared {
+        if shared {
+            conns.index.members.insert(key.slot);
+        } else {
             self.index.insert(&filter[plain_at..], key.slot, at);
             if conns.open_session(key).client.integration.is_some() {
                 self.of_integrations.insert((key.slot, at));

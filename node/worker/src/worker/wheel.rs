@@ -1,9 +1,13 @@
 //! Timers of a worker: a wheel with one slot for each second. A connection has one timer.
 
+use std::collections::VecDeque;
+
 use holdfast_node_channel::ConnectionKey;
 
 /// Number of slots. A longer timer is due early, and its owner sets it again.
 const SLOTS: usize = 512;
+/// Timers that one tick handles.
+const DUE_MAX: usize = 4_096;
 
 /// A timer wheel.
 #[derive(Debug)]
@@ -11,11 +15,13 @@ pub(super) struct Wheel {
     slots: Vec<Vec<ConnectionKey>>,
     /// The current second.
     at: u32,
+    /// Timers that are due and left for later ticks.
+    overdue: VecDeque<ConnectionKey>,
 }
 
 impl Default for Wheel {
     fn default() -> Self {
-        Self { slots: vec![Vec::new(); SLOTS], at: 0 }
+        Self { slots: vec![Vec::new(); SLOTS], at: 0, overdue: VecDeque::new() }
     }
 }
 
@@ -26,14 +32,15 @@ impl Wheel {
         self.slots[(self.at + wait) as usize % SLOTS].push(key);
     }
 
-    /// Moves the wheel on to `second` and appends all keys that are due.
+    /// Moves the wheel on to `second` and appends the next keys that are due.
     pub(super) fn turn(&mut self, second: u32, due: &mut Vec<ConnectionKey>) {
         let steps = second.saturating_sub(self.at).min(512);
         for _ in 0..steps {
             self.at += 1;
-            due.append(&mut self.slots[self.at as usize % SLOTS]);
+            self.overdue.extend(std::mem::take(&mut self.slots[self.at as usize % SLOTS]));
         }
         self.at = second;
+        due.extend(self.overdue.drain(..self.overdue.len().min(DUE_MAX)));
     }
 }
 

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::offsets::messages_between;
+use holdfast_node_base::routing::Cover;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer, ReadRequest};
 
+use super::broadcasts::{self, reads};
 use super::holds::held_from;
 use super::integration_queue::{count_expired, count_lost};
 use super::resend::send_resends;
 use super::retained_replay::replay_retained;
+use super::shared_reads::Plan;
 use super::{Delivery, Offer};
 use crate::session::Lag;
 use crate::worker::client_events::{add_drops, message_dropped};
@@ -25,6 +28,9 @@ use crate::worker::tail::TailRead;
 
 /// Messages that one session gets in one turn at most, so that the other sessions get their share.
 const TURN_MESSAGES_MAX: usize = 512;
+/// Records that a resumed session looks through in the tail. If it has missed more, and its worker has many
+/// subscriptions, the index of the log reader is cheaper.
+const MISSED_MAX: u64 = 16;
 
 /// Sessions that catch up, and assigned messages that wait for their entries.
 #[derive(Debug, Default)]
@@ -50,8 +56,9 @@ enum Stop {
 impl CatchUp {
     /// End of turn: every listed session reads on. Those that have more to read are listed again.
     pub(in crate::worker) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
-        for _ in 0..conns.catching_up() {
+        for _ in 0..conns.catching_up().min(conns.env.step) {
             let Some(slot) = conns.next_catching_up() else { return };
+            broadcasts::settle(conns, delivery, slot);
             self.catch_up(conns, delivery, slot);
         }
     }
@@ -93,14 +100,13 @@ fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: u32) -> boo
         match stop {
             Stop::CaughtUp => {
                 lags.swap_remove(at);
+                if lags.is_empty() && lag.fed_from > 0 {
+                    *lags = Vec::new();
+                }
                 conns.window_changed(slot);
             }
             Stop::Held => at += 1,
-            Stop::NotInMemory => {
-                (lags[at].reading, lags[at].requested_to) = (true, u64::MAX);
-                request_log_read(conns, slot, lag.partition, next);
-                at += 1;
-            }
+            Stop::NotInMemory => request_log_read(conns, delivery, slot, at),
             Stop::Full | Stop::TurnOver => {
                 // The next partition is first then, so that a busy one does not hold up the others.
                 lags.rotate_left(at + usize::from(next > lag.next));
@@ -125,7 +131,9 @@ fn read_tail(
 ) -> (Stop, u64) {
     let (mut next, end) = (lag.next, held_from(conns, slot, lag.partition));
     while next < end {
-        let entry = match delivery.tails.read(&Lag { next, ..lag }) {
+        let uses_index = next + MISSED_MAX < lag.fed_from && delivery.subscriptions.len() > conns.env.step;
+        let read = if uses_index { TailRead::Missing } else { delivery.tails.read(&Lag { next, ..lag }) };
+        let entry = match read {
             TailRead::Entry(entry) => Arc::clone(entry),
             TailRead::Missing if reads(conns, slot, Partition::new(lag.partition)) => {
                 return (Stop::NotInMemory, next);
@@ -142,25 +150,6 @@ fn read_tail(
         }
     }
     (Stop::Held, next)
-}
-
-/// Whether a subscription of the session covers the partition.
-fn reads(conns: &mut Connections, slot: u32, partition: Partition) -> bool {
-    let route = conns.env.context.route;
-    let Some(session) = conns.session_at(slot) else { return false };
-    session.plain_subscriptions().any(|subscription| route.covers(subscription.plain()).contains(partition))
-}
-
-/// The feed of a partition has skipped the offsets from `next` on: the sessions that follow it read them from the log.
-pub(super) fn start_lags(conns: &mut Connections, partition: Partition, next: u64) {
-    for slot in conns.iter().map(|(key, _)| key.slot).collect::<Vec<_>>() {
-        let follows =
-            conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition.get()));
-        if follows && reads(conns, slot, partition) {
-            conns.start_lag(slot, partition.get(), next);
-            conns.schedule_catch_up(slot);
-        }
-    }
 }
 
 /// Delivers the records of one entry from a position on. Returns the next offset as well.
@@ -201,20 +190,40 @@ fn deliver_entry(
     (Offer::Done, entry.end().get())
 }
 
-fn request_log_read(conns: &mut Connections, slot: u32, partition: u16, from: u64) {
-    let key = conns.key_at(slot);
-    let filters = conns.open_session(key).plain_subscriptions();
-    let filters: Vec<String> = filters.map(|subscription| subscription.plain().to_owned()).collect();
-    let env = &mut conns.env;
-    env.out.reads.push(ReadRequest {
-        worker: env.context.worker,
-        connection: Some(key),
-        tag: 0,
-        partition: Partition::new(partition),
-        from,
-        filters: filters.into(),
-        offsets: Vec::new(),
-    });
+/// Moves the lag at an index of a session on, or lets it wait for a read.
+fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32, at: usize) {
+    let (key, route) = (conns.key_at(slot), conns.env.context.route);
+    let session = conns.open_session(key);
+    let Lag { partition: number, next: from, .. } = session.outbound.lags[at];
+    let (partition, tail) = (Partition::new(number), delivery.tails.next(number));
+    let filters = session
+        .plain_subscriptions()
+        .map(|one| one.plain())
+        .filter(|filter| route.covers(filter).contains(partition));
+    let filters: Arc<[String]> = filters.map(str::to_owned).collect();
+    let is_shared = from < tail && filters.iter().all(|filter| route.covers(filter) == Cover::All);
+    let plan = if is_shared {
+        delivery.shared_reads.plan(conns, key, (number, Arc::clone(&filters)), from)
+    } else {
+        Plan::Read(0)
+    };
+    let lag = &mut conns.open_session(key).outbound.lags[at];
+    match plan {
+        Plan::Skip(end) => lag.next = end.min(tail),
+        Plan::Wait | Plan::Read(_) => (lag.reading, lag.requested_to) = (true, u64::MAX),
+    }
+    if let Plan::Read(tag) = plan {
+        let (worker, connection) = (conns.env.context.worker, Some(key));
+        conns.env.out.reads.push(ReadRequest {
+            worker,
+            connection,
+            tag,
+            partition,
+            from,
+            filters,
+            offsets: Vec::new(),
+        });
+    }
 }
 
 /// Entries for a session that lags came from the log.

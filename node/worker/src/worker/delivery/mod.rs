@@ -7,6 +7,8 @@ mod retained_replay;
 mod log_replay;
 mod assigned;
 mod catch_up;
+pub(super) mod broadcasts;
+mod shared_reads;
 mod restore;
 mod integration_queue;
 mod holds;
@@ -14,7 +16,6 @@ mod output;
 mod qos0_queues;
 mod large_outputs;
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_codec::{Qos, SubscribeOptions};
@@ -32,6 +33,7 @@ use super::encoded::{EncodedPublishes, PublishForm};
 use super::environment::Environment;
 use super::origin::{LogPosition, LogRecord, Message, Origin};
 use super::shared::{Dispatcher, MemberSide};
+use super::subscription_index::Matches;
 use super::subscription_index::Receiver;
 use super::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
@@ -59,6 +61,8 @@ pub(super) struct Delivery {
     queues: Qos0Queues,
     large: LargeOutputs,
     holds: Holds,
+    pub(super) broadcasts: broadcasts::Broadcasts,
+    pub(super) shared_reads: shared_reads::SharedReads,
     /// Offsets of the last barrier, in both forms.
     last_starts: (Arc<[u64]>, Positions),
 }
@@ -84,6 +88,8 @@ impl Delivery {
             queues: Qos0Queues::default(),
             large: LargeOutputs::default(),
             holds: Holds::default(),
+            broadcasts: Default::default(),
+            shared_reads: Default::default(),
             last_starts: Default::default(),
         }
     }
@@ -130,7 +136,7 @@ impl Delivery {
         let next = self.tails.next(partition.get());
         if from > next {
             if !is_first {
-                catch_up::start_lags(conns, partition, next);
+                broadcasts::add_gap(conns, self, LogPosition::new(partition.get(), next));
                 dispatcher.start_lags(&conns.env, partition, next);
             }
             self.tails.restart(partition, from);
@@ -150,13 +156,14 @@ impl Delivery {
         dispatcher: &mut Dispatcher,
         message: Message<'_>,
     ) {
-        let topic = message.record.topic;
-        let receivers: Rc<[Receiver]> = self.subscriptions.receivers(topic, conns);
-        if receivers.is_empty() {
-            return;
+        let Matches { receivers, slots } = self.subscriptions.receivers(message.record.topic, conns);
+        if !self.broadcasts.is_empty() {
+            receivers
+                .iter()
+                .filter(|one| !one.shared)
+                .for_each(|one| broadcasts::settle(conns, self, one.slot));
         }
         self.encoded.clear();
-        let now = conns.env.now;
         for receiver in receivers.iter() {
             if receiver.shared {
                 match receiver.slot.checked_sub(watchers::FIRST) {
@@ -166,50 +173,53 @@ impl Delivery {
                 }
                 continue;
             }
-            if let Origin::Qos0 { stamp } = message.origin {
-                if conns.at(receiver.slot).is_some_and(|conn| conn.qos0_cutoff.excludes(stamp, now)) {
-                    conns.env.counters.dropped(Dropped::Disconnected);
-                    continue;
-                }
-                if self.write_direct(conns, receiver, message) {
-                    continue;
-                }
+            self.deliver_to(conns, receiver, message);
+        }
+        if !slots.is_empty() {
+            broadcasts::add_message(conns, self, message, slots);
+        }
+    }
+
+    /// Delivers a live message to one session.
+    #[inline]
+    fn deliver_to(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) {
+        let (topic, now) = (message.record.topic, conns.env.now);
+        if let Origin::Qos0 { stamp } = message.origin {
+            if conns.at(receiver.slot).is_some_and(|conn| conn.qos0_cutoff.excludes(stamp, now)) {
+                conns.env.counters.dropped(Dropped::Disconnected);
+                return;
             }
-            let is_cluster = !conns.env.context.shared.is_single_node();
-            let Some(session) = conns.session_at(receiver.slot) else { continue };
-            let Origin::Log(LogRecord { position: LogPosition { partition, offset }, .. }) = message.origin
-            else {
-                // Until the barrier of a subscription has passed, the router may be a former leader.
-                if is_cluster && session.matches_only_unstarted(topic) {
-                    conns.env.counters.dropped(Dropped::Disconnected);
-                } else {
-                    self.offer(conns, receiver, message);
-                }
-                continue;
-            };
-            if session.outbound.is_lagging(partition)
-                || message.record.is_copy() && !session.client.reads_copies
-            {
-                continue;
+            if self.write_direct(conns, receiver, message) {
+                return;
             }
-            let offer = match session.is_held() {
-                _ if session.may_match_unstarted(topic) => Offer::Full,
-                false => self.offer(conns, receiver, message),
-                // In the queue it stays before the plain QoS 0 that follows it.
-                true if message.record.qos == Qos::AtMostOnce
-                    && self.queues.make_room(conns, receiver.slot) =>
-                {
-                    self.offer(
-                        conns,
-                        receiver,
-                        Message { origin: Origin::Qos0 { stamp: now.wall }, ..message },
-                    )
-                }
-                true => Offer::Full,
-            };
-            if offer == Offer::Full {
-                conns.start_lag(receiver.slot, partition, offset);
+        }
+        let is_cluster = !conns.env.context.shared.is_single_node();
+        let Some(session) = conns.session_at(receiver.slot) else { return };
+        let Origin::Log(LogRecord { position: LogPosition { partition, offset }, .. }) = message.origin
+        else {
+            // Until the barrier of a subscription has passed, the router may be a former leader.
+            if is_cluster && session.matches_only_unstarted(topic) {
+                conns.env.counters.dropped(Dropped::Disconnected);
+            } else {
+                self.offer(conns, receiver, message);
             }
+            return;
+        };
+        if session.outbound.is_lagging(partition) || message.record.is_copy() && !session.client.reads_copies
+        {
+            return;
+        }
+        let offer = match session.is_held() {
+            _ if session.may_match_unstarted(topic) => Offer::Full,
+            false => self.offer(conns, receiver, message),
+            // In the queue it stays before the plain QoS 0 that follows it.
+            true if message.record.qos == Qos::AtMostOnce && self.queues.make_room(conns, receiver.slot) => {
+                self.offer(conns, receiver, Message { origin: Origin::Qos0 { stamp: now.wall }, ..message })
+            }
+            true => Offer::Full,
+        };
+        if offer == Offer::Full {
+            conns.start_lag(receiver.slot, partition, offset);
         }
     }
 

@@ -106,7 +106,7 @@ impl MemberSide {
             return;
         }
         let mut members: Vec<(ConnectionKey, Arc<str>)> = Vec::new();
-        for (key, conn) in conns.iter() {
+        for (key, conn) in conns.members() {
             let Phase::Open(session) = &conn.phase else { continue };
             members.extend(shares_of(session).map(|share| (key, Arc::clone(share))));
         }
@@ -141,7 +141,7 @@ impl MemberSide {
         self.registering.retain(|(_, share)| !is_of_group(share));
         let mut members: Vec<(ConnectionKey, Arc<str>)> = Vec::new();
         let mut recording: Vec<(ConnectionKey, Finished)> = Vec::new();
-        for (key, conn) in conns.iter() {
+        for (key, conn) in conns.members() {
             let Phase::Open(session) = &conn.phase else { continue };
             let shares = shares_of(session).filter(|share| is_of_group(share));
             members.extend(shares.map(|share| (key, Arc::clone(share))));
@@ -304,7 +304,7 @@ mod tests {
             starts,
             replayed_from: None,
         };
-        conns.open_session(key).subscriptions.add(subscription);
+        crate::worker::subscriptions::LocalSubscriptions::default().add(&mut conns, key, subscription);
         let group = conns.env.context.route.session_group(SHARE);
         members.members_requested(&mut conns, &[(1, MembersRequest { group: group.get(), term: 3 })]);
         let mut finish = |members: &mut MemberSide, offset| {

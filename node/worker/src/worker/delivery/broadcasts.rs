@@ -1,0 +1,220 @@
+//! Messages and gaps of feeds that concern more sessions than a turn can handle. They reach the sessions in steps.
+//!
+//! Invariant: before anything reads or changes the subscriptions, positions or output of a session, [`settle`] gives it the
+//! broadcasts that it lacks. So it sees everything in the order in which the worker got it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use holdfast_log::Entry;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::Partition;
+
+use super::Delivery;
+use crate::worker::connections::Connections;
+use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
+use crate::worker::subscription_index::live_receiver;
+
+/// Unfinished broadcasts, and their bytes. Beyond either the oldest is finished in one turn, which slows the publishers down.
+const OPEN_MAX: usize = 256;
+const OPEN_BYTES_MAX: usize = 32 << 20;
+/// Further messages to a session that cost as much as the first.
+const MESSAGES_PER_VISIT: usize = 8;
+
+/// Unfinished broadcasts, the oldest first.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Broadcasts(VecDeque<Broadcast>);
+
+#[derive(Debug)]
+struct Broadcast {
+    number: u64,
+    content: Content,
+    /// Slots that no step has reached.
+    slots: Slots,
+}
+
+#[derive(Debug)]
+enum Slots {
+    Listed(Vec<u32>),
+    Below(u32),
+}
+
+#[derive(Debug)]
+enum Content {
+    Message {
+        record: Vec<u8>,
+        expiry: Option<u32>,
+        source: Source,
+    },
+    /// The feed has skipped the offsets from here on: the sessions that follow it read them from the log.
+    Gap(LogPosition),
+}
+
+#[derive(Debug)]
+enum Source {
+    Qos0 { stamp: u64 },
+    Log(LogPosition, Arc<Entry>),
+}
+
+impl Broadcasts {
+    pub(in crate::worker) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The first offset of a partition that some session has neither got nor noted as its lag.
+    pub(in crate::worker) fn first_open(&self, partition: u32) -> Option<u64> {
+        self.0.iter().find_map(|broadcast| match broadcast.content {
+            Content::Gap(at) | Content::Message { source: Source::Log(at, _), .. }
+                if u32::from(at.partition) == partition =>
+            {
+                Some(at.offset)
+            }
+            _ => None,
+        })
+    }
+
+    fn is_over_limit(&self) -> bool {
+        let bytes = |one: &Broadcast| match (&one.content, &one.slots) {
+            (Content::Message { record, .. }, Slots::Listed(slots)) => record.len() + size_of_val(&**slots),
+            (Content::Message { record, .. }, Slots::Below(_)) => record.len(),
+            _ => 0,
+        };
+        self.0.len() > OPEN_MAX || self.0.iter().skip(1).map(bytes).sum::<usize>() > OPEN_BYTES_MAX
+    }
+}
+
+/// Begins to deliver a message to the sessions in these slots.
+pub(super) fn add_message(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    message: Message<'_>,
+    slots: Vec<u32>,
+) {
+    let mut record = Vec::new();
+    message.record.encode(&mut record);
+    let source = match message.origin {
+        Origin::Qos0 { stamp } => Source::Qos0 { stamp },
+        Origin::Log(LogRecord { position, entry }) => Source::Log(position, Arc::clone(entry)),
+    };
+    // A list of most slots would only take memory.
+    let slots = if 4 * slots.len() > conns.slot_bound() {
+        Slots::Below(conns.slot_bound() as u32)
+    } else {
+        Slots::Listed(slots)
+    };
+    add(conns, delivery, Content::Message { record, expiry: message.expiry, source }, slots);
+}
+
+/// Begins to tell all sessions of a gap.
+pub(super) fn add_gap(conns: &mut Connections, delivery: &mut Delivery, from: LogPosition) {
+    add(conns, delivery, Content::Gap(from), Slots::Below(conns.slot_bound() as u32));
+    if conns.slot_bound() <= conns.env.step {
+        step(conns, delivery);
+    }
+}
+
+fn add(conns: &mut Connections, delivery: &mut Delivery, content: Content, slots: Slots) {
+    conns.index.newest.broadcast += 1;
+    delivery.broadcasts.0.push_back(Broadcast { number: conns.index.newest.broadcast, content, slots });
+    while delivery.broadcasts.is_over_limit() {
+        continue_oldest(conns, delivery, conns.env.step, 1);
+    }
+}
+
+/// Gives the next sessions of the oldest broadcast all that they lack.
+pub(in crate::worker) fn step(conns: &mut Connections, delivery: &mut Delivery) {
+    // A look at a session that lacks nothing costs little.
+    let (mut budget, open) = (conns.env.step * MESSAGES_PER_VISIT, delivery.broadcasts.0.len());
+    while budget > 0 && !delivery.broadcasts.is_empty() {
+        let count = conns.env.step.div_ceil(open.div_ceil(MESSAGES_PER_VISIT));
+        budget =
+            budget.saturating_sub(count + continue_oldest(conns, delivery, count, open) * MESSAGES_PER_VISIT);
+    }
+}
+
+/// Gives up to `count` sessions the first `broadcasts`. Returns how many they lacked.
+fn continue_oldest(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    count: usize,
+    broadcasts: usize,
+) -> usize {
+    let Some(oldest) = delivery.broadcasts.0.front_mut() else { return 0 };
+    let (slots, is_last) = match &mut oldest.slots {
+        Slots::Listed(all) => (all.split_off(all.len().saturating_sub(count)), all.is_empty()),
+        Slots::Below(end) => {
+            let first = end.saturating_sub(count as u32);
+            ((first..std::mem::replace(end, first)).collect(), first == 0)
+        }
+    };
+    let lacked = settle_all(conns, delivery, &slots, broadcasts);
+    delivery.broadcasts.0.pop_front_if(|_| is_last);
+    lacked
+}
+
+/// Gives a session the broadcasts that it lacks.
+#[inline]
+pub(in crate::worker) fn settle(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
+    let newest = conns.index.newest.broadcast;
+    if !delivery.broadcasts.is_empty()
+        && conns.at(slot).is_some_and(|conn| conn.peer.followed.broadcast < newest)
+    {
+        settle_all(conns, delivery, &[slot], usize::MAX);
+    }
+}
+
+fn settle_all(conns: &mut Connections, delivery: &mut Delivery, slots: &[u32], broadcasts: usize) -> usize {
+    let (open, mut lacked) = (std::mem::take(&mut delivery.broadcasts), 0);
+    let followed = slots
+        .iter()
+        .filter_map(|slot| Some(conns.at(*slot)?.peer.followed.broadcast))
+        .min()
+        .unwrap_or(u64::MAX);
+    for broadcast in open.0.iter().take(broadcasts).filter(|one| one.number > followed) {
+        let lacks = |slot: &u32| {
+            let conn = conns.at(*slot).filter(|conn| conn.peer.followed.broadcast < broadcast.number);
+            conn.map(|conn| conn.peer.followed.broadcast = broadcast.number).is_some()
+        };
+        let slots: Vec<u32> = slots.iter().copied().filter(lacks).collect();
+        lacked += slots.len();
+        give(conns, delivery, &broadcast.content, &slots);
+    }
+    delivery.broadcasts = open;
+    lacked
+}
+
+fn give(conns: &mut Connections, delivery: &mut Delivery, content: &Content, slots: &[u32]) {
+    let (record, expiry, source) = match content {
+        Content::Gap(from) => return slots.iter().for_each(|slot| start_lag(conns, *slot, *from)),
+        Content::Message { record, expiry, source } => {
+            (Record::decode(record).expect("it was encoded here").0, *expiry, source)
+        }
+    };
+    let origin = match *source {
+        Source::Qos0 { stamp } => Origin::Qos0 { stamp },
+        Source::Log(position, ref entry) => Origin::Log(LogRecord { position, entry }),
+    };
+    delivery.encoded.clear();
+    for slot in slots {
+        if let Some(receiver) =
+            conns.session_at(*slot).and_then(|session| live_receiver(session, *slot, record.topic))
+        {
+            delivery.deliver_to(conns, &receiver, Message { record: &record, expiry, origin });
+        }
+    }
+}
+
+fn start_lag(conns: &mut Connections, slot: u32, LogPosition { partition, offset }: LogPosition) {
+    let follows = conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition));
+    if follows && reads(conns, slot, Partition::new(partition)) {
+        conns.start_lag(slot, partition, offset);
+        conns.schedule_catch_up(slot);
+    }
+}
+
+/// Whether a subscription of the session covers the partition.
+pub(super) fn reads(conns: &mut Connections, slot: u32, partition: Partition) -> bool {
+    let route = conns.env.context.route;
+    let Some(session) = conns.session_at(slot) else { return false };
+    session.plain_subscriptions().any(|subscription| route.covers(subscription.plain()).contains(partition))
+}

@@ -1,0 +1,171 @@
+//! Reads of the log that sessions with the same wide filters share. A fleet that resumes would else read each partition once
+//! for each device, mostly to find nothing.
+//!
+//! What is kept is a fact about the log, so it never becomes wrong: in this range no record matches these filters.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use holdfast_node_base::message::records;
+use holdfast_node_base::topic::matches_filter;
+use holdfast_node_channel::{ConnectionKey, ReadAnswer};
+
+use crate::worker::connections::Connections;
+use crate::worker::tail::Tails;
+
+/// Marks the tag of a shared read.
+const TAG_SHARED: u64 = 1 << 40;
+/// Ranges that are kept; then all are forgotten.
+const RANGES_MAX: usize = 4_096;
+/// Filters of a read, and their bytes, above which it is not shared.
+const FILTERS_MAX: usize = 8;
+const FILTER_BYTES_MAX: usize = 1_024;
+
+/// A partition, and the filters that are read there.
+type ReadKey = (u16, Arc<[String]>);
+
+/// The shared reads of one worker.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct SharedReads {
+    unmatched: BTreeMap<ReadKey, Unmatched>,
+    /// Sessions that wait for the read of another one.
+    waiting: BTreeMap<ReadKey, Vec<ConnectionKey>>,
+    /// First offset and key of the open reads, by tag.
+    open: BTreeMap<u64, (u64, ReadKey)>,
+}
+
+#[derive(Debug)]
+struct Unmatched {
+    range: Range<u64>,
+    /// Whether a match or a gap comes just before the range. Each session that is further back reads for itself.
+    follows_match: bool,
+    /// Whether the last read has found a match. The next one likely does too, so nobody waits for it.
+    is_dense: bool,
+}
+
+/// How a session gets on in the log.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Plan {
+    /// Nothing below this offset is for it.
+    Skip(u64),
+    /// Another session reads.
+    Wait,
+    /// It reads, with this tag.
+    Read(u64),
+}
+
+impl SharedReads {
+    pub(super) fn plan(
+        &mut self,
+        conns: &mut Connections,
+        session: ConnectionKey,
+        key: ReadKey,
+        from: u64,
+    ) -> Plan {
+        let known = self.unmatched.get(&key);
+        if let Some(known) = known.filter(|known| known.range.contains(&from)) {
+            return Plan::Skip(known.range.end);
+        }
+        let is_large =
+            key.1.len() > FILTERS_MAX || key.1.iter().map(String::len).sum::<usize>() > FILTER_BYTES_MAX;
+        if is_large || known.is_some_and(|known| known.follows_match && from < known.range.start) {
+            return Plan::Read(0);
+        }
+        match self.waiting.get_mut(&key) {
+            Some(_) if known.is_some_and(|known| known.is_dense) => Plan::Read(0),
+            Some(waiting) => {
+                waiting.push(session);
+                Plan::Wait
+            }
+            None => {
+                let tag = TAG_SHARED | conns.env.next_request();
+                self.waiting.insert(key.clone(), Vec::new());
+                self.open.insert(tag, (from, key));
+                Plan::Read(tag)
+            }
+        }
+    }
+
+    /// Learns from an answer, also if its session has gone, and lets the waiting sessions go on.
+    pub(in crate::worker) fn answered(
+        &mut self,
+        conns: &mut Connections,
+        tails: &Tails,
+        answer: &ReadAnswer,
+    ) {
+        let Some((from, key)) = self.open.remove(&answer.tag) else { return };
+        let found = answer.entries.iter().rev().find(|entry| {
+            records(&entry.payload)
+                .any(|record| key.1.iter().any(|filter| matches_filter(filter, record.topic)))
+        });
+        let start = found.map_or(0, |entry| entry.end().get()).max(answer.truncated).max(from);
+        let mut new = Unmatched {
+            range: start..answer.through.max(start),
+            follows_match: start > from,
+            is_dense: found.is_some(),
+        };
+        if let Some(old) = self
+            .unmatched
+            .remove(&key)
+            .filter(|old| old.range.start <= new.range.end && start <= old.range.end)
+        {
+            new.follows_match = if old.range.start <= start { old.follows_match } else { new.follows_match };
+            new.range = start.min(old.range.start)..new.range.end.max(old.range.end);
+        }
+        for session in self.waiting.remove(&key).unwrap_or_default() {
+            let Some(lag) = conns.session(session).and_then(|session| session.outbound.lag(key.0)) else {
+                continue;
+            };
+            lag.reading = false;
+            if new.range.contains(&lag.next) {
+                lag.next = new.range.end.min(lag.requested_to).min(tails.next(key.0)).max(lag.next);
+            }
+            conns.schedule_catch_up(session.slot);
+        }
+        if self.unmatched.len() >= RANGES_MAX {
+            self.unmatched.clear();
+        }
+        self.unmatched.insert(key, new);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_read_without_a_match_moves_all_sessions_in_its_range_and_none_over_a_gap() {
+        let (mut conns, mut reads, mut tails) =
+            (Connections::sample(), SharedReads::default(), Tails::new(4, 0));
+        tails.start(&[90; 4]);
+        let key: ReadKey = (1, ["all/#".to_owned()].into());
+        let [first, within, before] = [10, 30, 15].map(|from| {
+            let session = conns.add_client("device", holdfast_codec::Version::V5, 60);
+            conns.start_lag(session.slot, 1, from);
+            (session, reads.plan(&mut conns, session, key.clone(), from))
+        });
+        let (Plan::Read(tag), Plan::Wait, Plan::Wait) = (first.1, within.1, before.1) else {
+            panic!("only the first reads")
+        };
+        let partition = holdfast_node_base::routing::Partition::new(1);
+        let answer = ReadAnswer {
+            connection: None,
+            tag,
+            partition,
+            entries: Vec::new(),
+            through: 100,
+            truncated: 20,
+            missing: Vec::new(),
+        };
+        reads.answered(&mut conns, &tails, &answer);
+        assert_eq!(
+            [within.0, before.0].map(|session| conns.open_session(session).outbound.lags[0].next),
+            [90, 15]
+        );
+        assert_eq!(
+            [20, 15].map(|from| reads.plan(&mut conns, before.0, key.clone(), from)),
+            [Plan::Skip(100), Plan::Read(0)]
+        );
+    }
+}

@@ -1,0 +1,192 @@
+//! Events that may concern all connections of a worker. Each turn does one step of them, in their order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use holdfast_codec::ReasonCode;
+use holdfast_node_access::Policy;
+use holdfast_node_base::limits::Limits;
+use holdfast_node_channel::{AccessChanged, ConnectionKey, CountClosed, Event, Request};
+
+use super::Worker;
+use super::close::Close;
+use super::conn::{Conn, Phase};
+use super::rights;
+
+/// The walks of one worker.
+#[derive(Default)]
+pub(super) struct Walks {
+    queue: VecDeque<Walk>,
+    /// Slot at which the first one goes on.
+    next_slot: u32,
+    /// The rate limits at the last change of access.
+    limits: Option<Arc<Limits>>,
+    /// While it is set, the worker does nothing but close connections.
+    pub(super) boot_change: Option<BootChange>,
+}
+
+/// The end of a boot epoch.
+pub(super) struct BootChange {
+    /// The next one; 0: none.
+    pub(super) boot: u64,
+    pub(super) next_slot: u32,
+    /// Events that have come since. They are few, because the worker asks for nothing.
+    pub(super) deferred: Vec<Event>,
+}
+
+enum Walk {
+    /// All sessions follow the policy, if it has changed, and the rate limits.
+    Policy {
+        number: u64,
+        policy: Option<Arc<Policy>>,
+    },
+    /// The sessions of one credential of a change follow it.
+    Credential(Arc<AccessChanged>, usize),
+    /// The change of access with this number is in force.
+    Confirm(u64),
+    Count(Arc<CountClosed>, u64),
+    Stop,
+}
+
+impl Walks {
+    pub(super) fn has_more(&self) -> bool {
+        !self.queue.is_empty() || self.boot_change.is_some()
+    }
+}
+
+fn begin(worker: &mut Worker, walks: impl IntoIterator<Item = Walk>) {
+    let was_idle = worker.walks.queue.is_empty();
+    worker.walks.queue.extend(walks);
+    if was_idle {
+        step(worker);
+    }
+}
+
+/// Users, rules, limits or credentials have changed. The hub is told when every decision follows the new ones.
+pub(super) fn change_access(worker: &mut Worker, change: Arc<AccessChanged>) {
+    if !change.stale_groups.is_empty() {
+        let route = worker.conns.env.context.route;
+        close_all(worker, |conn| rights::uses_credential_of(conn, &change.stale_groups, route));
+    }
+    worker.conns.follow_totals();
+    worker.conns.index.newest.access = change.number;
+    if !change.credentials.is_empty() {
+        for slot in worker.conns.index.unopened.clone() {
+            follow_credentials(worker, worker.conns.key_at(slot), &change.credentials);
+        }
+    }
+    let limits = worker.conns.env.context.shared.limits().get();
+    let has_new_limits =
+        worker.walks.limits.replace(Arc::clone(&limits)).is_none_or(|old| !Arc::ptr_eq(&old, &limits));
+    let (number, policy) = (change.number, change.policy.clone());
+    let of_all = (has_new_limits || policy.is_some()).then_some(Walk::Policy { number, policy });
+    let credentials = (0..change.credentials.len()).map(|at| Walk::Credential(Arc::clone(&change), at));
+    begin(worker, of_all.into_iter().chain(credentials).chain([Walk::Confirm(number)]));
+}
+
+/// Counts the connections that a change of access would close.
+pub(super) fn count_closed(worker: &mut Worker, question: Arc<CountClosed>) {
+    begin(worker, [Walk::Count(question, 0)]);
+}
+
+/// Closes all connections, because the node stops.
+pub(super) fn stop(worker: &mut Worker) {
+    worker.stopping = true;
+    begin(worker, [Walk::Stop]);
+}
+
+/// Sends clients to other nodes in this turn: none of their packets may count any more.
+pub(super) fn close_all(worker: &mut Worker, which: impl Fn(&Conn) -> bool) {
+    let keys = worker.conns.iter_from(0).filter(|(_, conn)| which(conn)).map(|(key, _)| key);
+    for key in keys.collect::<Vec<_>>() {
+        worker.close(key, Close::ByBroker(ReasonCode::UseAnotherServer));
+    }
+}
+
+/// Closes a connection of the boot that has ended. It belongs to a boot from its CONNECT on.
+pub(super) fn close_if_of_boot(worker: &mut Worker, key: ConnectionKey) {
+    if worker.conns.get(key).is_some_and(|conn| !matches!(conn.phase, Phase::AwaitingConnect)) {
+        worker.close(key, Close::ByBroker(ReasonCode::UseAnotherServer));
+    }
+}
+
+/// Closes the next connections of the boot that has ended. Returns the change after the last.
+pub(super) fn continue_boot_change(worker: &mut Worker) -> Option<BootChange> {
+    let (change, step) = (worker.walks.boot_change.as_mut()?, worker.conns.env.step);
+    let keys: Vec<_> = worker.conns.iter_from(change.next_slot).take(step).map(|(key, _)| key).collect();
+    change.next_slot = keys.last().map_or(0, |last| last.slot + 1);
+    keys.iter().for_each(|key| close_if_of_boot(worker, *key));
+    // The end of the boot releases their sessions, and the hub may have the next one already.
+    worker.conns.env.out.requests.retain(|request| !matches!(request, Request::UnansweredSessionOp { .. }));
+    worker.walks.boot_change.take_if(|_| keys.len() < step)
+}
+
+/// Does the next step.
+pub(super) fn step(worker: &mut Worker) {
+    let mut budget = worker.conns.env.step;
+    while budget > 0
+        && let Some(mut walk) = worker.walks.queue.pop_front()
+    {
+        let (conns, first) = (&worker.conns, std::mem::take(&mut worker.walks.next_slot));
+        let keys: Vec<_> = match &walk {
+            Walk::Confirm(_) => Vec::new(),
+            Walk::Credential(change, at) => conns
+                .index
+                .with_credential(&change.credentials[*at].0, first)
+                .take(budget)
+                .map(|slot| conns.key_at(slot))
+                .collect(),
+            _ => conns.iter_from(first).take(budget).map(|(key, _)| key).collect(),
+        };
+        keys.iter().for_each(|key| visit(worker, &mut walk, *key));
+        worker.delivery.subscriptions.rights_changed();
+        let env = &mut worker.conns.env;
+        match (keys.get(budget - 1), walk) {
+            (Some(last), walk) => {
+                worker.walks.next_slot = last.slot + 1;
+                worker.walks.queue.push_front(walk);
+            }
+            (None, Walk::Confirm(number)) => {
+                env.out.requests.push(Request::AccessInForce { worker: env.context.worker, number })
+            }
+            (None, Walk::Count(question, count)) => question.tally.add(&[count]),
+            (None, _) => {}
+        }
+        budget -= keys.len().max(1);
+    }
+}
+
+fn visit(worker: &mut Worker, walk: &mut Walk, key: ConnectionKey) {
+    let Some(conn) = worker.conns.get(key) else { return };
+    // A session that has opened since a change has its state, or a later one.
+    let opened_in = conn.peer.followed.access;
+    match walk {
+        Walk::Policy { number, policy } if opened_in < *number => {
+            policy.iter().for_each(|policy| follow_policy(worker, key, policy));
+            worker.conns.follow_limits(key);
+        }
+        Walk::Credential(change, at) if opened_in < change.number => {
+            follow_credentials(worker, key, &change.credentials[*at..=*at]);
+            worker.conns.follow_limits(key);
+        }
+        Walk::Count(question, count) => {
+            *count += u64::from(rights::would_close(conn, question, worker.now.wall))
+        }
+        Walk::Stop => worker.close(key, Close::ByBroker(ReasonCode::ServerShuttingDown)),
+        Walk::Policy { .. } | Walk::Credential(..) | Walk::Confirm(_) => {}
+    }
+}
+
+fn follow_credentials(worker: &mut Worker, key: ConnectionKey, changed: &rights::ChangedCredentials) {
+    let (conns, delivery, requests) = (&mut worker.conns, &mut worker.delivery, &mut worker.requests);
+    if let Err(close) = rights::follow_credentials(conns, delivery, requests, key, changed) {
+        worker.close(key, close);
+    }
+}
+
+pub(super) fn follow_policy(worker: &mut Worker, key: ConnectionKey, policy: &Arc<Policy>) {
+    let (conns, delivery, requests) = (&mut worker.conns, &mut worker.delivery, &mut worker.requests);
+    if let Err(close) = rights::follow_policy(conns, delivery, requests, key, policy) {
+        worker.close(key, close);
+    }
+}
