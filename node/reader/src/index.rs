@@ -3,27 +3,38 @@
 //! | key | value |
 //! |---|---|
 //! | `m` partition u16, segment u64 | empty: the index of the segment is complete |
-//! | `x` partition u16, segment u64, topic | offsets within the segment, as varint differences |
+//! | `x` partition u16, segment u64, topic | a block of the sorted topics up to this one |
 //!
-//! Big endian. The version of both is [`VERSION`], the first byte of every key.
+//! Big endian. A block has for each topic its text and its offsets, each behind its length as a varint. Offsets count within
+//! the segment, as varint differences. The first byte of every key is its version. A row of version 1 has only the offsets of
+//! the topic in its key.
 
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 
 use holdfast_log::{Offset, ReadError, Reader};
 use holdfast_node_base::message::records;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::{is_wildcard, matches_filter};
+use prost::encoding::decode_varint;
 
 use crate::pauses::Pauses;
 
 /// Version of keys and values.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+/// The versions that are read.
+const VERSIONS: [u8; 2] = [VERSION, 1];
+/// Bytes after which a block ends.
+const BLOCK_BYTES: usize = 2_048;
 /// Number of offsets in a segment.
 const SEGMENT: u64 = 65_536;
 /// If more than one of this number of messages match, reading the whole segment is cheaper than reading single entries.
-const DENSE: usize = 4;
+pub(crate) const DENSE: usize = 4;
 /// Maximum number of rows in one scan.
-const SCAN: usize = 512;
+const SCAN: usize = 32;
+/// Results for wildcard filters that are kept, and the offsets and bytes of the filter that one may have.
+const KEPT_MAX: usize = 4_096;
+const KEPT_SIZE_MAX: usize = 256;
 /// Bytes that are read at once to build an index.
 const BUILD_BYTES: u64 = 1024 * 1024;
 /// Topic under which lost messages are indexed. Every lookup finds them, so that a session counts the gap.
@@ -34,8 +45,10 @@ pub(crate) struct Index {
     reader: Reader,
     /// First segment of each partition that may not be indexed.
     open: Vec<u64>,
-    /// First segment of each partition after the last ones that a recovery has skipped. These have no index.
-    after_gap: Vec<u64>,
+    /// Versions of the segments that were looked at lately.
+    versions: BTreeMap<(Partition, u64), u8>,
+    /// Offsets by segment and filter: the devices of a fleet ask for the same wildcard filters.
+    results: BTreeMap<(Partition, u64, String), Vec<u64>>,
     /// First segment of each partition that may have rows.
     kept: Vec<u64>,
     /// Pauses between two scans; `None`: sessions wait for them.
@@ -47,7 +60,8 @@ impl Index {
         Self {
             reader,
             open: vec![0; usize::from(partitions)],
-            after_gap: vec![0; usize::from(partitions)],
+            versions: BTreeMap::new(),
+            results: BTreeMap::new(),
             kept: vec![0; usize::from(partitions)],
             pauses: None,
         }
@@ -62,17 +76,32 @@ impl Index {
         filters: &[String],
     ) -> Result<Option<(Vec<u64>, u64)>, ReadError> {
         let segment = from / SEGMENT;
-        if filters.iter().any(|filter| filter == "#") || !self.whole(partition, segment)? {
+        if filters.iter().any(|filter| filter == "#") {
             return Ok(None);
         }
-        let start = segment * SEGMENT;
+        let Some(version) = self.version(partition, segment)? else { return Ok(None) };
+        let (start, prefix) = (segment * SEGMENT, tagged(version, b'x', partition, segment));
         let mut offsets = Vec::new();
         for filter in filters.iter().map(String::as_str).chain([LOST]) {
-            if is_wildcard(filter) {
-                self.wildcard(partition, segment, filter, &mut offsets)?;
-            } else {
-                self.exact(partition, segment, filter, &mut offsets)?;
+            let (key, before) = ((partition, segment, filter.to_owned()), offsets.len());
+            if let Some(kept) = self.results.get(&key) {
+                offsets.extend(kept);
+                continue;
             }
+            self.search(&prefix, filter, &mut offsets)?;
+            if (filter == LOST || is_wildcard(filter))
+                && filter.len() + offsets.len() - before <= KEPT_SIZE_MAX
+            {
+                if self.results.len() == KEPT_MAX {
+                    self.results.clear();
+                }
+                self.results.insert(key, offsets[before..].to_vec());
+            }
+        }
+        // Another thread may have deleted the rows meanwhile.
+        if self.reader.side_get(&tagged(version, b'm', partition, segment))?.is_none() {
+            (self.versions, self.results) = Default::default();
+            return Ok(None);
         }
         if offsets.len() * DENSE > usize::try_from(SEGMENT).unwrap_or(usize::MAX) {
             return Ok(None);
@@ -85,55 +114,61 @@ impl Index {
 
     /// Whether a segment has an index.
     pub(crate) fn whole(&mut self, partition: Partition, segment: u64) -> Result<bool, ReadError> {
-        if (self.after_gap[partition.index()]..self.open[partition.index()]).contains(&segment) {
-            return Ok(true);
-        }
-        Ok(self.reader.side_get(&marker(partition, segment))?.is_some())
+        Ok(self.version(partition, segment)?.is_some())
     }
 
-    fn exact(
-        &self,
-        partition: Partition,
-        segment: u64,
-        topic: &str,
-        offsets: &mut Vec<u64>,
-    ) -> Result<(), ReadError> {
-        if let Some(row) = self.reader.side_get(&key(partition, segment, topic))? {
-            decode(&row, offsets);
+    fn version(&mut self, partition: Partition, segment: u64) -> Result<Option<u8>, ReadError> {
+        let is_full =
+            self.reader.bounds(partition.group()).is_some_and(|(_, next)| segment < segment_of(next.get()));
+        if self.versions.len() == KEPT_MAX {
+            self.versions.clear();
         }
-        Ok(())
+        for version in VERSIONS.into_iter().filter(|_| is_full) {
+            if !self.versions.contains_key(&(partition, segment))
+                && self.reader.side_get(&tagged(version, b'm', partition, segment))?.is_some()
+            {
+                self.versions.insert((partition, segment), version);
+            }
+        }
+        Ok(self.versions.get(&(partition, segment)).copied())
     }
 
-    fn wildcard(
-        &self,
-        partition: Partition,
-        segment: u64,
-        filter: &str,
-        offsets: &mut Vec<u64>,
-    ) -> Result<(), ReadError> {
+    /// Appends the offsets that a filter matches in the segment whose rows have this prefix.
+    fn search(&self, prefix: &[u8], filter: &str, offsets: &mut Vec<u64>) -> Result<(), ReadError> {
         // Every topic that matches begins with the levels before the first wildcard. `a/#` matches `a` too.
-        let literal = &filter[..filter.find(['+', '#']).unwrap_or(filter.len())];
+        let literal = &filter.as_bytes()[..filter.find(['+', '#']).unwrap_or(filter.len())];
         if let Some(parent) = filter.strip_suffix("/#").filter(|parent| parent.len() < literal.len()) {
-            self.exact(partition, segment, parent, offsets)?;
+            self.search(prefix, parent, offsets)?;
         }
-        let (all, prefix) = (key(partition, segment, ""), key(partition, segment, literal));
-        let mut from = Vec::new();
+        let is_exact = literal.len() == filter.len();
+        let matches = |topic: &[u8]| {
+            if is_exact {
+                topic == literal
+            } else {
+                topic.starts_with(literal)
+                    && str::from_utf8(topic).is_ok_and(|topic| matches_filter(filter, topic))
+            }
+        };
+        let (mut from, mut limit) = (literal.to_vec(), 1);
         loop {
+            let rows = self.reader.side_scan(prefix, &from, limit)?;
+            for (key, value) in &rows {
+                let last = &key[prefix.len()..];
+                let (single, block) =
+                    if prefix[0] == VERSION { (None, &**value) } else { (Some((last, &**value)), &[][..]) };
+                topics_of(block)
+                    .chain(single)
+                    .filter(|(topic, _)| matches(topic))
+                    .for_each(|(_, found)| decode(found, offsets));
+                if is_exact || !last.starts_with(literal) {
+                    return Ok(());
+                }
+                from = [last, &[0]].concat();
+            }
+            if rows.len() < std::mem::replace(&mut limit, SCAN) {
+                return Ok(());
+            }
             self.pauses.iter().for_each(Pauses::pause_if_due);
-            let rows = self.reader.side_scan(&prefix, &from, SCAN)?;
-            for (row, value) in &rows {
-                let topic = std::str::from_utf8(&row[all.len()..]).unwrap_or_default();
-                if matches_filter(filter, topic) {
-                    decode(value, offsets);
-                }
-            }
-            match rows.last() {
-                Some((last, _)) if rows.len() == SCAN => {
-                    from = last[prefix.len()..].to_vec();
-                    from.push(0);
-                }
-                _ => return Ok(()),
-            }
         }
     }
 
@@ -150,13 +185,12 @@ impl Index {
         if (segment + 1) * SEGMENT > next.get() {
             return Ok(());
         }
-        if self.reader.side_get(&marker(partition, segment))?.is_none() {
+        if !self.whole(partition, segment)? {
             // A recovery skips tens of thousands of segments.
             if let Err(ReadError::Lost { next }) =
                 self.reader.read(partition.group(), Offset::new(first_of(segment)), 1)
                 && segment_of(next.get()) > segment
             {
-                self.after_gap[partition.index()] = segment_of(next.get());
                 self.open[partition.index()] = segment_of(next.get());
                 return Ok(());
             }
@@ -168,11 +202,13 @@ impl Index {
 
     /// Deletes the rows of a partition whose replica was retired.
     pub(crate) fn remove(&mut self, partition: Partition) -> Result<(), ReadError> {
-        if !self.reader.side_scan(&marker(partition, 0)[..4], &[], 1)?.is_empty() {
-            self.forget(partition, u64::MAX)?;
+        for version in VERSIONS {
+            if !self.reader.side_scan(&tagged(version, b'm', partition, 0)[..4], &[], 1)?.is_empty() {
+                self.forget(partition, u64::MAX)?;
+            }
         }
         let at = partition.index();
-        (self.open[at], self.after_gap[at], self.kept[at]) = (0, 0, 0);
+        (self.open[at], self.kept[at]) = (0, 0);
         Ok(())
     }
 
@@ -181,9 +217,13 @@ impl Index {
         let kept = &mut self.kept[partition.index()];
         if *kept < segment {
             *kept = segment;
-            for tag in [b'm', b'x'] {
-                self.reader
-                    .side_delete_range(&tagged(tag, partition, 0), &tagged(tag, partition, segment))?;
+            self.versions.clear();
+            for (version, tag) in VERSIONS.into_iter().flat_map(|version| [(version, b'm'), (version, b'x')])
+            {
+                self.reader.side_delete_range(
+                    &tagged(version, tag, partition, 0),
+                    &tagged(version, tag, partition, segment),
+                )?;
             }
         }
         Ok(())
@@ -219,12 +259,8 @@ impl Index {
             }
             next = reached;
         }
-        let mut rows: Vec<(Vec<u8>, Option<Vec<u8>>)> = topics
-            .into_iter()
-            .map(|(topic, (_, offsets))| (key(partition, segment, &topic), Some(offsets)))
-            .collect();
-        rows.sort_unstable();
-        rows.push((marker(partition, segment), Some(Vec::new())));
+        let mut rows = blocks(&tagged(VERSION, b'x', partition, segment), topics);
+        rows.push((tagged(VERSION, b'm', partition, segment), Some(Vec::new())));
         Ok(self.reader.side_write(rows)?)
     }
 }
@@ -284,18 +320,33 @@ fn decode(bytes: &[u8], offsets: &mut Vec<u64>) {
     }
 }
 
-fn marker(partition: Partition, segment: u64) -> Vec<u8> {
-    tagged(b'm', partition, segment)
+fn blocks(prefix: &[u8], topics: Topics) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    let mut topics = Vec::from_iter(topics);
+    topics.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    let (mut rows, mut block) = (Vec::new(), Vec::new());
+    for (count, (topic, (_, offsets))) in (1..).zip(&topics) {
+        for field in [topic.as_bytes(), offsets] {
+            varint(&mut block, field.len() as u64);
+            block.extend_from_slice(field);
+        }
+        if block.len() >= BLOCK_BYTES || count == topics.len() {
+            rows.push(([prefix, topic.as_bytes()].concat(), Some(std::mem::take(&mut block))));
+        }
+    }
+    rows
 }
 
-fn key(partition: Partition, segment: u64, topic: &str) -> Vec<u8> {
-    let mut key = tagged(b'x', partition, segment);
-    key.extend_from_slice(topic.as_bytes());
-    key
+/// The topics of a block, each with its encoded offsets.
+fn topics_of(mut block: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut field = move || {
+        let bytes = (!block.is_empty()).then(|| decode_varint(&mut block).ok())??;
+        block.split_off(..bytes as usize)
+    };
+    std::iter::from_fn(move || Some((field()?, field()?)))
 }
 
-fn tagged(tag: u8, partition: Partition, segment: u64) -> Vec<u8> {
-    let mut key = vec![VERSION, tag];
+fn tagged(version: u8, tag: u8, partition: Partition, segment: u64) -> Vec<u8> {
+    let mut key = vec![version, tag];
     key.extend_from_slice(&partition.get().to_be_bytes());
     key.extend_from_slice(&segment.to_be_bytes());
     key

@@ -15,6 +15,7 @@ mod retained;
 mod record_reader;
 mod records_message;
 mod fetch_channel;
+mod memory_index;
 mod index;
 mod pauses;
 
@@ -52,6 +53,10 @@ pub struct LogReader {
     partitions: u16,
     /// Next partition whose segments are indexed.
     next: u16,
+    /// Rounds over the partitions. A busy reader indexes one partition in each.
+    rounds: u16,
+    /// Whether this round had a request.
+    was_busy: bool,
     stop: Arc<std::sync::atomic::AtomicBool>,
 }
 
@@ -73,6 +78,8 @@ impl LogReader {
             workers,
             partitions,
             next: 0,
+            rounds: 0,
+            was_busy: false,
             stop,
         }
     }
@@ -120,6 +127,7 @@ impl LogReader {
         for request in requests.drain(..) {
             self.answer(request)?;
         }
+        self.was_busy |= busy;
         self.flush_remote();
         if !busy {
             self.remote.evict_oldest();
@@ -129,10 +137,18 @@ impl LogReader {
         self.next = (number + 1) % self.partitions;
         if self.next == 0 {
             self.local.remove_retired()?;
+            self.rounds = self.rounds.wrapping_add(1);
+            if !std::mem::take(&mut self.was_busy) {
+                self.local.recent = Default::default();
+            }
         }
         if !busy || self.next == 0 {
             self.retry_waiting()?;
-            self.local.index_next(Partition::new(number))?;
+            self.local.index_next(Partition::new(if busy {
+                self.rounds % self.partitions
+            } else {
+                number
+            }))?;
         }
         Ok(())
     }

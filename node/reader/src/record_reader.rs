@@ -10,7 +10,9 @@ use holdfast_node_base::topic::Trie;
 use holdfast_node_channel::ReadRequest;
 use prost::Message;
 
+use crate::index::segment_of;
 use crate::index::{Index, is_complete};
+use crate::memory_index::MemoryIndex;
 use crate::records_message::{FetchRecords, FetchedRecords};
 
 /// Bytes of entries in one answer.
@@ -24,6 +26,7 @@ const FETCH_READS_MAX: usize = 8;
 pub(crate) struct RecordReader {
     pub(crate) reader: Reader,
     index: Index,
+    pub(crate) recent: MemoryIndex,
     /// Whether the index may have rows of each partition.
     is_indexed: Vec<bool>,
 }
@@ -52,6 +55,7 @@ impl RecordReader {
         Self {
             index: Index::new(reader.clone(), partitions),
             reader,
+            recent: MemoryIndex::default(),
             is_indexed: vec![true; usize::from(partitions)],
         }
     }
@@ -233,7 +237,15 @@ impl RecordReader {
         let mut bytes = 0;
         while found.through < end.get() && bytes < ANSWER_BYTES {
             let before = found.entries.len();
-            match self.index.lookup(partition, found.through, filters)? {
+            let indexed = if self.index.whole(partition, segment_of(found.through))? {
+                self.index.lookup(partition, found.through, filters)?
+            } else {
+                self.recent.lookup(&self.reader, partition, found.through, filters)
+            };
+            // The log may have been cut meanwhile, and the session has to learn of its gap.
+            let indexed = indexed
+                .filter(|_| self.reader.bounds(group).is_some_and(|(first, _)| first.get() <= found.through));
+            match indexed {
                 Some((offsets, segment_end)) => {
                     for offset in offsets {
                         if let Some(next) = self.take(partition, offset, &mut found.entries)? {

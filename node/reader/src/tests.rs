@@ -221,3 +221,71 @@ fn filters_that_are_too_long_for_a_fetch_are_widened_also_below_dollar_levels() 
     let question: FetchRecords = prost::Message::decode(remote.fetches.remove(0).question).unwrap();
     assert_eq!(question.filters, ["#", "$aws/#"]);
 }
+
+/// The offsets that match a filter from 8 on, and the number of entries that were read for them.
+fn read_all(fixture: &mut Fixture, filter: &str, end: u64) -> (Vec<u64>, usize) {
+    let (mut next, mut all, mut entries) = (8, Vec::new(), 0);
+    while next < end {
+        let found = fixture.replica.read(&by_filter(filter, next)).unwrap();
+        let read = found.entries.iter().flat_map(|entry| (entry.base.get()..).zip(records(&entry.payload)));
+        all.extend(
+            read.filter(|(at, record)| {
+                *at >= next && holdfast_node_base::topic::matches_filter(filter, record.topic)
+            })
+            .map(|(at, _)| at),
+        );
+        (next, entries) = (found.through, entries + found.entries.len());
+    }
+    (all, entries)
+}
+
+#[test]
+fn distinct_topics_are_found_in_blocks_and_in_the_open_segment() {
+    let mut fixture = Fixture::new(0, 0);
+    for first in (0..70_000).step_by(100) {
+        let mut bytes = vec![EntryFlags::default().get()];
+        (first..first + 100)
+            .for_each(|at| Record::sample(&format!("d/{}/{at}", at / 1_000), b"").encode(&mut bytes));
+        fixture.commit(Body::Records { count: 100, bytes: bytes.into() });
+    }
+    fixture.replica.index_next(PARTITION).unwrap();
+    assert!(fixture.replica.reader.side_scan(&[2], &[], usize::MAX).unwrap().len() < 1_000);
+    (0..5).for_each(|_| drop(read_all(&mut fixture, "none", 70_000)));
+    let cases = [
+        ("d/9/9999", 9_999..10_000),
+        ("d/6/#", 6_000..7_000),
+        ("d/69/+", 69_000..70_000),
+        ("d/66/66001/#", 66_001..66_002),
+        ("+/+/10", 10..11),
+        ("e", 0..0),
+    ];
+    for (filter, wanted) in cases {
+        let wanted = Vec::from_iter(wanted);
+        assert_eq!(
+            read_all(&mut fixture, filter, 70_000),
+            (wanted.clone(), wanted.len().div_ceil(100)),
+            "{filter}"
+        );
+    }
+}
+
+#[test]
+fn an_index_of_version_1_is_used_as_it_is() {
+    let mut fixture = Fixture::new(656, 0);
+    let row = |tag: u8, topic: &str, offsets: &[u8]| {
+        ([&[1, tag][..], &[0; 10], topic.as_bytes()].concat(), Some(offsets.to_vec()))
+    };
+    fixture
+        .replica
+        .reader
+        .side_write(vec![row(b'x', "t/8", &[108]), row(b'x', "t/9", &[9, 100]), row(b'm', "", &[])])
+        .unwrap();
+    fixture.replica.index_next(PARTITION).unwrap();
+    for filter in ["t/9", "+/9"] {
+        assert_eq!(
+            read_all(&mut fixture, filter, 65_536).0,
+            [9, 109, 65_509],
+            "the last is in the entry of the open segment"
+        );
+    }
+}
