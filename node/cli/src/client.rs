@@ -220,6 +220,12 @@ impl ApiClient {
         self.decode_if_any(&self.exchange(request, body.to_string(), TOTAL_MAX)?)
     }
 
+    /// Creates or replaces something.
+    #[doc(hidden)]
+    pub fn put(&self, path: &str, body: &Value) -> Result<Value, CallError> {
+        self.send(Method::PUT, path, Some(body))
+    }
+
     /// Posts text, and waits for the answer as long as a large change may take.
     pub(crate) fn send_text(&self, path: &str, text: String) -> Result<Value, CallError> {
         self.confirm(path, None)?;

@@ -370,7 +370,10 @@ pub struct StartArgs {
     /// Connections between the nodes, UDP [default: 127.0.0.1:7883]
     #[arg(long, value_name = "ADDR")]
     pub cluster: Option<String>,
-    /// Partitions of the message log, fixed at founding [default: 16]
+    /// Nodes to which the cluster will grow; sizes it at founding [default: the seeds]
+    #[arg(long, value_name = "N")]
+    pub nodes_expected: Option<String>,
+    /// Partitions of the message log, fixed at founding [default: 16, more above 8 nodes]
     #[arg(long, value_name = "N")]
     pub partitions: Option<String>,
     /// Replicas of all data, at most one per node, fixed at founding [default: 3]
@@ -396,6 +399,7 @@ impl StartArgs {
             ("--tls-key", &self.tls_key),
             ("--http", &self.http),
             ("--cluster", &self.cluster),
+            ("--nodes-expected", &self.nodes_expected),
             ("--partitions", &self.partitions),
             ("--replicas", &self.replicas),
         ];

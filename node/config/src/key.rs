@@ -150,6 +150,7 @@ pub const KEYS: &[Key] = &[
     key("cluster.zone", Kind::Text, ""),
     key("cluster.replace_after", seconds(1, 3650 * DAY), "15m"),
     key("cluster.move_rate", size(64 * KIB, 16 * GIB), "32MiB"),
+    flag("nodes_expected", "--nodes-expected", count(1, 512), ""),
     flag("partitions", "--partitions", count(1, 1024), "16"),
     key("session_groups", count(1, 512), "8"),
     key("routing_rules", Kind::List, ""),

@@ -50,6 +50,7 @@ pub(crate) fn read(sources: &Sources, mistakes: &mut Mistakes) -> Layers {
         layers.put(key.name, value::read(key.kind, text), Origin::Flag(name), mistakes);
     }
     layers.lengthen_commit_interval();
+    layers.size_for_nodes();
     layers
 }
 
@@ -61,6 +62,30 @@ impl Layers {
                 self.values.get_mut("storage.commit_interval")
         {
             *interval *= 2;
+        }
+    }
+
+    /// Raises the default numbers of groups to two partitions and one session group for each node, as powers of two.
+    fn size_for_nodes(&mut self) {
+        let seeds = match self.values.get("cluster.seeds") {
+            Some((Value::List(seeds), _)) => BTreeSet::from_iter(seeds).len() as u64,
+            _ => 0,
+        };
+        let expected = match self.values.get("nodes_expected") {
+            Some((Value::Number(nodes), _)) => *nodes,
+            _ => 0,
+        };
+        let nodes = expected.max(seeds).min(512);
+        for (key, per_node) in [("partitions", 2), ("session_groups", 1)] {
+            match self.values.get_mut(key) {
+                Some((Value::Number(count), Origin::Default)) => {
+                    *count = (per_node * nodes.next_power_of_two()).max(*count)
+                }
+                Some((Value::Number(count), _)) if *count < per_node * expected => {
+                    self.warnings.push(format!("{key} = {count} is too few for nodes_expected = {expected}"));
+                }
+                _ => {}
+            }
         }
     }
 

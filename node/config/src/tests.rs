@@ -429,3 +429,24 @@ fn the_commit_interval_is_longer_in_a_cluster_unless_it_is_set() {
         assert_eq!(config.storage.commit_interval.as_millis(), ms);
     }
 }
+
+#[test]
+fn the_default_numbers_of_groups_follow_seeds_and_expected_nodes() {
+    let groups = |seeds: u16, flags: &[(&'static str, &str)]| {
+        let seeds: Vec<_> = (0..seeds).map(|number| format!("127.0.0.1:{}", 7883 + number)).collect();
+        let flags = flags
+            .iter()
+            .map(|(flag, value)| (*flag, value.to_string()))
+            .chain([("--seeds", seeds.join(","))]);
+        let config = Config::load(&Sources { flags: flags.collect(), ..Sources::default() }).unwrap();
+        (
+            config.partitions,
+            config.session_groups,
+            config.warnings.iter().any(|text| text.contains("too few")),
+        )
+    };
+    assert_eq!(groups(8, &[]), (16, 8, false));
+    assert_eq!(groups(9, &[]), (32, 16, false));
+    assert_eq!(groups(3, &[("--nodes-expected", "40")]), (128, 64, false));
+    assert_eq!(groups(3, &[("--nodes-expected", "40"), ("--partitions", "20")]), (20, 64, true));
+}

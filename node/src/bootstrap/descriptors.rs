@@ -6,7 +6,7 @@ use super::NodeError;
 
 /// Descriptors for threads, the cluster link, write-ahead logs and log files, and the same number for files that are
 /// open for a moment.
-const REST: usize = 256;
+const REST: usize = 192;
 /// The same, if the limit is low.
 const REST_MIN: usize = 64;
 /// Descriptors for the runtime of a worker.
@@ -17,6 +17,11 @@ const STORE_FILES_MIN: usize = 48;
 const STORE_FILES_MAX: usize = 65_536;
 /// Maximum number of HTTP connections.
 const HTTP_MAX: usize = 256;
+/// Up to this limit the store keeps at most [`STORE_FILES_SCARCE`] files open. It opens others when it reads them.
+const SCARCE_BELOW: usize = 20_000;
+const STORE_FILES_SCARCE: usize = 384;
+/// Sockets that connected clients leave free, so that further ones can be told of their refusal.
+const REFUSALS_MAX: usize = 64;
 /// Minimum number of sockets of a useful node.
 const SOCKETS_MIN: usize = 32;
 
@@ -54,13 +59,20 @@ fn least(workers: usize) -> usize {
 }
 
 impl DescriptorShares {
+    /// Clients that may be connected.
+    pub(super) fn clients(self) -> usize {
+        self.mqtt - REFUSALS_MAX.min(self.mqtt / 8)
+    }
+
     fn of(limit: usize, workers: usize) -> Option<Self> {
         if limit < least(workers) {
             return None;
         }
         let free = limit - workers * PER_WORKER;
         let rest = (free / 4).clamp(REST_MIN, REST);
-        let store_files = (free / 4).clamp(STORE_FILES_MIN, STORE_FILES_MAX);
+        let spare = free.saturating_sub(SCARCE_BELOW) / 8;
+        let store_files =
+            ((free / 4).clamp(STORE_FILES_MIN, STORE_FILES_SCARCE) + spare).min(STORE_FILES_MAX);
         let sockets = free - rest - store_files;
         let http = (sockets / 8).min(HTTP_MAX);
         Some(Self { store_files, mqtt: sockets - http, http })
@@ -88,5 +100,11 @@ mod tests {
         let shares = DescriptorShares::of(1 << 20, 8).expect("it is enough");
         assert!(shares.mqtt > 900_000, "{shares:?}");
         assert_eq!((shares.store_files, shares.http), (STORE_FILES_MAX, HTTP_MAX));
+    }
+
+    #[test]
+    fn twenty_thousand_descriptors_admit_nineteen_thousand_clients() {
+        let shares = DescriptorShares::of(20_000, 16).expect("it is enough");
+        assert!((19_000..shares.mqtt).contains(&shares.clients()), "{shares:?}");
     }
 }

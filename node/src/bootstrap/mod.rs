@@ -46,6 +46,8 @@ use watchdog::Watchdog;
 pub use access::AccessFileError;
 pub use listeners::certificate_faults;
 pub use threads::Failed;
+#[doc(hidden)]
+pub use {holdfast_node_worker::driver::Channels as WorkerChannels, threads::ThreadHooks};
 
 /// Time that the hub has to answer a query of the admin API.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -215,6 +217,33 @@ impl Node {
     /// may still run, so the caller ends the process.
     pub fn start(config: &Config, failed: Failed, stopping: &AtomicBool) -> Result<Self, NodeError> {
         let shares = descriptors::share(config.workers)?;
+        let mut config = config.clone();
+        let clients = config.mqtt.connections_max.unwrap_or(usize::MAX).min(shares.clients());
+        config.mqtt.connections_max = Some(clients);
+        let node = Self::start_threads(&config, failed, stopping, shares, ThreadHooks::default())?;
+        tracing::info!("up to {clients} clients can connect to this node (mqtt.connections_max, ulimit -n)");
+        Ok(node)
+    }
+
+    /// As [`Node::start`], for a benchmark whose connections are in memory.
+    #[doc(hidden)]
+    pub fn start_with(config: &Config, failed: Failed, hooks: ThreadHooks) -> Result<Self, NodeError> {
+        Self::start_threads(
+            config,
+            failed,
+            &AtomicBool::new(false),
+            descriptors::share(config.workers)?,
+            hooks,
+        )
+    }
+
+    fn start_threads(
+        config: &Config,
+        failed: Failed,
+        stopping: &AtomicBool,
+        shares: descriptors::DescriptorShares,
+        hooks: ThreadHooks,
+    ) -> Result<Self, NodeError> {
         // The addresses come first, so that a port in use changes nothing on the disk.
         let hosts = Hosts::new(&config.http.hosts, config.cluster.hosts());
         let Ports { mqtt: mut reserved, http, cluster: socket } = Ports::bind(config, &hosts, stopping)?;
@@ -250,7 +279,8 @@ impl Node {
         membership.check_routing_rules(config);
         let _socket = held.filter(|_| membership.link.is_none());
         let mut foreign_check = ForeignClusterCheck::new(&membership, config, &clock);
-        let channels = NodeChannels::new(config, clock, (inbox, history), Arc::clone(&reserved.transports));
+        let channels =
+            NodeChannels::new(config, clock, (inbox, history), Arc::clone(&reserved.transports), hooks);
         let files = AccessFiles::read(config)?;
         let access = files.parse(config)?;
         let resources = Resources { seed, store_files: shares.store_files, access, backup };

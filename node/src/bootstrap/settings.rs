@@ -7,6 +7,8 @@ use holdfast_node_worker::worker::Settings;
 
 /// Chunks that `cluster.move_rate` allows in a second, at least. With larger chunks a receiver would give up waiting for them.
 const CHUNKS_PER_SECOND_MIN: u64 = 16;
+/// Bytes of a chunk. The hub installs one without a pause, and it may have 5,000 rows.
+const CHUNK_BYTES_MAX: u64 = 256 * 1024;
 /// Bytes of unsettled publishes at which a worker stops reading from its connections.
 const OUTSTANDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of unfinished messages of a shared subscription at one member.
@@ -100,7 +102,7 @@ pub(super) fn log_config(config: &Config) -> holdfast_log::Config {
         bulk_bytes_per_tick: config.cluster.move_rate
             * u64::try_from(config.cluster.tick.as_millis()).expect("KEYS keeps it small")
             / 1_000,
-        chunk_bytes: defaults.chunk_bytes.min(config.cluster.move_rate / CHUNKS_PER_SECOND_MIN),
+        chunk_bytes: CHUNK_BYTES_MAX.min(config.cluster.move_rate / CHUNKS_PER_SECOND_MIN),
         ..defaults
     }
 }

@@ -50,6 +50,22 @@ pub(super) struct NodeChannels {
     pub(super) stop: Arc<AtomicBool>,
     /// Layers of each listener for MQTT clients, by its number.
     pub(super) transports: Arc<[TransportConfig]>,
+    hooks: ThreadHooks,
+}
+
+/// Lets a benchmark take the place of the sockets, and time the turns of the hub.
+#[derive(Clone, Copy)]
+pub struct ThreadHooks {
+    /// Runs on the thread of each worker.
+    pub run_worker: fn(Worker, Channels) -> std::io::Result<()>,
+    /// Called by the hub after each turn.
+    pub hub_turned: fn(),
+}
+
+impl Default for ThreadHooks {
+    fn default() -> Self {
+        Self { run_worker: driver::run, hub_turned: || () }
+    }
 }
 
 /// Called from another thread when the node has failed.
@@ -73,13 +89,23 @@ impl NodeChannels {
         clock: Arc<dyn Clock>,
         (inbox, history): (Arc<Mailbox<Request>>, Arc<Mailbox<HistoryRequest>>),
         transports: Arc<[TransportConfig]>,
+        hooks: ThreadHooks,
     ) -> Self {
         let wakeups: Vec<Arc<Notify>> = (0..config.workers).map(|_| Arc::new(Notify::new())).collect();
         let workers = wakeups
             .iter()
             .map(|wakeup| Arc::new(Mailbox::waking(Box::new(NotifyWake(Arc::clone(wakeup))))))
             .collect();
-        Self { clock, wakeups, workers, inbox, history, stop: Arc::new(AtomicBool::new(false)), transports }
+        Self {
+            clock,
+            wakeups,
+            workers,
+            inbox,
+            history,
+            stop: Arc::new(AtomicBool::new(false)),
+            transports,
+            hooks,
+        }
     }
 
     /// Opens the store of the data directory and the hub.
@@ -177,11 +203,11 @@ impl NodeChannels {
         let reads: Arc<Mailbox<ReadRequest>> = Arc::new(Mailbox::blocking());
         let log = opened.log_access();
         let OpenedHub { hub, boot, route, shared, clock_offset, .. } = opened;
-        let node = hub.node();
+        let (node, hooks) = (hub.node(), self.hooks);
         let report = Arc::clone(failed);
         let dir = config.data_dir.clone();
         let hub = named("hub", move || {
-            hub.run().inspect_err(|error| {
+            hub.run_observed(hooks.hub_turned).inspect_err(|error| {
                 if matches!(error, HubError::Removed { .. })
                     && let Err(error) = Identity::mark_removed(&dir)
                 {
@@ -228,7 +254,7 @@ impl NodeChannels {
             let settings = Arc::clone(&settings);
             let thread = named("worker", move || {
                 let worker = Worker::new(context, settings, WorkerCounters::new(Counters::new()));
-                driver::run(worker, channels)
+                (hooks.run_worker)(worker, channels)
             })?;
             workers.push(thread);
         }
