@@ -123,6 +123,10 @@ bench-retained *args: build
 bench-scale *args: build
     {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" scale "$@"' scale {{args}}
 
+# Take nodes with millions of clients through traffic and failures; the report is fleet.html (arguments: --clients 100000,4000000, --nodes 3)
+bench-fleet *args: build
+    {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" fleet "$@"' fleet {{args}}
+
 # Measure acknowledgements at half load while a node joins, is drained and dies (arguments: --rate N, --messages N)
 bench-moves *args: build
     {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" moves "$@"' moves {{args}}

@@ -4,6 +4,8 @@
 //! in `wire` and share no code with the broker, so that they do not share its faults.
 
 pub mod sim;
+#[doc(hidden)]
+pub mod fleet;
 pub mod storm;
 pub mod failover;
 pub mod bench;

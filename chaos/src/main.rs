@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use holdfast_chaos::fleet::{self, FleetArgs};
+use holdfast_chaos::sim::CostsArgs;
 
 use holdfast_chaos::bench::{BenchArgs, MovesArgs, ScaleArgs};
 use holdfast_chaos::broker::{Launcher, find_holdfast};
@@ -14,6 +16,10 @@ use holdfast_chaos::kill::KillTest;
 use holdfast_chaos::load::LoadArgs;
 use holdfast_chaos::sim::SimArgs;
 use holdfast_chaos::storm::StormArgs;
+
+/// The allocator of a node, because `fleet` runs nodes.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Parser)]
 #[command(name = "holdfast-chaos", about = "Load, faults and checks for MQTT brokers", version)]
@@ -40,6 +46,12 @@ enum Command {
     Failover(FailoverArgs),
     /// Simulate a cluster on virtual time, decided by a seed alone; exit code 1 if a promise was broken
     Sim(SimArgs),
+    /// Count what each node of a large simulated cluster does for its clients; prints a Markdown table
+    Costs(CostsArgs),
+    /// Take real nodes with millions of clients in memory through traffic and failures; exit code 1 if an event fails
+    Fleet(FleetArgs),
+    #[command(hide = true)]
+    FleetNode,
 }
 
 #[derive(Args)]
@@ -80,6 +92,9 @@ fn main() -> ExitCode {
     let outcome = holdfast_chaos::children::kill_at_signal().and_then(|()| match Cli::parse().command {
         Command::Load(args) => args.run().and_then(|report| print(&report)).map(|()| true),
         Command::Kill(args) => kill(args),
+        Command::Costs(args) => args.run(&mut io::stdout()).map(|()| true),
+        Command::Fleet(args) => args.run(&mut io::stdout()),
+        Command::FleetNode => fleet::run_node().map(|()| true),
         Command::Storm(args) => args.run(&mut io::stderr(), &mut io::stdout()),
         Command::Failover(args) => failover(&args).map(|()| true),
         Command::Sim(args) => args.run(&mut io::stdout().lock()),

@@ -16,6 +16,7 @@ use holdfast_node::config::Fault;
 use crate::check;
 use crate::history::{EventKind, History};
 
+mod costs;
 mod one_node;
 mod several_nodes;
 mod operator;
@@ -43,6 +44,9 @@ mod trace;
 mod durability;
 mod disk;
 mod clock;
+
+#[doc(hidden)]
+pub use costs::CostsArgs;
 
 /// Violations of one seed that are printed, at most.
 const WITNESSES_MAX: usize = 5;

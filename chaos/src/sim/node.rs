@@ -55,7 +55,7 @@ impl NodeEnvironment {
 }
 
 pub(super) struct Node {
-    hub: Hub,
+    pub(super) hub: Hub,
     hub_inbox: Arc<Mailbox<Request>>,
     requests: Vec<Request>,
     hub_tick_at: u64,
@@ -135,6 +135,7 @@ impl Node {
             WorkerThread::new(WorkerContext { worker, ..place.clone() }, config, inbox)
         });
         let (threads, writes) = (threads.collect(), opened.hub.detach_writes());
+        config.step.into_iter().for_each(|step| opened.hub.set_sweep_step(step as u32));
         Ok(Node {
             writer: SimWriter::new(writes, Arc::clone(&environment.disk), seed),
             hub: opened.hub,
@@ -165,6 +166,11 @@ impl Node {
 
     pub(super) fn workers(&self) -> usize {
         self.threads.len()
+    }
+
+    /// Reads of the log that the workers have asked for.
+    pub(super) fn reads(&self) -> u64 {
+        self.threads.iter().map(|thread| thread.reads).sum()
     }
 
     /// Whether the hub has work.
@@ -297,7 +303,10 @@ impl Node {
     fn send(&mut self, number: usize, batch: Batch, sockets: &mut Sockets) {
         match batch {
             Batch::Hub(mut requests) => self.hub_inbox.send(&mut requests),
-            Batch::Reads(mut reads) => self.reads.send(&mut reads),
+            Batch::Reads(mut reads) => {
+                self.threads[number].reads += reads.len() as u64;
+                self.reads.send(&mut reads);
+            }
             Batch::Peer(peer, mut events) => self.threads[peer].inbox.send(&mut events),
             Batch::Write(slot) => self.threads[number].write(slot, sockets),
         }

@@ -31,6 +31,8 @@ pub(super) struct NodeConfig {
     pub(super) limits: StorageLimits,
     pub(super) settings: Arc<Settings>,
     pub(super) workers: u32,
+    /// Sessions in a step of sweeps, broadcasts and walks. `None`: as in a real node, so all are in one.
+    pub(super) step: Option<usize>,
     pub(super) fault: Option<Fault>,
     pub(super) ignore_local_replicas: bool,
     /// Members of the cluster; empty for a single node.
@@ -127,6 +129,7 @@ impl NodeConfig {
             members,
             lease,
             joins: false,
+            step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],
             placement: PlacementSettings {
                 zone: None,
                 replace_after: Duration::from_secs(900),

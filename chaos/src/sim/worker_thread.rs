@@ -29,15 +29,18 @@ pub(super) struct WorkerThread {
     pub(super) batches: VecDeque<Batch>,
     pub(super) turn_open: bool,
     pub(super) ticked_at: u64,
+    pub(super) reads: u64,
     /// Socket numbers by slot of the worker.
     pub(super) slots: Vec<Option<u64>>,
 }
 
 impl WorkerThread {
     pub(super) fn new(context: WorkerContext, config: &NodeConfig, inbox: Arc<Mailbox<Event>>) -> Self {
-        let worker = Worker::new(context, Arc::clone(&config.settings), WorkerCounters::new(Counters::new()));
+        let mut worker =
+            Worker::new(context, Arc::clone(&config.settings), WorkerCounters::new(Counters::new()));
+        config.step.into_iter().for_each(|step| worker.set_step(step));
         let (events, batches, slots) = (Vec::new(), VecDeque::new(), Vec::new());
-        Self { worker, inbox, events, batches, turn_open: false, ticked_at: 0, slots }
+        Self { worker, inbox, events, batches, turn_open: false, ticked_at: 0, reads: 0, slots }
     }
 
     /// Takes new events from the inbox, if the hub is not waiting for its disk.

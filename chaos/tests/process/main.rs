@@ -3,6 +3,7 @@
 mod authentication;
 mod cut;
 mod failover;
+mod fleet;
 mod kill;
 mod load;
 mod set_up;
