@@ -21,6 +21,8 @@ const SNAPSHOT_STALL_TICKS: u32 = 40;
 
 /// Index of the snapshot that Raft waits for while the replication to a follower is paused. No follower reaches it.
 const PAUSED: u64 = u64::MAX;
+/// Bytes of an append without history under `Config::in_steps`. A leader fills the whole window of a follower in one turn.
+const STEP_APPEND_BYTES: u64 = 16 * 1024;
 
 /// Raft's state machine for one replica.
 pub(super) struct RaftNode {
@@ -49,7 +51,11 @@ impl RaftNode {
         storage: GroupStorage,
     ) -> raft::Result<Self> {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let node = RawNode::new(&raft_config(config, spec.replica, applied), storage, &logger)?;
+        let mut settings = raft_config(config, spec.replica, applied);
+        if config.in_steps && !spec.history {
+            settings.max_size_per_msg = settings.max_size_per_msg.min(STEP_APPEND_BYTES);
+        }
+        let node = RawNode::new(&settings, storage, &logger)?;
         let place = (spec.id, spec.replica);
         let election_timeouts = ElectionTimeouts { seed, place, ticks: config.election_ticks.clone() };
         let receiving_snapshot = BTreeMap::new();

@@ -216,6 +216,7 @@ impl Hub {
         self.receive_from_peers()?;
         // After a pause of the process, no request may be answered under the old lease.
         self.check_lease();
+        self.workers.limit_turn(requests, self.stop == StopPhase::Stopping);
         self.handle_requests(requests)?;
         feeds::send_unlogged(self);
         barriers::start_requested(self);

@@ -1,6 +1,7 @@
 //! Queues between the hub and the workers: the requests of the workers, and the events of the current turn for them.
 
 use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,12 +17,17 @@ use tokio::sync::oneshot;
 
 use crate::commit_interval::CommitInterval;
 
+/// Requests that one turn handles. Each changed filter counts as one.
+const TURN_REQUESTS_MAX: usize = 2_048;
+
 /// All queues of one hub.
 #[derive(Debug)]
 pub(crate) struct WorkerQueues {
     inbox: Arc<Mailbox<Request>>,
     pub(crate) interval: CommitInterval,
     queues: Vec<WorkerQueue>,
+    /// Requests that earlier turns have left, as they were taken from the inbox.
+    backlog: VecDeque<std::vec::IntoIter<Request>>,
 }
 
 /// Events for one worker, which it gets at the end of the turn.
@@ -54,6 +60,7 @@ impl WorkerQueues {
         Self {
             inbox,
             interval: CommitInterval::default(),
+            backlog: VecDeque::new(),
             queues: workers.into_iter().map(WorkerQueue::new).collect(),
         }
     }
@@ -74,6 +81,34 @@ impl WorkerQueues {
         if !self.inbox.poll(left, requests) && self.interval.is_empty() {
             self.inbox.wait(timeout - left, requests);
         }
+    }
+
+    /// Exchanges new requests for those that this turn handles. The requests of workers keep their order. The end of a write
+    /// never waits, because leases depend on it. The last turns handle all.
+    pub(crate) fn limit_turn(&mut self, requests: &mut Vec<Request>, is_last: bool) {
+        let weight =
+            |request: &Request| if let Request::Interest(changes) = request { changes.len() } else { 1 };
+        let mut room = if is_last { usize::MAX } else { TURN_REQUESTS_MAX };
+        if self.backlog.is_empty() && requests.iter().map(weight).sum::<usize>() <= room {
+            return;
+        }
+        let is_urgent = |request: &mut Request| {
+            matches!(request, Request::Written(..) | Request::Flushed(_) | Request::Query(_))
+        };
+        let urgent = requests.extract_if(.., is_urgent).collect();
+        self.backlog.push_back(std::mem::replace(requests, urgent).into_iter());
+        while room > 0
+            && let Some(first) = self.backlog.front_mut()
+        {
+            match first.next() {
+                Some(request) => {
+                    room = room.saturating_sub(weight(&request));
+                    requests.push(request);
+                }
+                None => drop(self.backlog.pop_front()),
+            }
+        }
+        self.wake_hub();
     }
 
     /// Number of workers.

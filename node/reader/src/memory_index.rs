@@ -7,7 +7,7 @@ use holdfast_node_base::message::records;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::{is_wildcard, matches_filter};
 
-use crate::index::{DENSE, first_of, segment_of};
+use crate::index::{DENSE, first_of, is_complete, segment_of};
 
 /// Reads of the same offsets after which a segment is indexed. One reader is faster without.
 const REREADS_MIN: u32 = 4;
@@ -60,6 +60,10 @@ impl MemoryIndex {
         if segment.rereads < REREADS_MIN || filters.iter().any(|filter| filter == "#") {
             return None;
         }
+        // A replica that still copies its history reports it as truncated.
+        if !is_complete(reader, partition) {
+            return None;
+        }
         self.bytes += segment.extend(reader, partition, start);
         let (end, mut offsets) = (start + segment.next, Vec::new());
         for filter in filters {
@@ -87,7 +91,7 @@ impl Segment {
         let entries =
             match (from < end).then(|| reader.read(partition.group(), Offset::new(from), READ_BYTES)) {
                 Some(Ok(entries)) => entries,
-                Some(Err(ReadError::Truncated { first })) => {
+                Some(Err(ReadError::Truncated { first })) if is_complete(reader, partition) => {
                     self.next = first.get().min(end) - start;
                     return 0;
                 }

@@ -44,8 +44,22 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Warns if the settings name other routing rules than the cluster has.
-    pub(super) fn check_routing_rules(&self, config: &Config) {
+    /// Warns of settings that count only at the founding, if the cluster has others.
+    pub(super) fn check_founding_settings(&self, config: &Config) {
+        let Identity { partitions, session_groups, .. } = self.identity;
+        let is_expected = config
+            .settings
+            .iter()
+            .any(|one| one.key == "nodes_expected" && one.source != holdfast_node_config::Source::Default);
+        if is_expected
+            && (config.partitions > partitions.into() || config.session_groups > session_groups.into())
+        {
+            tracing::warn!(
+                partitions,
+                session_groups,
+                "nodes_expected does nothing: the cluster was founded with fewer groups"
+            );
+        }
         let (set, founded) = (config.routing_rules.texts(), &self.identity.routing_rules);
         if !set.is_empty() && set != founded.as_slice() {
             tracing::warn!("routing_rules has no effect: the cluster was founded with {founded:?}");

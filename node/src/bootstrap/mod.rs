@@ -219,7 +219,11 @@ impl Node {
         let shares = descriptors::share(config.workers)?;
         let mut config = config.clone();
         let clients = config.mqtt.connections_max.unwrap_or(usize::MAX).min(shares.clients());
-        config.mqtt.connections_max = Some(clients);
+        if config.mqtt.connections_max.replace(clients) > Some(clients) {
+            tracing::warn!(
+                "the limit of open files is too low for mqtt.connections_max; raise it (ulimit -n)"
+            );
+        }
         let node = Self::start_threads(&config, failed, stopping, shares, ThreadHooks::default())?;
         tracing::info!("up to {clients} clients can connect to this node (mqtt.connections_max, ulimit -n)");
         Ok(node)
@@ -276,7 +280,7 @@ impl Node {
         let held = socket.try_clone().ok();
         let formation = FormationContext { config, clock: &clock, inbox: &inbox, stopping };
         let membership = formation.join_or_found(socket, seed)?;
-        membership.check_routing_rules(config);
+        membership.check_founding_settings(config);
         let _socket = held.filter(|_| membership.link.is_none());
         let mut foreign_check = ForeignClusterCheck::new(&membership, config, &clock);
         let channels =

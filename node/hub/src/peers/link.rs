@@ -91,9 +91,18 @@ impl Peers {
 
     /// Takes everything that has arrived. The caller returns the emptied list with [`Peers::reuse`].
     pub(crate) fn receive(&mut self, now: Duration) -> Vec<Incoming> {
-        self.received_at = now;
+        let is_first = std::mem::replace(&mut self.received_at, now).is_zero();
         let mut incoming = std::mem::take(&mut self.incoming);
         self.net.take(&mut incoming);
+        if is_first {
+            // They came while this node loaded its state. A leader would send entries again for the answer to each.
+            incoming.retain(|one| match one {
+                Incoming::Frame { frame: Frame::App(bytes), .. } => {
+                    !super::peer_message::is_node_heartbeat(bytes)
+                }
+                other => !matches!(other, Incoming::Frame { frame: Frame::Raft(_), .. }),
+            });
+        }
         incoming.append(&mut self.loopback);
         incoming
     }

@@ -25,12 +25,14 @@ use crate::peers::producer_gate::ProducerGate;
 use crate::worker_queues::WorkerQueues;
 
 /// Operations of one entry. A replica applies an entry without a pause.
-const ENTRY_OPS_MAX: usize = 128;
+const ENTRY_OPS_MAX: usize = 64;
+/// Operations that count as one, of the kinds that come in runs and do little.
+const LIGHT_OPS: usize = 16;
 /// Operations that a node has at the leader of one session group, which applies them in one turn. Further ones wait here.
-const SENT_OPS_MAX: usize = 256;
+const SENT_OPS_MAX: usize = 128;
 
 fn operations(tag: &OnCommit) -> usize {
-    if let OnCommit::Ops(tags) = tag { tags.len() } else { 0 }
+    if let OnCommit::Ops(tags) = tag { tags.len().min(ENTRY_OPS_MAX) } else { 0 }
 }
 
 /// Proposals of one boot epoch: those that are packed in this turn, and those that are not committed yet.
@@ -373,19 +375,23 @@ pub(crate) fn reversed(batch: PublishBatch) -> PublishBatch {
 
 /// Divides operations into groups that fit an entry.
 fn chunks(ops: Vec<Op>) -> Vec<Ops> {
-    let (mut chunks, mut bytes) = (Vec::new(), 0);
+    let (mut chunks, mut bytes, mut weight) = (Vec::new(), 0, 0);
     for op in ops {
         let length = op.encoded_len();
+        let is_light = matches!(op.kind, Some(Kind::Release(_) | Kind::OutboxDone(_)));
         match chunks.last_mut() {
-            Some(Ops { ops, .. }) if bytes + length <= ENTRY_BYTES_MAX && ops.len() < ENTRY_OPS_MAX => {
+            Some(Ops { ops, .. })
+                if bytes + length <= ENTRY_BYTES_MAX && weight < ENTRY_OPS_MAX * LIGHT_OPS =>
+            {
                 ops.push(op)
             }
             _ => {
                 chunks.push(Ops { ops: vec![op], received: 0 });
-                bytes = 0;
+                (bytes, weight) = (0, 0);
             }
         }
         bytes += length;
+        weight += if is_light { 1 } else { LIGHT_OPS };
     }
     chunks
 }

@@ -69,7 +69,7 @@ impl OutboxProgress {
         }
         let at = StateMachines::session_index(group);
         let seen = self.deferred.remove(&group).unwrap_or(self.started[at]);
-        let mut new = groups.machines.sessions[at].outbox().entries_after(seen);
+        let mut new = groups.machines.sessions[at].outbox().entries_after(seen).take(STARTED_MAX);
         match new
             .try_fold(seen, |_, (number, entry)| matches!(entry.task, Some(Task::Event(_))).then_some(number))
         {

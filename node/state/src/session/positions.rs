@@ -112,19 +112,42 @@ impl Positions {
         if self.reference.is_some() { Self { base: Arc::default(), ..self.clone() } } else { self.clone() }
     }
 
-    /// Tag and values of the only field that is encoded.
-    fn field(&self) -> (u32, impl Iterator<Item = u64>) {
-        let reference = self.reference.as_deref().filter(|_| self.is_empty());
-        let of_reference = reference.into_iter().flat_map(|VectorReference { number, differences }| {
-            let pairs = differences.iter().flat_map(|(index, added)| [*index, added.cast_unsigned()]);
-            std::iter::once(*number).chain(pairs.map(u64::from))
-        });
-        let pairs = self.iter().flat_map(|position| [position.partition.into(), position.next]);
-        (if reference.is_some() { TAG_REFERENCE } else { TAG_POSITIONS }, pairs.chain(of_reference))
+    /// The reference, if it is encoded in the place of the positions.
+    fn encoded_reference(&self) -> Option<&VectorReference> {
+        self.reference.as_deref().filter(|_| self.is_empty())
+    }
+
+    /// Tag of the only field that is encoded.
+    fn tag(&self) -> u32 {
+        if self.encoded_reference().is_some() { TAG_REFERENCE } else { TAG_POSITIONS }
+    }
+
+    /// Visits the values of that field.
+    fn for_each_value(&self, mut visit: impl FnMut(u64)) {
+        if let Some(VectorReference { number, differences }) = self.encoded_reference() {
+            visit(*number);
+            for (index, added) in differences {
+                visit((*index).into());
+                visit(added.cast_unsigned().into());
+            }
+        }
+        let visit_position = |Position { partition, next }| {
+            visit(partition.into());
+            visit(next);
+        };
+        if self.differences().is_empty() {
+            self.base.iter().copied().for_each(visit_position);
+        } else {
+            self.iter().for_each(visit_position);
+        }
     }
 
     fn field_bytes(&self) -> usize {
-        self.field().1.map(encoding::encoded_len_varint).sum()
+        let mut bytes = 0;
+        self.for_each_value(|value| {
+            bytes += if value < 0x80 { 1 } else { encoding::encoded_len_varint(value) }
+        });
+        bytes
     }
 }
 
@@ -153,11 +176,20 @@ const TAG_REFERENCE: u32 = 2;
 
 impl prost::Message for Positions {
     fn encode_raw(&self, out: &mut impl BufMut) {
-        let ((tag, values), bytes) = (self.field(), self.field_bytes());
+        let (tag, bytes) = (self.tag(), self.field_bytes());
         if bytes > 0 {
             encoding::encode_key(tag, WireType::LengthDelimited, out);
             encoding::encode_varint(bytes as u64, out);
-            values.for_each(|value| encoding::encode_varint(value, out));
+            // One write for all: the buffer copies each of its writes with a call.
+            let mut field = smallvec::SmallVec::<[u8; 256]>::with_capacity(bytes);
+            self.for_each_value(|mut value| {
+                while value >= 0x80 {
+                    field.push(value as u8 | 0x80);
+                    value >>= 7;
+                }
+                field.push(value as u8);
+            });
+            out.put_slice(&field);
         }
     }
 
@@ -187,7 +219,7 @@ impl prost::Message for Positions {
     fn encoded_len(&self) -> usize {
         match self.field_bytes() {
             0 => 0,
-            bytes => encoding::key_len(self.field().0) + encoding::encoded_len_varint(bytes as u64) + bytes,
+            bytes => encoding::key_len(self.tag()) + encoding::encoded_len_varint(bytes as u64) + bytes,
         }
     }
 

@@ -66,14 +66,16 @@ fn a_node_that_may_open_too_few_files_says_how_many_it_needs() {
 
 #[test]
 fn a_node_admits_as_many_clients_as_it_says_and_tells_the_next_why_not() {
-let (_home, node) = small_node();
-let line = node.trace.wait(|line| line.contains("clients can connect")).unwrap();
-let count: u32 = line.split("up to ").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok()).unwrap();
-let _clients: Vec<_> = (0..count).map(|number| node.clean(5, &number.to_string())).collect();
-assert_eq!(node.open(5).connect(common::wire::Connect::clean("late")), (false, 0x97));
-assert!(node.trace.wait(|line| line.contains("the node is full (mqtt.connections_max, ulimit -n)")).is_some());
+    let (_home, node) = small_node();
+    let line = node.trace.wait(|line| line.contains("clients can connect")).unwrap();
+    let count: u32 =
+        line.split("up to ").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok()).unwrap();
+    let _clients: Vec<_> = (0..count).map(|number| node.clean(5, &number.to_string())).collect();
+    assert_eq!(node.open(5).connect(common::wire::Connect::clean("late")), (false, 0x97));
+    assert!(
+        node.trace.wait(|line| line.contains("the node is full (mqtt.connections_max, ulimit -n)")).is_some()
+    );
 }
-
 
 #[test]
 fn a_takeover_of_one_client_id_shuts_out_no_client_id_that_was_made_to_look_like_it() {

@@ -16,6 +16,8 @@ pub struct Lag {
     pub fed_from: u64,
     /// Messages below this offset have waited for the retained ones of a new subscription.
     pub(crate) held_to: u64,
+    /// Whether it began with a resume or a gap, and not with a message. Then few records may match, and an index is cheaper than the tail.
+    pub(crate) prefers_index: bool,
 }
 
 impl Lag {
@@ -30,6 +32,14 @@ impl Lag {
 
     /// A lag for which the log reader was not asked yet.
     pub fn new(partition: u16, next: u64) -> Self {
-        Self { partition, next, reading: false, requested_to: u64::MAX, fed_from: 0, held_to: 0 }
+        Self {
+            partition,
+            next,
+            reading: false,
+            requested_to: u64::MAX,
+            fed_from: 0,
+            held_to: 0,
+            prefers_index: false,
+        }
     }
 }

@@ -325,7 +325,7 @@ impl Worker {
             delivery::TAG_RESEND => delivery::resends_read(conns, delivery, key, answer),
             delivery::TAG_ASSIGNED => delivery::assigned_read(conns, delivery, key, answer),
             _ => {
-                if let Err(close) = delivery::log_read(conns, delivery, key, answer) {
+                if let Err(close) = self.catch_up.log_read(conns, delivery, key, answer) {
                     self.close(key, close);
                 }
             }
@@ -381,6 +381,7 @@ impl Worker {
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
         check_holds(&mut self.delivery, &mut self.conns);
+        self.delivery.shared_reads.release_late(&mut self.conns);
         self.conns.resume_limited();
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.
@@ -479,6 +480,7 @@ fn session_of(event: &Event) -> Option<ConnectionKey> {
         Event::Retained(page) => Some(page.connection),
         Event::Replay(page) => Some(page.connection),
         Event::Read(answer) => answer.connection,
+        Event::Assign(assign) => Some(assign.connection),
         _ => None,
     }
 }

@@ -208,6 +208,11 @@ fn start_lag(conns: &mut Connections, slot: u32, LogPosition { partition, offset
     let follows = conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition));
     if follows && reads(conns, slot, Partition::new(partition)) {
         conns.start_lag(slot, partition, offset);
+        conns
+            .session_at(slot)
+            .and_then(|session| session.outbound.lag(partition))
+            .into_iter()
+            .for_each(|lag| lag.prefers_index = true);
         conns.schedule_catch_up(slot);
     }
 }

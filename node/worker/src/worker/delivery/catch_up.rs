@@ -56,11 +56,31 @@ enum Stop {
 impl CatchUp {
     /// End of turn: every listed session reads on. Those that have more to read are listed again.
     pub(in crate::worker) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
-        for _ in 0..conns.catching_up().min(conns.env.step) {
+        for _ in 0..conns.catching_up().min(conns.env.step.div_ceil(2)) {
             let Some(slot) = conns.next_catching_up() else { return };
             broadcasts::settle(conns, delivery, slot);
             self.catch_up(conns, delivery, slot);
         }
+    }
+
+    /// As [`log_read`]. A session that has used the index reads the rest of the tail at once, while that is short.
+    pub(in crate::worker) fn log_read(
+        &mut self,
+        conns: &mut Connections,
+        delivery: &mut Delivery,
+        key: ConnectionKey,
+        answer: &ReadAnswer,
+    ) -> Result<(), Close> {
+        log_read(conns, delivery, key, answer)?;
+        let lag = conns
+            .open_session(key)
+            .outbound
+            .lag(answer.partition.get())
+            .filter(|lag| lag.next >= lag.fed_from);
+        if lag.is_some_and(|lag| std::mem::take(&mut lag.prefers_index)) {
+            self.catch_up(conns, delivery, key.slot);
+        }
+        Ok(())
     }
 
     fn catch_up(&mut self, conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
@@ -100,7 +120,7 @@ fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: u32) -> boo
         match stop {
             Stop::CaughtUp => {
                 lags.swap_remove(at);
-                if lags.is_empty() && lag.fed_from > 0 {
+                if lags.is_empty() && (lag.prefers_index || lag.fed_from > 0) {
                     *lags = Vec::new();
                 }
                 conns.window_changed(slot);
@@ -131,7 +151,9 @@ fn read_tail(
 ) -> (Stop, u64) {
     let (mut next, end) = (lag.next, held_from(conns, slot, lag.partition));
     while next < end {
-        let uses_index = next + MISSED_MAX < lag.fed_from && delivery.subscriptions.len() > conns.env.step;
+        let uses_index = lag.prefers_index
+            && next + MISSED_MAX < delivery.tails.next(lag.partition)
+            && delivery.subscriptions.len() > conns.env.step;
         let read = if uses_index { TailRead::Missing } else { delivery.tails.read(&Lag { next, ..lag }) };
         let entry = match read {
             TailRead::Entry(entry) => Arc::clone(entry),
@@ -231,7 +253,7 @@ fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32,
 /// # Errors
 /// The reason to close the connection if messages were truncated that its session had not read, and the session is not
 /// durable.
-pub(in crate::worker) fn log_read(
+fn log_read(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,

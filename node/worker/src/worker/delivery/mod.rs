@@ -44,7 +44,7 @@ use large_outputs::{LargeOutputs, content_bytes};
 use qos0_queues::Qos0Queues;
 
 pub(super) use assigned::{TAG_ASSIGNED, assigned_read};
-pub(super) use catch_up::{CatchUp, log_read};
+pub(super) use catch_up::CatchUp;
 pub(super) use holds::{check_holds, replays_changed};
 pub(super) use log_replay::{hold_newer_messages, log_page, positions};
 pub(super) use resend::{TAG_RESEND, resends_read};

@@ -105,7 +105,7 @@ pub(in crate::worker) fn finish_restore(
         }
     }
     for lag in &mut conns.open_session(key).outbound.lags {
-        lag.fed_from = delivery.tails.next(lag.partition);
+        (lag.fed_from, lag.prefers_index) = (delivery.tails.next(lag.partition), true);
     }
     hold_newer_messages(conns, delivery, key.slot);
     conns.open_session(key).outbound.commit.restoring = false;

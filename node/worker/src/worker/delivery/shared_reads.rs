@@ -18,6 +18,8 @@ use crate::worker::tail::Tails;
 const TAG_SHARED: u64 = 1 << 40;
 /// Ranges that are kept; then all are forgotten.
 const RANGES_MAX: usize = 4_096;
+/// Milliseconds after which nobody waits for a read any more: it may have met a damaged entry that others do not need.
+const WAIT_MAX: u64 = 5_000;
 /// Filters of a read, and their bytes, above which it is not shared.
 const FILTERS_MAX: usize = 8;
 const FILTER_BYTES_MAX: usize = 1_024;
@@ -30,7 +32,7 @@ type ReadKey = (u16, Arc<[String]>);
 pub(in crate::worker) struct SharedReads {
     unmatched: BTreeMap<ReadKey, Unmatched>,
     /// Sessions that wait for the read of another one.
-    waiting: BTreeMap<ReadKey, Vec<ConnectionKey>>,
+    waiting: BTreeMap<ReadKey, Waiting>,
     /// First offset and key of the open reads, by tag.
     open: BTreeMap<u64, (u64, ReadKey)>,
 }
@@ -42,6 +44,13 @@ struct Unmatched {
     follows_match: bool,
     /// Whether the last read has found a match. The next one likely does too, so nobody waits for it.
     is_dense: bool,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    sessions: Vec<ConnectionKey>,
+    /// Monotonic, ms.
+    until: u64,
 }
 
 /// How a session gets on in the log.
@@ -73,16 +82,38 @@ impl SharedReads {
             return Plan::Read(0);
         }
         match self.waiting.get_mut(&key) {
-            Some(_) if known.is_some_and(|known| known.is_dense) => Plan::Read(0),
+            Some(waiting)
+                if conns.env.now.monotonic >= waiting.until || known.is_some_and(|known| known.is_dense) =>
+            {
+                Plan::Read(0)
+            }
             Some(waiting) => {
-                waiting.push(session);
+                waiting.sessions.push(session);
                 Plan::Wait
             }
             None => {
                 let tag = TAG_SHARED | conns.env.next_request();
-                self.waiting.insert(key.clone(), Vec::new());
+                self.waiting.insert(
+                    key.clone(),
+                    Waiting { sessions: Vec::new(), until: conns.env.now.monotonic + WAIT_MAX },
+                );
                 self.open.insert(tag, (from, key));
                 Plan::Read(tag)
+            }
+        }
+    }
+
+    /// Lets the sessions read for themselves that have waited too long.
+    pub(in crate::worker) fn release_late(&mut self, conns: &mut Connections) {
+        let now = conns.env.now.monotonic;
+        for ((partition, _), waiting) in self.waiting.iter_mut().filter(|(_, waiting)| now >= waiting.until) {
+            for session in std::mem::take(&mut waiting.sessions) {
+                let Some(lag) = conns.session(session).and_then(|session| session.outbound.lag(*partition))
+                else {
+                    continue;
+                };
+                lag.reading = false;
+                conns.schedule_catch_up(session.slot);
             }
         }
     }
@@ -113,7 +144,7 @@ impl SharedReads {
             new.follows_match = if old.range.start <= start { old.follows_match } else { new.follows_match };
             new.range = start.min(old.range.start)..new.range.end.max(old.range.end);
         }
-        for session in self.waiting.remove(&key).unwrap_or_default() {
+        for session in self.waiting.remove(&key).unwrap_or_default().sessions {
             let Some(lag) = conns.session(session).and_then(|session| session.outbound.lag(key.0)) else {
                 continue;
             };
@@ -167,5 +198,17 @@ mod tests {
             [20, 15].map(|from| reads.plan(&mut conns, before.0, key.clone(), from)),
             [Plan::Skip(100), Plan::Read(0)]
         );
+    }
+
+    #[test]
+    fn a_read_that_hangs_holds_up_others_only_for_a_while() {
+        let (mut conns, mut reads) = (Connections::sample(), SharedReads::default());
+        let (key, session): (ReadKey, _) =
+            ((1, ["#".to_owned()].into()), conns.add_client("a", holdfast_codec::Version::V5, 60));
+        conns.start_lag(session.slot, 1, 9);
+        assert_eq!([0, 9].map(|from| reads.plan(&mut conns, session, key.clone(), from))[1], Plan::Wait);
+        conns.env.now.monotonic += WAIT_MAX;
+        reads.release_late(&mut conns);
+        assert_eq!((conns.catching_up(), reads.plan(&mut conns, session, key, 9)), (1, Plan::Read(0)));
     }
 }
