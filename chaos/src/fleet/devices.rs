@@ -102,7 +102,11 @@ impl Devices {
                     began_at: now,
                 });
             }
-            Command::DelayAcks(millis) => self.ack_delay = millis,
+            Command::DelayAcks(millis) => {
+                self.ack_delay = millis;
+                self.unacknowledged.shrink_to_fit();
+                self.unacknowledged.reserve(if millis > 0 { self.clients.len() } else { 0 });
+            }
             Command::Leave(ends_at) => self.leaving = (0..self.clients.len() as u32, ends_at),
             Command::Status | Command::Received | Command::Begin { .. } => {}
         }
@@ -117,7 +121,7 @@ impl Devices {
     pub(super) fn send(&mut self, worker: &mut Worker) {
         std::mem::take(&mut self.deferred).into_iter().for_each(|key| self.input(worker, key, |_| {}));
         let now = worker.now;
-        for _ in 0..16 * TURN_MAX {
+        for _ in 0..8 * TURN_MAX {
             let Some(message) = self.unacknowledged.pop_front_if(|first| first.due_at <= now.monotonic)
             else {
                 break;

@@ -64,8 +64,6 @@ pub(crate) struct Replica {
     own_node: Option<NodeId>,
     /// Whether the members have changed since they were last written.
     members_changed: bool,
-    /// Whether it applies one entry at a time while it does not lead. A leader applies each entry before its followers do.
-    applies_in_steps: bool,
 }
 
 /// Loaded data with which a replica starts.
@@ -104,7 +102,6 @@ impl Replica {
             own_node: progress.members.node(spec.replica),
             peers: Peers::new(*config.election_ticks.start()),
             members_changed: true,
-            applies_in_steps: config.in_steps && !spec.history,
             spec,
             raft,
             journal,
@@ -297,7 +294,8 @@ impl Replica {
             self.take_ready(writes, effects)?;
         }
         if self.may_apply() {
-            let is_step = self.applies_in_steps && !self.leads();
+            // A leader applies each entry before its followers do.
+            let is_step = self.raft.in_steps && !self.leads();
             self.apply_committed(
                 if is_step { self.progress.applied.next() } else { self.unsynced.committed },
                 effects,

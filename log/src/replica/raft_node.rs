@@ -38,6 +38,8 @@ pub(super) struct RaftNode {
     early_responses: BTreeMap<u64, eraftpb::Message>,
     /// Number of the last request for a read index. It begins with the seed, so that another start uses others.
     read_attempt: u64,
+    /// Whether the replica applies one entry at a time while it does not lead.
+    pub(super) in_steps: bool,
     sabotage: Option<Sabotage>,
 }
 
@@ -52,7 +54,8 @@ impl RaftNode {
     ) -> raft::Result<Self> {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut settings = raft_config(config, spec.replica, applied);
-        if config.in_steps && !spec.history {
+        let in_steps = config.in_steps && !spec.history;
+        if in_steps {
             settings.max_size_per_msg = settings.max_size_per_msg.min(STEP_APPEND_BYTES);
         }
         let node = RawNode::new(&settings, storage, &logger)?;
@@ -67,6 +70,7 @@ impl RaftNode {
             receiving_snapshot,
             acknowledged: None,
             read_attempt: seed,
+            in_steps,
             sabotage: config.sabotage,
         };
         raft.set_election_timeout();

@@ -373,7 +373,7 @@ pub struct StartArgs {
     /// Nodes to which the cluster will grow; sizes it at founding [default: the seeds]
     #[arg(long, value_name = "N")]
     pub nodes_expected: Option<String>,
-    /// Partitions of the message log, fixed at founding [default: 16, more above 8 nodes]
+    /// Partitions of the message log, fixed at founding; more above 8 nodes [default: 16]
     #[arg(long, value_name = "N")]
     pub partitions: Option<String>,
     /// Replicas of all data, at most one per node, fixed at founding [default: 3]

@@ -150,7 +150,8 @@ impl Bench {
             }
             self.requests
                 .extend(ops.into_iter().map(|op| Request::UnansweredSessionOp { group, op: Box::new(op) }));
-            if number % 1_000 == 999 {
+            // No more than a turn takes.
+            if number % 500 == 499 {
                 self.turn();
             }
         }

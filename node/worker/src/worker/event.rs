@@ -86,7 +86,7 @@ impl Worker {
             Event::ChangeSubscription(key, change) => {
                 change_subscription(conns, delivery, &mut self.requests, key, *change)
             }
-            Event::Feed(request) => self.feeds.handle(conns, request, self.stopping),
+            Event::Feed(request) => self.feeds.handle(conns, request, self.walks.stopping),
             Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
             Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
             Event::Stop => walks::stop(self),

@@ -207,7 +207,7 @@ impl Worker {
     fn connect(&mut self, key: ConnectionKey, connect: &Connect<'_>) -> Result<(), Close> {
         client_log::connect_received(&mut self.conns, key, connect.client_id);
         let (policy, env) = (self.conns.policy(key), &self.conns.env);
-        let unavailable = self.stopping || env.context.boot == 0 || self.walks.boot_change.is_some();
+        let unavailable = self.walks.stopping || env.context.boot == 0 || self.walks.boot_change.is_some();
         let checked = if unavailable {
             Err(ReasonCode::ServerUnavailable)
         } else {

@@ -113,7 +113,6 @@ pub struct Worker {
     feeds: Feeds,
     wheel: Wheel,
     walks: walks::Walks,
-    stopping: bool,
 }
 
 impl Worker {
@@ -135,7 +134,6 @@ impl Worker {
             feeds: Feeds::default(),
             wheel: Wheel::default(),
             walks: walks::Walks::default(),
-            stopping: false,
             conns: Connections::new(env),
         }
     }
@@ -188,7 +186,7 @@ impl Worker {
     /// Whether the worker is stopping and has neither connections nor requests left.
     pub fn has_ended(&self) -> bool {
         let sent = self.conns.env.out.requests.is_empty();
-        self.stopping && self.conns.is_empty() && self.closing.is_empty() && sent
+        self.walks.stopping && self.conns.is_empty() && self.closing.is_empty() && sent
     }
 
     /// Whether the next turn has work that waits for nothing.

@@ -45,8 +45,15 @@ struct Cached {
 /// The receivers of a message.
 pub(super) struct Matches {
     pub(super) receivers: Rc<[Receiver]>,
-    /// Of a broadcast: the slots of its sessions, once for each subscription. `receivers` has only shared subscriptions then.
-    pub(super) slots: Vec<u32>,
+    /// The sessions of a broadcast. `receivers` has only shared subscriptions then.
+    pub(super) broadcast: Option<SlotSet>,
+}
+
+/// Slots among which some sessions are.
+#[derive(Debug)]
+pub(super) enum SlotSet {
+    Listed(Vec<u32>),
+    Below(u32),
 }
 
 /// One receiver of a message. Overlapping subscriptions of a session are one receiver.
@@ -177,7 +184,7 @@ impl SubscriptionIndex {
     fn cached(&self, at: usize, topic: &str) -> Option<Matches> {
         let cached = self.cache.get(at)?.as_ref()?;
         (cached.version == self.trie.version() && is_same(&cached.topic, topic))
-            .then(|| Matches { receivers: Rc::clone(&cached.receivers), slots: Vec::new() })
+            .then(|| Matches { receivers: Rc::clone(&cached.receivers), broadcast: None })
     }
 
     #[inline(never)]
@@ -191,11 +198,20 @@ impl SubscriptionIndex {
         self.found.clear();
         self.trie.matches(topic, &mut self.found);
         if self.found.len() > conns.env.receivers_max {
-            let mut slots = Vec::with_capacity(self.found.len());
-            slots.extend(
-                self.found.extract_if(.., |value| *value & SHARE == 0).map(|value| (value >> 32) as u32),
-            );
-            return Matches { receivers: merge(&self.found, topic, conns).into(), slots };
+            // A list of most slots would only take time and memory.
+            let slots = if 8 * self.found.len() > conns.slot_bound() {
+                SlotSet::Below(conns.slot_bound() as u32)
+            } else {
+                SlotSet::Listed(
+                    self.found
+                        .iter()
+                        .filter(|value| *value & SHARE == 0)
+                        .map(|value| (value >> 32) as u32)
+                        .collect(),
+                )
+            };
+            self.found.retain(|value| value & SHARE != 0);
+            return Matches { receivers: merge(&self.found, topic, conns).into(), broadcast: Some(slots) };
         }
         self.found.sort_unstable();
         let receivers: Rc<[Receiver]> = merge(&self.found, topic, conns).into();
@@ -203,7 +219,7 @@ impl SubscriptionIndex {
             self.cache.resize_with(CACHE_ENTRIES, || None);
         }
         self.cache[at] = Some(Cached { topic: topic.into(), version, receivers: Rc::clone(&receivers) });
-        Matches { receivers, slots: Vec::new() }
+        Matches { receivers, broadcast: None }
     }
 }
 

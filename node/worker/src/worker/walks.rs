@@ -21,6 +21,7 @@ pub(super) struct Walks {
     next_slot: u32,
     /// The rate limits at the last change of access.
     limits: Option<Arc<Limits>>,
+    pub(super) stopping: bool,
     /// While it is set, the worker does nothing but close connections.
     pub(super) boot_change: Option<BootChange>,
 }
@@ -91,7 +92,7 @@ pub(super) fn count_closed(worker: &mut Worker, question: Arc<CountClosed>) {
 
 /// Closes all connections, because the node stops.
 pub(super) fn stop(worker: &mut Worker) {
-    worker.stopping = true;
+    worker.walks.stopping = true;
     begin(worker, [Walk::Stop]);
 }
 

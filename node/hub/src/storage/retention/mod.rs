@@ -37,7 +37,9 @@ pub(crate) struct Retention {
     next_round: Duration,
     partitions: BTreeMap<Partition, LedPartition>,
     searches: FloorSearches,
+    /// End of the current tick, and the time that searches have had in it.
     search_at: Duration,
+    search_time: Duration,
     /// Session groups that have not reported in this round.
     missing: BTreeSet<GroupId>,
     /// Session groups with an open query.
@@ -64,6 +66,7 @@ impl Retention {
             partitions: BTreeMap::new(),
             searches: FloorSearches::default(),
             search_at: Duration::ZERO,
+            search_time: Duration::ZERO,
             missing: BTreeSet::new(),
             asked: BTreeSet::new(),
             ask_at: Duration::ZERO,
@@ -139,9 +142,12 @@ pub(crate) fn advance(hub: &mut Hub, now: Duration) {
     }
     let own = &mut hub.maintenance.retention;
     if now >= own.search_at {
-        own.search_at = now + crate::TICK;
-        let until = hub.clock.monotonic() + SEARCH_TIME;
-        while own.searches.step(now, &hub.groups) && hub.clock.monotonic() < until {}
+        (own.search_at, own.search_time) = (now + crate::TICK, Duration::ZERO);
+    }
+    let began = hub.clock.monotonic();
+    if own.search_time < SEARCH_TIME && own.searches.step(now, &hub.groups) {
+        own.search_time += hub.clock.monotonic() - began;
+        hub.workers.wake_hub();
     }
     if own.missing.is_empty() || now < own.ask_at {
         return;

@@ -13,7 +13,7 @@ use crate::groups::table::Groups;
 use crate::integrations::LimitedFloor;
 use crate::peers::leader_queries::{LeaderQuery, QueryOrigin};
 
-/// Positions that are searched between two looks at the clock. A filter with wildcards has one in
+/// Positions that are searched in one turn, so that the search delays nothing else. A filter with wildcards has one in
 /// every partition.
 const SEARCHED_MAX: usize = 2_048;
 /// Time for which the result of a search answers all nodes.

@@ -13,7 +13,7 @@ use holdfast_node_base::routing::Partition;
 use super::Delivery;
 use crate::worker::connections::Connections;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
-use crate::worker::subscription_index::live_receiver;
+use crate::worker::subscription_index::{SlotSet, live_receiver};
 
 /// Unfinished broadcasts, and their bytes. Beyond either the oldest is finished in one turn, which slows the publishers down.
 const OPEN_MAX: usize = 256;
@@ -30,13 +30,7 @@ struct Broadcast {
     number: u64,
     content: Content,
     /// Slots that no step has reached.
-    slots: Slots,
-}
-
-#[derive(Debug)]
-enum Slots {
-    Listed(Vec<u32>),
-    Below(u32),
+    slots: SlotSet,
 }
 
 #[derive(Debug)]
@@ -75,8 +69,8 @@ impl Broadcasts {
 
     fn is_over_limit(&self) -> bool {
         let bytes = |one: &Broadcast| match (&one.content, &one.slots) {
-            (Content::Message { record, .. }, Slots::Listed(slots)) => record.len() + size_of_val(&**slots),
-            (Content::Message { record, .. }, Slots::Below(_)) => record.len(),
+            (Content::Message { record, .. }, SlotSet::Listed(slots)) => record.len() + size_of_val(&**slots),
+            (Content::Message { record, .. }, SlotSet::Below(_)) => record.len(),
             _ => 0,
         };
         self.0.len() > OPEN_MAX || self.0.iter().skip(1).map(bytes).sum::<usize>() > OPEN_BYTES_MAX
@@ -88,7 +82,7 @@ pub(super) fn add_message(
     conns: &mut Connections,
     delivery: &mut Delivery,
     message: Message<'_>,
-    slots: Vec<u32>,
+    slots: SlotSet,
 ) {
     let mut record = Vec::new();
     message.record.encode(&mut record);
@@ -96,24 +90,19 @@ pub(super) fn add_message(
         Origin::Qos0 { stamp } => Source::Qos0 { stamp },
         Origin::Log(LogRecord { position, entry }) => Source::Log(position, Arc::clone(entry)),
     };
-    // A list of most slots would only take memory.
-    let slots = if 4 * slots.len() > conns.slot_bound() {
-        Slots::Below(conns.slot_bound() as u32)
-    } else {
-        Slots::Listed(slots)
-    };
+
     add(conns, delivery, Content::Message { record, expiry: message.expiry, source }, slots);
 }
 
 /// Begins to tell all sessions of a gap.
 pub(super) fn add_gap(conns: &mut Connections, delivery: &mut Delivery, from: LogPosition) {
-    add(conns, delivery, Content::Gap(from), Slots::Below(conns.slot_bound() as u32));
+    add(conns, delivery, Content::Gap(from), SlotSet::Below(conns.slot_bound() as u32));
     if conns.slot_bound() <= conns.env.step {
         step(conns, delivery);
     }
 }
 
-fn add(conns: &mut Connections, delivery: &mut Delivery, content: Content, slots: Slots) {
+fn add(conns: &mut Connections, delivery: &mut Delivery, content: Content, slots: SlotSet) {
     conns.index.newest.broadcast += 1;
     delivery.broadcasts.0.push_back(Broadcast { number: conns.index.newest.broadcast, content, slots });
     while delivery.broadcasts.is_over_limit() {
@@ -141,8 +130,8 @@ fn continue_oldest(
 ) -> usize {
     let Some(oldest) = delivery.broadcasts.0.front_mut() else { return 0 };
     let (slots, is_last) = match &mut oldest.slots {
-        Slots::Listed(all) => (all.split_off(all.len().saturating_sub(count)), all.is_empty()),
-        Slots::Below(end) => {
+        SlotSet::Listed(all) => (all.split_off(all.len().saturating_sub(count)), all.is_empty()),
+        SlotSet::Below(end) => {
             let first = end.saturating_sub(count as u32);
             ((first..std::mem::replace(end, first)).collect(), first == 0)
         }

@@ -156,7 +156,7 @@ impl Delivery {
         dispatcher: &mut Dispatcher,
         message: Message<'_>,
     ) {
-        let Matches { receivers, slots } = self.subscriptions.receivers(message.record.topic, conns);
+        let Matches { receivers, broadcast } = self.subscriptions.receivers(message.record.topic, conns);
         if !self.broadcasts.is_empty() {
             receivers
                 .iter()
@@ -175,7 +175,7 @@ impl Delivery {
             }
             self.deliver_to(conns, receiver, message);
         }
-        if !slots.is_empty() {
+        if let Some(slots) = broadcast {
             broadcasts::add_message(conns, self, message, slots);
         }
     }
