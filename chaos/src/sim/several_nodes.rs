@@ -60,6 +60,9 @@ pub(super) fn connect_clients(world: &mut World, sim: &Sim) {
 
 /// Runs the steps with faults.
 pub(super) fn run_storm(world: &mut World, sim: &Sim) {
+    if sim.seed.is_multiple_of(16) {
+        crash_behind_silent_subscriber(world);
+    }
     let rates = FaultRates::draw(world, sim.steps);
     let (mut rot, mut targeted) = (Rot::draw(sim), TargetedFaults::draw(sim));
     let mut operator = Operator::draw(sim);
@@ -79,6 +82,35 @@ pub(super) fn run_storm(world: &mut World, sim: &Sim) {
         }
         step(world, rates.step_micros_max, false);
     }
+}
+
+/// A subscriber that keeps up vanishes, its messages stay unacknowledged while the watermark advances, and its node crashes.
+/// Random faults seldom leave a cluster calm for that long.
+fn crash_behind_silent_subscriber(world: &mut World) {
+    const CALM_MICROS: u64 = 1_500_000;
+    let stay_calm = |world: &mut World| {
+        let until = world.now() + CALM_MICROS;
+        while world.now() < until {
+            step(world, QUIET_STEP_MICROS_MAX, true);
+        }
+    };
+    stay_calm(world);
+    let [subscriber, publisher] = ["sub-exact-q1", "pub-q1-a"].map(|name| {
+        world.clients.iter().position(|client| client.name == name).expect("the scenario has it")
+    });
+    let Some(host) =
+        world.clients[subscriber].socket().and_then(|socket| Some(world.sockets.get(&socket)?.host))
+    else {
+        return;
+    };
+    world.disconnect(subscriber, false, true);
+    world.clients[subscriber].reconnect_at = world.now() + CALM_MICROS;
+    for _ in 0..4 {
+        world.publish(publisher);
+    }
+    stay_calm(world);
+    world.counts.add("crashes behind a silent subscriber");
+    world.crash(host);
 }
 
 /// Runs one random action. With `whole`, sockets are read completely, otherwise sometimes in part.
