@@ -21,7 +21,7 @@ use crate::wire::{self, Ack, Connect, Level, Packet, Publish};
 const STEP_MICROS: u64 = 20_000;
 /// Time of a phase, unless its work takes longer, and the time after which it has failed.
 const PHASE_MICROS: u64 = 3_000_000;
-const PHASE_MICROS_MAX: u64 = 900_000_000;
+const PHASE_MICROS_MAX: u64 = 300_000_000;
 /// Steps over which the devices of a phase begin.
 const ARRIVAL_STEPS: usize = 10;
 

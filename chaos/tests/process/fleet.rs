@@ -51,3 +51,9 @@ fn devices_that_subscribe_or_resume_together_share_their_queries_and_reads() {
         assert!((1..4 * 300).contains(&queries) && reads < 4 * 300, "a node lacks 16 partitions: {rows:?}");
     }
 }
+
+#[test]
+fn forty_founders_give_each_group_its_three_replicas_and_serve() {
+    let (rows, _) = table("costs --nodes 40 --partitions 1 --session-groups 1 --clients 1");
+    assert!(rows.iter().any(|row| row[..2] == ["40", "resume"]), "{rows:?}");
+}

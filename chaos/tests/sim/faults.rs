@@ -53,8 +53,8 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::EmptyReadyPassesWrite, "a message is ahead of the disk", 3, 1),
     (Fault::ConfirmOpenWrite, "a message is ahead of the disk", 3, 1),
     (Fault::RevealChangeEarly, "a change of members is revealed early", 5, 1),
-    (Fault::LeadWhileStalled, "a stalled node leads", 3, 2),
-    (Fault::RenewWhileStalled, "a stalled node has renewed its lease", 3, 5),
+    (Fault::LeadWhileStalled, "a stalled node leads", 3, 30),
+    (Fault::RenewWhileStalled, "a stalled node has renewed its lease", 3, 2),
 ];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];

@@ -396,8 +396,8 @@ impl RecoveringReplica {
     }
 }
 
-/// Limit of contacts, far more than a group has members.
-const CONTACTS_MAX: usize = 32;
+/// Limit of contacts, more than a cluster has nodes.
+const CONTACTS_MAX: usize = 1_024;
 /// Rows and bytes of a snapshot that the driver gets at once. With debug assertions they are few, so that tests have several parts.
 const STEP_ROWS: usize = if cfg!(debug_assertions) { 16 } else { 512 };
 const STEP_BYTES: usize = 1 << 20;

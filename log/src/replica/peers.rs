@@ -78,8 +78,9 @@ impl Peers {
     }
 }
 
-/// Limit of replicas, far more than a group has members.
-const PEERS_MAX: usize = 32;
+/// Limit of replicas. Every node has one of the meta group, and every founder at first one of each group. A member that is
+/// forgotten seems to lack history, which stops all changes of voters.
+const PEERS_MAX: usize = 1_024;
 /// Messages in a row that have to report a whole history. An answer to an append and one to a heartbeat may
 /// be outdated.
 const WHOLE_MIN: u32 = 3;
