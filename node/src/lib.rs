@@ -4,11 +4,14 @@
 //! a publish through them.
 
 mod deprecated;
+#[doc(hidden)]
+pub mod import;
 pub mod bootstrap;
 pub mod backup;
 pub mod recover;
 #[doc(hidden)]
 pub mod layout_1;
+mod new_state;
 pub mod listener;
 pub mod service_manager;
 mod exports;

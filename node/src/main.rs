@@ -18,6 +18,9 @@ use holdfast_node::config::Config;
 use holdfast_node::passwd::{self, Change, PasswdError};
 use holdfast_node::{backup, recover};
 use holdfast_node_api::format::printable_lines;
+use holdfast_node_cli::ImportCommand;
+use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, store};
+use holdfast_node_import::emqx;
 use serde_json::json;
 
 mod start;
@@ -93,6 +96,7 @@ fn run(command: Command) -> u8 {
         Command::Role { api, command } => with_api(&api, |api| role(api, command)),
         Command::Block { api, command } => with_api(&api, |api| block(api, command)),
         Command::Access { api, command } => with_api(&api, |api| access(api, command)),
+        Command::Import { command, dry_run } => import(command, dry_run),
         Command::Integration { api, command } => with_api(&api, |api| command.run(api)),
         Command::Completions { shell } => print_bytes(&completions(Cli::command(), shell)),
         Command::Man { out } => match write_manual(Cli::command(), &out) {
@@ -172,11 +176,27 @@ fn access(api: &ApiClient, command: AccessCommand) -> Result<String, AccessComma
             let question = json!({ "user": user, "client_id": client_id, "action": action, "topic": topic });
             admin::test_access(api, &question)
         }
-        AccessCommand::Import { mosquitto_passwords: Some(passwords), mosquitto_acl, .. } => {
-            admin::import_mosquitto(api, &passwords, mosquitto_acl.as_deref())
+        AccessCommand::Import { mosquitto_passwords: Some(passwords), mosquitto_acl, dry_run, .. } => {
+            store(api, plan_mosquitto(&passwords, mosquitto_acl.as_deref()), dry_run)
         }
-        AccessCommand::Import { tbmq_csv, .. } => {
-            admin::import_tbmq(api, &tbmq_csv.expect("clap asks for one of the files"))
+        AccessCommand::Import { tbmq_csv, allow_no_password, dry_run, .. } => store(
+            api,
+            plan_tbmq(&tbmq_csv.expect("clap asks for one of the files"), allow_no_password),
+            dry_run,
+        ),
+    }
+}
+
+fn import(command: ImportCommand, dry_run: bool) -> u8 {
+    match command {
+        ImportCommand::Mosquitto(args) if args.out.is_none() && !dry_run => {
+            print_misuse(&"name a directory with --out, or use --dry-run")
+        }
+        ImportCommand::Mosquitto(args) => holdfast_node::import::import_mosquitto(&args, dry_run, print_line)
+            .map_or_else(|error| print_error(&error, FAILED), |()| SUCCESS),
+        ImportCommand::Emqx { args, api } => with_api(&api, |api| store(api, emqx::read(&args), dry_run)),
+        ImportCommand::Tbmq { file, allow_no_password, api } => {
+            with_api(&api, |api| store(api, plan_tbmq(&file, allow_no_password), dry_run))
         }
     }
 }

@@ -8,6 +8,7 @@ use holdfast_node_base::topic::{is_reserved, is_same, sparkplug};
 use crate::acl::Acl;
 use crate::action::Action;
 use crate::credential::{CredentialId, FoundCredential};
+use crate::first_match::Asked;
 use crate::mount_point::{MountFault, MountPoint};
 use crate::ordered::{OrderedRules, PacketFlags};
 use crate::policy::Policy;
@@ -40,6 +41,9 @@ pub enum AccessRefusal {
     /// It has no usable mount point.
     #[error(transparent)]
     MountPoint(#[from] MountFault),
+    /// A rule denies `connect`.
+    #[error("a rule of its roles denies `connect`")]
+    Denied,
 }
 
 /// Proof that a client may receive a message. Only this module creates it, so that no delivery can skip the check.
@@ -143,7 +147,7 @@ impl SecurityContext {
                 && now.admits(&self.principal.client_id)
         };
         let now = now.filter(is_valid).ok_or(AccessRefusal::Withdrawn)?;
-        self.principal.rights = Rights::Roles(now.credential.roles.clone().into());
+        self.principal.rights = Rights::of(&now.credential);
         self.reload_rules()
     }
 
@@ -200,6 +204,18 @@ impl SecurityContext {
     #[inline]
     pub fn allows_flags(&self, action: Action, topic: &str, flags: PacketFlags) -> bool {
         self.ordered_rules().is_none_or(|rules| rules.allow_with(action, topic, flags))
+            && match &self.rules {
+                ClientRules::Roles(roles) if action == Action::Publish && roles.first_match.has_flags() => {
+                    roles.decide(action, Asked { topic, share: None, flags: Some(flags) }) == Verdict::Allowed
+                }
+                _ => true,
+            }
+    }
+
+    /// Whether it has rules of which the first match decides.
+    #[doc(hidden)]
+    pub fn has_first_match(&self) -> bool {
+        matches!(&self.rules, ClientRules::Roles(roles) if !roles.first_match.is_empty())
     }
 
     #[inline]
@@ -232,18 +248,22 @@ impl SecurityContext {
             Proof::Provider { name, edition, rule, .. } => {
                 policy.accepts_provider(name, *edition, rule.as_ref())
             }
+            Proof::Certificate => policy.has_certificate_users(),
             Proof::Session => true,
         };
         if !is_valid {
             return Err(AccessRefusal::Withdrawn);
         }
-        let names = principal.names();
-        match &principal.rights {
-            Rights::Roles(roles) => Ok(ClientRules::Roles(policy.roles(roles, None, names)?)),
+        let rules = match &principal.rights {
+            Rights::Roles(roles) => ClientRules::Roles(policy.roles(roles, None, principal)?),
             Rights::Own { rules, roles } => {
-                Ok(ClientRules::Roles(policy.roles(roles, Some(rules), names)?))
+                ClientRules::Roles(policy.roles(roles, Some(rules), principal)?)
             }
-            Rights::File => self.file_rules(),
+            Rights::File => self.file_rules()?,
+        };
+        match rules {
+            ClientRules::Roles(roles) if roles.first_match.denies_connect() => Err(AccessRefusal::Denied),
+            rules => Ok(rules),
         }
     }
 
@@ -324,23 +344,36 @@ impl SecurityContext {
     /// message only once among them. A client that may receive only some of the messages is refused as a member: the
     /// others would be lost.
     pub fn may_subscribe(&self, filter: &str, shared: bool) -> Grant {
-        let grant = self.grant(filter, shared);
+        self.decide_filter(Asked { topic: filter, share: shared.then_some(filter), flags: None })
+    }
+
+    /// Decides about a filter of a SUBSCRIBE. `share` is the filter with `$share/NAME/`, if it is shared.
+    #[doc(hidden)]
+    pub fn allows_subscription(&self, filter: &str, share: Option<&str>, qos: u8) -> bool {
+        let flags = PacketFlags { qos, retain: false };
+        self.decide_filter(Asked { topic: filter, share, flags: Some(flags) }) != Grant::Refused
+            && self.allows_flags(Action::Subscribe, filter, flags)
+    }
+
+    fn decide_filter(&self, asked: Asked<'_>) -> Grant {
+        let (filter, shared, grant) = (asked.topic, asked.share.is_some(), self.grant(asked));
         if grant == Grant::Refused || !filter.starts_with(sparkplug::ROOT) {
             return grant;
         }
         let births = filter.splitn(4, '/').nth(3).unwrap_or("#");
-        match self.grant(&[sparkplug::NAMESPACE, births].concat(), shared) {
+        match self.grant(Asked { topic: &[sparkplug::NAMESPACE, births].concat(), ..asked }) {
             Grant::Full => grant,
             other if shared => other,
             _ => Grant::PerMessage,
         }
     }
 
-    fn grant(&self, filter: &str, shared: bool) -> Grant {
+    fn grant(&self, asked: Asked<'_>) -> Grant {
+        let (filter, shared) = (asked.topic, asked.share.is_some());
         match (&self.rules, self.policy.acl()) {
             _ if self.is_outside_mount_point(filter) => Grant::Refused,
             (ClientRules::None, _) => Grant::Full,
-            (ClientRules::Roles(roles), _) => by_roles(roles, filter, shared),
+            (ClientRules::Roles(roles), _) => by_roles(roles, asked),
             (ClientRules::File { .. }, None) => Grant::Refused,
             (ClientRules::File { own, filled }, Some(acl)) => {
                 let grant_parts = self.policy.behavior().grant_parts;
@@ -351,8 +384,8 @@ impl SecurityContext {
 }
 
 /// Decides about a subscription by roles.
-fn by_roles(roles: &ClientRoles, filter: &str, shared: bool) -> Grant {
-    let verdict = roles.decide_filter(filter);
+fn by_roles(roles: &ClientRoles, asked: Asked<'_>) -> Grant {
+    let (filter, shared, verdict) = (asked.topic, asked.share.is_some(), roles.decide_filter(asked));
     if verdict.denied || !verdict.partly_allowed {
         Grant::Refused
     } else if verdict.allowed && !verdict.partly_denied {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::password::PasswordHash;
+use crate::role_document::RoleDocument;
 use crate::subject::{Subject, SubjectUser};
 
 /// Bytes of the user name or client id of a credential, at most.
@@ -42,6 +43,15 @@ pub struct Credential {
     /// A note of the operator.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub note: String,
+    /// Rules of its own, beside those of its roles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Box<RoleDocument>>,
+    /// Whether its name alone admits a client.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_password: bool,
+    /// Fingerprint of the weak hash that `password` has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_hash: Option<String>,
 }
 
 /// Keys for one SCRAM mechanism. RFC 5802, section 3. Salt and keys are base64.
@@ -71,6 +81,22 @@ pub struct FoundCredential {
     pub created: u64,
     /// The credential.
     pub credential: Credential,
+}
+
+impl Credential {
+    /// Bytes of the document of one with rules, at most.
+    #[doc(hidden)]
+    pub const WITH_RULES_BYTES_MAX: usize = 8 * 1024;
+
+    /// Whether nodes below feature level 9 cannot use it.
+    #[doc(hidden)]
+    pub fn needs_level_9(&self) -> bool {
+        let is_foreign = |text| PasswordHash::parse(text).is_ok_and(|hash| hash.foreign().is_some());
+        self.rules.is_some()
+            || self.no_password
+            || self.replaced_hash.is_some()
+            || self.password.as_deref().is_some_and(is_foreign)
+    }
 }
 
 impl FoundCredential {

@@ -9,7 +9,7 @@
 //! Lines that begin with `#` are comments. Mosquitto ignores invalid entries. Here the whole file is refused, so that
 //! no mistake changes permissions without notice.
 
-use std::fmt::Display;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use holdfast_node_base::topic::is_filter;
@@ -43,21 +43,73 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 /// All [`FileFault`]s in the order of their lines. The caller must not use the file.
 pub fn parse_password_file(text: &str) -> Result<Users, Vec<FileFault>> {
     let (mut users, mut faults) = (Users::default(), Vec::new());
-    for (line, entry) in lines(text) {
-        let mut wrong = |text: &dyn Display| faults.push(FileFault { line, text: text.to_string() });
-        let Some((name, hash)) = entry.split_once(':') else {
-            wrong(&"is not NAME:HASH");
-            continue;
-        };
-        let name = name.trim();
-        match PasswordHash::parse(hash.trim()) {
-            _ if name.is_empty() => wrong(&"has no name before the colon"),
-            Err(fault) => wrong(&format_args!("`{name}` {fault}")),
-            Ok(_) if users.contains_key(name) => wrong(&format_args!("`{name}` has an entry above")),
-            Ok(hash) => drop(users.insert(name.into(), Arc::new(hash))),
+    for (line, entry) in password_lines(text) {
+        match entry {
+            Err(text) => faults.push(FileFault { line, text }),
+            Ok((name, _)) if users.contains_key(name) => {
+                faults.push(FileFault { line, text: format!("`{name}` has an entry above") })
+            }
+            Ok((name, hash)) => drop(users.insert(name.into(), Arc::new(hash))),
         }
     }
     if faults.is_empty() { Ok(users) } else { Err(faults) }
+}
+
+/// The entries of a password file, or what is wrong with them, by their lines.
+pub fn password_lines(text: &str) -> impl Iterator<Item = (usize, Result<(&str, PasswordHash), String>)> {
+    lines(text).map(|(line, entry)| {
+        let entry = match entry.split_once(':').map(|(name, hash)| (name.trim(), hash.trim())) {
+            None => Err("is not NAME:HASH".to_owned()),
+            Some(("", _)) => Err("has no name before the colon".to_owned()),
+            Some((name, hash)) => PasswordHash::parse(hash)
+                .map(|hash| (name, hash))
+                .map_err(|fault| format!("`{name}` {fault}")),
+        };
+        (line, entry)
+    })
+}
+
+/// The clients for which a line of an ACL file counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum AclScope<'a> {
+    /// Those without a user name.
+    Anonymous,
+    /// One user.
+    User(&'a str),
+    /// All: it is a `pattern`, which may have placeholders.
+    Everybody,
+}
+
+/// A rule of an ACL file.
+#[derive(Clone, Debug)]
+pub struct AclLine<'a> {
+    /// Number of the line, from 1.
+    pub line: usize,
+    /// Its clients.
+    pub scope: AclScope<'a>,
+    /// The rule as it is written.
+    pub rule: Rule,
+}
+
+/// The rules of an ACL file, or all its faults.
+pub fn acl_lines(text: &str) -> Result<Vec<AclLine<'_>>, Vec<FileFault>> {
+    let (mut rules, mut faults, mut scope) = (Vec::new(), Vec::new(), AclScope::Anonymous);
+    for (line, entry) in lines(text) {
+        let found = match split_word(entry) {
+            ("user", "") => Err("has no name after `user`".to_owned()),
+            ("user", name) => {
+                scope = AclScope::User(name);
+                Ok(())
+            }
+            ("topic", rest) => rule(rest).map(|rule| rules.push(AclLine { line, scope, rule })),
+            ("pattern", rest) => {
+                rule(rest).map(|rule| rules.push(AclLine { line, scope: AclScope::Everybody, rule }))
+            }
+            _ => Err("begins with none of `topic`, `user` and `pattern`".to_owned()),
+        };
+        faults.extend(found.err().map(|text| FileFault { line, text }));
+    }
+    if faults.is_empty() { Ok(rules) } else { Err(faults) }
 }
 
 /// Placeholders of an ACL file.
@@ -68,38 +120,19 @@ const MARKS: Marks<'_> = Marks { client_id: "%c", user: "%u", common_name: None 
 /// # Errors
 /// All [`FileFault`]s in the order of their lines. The caller must not use the file.
 pub fn parse_acl_file(text: &str) -> Result<Acl, Vec<FileFault>> {
-    let mut faults = Vec::new();
-    let mut users: Vec<(Option<&str>, Vec<Rule>)> = vec![(None, Vec::new())];
-    let (mut own, mut everybody, mut templates) = (0, Vec::new(), Vec::new());
-    for (line, entry) in lines(text) {
-        let (word, rest) = split_word(entry);
-        let found = match word {
-            "user" if rest.is_empty() => Err("has no name after `user`".to_owned()),
-            "user" => {
-                own = users.iter().position(|(name, _)| *name == Some(rest)).unwrap_or(users.len());
-                if own == users.len() {
-                    users.push((Some(rest), Vec::new()));
-                }
-                Ok(())
-            }
-            "topic" => rule(rest).map(|rule| users[own].1.push(rule)),
-            "pattern" => rule(rest).map(|rule| match Template::parse(&rule, MARKS) {
-                Some(template) => templates.push(template),
-                None => everybody.push(rule),
-            }),
-            _ => Err("begins with none of `topic`, `user` and `pattern`".to_owned()),
-        };
-        faults.extend(found.err().map(|text| FileFault { line, text }));
+    let (mut acl, mut sections) = (Acl::default(), HashMap::<_, Vec<Rule>>::new());
+    for AclLine { scope, rule, .. } in acl_lines(text)? {
+        match Template::parse(&rule, MARKS).filter(|_| scope == AclScope::Everybody) {
+            Some(template) => acl.templates.push(template),
+            None => sections.entry(scope).or_default().push(rule),
+        }
     }
-    if !faults.is_empty() {
-        return Err(faults);
-    }
-    let role = |rules| Arc::new(Role::new(rules, Default::default()));
-    let mut acl = Acl { everybody: Role::new(everybody, Default::default()), templates, ..Acl::default() };
-    for (name, rules) in users {
-        match name {
-            Some(name) => drop(acl.users.insert(name.into(), role(rules))),
-            None => acl.anonymous = role(rules),
+    for (scope, rules) in sections {
+        let role = Role::new(rules, Default::default());
+        match scope {
+            AclScope::Anonymous => acl.anonymous = role.into(),
+            AclScope::User(name) => drop(acl.users.insert(name.into(), role.into())),
+            AclScope::Everybody => acl.everybody = role,
         }
     }
     Ok(acl)

@@ -17,11 +17,13 @@ mod acl;
 mod principal;
 mod stored;
 mod provider;
+mod credential;
 mod stored_role;
 mod role_document;
+#[doc(hidden)]
+pub mod first_match;
 mod ordered;
 mod mount_point;
-mod credential;
 mod subject;
 mod blocks;
 mod document;
@@ -33,6 +35,8 @@ mod patterns;
 mod pattern_cover;
 mod action;
 mod password;
+mod foreign_hash;
+mod hash_text;
 
 pub use acl::Acl;
 pub use action::{Action, Actions, ActionsName};
@@ -40,12 +44,15 @@ pub use blocks::{Block, BlockFault, BlockKind, Blocks, ClientNames};
 pub use context::{AccessRefusal, AuthorizedDelivery, Grant, SecurityContext, authorize, may_publish_will};
 pub use credential::{Credential, CredentialId, FoundCredential, ScramKeys};
 pub use document::StoredDocument;
-pub use explain::{ExplainFault, Explanation, explain};
-pub use files::{FileFault, parse_acl_file, parse_password_file};
+pub use explain::{ExplainFault, Explanation, explain, explain_at};
+pub use files::{
+    AclLine, AclScope, FileFault, acl_lines, parse_acl_file, parse_password_file, password_lines,
+};
+pub use hash_text::HashFault;
 pub use listener::{AnonymousClients, ListenerAccess, ListenerRules, PASSWORD_FILE, Users};
 pub use mount_point::{MountFault, MountPoint};
 pub use ordered::PacketFlags;
-pub use password::{HashFault, PasswordHash, generate_password};
+pub use password::{PasswordHash, generate_password};
 pub use patterns::{PatternFault, Patterns};
 pub use policy::{Admission, Behavior, FileAccess, Policy};
 pub use principal::{CredentialProof, Principal, Proof, Rights};
@@ -57,7 +64,7 @@ pub use provider::{
 };
 pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};
-pub use role_document::{PatternsDocument, RoleDocument, RoleFault, RuleDocument};
+pub use role_document::{Partial, PatternsDocument, RoleDocument, RoleFault, RuleDocument};
 pub use stored::{ANONYMOUS_ROLE, Stored};
 pub use stored_role::StoredRole;
 pub use subject::{Subject, SubjectUser};

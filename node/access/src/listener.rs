@@ -41,6 +41,8 @@ pub struct ListenerRules {
     pub acl_file: Option<PathBuf>,
     /// Prefix of the topics of its clients.
     pub mount_point: Option<MountPoint>,
+    /// Whether the Common Name of a client's certificate is its user name, and no password is asked.
+    pub user_from_certificate: bool,
 }
 
 impl ListenerRules {

@@ -15,6 +15,21 @@ pub struct PacketFlags {
     pub retain: bool,
 }
 
+impl PacketFlags {
+    /// Whether the conditions of a rule hold. Without flags they count only for a rule that `allows`.
+    pub(crate) fn fit(
+        flags: Option<Self>,
+        qos: Option<&Vec<u8>>,
+        retain: Option<bool>,
+        allows: bool,
+    ) -> bool {
+        let fits = |flags: Self| {
+            qos.is_none_or(|levels| levels.contains(&flags.qos)) && retain != Some(!flags.retain)
+        };
+        flags.map_or(allows || qos.is_none() && retain.is_none(), fits)
+    }
+}
+
 /// The rules in the form in which a will keeps them.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -44,12 +59,8 @@ impl OrderedRules {
     fn concerning(&self, action: Action, flags: Option<PacketFlags>) -> impl Iterator<Item = &OrderedRule> {
         self.ordered.iter().filter(move |rule| {
             let retain = rule.retain.filter(|_| action == Action::Publish);
-            let fits = |flags: PacketFlags| {
-                rule.qos.as_ref().is_none_or(|levels| levels.contains(&flags.qos))
-                    && retain != Some(!flags.retain)
-            };
             Actions::from(rule.to).include(action)
-                && flags.map_or(rule.allows || rule.qos.is_none() && retain.is_none(), fits)
+                && PacketFlags::fit(flags, rule.qos.as_ref(), retain, rule.allows)
         })
     }
 

@@ -10,6 +10,9 @@ use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA512};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD};
 
+use crate::foreign_hash::ForeignHash;
+use crate::hash_text::{HashFault, decode};
+
 /// Limits for the cost of one verification. A hash that costs more is refused, because it would delay all other
 /// clients.
 const ITERATIONS_MAX: u32 = 10_000_000;
@@ -23,22 +26,6 @@ const GENERATED_BYTES: usize = 24;
 const ARGON2_KIB: u32 = 19_456;
 const ARGON2_PASSES: u32 = 2;
 
-/// Reason why a text is not a valid hash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HashFault {
-    /// The format is unknown.
-    #[error(
-        "is no password hash that begins with $6$, $7$ or $argon2id$; `holdfast passwd` and mosquitto_passwd create them"
-    )]
-    Unknown,
-    /// The format is known, but the content is invalid.
-    #[error("has a password hash that is damaged or cut off")]
-    Damaged,
-    /// Verifying it would take too long.
-    #[error("has a password hash that costs too much time or memory to verify")]
-    Costly,
-}
-
 /// Hash of a password. Its `Debug` output contains neither salt nor digest.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PasswordHash {
@@ -47,11 +34,19 @@ pub struct PasswordHash {
     digest: Box<[u8]>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Method {
+    /// It has its own salt and digest.
+    Foreign(Box<ForeignHash>),
     Sha512,
-    Pbkdf2 { iterations: NonZeroU32 },
-    Argon2id { kib: u32, passes: u32, lanes: u32 },
+    Pbkdf2 {
+        iterations: NonZeroU32,
+    },
+    Argon2id {
+        kib: u32,
+        passes: u32,
+        lanes: u32,
+    },
 }
 
 impl fmt::Debug for PasswordHash {
@@ -66,7 +61,7 @@ impl PasswordHash {
     /// # Errors
     /// [`HashFault`] if the hash cannot be used. The caller refuses the file.
     pub fn parse(text: &str) -> Result<Self, HashFault> {
-        let parts: Vec<&str> = text.strip_prefix('$').ok_or(HashFault::Unknown)?.split('$').collect();
+        let parts: Vec<&str> = text.strip_prefix('$').unwrap_or_default().split('$').collect();
         let (method, salt, digest) = match parts[..] {
             ["6", salt, digest] => (Method::Sha512, decode(salt)?, decode(digest)?),
             ["7", iterations, salt, digest] => {
@@ -78,7 +73,13 @@ impl PasswordHash {
             }
             ["argon2id", "v=19", cost, salt, digest] => (argon2id(cost)?, decode(salt)?, decode(digest)?),
             ["6" | "7" | "argon2id", ..] => return Err(HashFault::Damaged),
-            _ => return Err(HashFault::Unknown),
+            _ => {
+                return Ok(Self {
+                    method: Method::Foreign(ForeignHash::parse(text)?.into()),
+                    salt: [].into(),
+                    digest: [].into(),
+                });
+            }
         };
         let digest_bytes = if matches!(method, Method::Argon2id { .. }) { 16..=64 } else { 64..=64 };
         if salt.len() < 8 || !digest_bytes.contains(&digest.len()) {
@@ -91,6 +92,7 @@ impl PasswordHash {
     pub fn verify(&self, password: &[u8]) -> bool {
         let expected = &*self.digest;
         match self.method {
+            Method::Foreign(ref hash) => hash.verify(password),
             Method::Sha512 => {
                 verify_slices_are_equal(sha512(password, &self.salt).as_ref(), expected).is_ok()
             }
@@ -110,22 +112,53 @@ impl PasswordHash {
     /// Whether verification takes so long that other clients must not wait for it.
     pub fn is_slow(&self) -> bool {
         match self.method {
+            Method::Foreign(ref hash) => hash.is_slow(),
             Method::Sha512 => false,
             Method::Pbkdf2 { iterations } => iterations.get() > 1_000,
             Method::Argon2id { .. } => true,
         }
     }
 
+    pub(crate) fn foreign(&self) -> Option<&ForeignHash> {
+        if let Method::Foreign(hash) = &self.method { Some(hash) } else { None }
+    }
+
+    /// Whether it is replaced at the first good login.
+    #[doc(hidden)]
+    pub fn is_weak(&self) -> bool {
+        self.foreign().is_some_and(ForeignHash::is_weak)
+    }
+
+    /// A text by which a repeated import knows a replaced hash. `None`: that text would help to guess the password.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> Option<String> {
+        let hash = self.foreign().filter(|hash| hash.has_long_salt())?;
+        Some(BASE64_STANDARD.encode(&sha512(hash.text.as_bytes(), b"").as_ref()[..18]))
+    }
+
     /// Hashes a password that a person has chosen: with a slow method, because it may be easy to guess.
     pub fn of_chosen(password: &[u8]) -> Result<Self, getrandom::Error> {
         let mut salt = [0; SALT_BYTES];
         getrandom::fill(&mut salt)?;
+        Ok(Self::with_salt(password, salt))
+    }
+
+    /// The same with a salt that follows from a text, which no other user of any cluster has.
+    #[doc(hidden)]
+    pub fn of_imported(password: &[u8], unique: &str) -> Self {
+        Self::with_salt(
+            password,
+            *sha512(unique.as_bytes(), b"salt").as_ref().first_chunk().expect("a digest is longer"),
+        )
+    }
+
+    fn with_salt(password: &[u8], salt: [u8; SALT_BYTES]) -> Self {
         let mut digest = vec![0; 32];
         let cost = Params::new(ARGON2_KIB, ARGON2_PASSES, 1, Some(digest.len())).expect("valid constants");
         let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, cost);
         argon2.hash_password_into(password, &salt, &mut digest).expect("valid lengths");
         let method = Method::Argon2id { kib: ARGON2_KIB, passes: ARGON2_PASSES, lanes: 1 };
-        Ok(Self { method, salt: salt.into(), digest: digest.into() })
+        Self { method, salt: salt.into(), digest: digest.into() }
     }
 
     /// Hashes a password of [`generate_password`]: with a fast method, because it cannot be guessed.
@@ -140,6 +173,7 @@ impl PasswordHash {
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         let engine = match self.method {
+            Method::Foreign(ref hash) => return hash.text.to_string(),
             Method::Sha512 => {
                 text.push_str("$6$");
                 BASE64_STANDARD
@@ -187,10 +221,4 @@ fn argon2id(cost: &str) -> Result<Method, HashFault> {
     }
     Params::new(kib, passes, lanes, None).map_err(|_| HashFault::Damaged)?;
     Ok(Method::Argon2id { kib, passes, lanes })
-}
-
-/// Decodes Base64 with or without padding.
-fn decode(text: &str) -> Result<Box<[u8]>, HashFault> {
-    let bytes = BASE64_STANDARD_NO_PAD.decode(text.trim_end_matches('='));
-    Ok(bytes.map_err(|_| HashFault::Damaged)?.into())
 }

@@ -78,7 +78,8 @@ mod tests {
 
     fn applies(role: &RoleDocument, user: Option<&str>, topic: &str) -> bool {
         let names = Names { user, client_id: "c7", common_name: Some("pump") };
-        let roles = ClientRoles::new([Arc::new(StoredRole::new(role, 0).unwrap())].into(), names).unwrap();
+        let roles =
+            ClientRoles::new([Arc::new(StoredRole::new(role, 0).unwrap())].into(), names, None).unwrap();
         roles.decide(Action::Publish, topic) != Verdict::NoRule
     }
 

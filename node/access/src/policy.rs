@@ -17,7 +17,7 @@ use crate::provider::{
 };
 use crate::stored::{ANONYMOUS_ROLE, Stored};
 use crate::stored_role::{ClientRoles, StoredRole};
-use crate::template::{Names, UnusableName};
+use crate::template::UnusableName;
 
 /// Settings that a policy follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -197,6 +197,18 @@ impl Policy {
         self.files.users.is_some() || self.stored.authenticates() || self.has_listener_rules()
     }
 
+    /// Whether some stored credentials may need no password.
+    #[doc(hidden)]
+    pub fn has_passwordless(&self) -> bool {
+        self.stored.has_passwordless
+    }
+
+    /// Whether the Common Name of a client's certificate is its user name.
+    #[doc(hidden)]
+    pub fn has_certificate_users(&self) -> bool {
+        self.listener().is_some_and(|listener| listener.rules.user_from_certificate)
+    }
+
     /// Decides about a client by the certificate rules.
     pub fn admit_certificate(&self, certificate: &ClientCertificate, client_id: &str) -> ProviderAnswer {
         admit_certificate(self.stored.certificate_rules(), certificate, client_id)
@@ -205,7 +217,9 @@ impl Policy {
     /// Whether clients may authenticate by this credential, in this way.
     pub(crate) fn accepts_credential(&self, id: &CredentialId, by: CredentialProof) -> bool {
         self.providers.iter().any(|provider| match (provider.method(), by) {
-            (Method::Basic(settings), CredentialProof::Password) => settings.verifies(id),
+            (Method::Basic(settings), CredentialProof::Password | CredentialProof::Name) => {
+                settings.verifies(id)
+            }
             (Method::Scram(settings), CredentialProof::Scram(mechanism)) => settings.offers(mechanism),
             _ => false,
         })
@@ -282,15 +296,15 @@ impl Policy {
         &self,
         roles: &[Box<str>],
         own: Option<&Arc<StoredRole>>,
-        names: Names<'_>,
+        client: &Principal,
     ) -> Result<ClientRoles, UnusableName> {
-        let roles = self.stored.roles(roles).into_iter().chain(own.map(Arc::clone));
-        ClientRoles::new(roles.collect(), names)
+        let roles = own.map(Arc::clone).into_iter().chain(self.stored.roles(roles));
+        ClientRoles::new(roles.collect(), client.names(), client.address)
     }
 
     /// The role of clients without a name, if it exists and the listener has no ACL file.
     pub(crate) fn anonymous_role(&self, client: &Principal) -> Option<Result<ClientRoles, UnusableName>> {
         let role = self.stored.role(ANONYMOUS_ROLE).filter(|_| self.listener_acl().is_none())?;
-        Some(ClientRoles::new([Arc::clone(role)].into(), client.names()))
+        Some(ClientRoles::new([Arc::clone(role)].into(), client.names(), client.address))
     }
 }

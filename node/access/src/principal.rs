@@ -1,7 +1,9 @@
 //! Who a client is, and what has shown it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::credential::Credential;
 use crate::credential::{CredentialId, FoundCredential};
 use crate::password::PasswordHash;
 use crate::provider::{Identity, Mechanism, Provider, RuleVersion};
@@ -24,6 +26,8 @@ pub struct Principal {
     pub rights: Rights,
     /// Wall time at which it ends, ms since 1970; `None`: it does not.
     pub expires_at: Option<u64>,
+    /// Its address, if that is known.
+    pub address: Option<IpAddr>,
 }
 
 /// What a client has authenticated by.
@@ -57,6 +61,8 @@ pub enum Proof {
         /// The certificate rule that has admitted the client.
         rule: Option<RuleVersion>,
     },
+    /// Its certificate, on a listener that takes the Common Name for the user name.
+    Certificate,
 }
 
 /// How a client has shown the secret of a stored credential.
@@ -66,6 +72,8 @@ pub enum CredentialProof {
     Password,
     /// By SCRAM with this mechanism.
     Scram(Mechanism),
+    /// By its name alone: the credential has no password.
+    Name,
 }
 
 /// Where the rights of a client come from.
@@ -84,6 +92,17 @@ pub enum Rights {
     },
 }
 
+impl Rights {
+    /// The rights of a stored credential.
+    #[doc(hidden)]
+    pub fn of(credential: &Credential) -> Self {
+        let roles = credential.roles.clone().into();
+        let Some(rules) = &credential.rules else { return Self::Roles(roles) };
+        let rules = StoredRole::of_client(rules).unwrap_or_else(|_| StoredRole::from_text("")).into();
+        Self::Own { rules, roles }
+    }
+}
+
 /// Bytes of the rules that a provider gives to one client, at most. They are kept with its will.
 const OWN_RULES_BYTES_MAX: usize = 4 * 1024;
 
@@ -97,6 +116,7 @@ impl Principal {
             proof: Proof::Nothing,
             rights: Rights::File,
             expires_at: None,
+            address: None,
         }
     }
 
@@ -113,7 +133,7 @@ impl Principal {
         Self {
             user: found.id.user.clone(),
             proof: Proof::Credential { id: found.id.clone(), created, secret_changed, by },
-            rights: Rights::Roles(found.credential.roles.clone().into()),
+            rights: Rights::of(&found.credential),
             ..Self::anonymous(client_id)
         }
     }
@@ -137,7 +157,7 @@ impl Principal {
         };
         let (name, edition) = (Arc::clone(provider.name()), provider.edition());
         let proof = Proof::Provider { name, edition, subject, rule };
-        Ok(Self { user, client_id, common_name, proof, rights, expires_at })
+        Ok(Self { user, client_id, common_name, proof, rights, expires_at, address: None })
     }
 
     /// Whether it is let in without authentication.
@@ -166,6 +186,8 @@ impl Principal {
             Proof::Nothing | Proof::Session => String::new(),
             Proof::FilePassword(_) => self.user.as_deref().unwrap_or_default().to_owned(),
             Proof::Credential { id, created, .. } => id.subject(*created),
+            // No provider has such a name.
+            Proof::Certificate => format!("provider:@listener:{}", self.user.as_deref().unwrap_or_default()),
             Proof::Provider { name, subject, .. } => format!("provider:{name}:{subject}"),
         }
     }
@@ -177,6 +199,9 @@ fn own_rules(rules: serde_json::Value) -> Result<StoredRole, Box<dyn std::error:
         return Ok(StoredRole::from_text(&rules.to_string()));
     }
     let document: RoleDocument = serde_json::from_value(rules)?;
+    if !document.first_match.is_empty() {
+        return Err("only stored roles and users can have `first_match`".into());
+    }
     if document.rules.iter().any(|rule| rule.topic.starts_with("eq ")) {
         return Err("a topic with `eq` needs a rule with `permission` and `action`".into());
     }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::action::ActionsName;
+use crate::first_match::FirstMatchRule;
 use crate::patterns::PatternFault;
 use crate::placeholders::{has_escapes, translate};
 use crate::quotas::Quotas;
@@ -37,6 +38,9 @@ pub struct RoleDocument {
     /// Prefix of all topics of its clients. It ends with `/`, and may have `${user}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mount_point: Option<String>,
+    /// Rules of which the first that matches decides. Imports write them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub first_match: Vec<FirstMatchRule>,
 }
 
 /// A rule: either `allow` or `deny` is there.
@@ -106,6 +110,9 @@ pub enum RoleFault {
     /// A pattern cannot be used.
     #[error(transparent)]
     Pattern(#[from] PatternFault),
+    /// A rule of `first_match` cannot be used.
+    #[error("rule {0} of first_match: {1}")]
+    FirstMatch(usize, String),
 }
 
 impl RoleDocument {

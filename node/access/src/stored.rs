@@ -27,6 +27,9 @@ pub struct Stored {
     blocks: Blocks,
     /// Credentials are or were stored, so clients may authenticate by them.
     has_credentials: bool,
+    /// Credentials without a password are or were stored.
+    #[doc(hidden)]
+    pub has_passwordless: bool,
 }
 
 impl Stored {

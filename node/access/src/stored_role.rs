@@ -1,10 +1,12 @@
 //! Roles that are ready to decide, and those of one client.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_node_base::limits::ClientLimits;
 
 use crate::action::{Action, Actions};
+use crate::first_match::{Asked, FirstMatch, PreparedRule};
 use crate::mount_point::MountPoint;
 use crate::ordered::OrderedRules;
 use crate::patterns::{Patterns, filter_of};
@@ -30,6 +32,7 @@ pub struct StoredRole {
     is_damaged: bool,
     /// Rules of a provider for one client, of which the first that matches decides.
     pub(crate) ordered: Option<OrderedRules>,
+    pub(crate) first_match: Vec<Arc<PreparedRule>>,
     pub(crate) mount_point: Option<MountPoint>,
     quotas: Quotas,
     grants_parts: bool,
@@ -44,7 +47,7 @@ impl StoredRole {
     /// # Errors
     /// [`RoleFault`]: the role must not be saved.
     pub fn new(document: &RoleDocument, version: u64) -> Result<Self, RoleFault> {
-        if document.rules.len() > RULES_MAX {
+        if document.rules.len() + document.first_match.len() > RULES_MAX {
             return Err(RoleFault::TooMany);
         }
         if document.quotas.retained_messages > Some(Quotas::RETAINED_MESSAGES_MAX) {
@@ -70,9 +73,13 @@ impl StoredRole {
         let patterns = Patterns::new(&texts(publish), &texts(subscribe))?;
         let grants_parts = document.partial == Partial::Filter;
         let (role, limits) = (Role::new(rules, patterns), document.limits.clone());
+        let prepare = |(number, rule)| {
+            PreparedRule::new(rule).map(Arc::new).map_err(|fault| RoleFault::FirstMatch(number, fault))
+        };
         Ok(Self {
             version,
             role,
+            first_match: (1..).zip(&document.first_match).map(prepare).collect::<Result<_, _>>()?,
             templates,
             other_readings,
             is_ambiguous,
@@ -159,6 +166,7 @@ fn texts(patterns: &[String]) -> Vec<&str> {
 pub(crate) struct ClientRoles {
     roles: Box<[Arc<StoredRole>]>,
     filled: Box<[Rule]>,
+    pub(crate) first_match: FirstMatch,
 }
 
 impl ClientRoles {
@@ -166,24 +174,36 @@ impl ClientRoles {
     ///
     /// # Errors
     /// [`UnusableName`]: a rule names what the client does not have.
-    pub(crate) fn new(roles: Box<[Arc<StoredRole>]>, names: Names<'_>) -> Result<Self, UnusableName> {
+    pub(crate) fn new(
+        roles: Box<[Arc<StoredRole>]>,
+        names: Names<'_>,
+        address: Option<IpAddr>,
+    ) -> Result<Self, UnusableName> {
         let templates = roles.iter().flat_map(|role| &role.templates);
         if templates.clone().any(|template| template.lacks_name(names)) {
             return Err(UnusableName);
         }
         let others = roles.iter().flat_map(|role| &role.other_readings);
         let filled = templates.chain(others).filter_map(|template| template.fill_safely(names)).collect();
-        Ok(Self { roles, filled })
+        let first_match = FirstMatch::new(roles.iter().flat_map(|role| &role.first_match), names, address);
+        Ok(Self { roles, filled, first_match })
     }
 
-    pub(crate) fn decide(&self, action: Action, topic: &str) -> Verdict {
+    pub(crate) fn decide<'a>(&self, action: Action, asked: impl Into<Asked<'a>>) -> Verdict {
+        let asked @ Asked { topic, .. } = asked.into();
         let by_roles = self.roles.iter().map(|role| role.decide(action, topic)).max();
-        by_roles.unwrap_or_default().max(decide(&self.filled, action, topic))
+        by_roles
+            .unwrap_or_default()
+            .max(decide(&self.filled, action, topic))
+            .max(self.first_match.decide(action, asked))
     }
 
-    pub(crate) fn decide_filter(&self, filter: &str) -> FilterVerdict {
+    pub(crate) fn decide_filter(&self, asked: Asked<'_>) -> FilterVerdict {
+        let filter = asked.topic;
         let by_roles = self.roles.iter().map(|role| role.decide_filter(filter));
-        by_roles.fold(decide_filter(&self.filled, filter), FilterVerdict::and)
+        by_roles
+            .fold(decide_filter(&self.filled, filter), FilterVerdict::and)
+            .and(self.first_match.decide_filter(asked))
     }
 
     /// The limits that any of the roles sets.
@@ -206,6 +226,6 @@ impl ClientRoles {
     }
 
     pub(crate) fn grants_parts(&self) -> bool {
-        self.roles.iter().any(|role| role.grants_parts)
+        self.roles.iter().any(|role| role.grants_parts) && !self.first_match.relies_on_filters()
     }
 }

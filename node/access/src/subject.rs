@@ -3,6 +3,7 @@
 //! ```text
 //! SUBJECT = [ "mount:" PREFIX U+0000 ] USER
 //! USER    = "" | "anonymous:" | NAME | "file:" LISTENER ":" NAME | "provider:" PROVIDER ":" NAME | "credential:" ...
+//!         | "imported:" [ NAME ]
 //! ```
 //! A name of a password file has no colon. Any user may take the session of the empty subject, and none that of `anonymous:`.
 
@@ -33,6 +34,8 @@ pub enum SubjectUser<'a> {
     Provider(&'a str),
     /// The text behind `credential:`.
     Credential(&'a str),
+    /// The owner of an imported session until its first connect: a user with this name, or anybody if it is empty.
+    Imported(&'a str),
 }
 
 impl<'a> Subject<'a> {
@@ -43,6 +46,7 @@ impl<'a> Subject<'a> {
         let user = match text.split_once(':') {
             _ if text.is_empty() || text == ANONYMOUS => SubjectUser::Anonymous,
             Some(("credential", rest)) => SubjectUser::Credential(rest),
+            Some(("imported", name)) => SubjectUser::Imported(name),
             Some(("provider", rest)) => SubjectUser::Provider(rest),
             Some(("file", rest)) if let Some((listener, name)) = rest.split_once(':') => {
                 SubjectUser::File { listener: Some(listener), name }
@@ -61,6 +65,7 @@ impl<'a> Subject<'a> {
     pub fn name(self) -> Option<&'a str> {
         match self.user {
             SubjectUser::Anonymous => None,
+            SubjectUser::Imported(name) => Some(name).filter(|name| !name.is_empty()),
             SubjectUser::File { name, .. } => Some(name),
             SubjectUser::Provider(rest) => Some(rest.split_once(':')?.1),
             SubjectUser::Credential(rest) => {

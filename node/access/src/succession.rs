@@ -33,7 +33,10 @@ impl Succession {
                 // Only other nodes have the listener, or it was renamed.
                 None => client.name() != Some(name),
             },
-            SubjectUser::Provider(_) | SubjectUser::Credential(_) => true,
+            SubjectUser::Imported(name) if name.is_empty() || client.name() == Some(name) => {
+                return Self::Resume;
+            }
+            SubjectUser::Imported(_) | SubjectUser::Provider(_) | SubjectUser::Credential(_) => true,
         };
         if can_return { Self::Refuse } else { Self::Replace }
     }

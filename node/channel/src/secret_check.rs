@@ -4,7 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use holdfast_node_access::logins::Stranger;
+use holdfast_node_access::{Credential, FoundCredential};
 use holdfast_node_access::{Method, Names, PasswordHash, Provider, ProviderAnswer};
+use holdfast_node_state::access::{AccessChange, AccessKind};
 
 use crate::ConnectionKey;
 
@@ -32,6 +34,9 @@ pub enum Secret {
     },
     /// A signed token.
     Token(Box<TokenCheck>),
+    /// A verified password whose hash is weak. No client waits for the result.
+    #[doc(hidden)]
+    Rehash(Box<FoundCredential>, Arc<[u8]>),
 }
 
 /// A signed token that is to be verified.
@@ -61,6 +66,9 @@ pub enum SecretResult {
     Busy,
     /// Others from the same address have sent too many wrong secrets meanwhile, so it was not verified.
     AddressMustWait,
+    /// The change that replaces a weak hash; `None`: the system gives no random numbers.
+    #[doc(hidden)]
+    Rehashed(Option<Box<AccessChange>>),
 }
 
 impl fmt::Debug for Secret {
@@ -84,6 +92,7 @@ impl SecretCheck {
                 let found = hashes.iter().position(|hash| hash.verify(password));
                 found.map_or(SecretResult::Wrong, SecretResult::Correct)
             }
+            Secret::Rehash(found, password) => SecretResult::Rehashed(rehash(found, password)),
             Secret::Token(check) => SecretResult::Answered(check.run()),
         }
     }
@@ -94,6 +103,7 @@ impl SecretCheck {
         match &self.secret {
             Secret::Password { hashes, .. } => hashes.is_empty() || hashes.iter().any(|hash| hash.is_slow()),
             Secret::Token(_) => false,
+            Secret::Rehash(..) => true,
         }
     }
 
@@ -117,4 +127,17 @@ impl TokenCheck {
             _ => ProviderAnswer::Unavailable("the provider verifies no tokens".into()),
         }
     }
+}
+
+/// The secret counts as unchanged, so clients stay. Any other change of the credential wins.
+fn rehash(found: &FoundCredential, password: &[u8]) -> Option<Box<AccessChange>> {
+    let (password, replaced_hash) =
+        (Some(PasswordHash::of_chosen(password).ok()?.to_text()), found.password()?.fingerprint());
+    let document =
+        serde_json::to_string(&Credential { password, replaced_hash, ..found.credential.clone() }).ok()?;
+    Some(
+        AccessChange::new(AccessKind::Credential, found.id.row_name(), Some(document))
+            .expecting(Some(found.version))
+            .into(),
+    )
 }

@@ -193,5 +193,11 @@ pub enum AccessCommand {
         /// CSV file of TBMQ's bulk provisioning
         #[arg(long, value_name = "FILE")]
         tbmq_csv: Option<PathBuf>,
+        /// Take rows without a password: anybody can connect with their names
+        #[arg(long, requires = "tbmq_csv")]
+        allow_no_password: bool,
+        /// Check and report everything, and write nothing
+        #[arg(long)]
+        dry_run: bool,
     },
 }

@@ -3,7 +3,7 @@
 //! clap checks only the syntax, and exits with code 2 if it is wrong. Values are passed as texts to `config`, which
 //! reports all mistakes of all sources together.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use holdfast_node_config::{self as config, Sources};
@@ -14,12 +14,16 @@ use commands::integrations::IntegrationCommand;
 use commands::messages::{ClientsArgs, MessagesArgs, PublishArgs, TopicsArgs, TraceArgs};
 
 pub use access::{AccessCommand, BlockCommand, RoleCommand, UserCommand};
+pub use cert_texts::{cert_text, client_cert_text, server_cert_text};
 pub use documents::{Shell, completions, write_manual};
+pub use import::{ImportCommand, MosquittoArgs};
 pub use placement::{MovesAction, PlacementCommand};
 pub use recovery::{BackupArgs, RecoverArgs};
 
 mod access;
+mod cert_texts;
 mod documents;
+mod import;
 mod placement;
 mod recovery;
 pub mod passwd;
@@ -235,6 +239,15 @@ pub enum Command {
         #[command(subcommand)]
         command: AccessCommand,
     },
+    /// Takes over from mosquitto, EMQX or TBMQ; never gives a right that the source did not give
+    Import {
+        /// The broker.
+        #[command(subcommand)]
+        command: ImportCommand,
+        /// Check and report everything, and write nothing
+        #[arg(long, global = true)]
+        dry_run: bool,
+    },
     /// Integrations: they send messages to HTTP servers, Kafka and other brokers
     Integration {
         /// The node whose API is used
@@ -410,48 +423,6 @@ impl StartArgs {
         }
         Sources { flags, environment: Vec::new(), file: self.config.clone() }.with_environment()
     }
-}
-
-/// Output of `holdfast cert new`: which files each node needs, and the settings that name them.
-pub fn cert_text(out: &Path, nodes: u16) -> String {
-    let dir = out.display();
-    let mut text = format!(
-        "Created certificates for {nodes} nodes. Copy to each node its files, e.g. to /etc/holdfast:\n\n"
-    );
-    for node in 1..=nodes {
-        text += &format!("  node {node:<5} {dir}/ca.pem  {dir}/node-{node}.pem  {dir}/node-{node}.key\n");
-    }
-    text +=
-        "\nName them in the settings file of the node, here of node 1:\n\n  node_id = 1\n\n  [cluster.tls]\n";
-    for (key, file) in [("ca", "ca.pem"), ("cert", "node-1.pem"), ("key", "node-1.key")] {
-        text += &format!("  {key} = \"/etc/holdfast/{file}\"\n");
-    }
-    text += &format!(
-        "\nNo node needs {dir}/ca.key. Keep it in a safe place: with it, anybody can add nodes to the cluster."
-    );
-    text
-}
-
-/// Output of `holdfast cert server`: how a node and its clients use the files.
-pub fn server_cert_text(out: &Path) -> String {
-    let dir = out.display();
-    format!(
-        "The node uses {dir}/server.pem and {dir}/server.key:\n\n  \
-         holdfast start --mqtts 127.0.0.1:8883 --tls-cert {dir}/server.pem --tls-key {dir}/server.key\n\n\
-         Its clients use {dir}/ca.pem to verify the node:\n\n  \
-         mosquitto_sub --cafile {dir}/ca.pem -p 8883 -t '#' -v\n\n\
-         Neither needs {dir}/ca.key. Keep it in a safe place: with it, anybody can create certificates that clients trust."
-    )
-}
-
-/// Output of `holdfast cert client`: how the client uses the files.
-pub fn client_cert_text(out: &Path, name: &str) -> String {
-    let dir = out.display();
-    format!(
-        "The client uses {dir}/{name}.pem and {dir}/{name}.key:\n\n  \
-         mosquitto_sub --cafile {dir}/ca.pem --cert {dir}/{name}.pem --key {dir}/{name}.key -p 8883 -t '#' -v\n\n\
-         A listener requires such certificates with client_certificate = \"required\" and client_ca = \"{dir}/ca.pem\"."
-    )
 }
 
 /// Output of `holdfast version`. `storage_format` is the version of the layout on disk, `feature_level` the highest

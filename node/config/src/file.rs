@@ -34,6 +34,17 @@ pub(crate) fn read(text: &str) -> (Vec<Entry>, Vec<(usize, String)>) {
     (entries, errors.iter().map(message).collect())
 }
 
+/// Whether a text has one of the usual directives of a mosquitto.conf, and no line of TOML.
+pub(crate) fn is_of_mosquitto(text: &str) -> bool {
+    const USUAL: &str = "listener port allow_anonymous persistence include_dir password_file acl_file log_dest pid_file connection plugin";
+    let mut directives = text
+        .lines()
+        .filter_map(|line| line.trim().split_once(char::is_whitespace))
+        .filter(|(name, _)| !name.starts_with('#'));
+    directives.clone().all(|(_, value)| !value.trim_start().starts_with('='))
+        && directives.any(|(name, _)| USUAL.split(' ').any(|usual| usual == name))
+}
+
 fn flatten(text: &str, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<Entry>) {
     for (name, value) in table {
         let key = if prefix.is_empty() {

@@ -113,6 +113,13 @@ impl Layers {
             }
         };
         let (entries, errors) = file::read(&text);
+        if !errors.is_empty() && file::is_of_mosquitto(&text) {
+            let advice = format!(
+                "is a configuration of mosquitto; convert it with `holdfast import mosquitto {} --out DIR`",
+                path.display()
+            );
+            return mistakes.add(Origin::File(path.into(), None), "", advice);
+        }
         for (line, text) in errors {
             mistakes.add(Origin::File(path.into(), Some(line)), "", text);
         }

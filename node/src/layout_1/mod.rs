@@ -10,7 +10,6 @@ mod session_rows;
 mod wire;
 mod folders;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -20,10 +19,9 @@ use holdfast_log::{
 };
 use holdfast_node_base::clock::{Clock, SystemClock};
 use holdfast_node_base::routing::{META, Routing, hash};
-use holdfast_node_state::access::OperationTime;
-use holdfast_node_state::changes::Changes;
-use holdfast_node_state::meta::{ClusterKey, Founding, Meta, MetaKind};
+use holdfast_node_state::meta::ClusterKey;
 
+use crate::new_state::{Rows, change_rows, meta_rows};
 use folders::Folders;
 use partitions::{PartitionRows, Publishers};
 use sessions::SessionGroup;
@@ -33,9 +31,6 @@ use source::Sources;
 const REPLICAS: u32 = 3;
 /// Bytes of a log that are read at a time.
 const READ_BYTES: u64 = 4 << 20;
-
-/// The state of a group, by key.
-type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Reason why a directory was not converted. Its old files are unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -170,44 +165,14 @@ fn write_groups(
         import.finish(now, partition.into_rows())?;
     }
     let import = GroupImport::new(&mut writer, placement.spec(META, false), Offset::default());
-    import.finish(now, meta_rows(record, replicas, key))?;
+    import.finish(now, meta_rows(record, replicas, key, &[]))?;
     Ok(writer.finish()?)
-}
-
-/// The meta group of a cluster that this node has just founded. In layout 1 that group has only nodes and their boots.
-fn meta_rows(record: &ClusterRecord, replicas: u32, key: ClusterKey) -> Rows {
-    let Identity { partitions, session_groups, .. } = record.identity;
-    let founding = Founding {
-        cluster_id: record.identity.cluster_id.clone(),
-        partitions: partitions.into(),
-        session_groups: session_groups.into(),
-        replicas: if record.replicas > 0 { record.replicas.into() } else { replicas },
-        founders: vec![record.own_member()],
-        key: Some(key),
-        routing_rules: Vec::new(),
-        slot_table: Routing::new(partitions, session_groups).slot_table(),
-    };
-    let (mut rows, at) = (Rows::new(), OperationTime { version: 0, stamp: 0 });
-    change_rows(&mut rows, |changes| Meta::default().apply(at, &MetaKind::Found(founding), changes));
-    rows
 }
 
 /// Rebuilds the state of a group of layout 1. `None`: the input cannot be read.
 trait StateMachine {
     fn load(&mut self, key: &[u8], value: &[u8]) -> Option<()>;
     fn apply(&mut self, entry: &holdfast_log::Entry) -> Option<()>;
-}
-
-/// Lets a state machine of today change `rows`.
-fn change_rows<T>(rows: &mut Rows, apply: impl FnOnce(&mut Changes) -> T) {
-    let mut changes = Changes::default();
-    apply(&mut changes);
-    for (key, value) in changes.rows {
-        match value {
-            Some(value) => rows.insert(key, value),
-            None => rows.remove(&key),
-        };
-    }
 }
 
 fn unreadable_entry(entry: &holdfast_log::Entry) -> ConvertError {

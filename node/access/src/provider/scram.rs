@@ -88,6 +88,12 @@ impl Mechanism {
 }
 
 impl ScramKeys {
+    /// Whether they are whole, and of a known mechanism.
+    #[doc(hidden)]
+    pub fn is_usable(&self) -> bool {
+        Mechanism::named(&self.mechanism).and_then(|mechanism| Keys::of_credential(mechanism, self)).is_some()
+    }
+
     /// Keys for a password.
     ///
     /// # Errors

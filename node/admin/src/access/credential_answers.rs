@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use holdfast_node_access::RoleDocument;
 use holdfast_node_access::{Credential, CredentialId};
 use holdfast_node_api::answer::Time;
 use holdfast_node_channel::query::AccessDocument;
@@ -27,6 +28,9 @@ pub(super) struct ShownCredential {
     secret: Option<ShownSecret>,
     #[serde(skip_serializing_if = "Option::is_none")]
     roles: Option<Vec<Box<str>>>,
+    /// Rules that an import has stored with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rules: Option<Box<RoleDocument>>,
     /// Client ids that the user may use; empty: any.
     #[serde(skip_serializing_if = "Option::is_none")]
     client_ids: Option<Vec<Box<str>>>,
@@ -45,7 +49,7 @@ pub(super) struct ShownCredential {
 #[schema(as = CredentialSecret)]
 struct ShownSecret {
     #[schema(required)]
-    kind: Option<&'static str>,
+    kind: Option<String>,
     scram: Vec<String>,
     changed: Time,
 }
@@ -56,17 +60,31 @@ impl ShownCredential {
         if row.version == 0 {
             return Some(Self::names_of(row));
         }
-        let Credential { password, secret_changed, scram, roles, client_ids, disabled, note } =
-            serde_json::from_str(&row.document).ok()?;
+        let Credential {
+            password,
+            secret_changed,
+            scram,
+            roles,
+            client_ids,
+            disabled,
+            note,
+            rules,
+            no_password,
+            ..
+        } = serde_json::from_str(&row.document).ok()?;
         let kind = password.as_deref().map(|hash| match hash.split('$').nth(1) {
+            _ if hash.starts_with("PBKDF2") || hash.starts_with("$pbkdf2") => "pbkdf2",
             Some("6") => "sha512",
             Some("7") => "pbkdf2",
-            _ => "argon2id",
+            Some("2a" | "2b" | "2y") => "bcrypt",
+            name => name.unwrap_or_default(),
         });
+        let kind = kind.or(no_password.then_some("none")).map(str::to_owned);
         let scram = scram.into_iter().map(|keys| keys.mechanism).collect();
         Some(Self {
             secret: Some(ShownSecret { kind, scram, changed: Time(secret_changed) }),
             roles: Some(roles),
+            rules,
             client_ids: Some(client_ids),
             disabled: Some(disabled),
             note: Some(note),

@@ -5,14 +5,16 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
+use holdfast_node_access::{Credential, RoleDocument, ScramKeys, StoredRole};
 use holdfast_node_access::{CredentialId, PasswordHash};
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_channel::query::Query;
+use holdfast_node_state::access::{AccessChange, AccessKind, PASSWORDLESS_IN_USE};
 use holdfast_node_state::access::{AccessOp, Author};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::users::{self, CredentialBody};
+use super::users::{self};
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::state::ApiState;
@@ -33,11 +35,17 @@ pub(super) fn add(routes: &mut Routes) {
             .named("importCredentials", "Stores many credentials. May be repeated.")
             .description(
                 "One credential a line, as JSON: the fields of a credential, with `user`, `client_id` or \
-                 both.",
+                 both. Its secret is `password_hash`, `scram_keys`, or `no_password`; `rules` is a role for it alone.",
             )
             .fails(409, "A node has an earlier version.")
             .fails(413, "The body is too large; send fewer lines.")
             .fails(429, "Too many changes in this second."),
+    );
+    routes.add(
+        check,
+        Operation::new(Method::POST, "/api/v1/access/import/check", ADMIN)
+            .named("checkCredentials", "Names the lines that an import would refuse, and stores nothing.")
+            .fails(413, "The body is too large; send fewer lines."),
     );
 }
 
@@ -47,7 +55,12 @@ pub(super) fn add(routes: &mut Routes) {
 struct Line {
     user: Option<Box<str>>,
     client_id: Option<Box<str>>,
-    password_hash: String,
+    password_hash: Option<String>,
+    #[serde(default)]
+    scram_keys: Vec<ScramKeys>,
+    #[serde(default)]
+    no_password: bool,
+    rules: Option<RoleDocument>,
     #[serde(default)]
     roles: Vec<Box<str>>,
     #[serde(default)]
@@ -73,67 +86,154 @@ struct LineError {
     error: String,
 }
 
+/// A line that can be stored.
+struct CheckedLine {
+    number: usize,
+    id: CredentialId,
+    credential: Credential,
+}
+
+impl Imported {
+    fn new(written: u64, mut errors: Vec<LineError>) -> Json<Self> {
+        let failed = errors.len();
+        errors.sort_unstable_by_key(|error| error.line);
+        errors.truncate(ERRORS_MAX);
+        Json(Self { written, failed, errors })
+    }
+}
+
+async fn check(State(api): Shared, body: TextBody<String>) -> Result<Json<Imported>, Problem> {
+    Ok(Imported::new(0, check_lines(&api, body.text).await?.1))
+}
+
 async fn import(
     State(api): Shared,
     Extension(author): Extension<Author>,
     body: TextBody<String>,
 ) -> Result<Json<Imported>, Problem> {
-    users::begin_credentials(&api, &author).await?;
-    let (mut written, mut errors) = (0_u64, Vec::new());
-    let lines: Vec<(usize, &str)> =
-        (1..).zip(body.text.lines()).filter(|(_, line)| !line.trim().is_empty()).collect();
-    for part in lines.chunks(AT_ONCE) {
-        let mut under_way = tokio::task::JoinSet::new();
-        for (number, line) in part {
-            match credential(line) {
-                Ok((id, new)) => {
-                    under_way.spawn(write(Arc::clone(&api), author.clone(), (id, new), *number));
-                }
-                Err(error) => errors.push((*number, error)),
-            }
-        }
-        for result in under_way.join_all().await {
-            match result {
-                Ok(()) => written += 1,
-                Err(error) => errors.push(error),
-            }
+    let (lines, mut errors) = check_lines(&api, body.text).await?;
+    if !lines.is_empty() {
+        users::begin_credentials(&api, &author).await?;
+    }
+    if lines.iter().any(|line| line.credential.no_password)
+        && api.row(AccessKind::Setting, PASSWORDLESS_IN_USE).await?.is_none()
+    {
+        api.change(
+            Some(&author),
+            vec![AccessChange::new(AccessKind::Setting, PASSWORDLESS_IN_USE, Some("true".into()))],
+        )
+        .await?;
+    }
+    let (mut written, mut lines) = (0, lines.into_iter());
+    while lines.len() > 0 {
+        let writes = lines.by_ref().take(AT_ONCE).map(|line| write(Arc::clone(&api), author.clone(), line));
+        for result in tokio::task::JoinSet::from_iter(writes).join_all().await {
+            written += u64::from(result.is_ok());
+            errors.extend(result.err());
         }
     }
-    errors.sort_unstable();
-    let failed = errors.len();
-    let errors = errors.into_iter().take(ERRORS_MAX);
-    let errors = errors.map(|(line, error)| LineError { line, error }).collect();
-    Ok(Json(Imported { written, failed, errors }))
+    Ok(Imported::new(written, errors))
 }
 
-async fn write(
-    api: Arc<ApiState>,
-    author: Author,
-    (id, new): (CredentialId, CredentialBody),
-    number: usize,
-) -> Result<(), (usize, String)> {
-    let failed = |problem: Problem| (number, problem.detail().to_owned());
-    let change = users::replacement(&api, &id, new).await.map_err(failed)?;
+async fn check_lines(api: &ApiState, text: String) -> Result<(Vec<CheckedLine>, Vec<LineError>), Problem> {
+    let policy = api.ask(|reply| Query::Policy { reply }).await?;
+    // Patterns are compiled, which takes longer than other requests may wait.
+    let checked = tokio::task::spawn_blocking(move || {
+        let (mut lines, mut errors) = (Vec::new(), Vec::new());
+        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
+            match credential(line) {
+                Ok((id, _)) if policy.iter().zip(&id.user).any(|(policy, user)| policy.is_user(user)) => {
+                    errors.push(LineError {
+                        line: number,
+                        error: "the password file of the node has this user".into(),
+                    })
+                }
+                Ok((id, credential)) => lines.push(CheckedLine { number, id, credential }),
+                Err(error) => errors.push(LineError { line: number, error }),
+            }
+        }
+        (lines, errors)
+    });
+    checked.await.map_err(|_| Problem::unavailable("the node is stopping"))
+}
+
+/// Keeps the secret of the stored credential if the new one has the same, so that its clients stay.
+fn succeed(old: &Credential, new: &mut Credential) {
+    let fingerprint = new.password.as_ref().and_then(|hash| PasswordHash::parse(hash).ok()?.fingerprint());
+    if fingerprint.is_some() && fingerprint == old.replaced_hash {
+        (new.password, new.replaced_hash) = (old.password.clone(), fingerprint);
+    }
+    if new.password.is_some() && new.password == old.password && new.scram.is_empty() {
+        new.scram.clone_from(&old.scram);
+    }
+    new.secret_changed = old.secret_changed;
+    if (&new.password, &new.scram, new.no_password, &new.client_ids)
+        != (&old.password, &old.scram, old.no_password, &old.client_ids)
+    {
+        users::end_connections(new);
+    }
+}
+
+async fn write(api: Arc<ApiState>, author: Author, line: CheckedLine) -> Result<(), LineError> {
+    let CheckedLine { number, id, mut credential } = line;
+    let failed = |problem: Problem| LineError { line: number, error: problem.detail().to_owned() };
+    let (version, old) = users::stored(&api, &id).await.map_err(failed)?;
+    let old = old.unwrap_or_default();
+    succeed(&old, &mut credential);
+    if credential == old {
+        return Ok(());
+    }
+    let change = users::change(&id, &credential, Some(version)).map_err(failed)?;
     let op = AccessOp { changes: vec![change], author: Some(author), actions: Vec::new() };
     let answer = api.ask(|reply| Query::ChangeAccess { op, confirm: false, reply }).await;
     answer.map_err(failed)?.map_err(|error| failed(error.into()))?;
     Ok(())
 }
 
-fn credential(line: &str) -> Result<(CredentialId, CredentialBody), String> {
-    let line: Line = serde_json::from_str(line).map_err(|error| error.to_string())?;
-    let id = CredentialId { user: line.user, client_id: line.client_id };
+fn credential(line: &str) -> Result<(CredentialId, Credential), String> {
+    let Line {
+        user,
+        client_id,
+        password_hash: password,
+        scram_keys: scram,
+        no_password,
+        rules,
+        roles,
+        client_ids,
+        disabled,
+        note,
+    } = serde_json::from_str(line).map_err(|error| error.to_string())?;
+    let id = CredentialId { user, client_id };
     if id.group_name().is_empty() {
         return Err("`user` or `client_id` is missing".to_owned());
+    } else if no_password == (password.is_some() || !scram.is_empty()) {
+        return Err("it needs either `password_hash` or `scram_keys`, or else `no_password`".to_owned());
+    } else if !scram.iter().all(ScramKeys::is_usable) {
+        return Err("`scram_keys` are damaged".to_owned());
     }
-    PasswordHash::parse(&line.password_hash).map_err(|fault| format!("`password_hash` {fault}"))?;
-    let new = CredentialBody {
-        password_hash: Some(line.password_hash),
-        roles: Some(line.roles),
-        client_ids: Some(line.client_ids),
-        disabled: Some(line.disabled),
-        note: Some(line.note),
-        ..CredentialBody::default()
+    password
+        .as_deref()
+        .map(PasswordHash::parse)
+        .transpose()
+        .map_err(|fault| format!("`password_hash` {fault}"))?;
+    let rules = rules.map(|rules| {
+        rules.translated().and_then(|rules| StoredRole::new(&rules, 0).map(|_| Box::new(rules)))
+    });
+    let rules = rules.transpose().map_err(|fault| format!("`rules`: {fault}"))?;
+    let credential = Credential {
+        password,
+        scram,
+        no_password,
+        rules,
+        roles,
+        client_ids,
+        disabled,
+        note,
+        secret_changed: u64::MAX,
+        replaced_hash: None,
     };
-    Ok((id, new))
+    users::check_name(&id)
+        .and_then(|()| users::change(&id, &credential, None))
+        .map_err(|problem| problem.detail().to_owned())?;
+    Ok((id, credential))
 }

@@ -3,7 +3,9 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
-use holdfast_node_access::{Action, Credential, CredentialId, Names, RoleDocument, RuleDocument, explain};
+use holdfast_node_access::explain_at;
+use holdfast_node_access::first_match::FirstMatchRule;
+use holdfast_node_access::{Action, Credential, CredentialId, Names, RoleDocument, RuleDocument};
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_state::access::AccessKind;
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,9 @@ pub(super) struct Question {
     user: Option<String>,
     client_id: String,
     common_name: Option<String>,
+    /// Without it, a rule about addresses counts only if it denies.
+    #[schema(value_type = Option<String>)]
+    address: Option<std::net::IpAddr>,
     /// Roles; without them those of the credential count.
     roles: Option<Vec<Box<str>>>,
     /// A role that is not saved, in addition.
@@ -58,25 +63,28 @@ pub(super) struct Decision {
     role: Option<Box<str>>,
     #[schema(required)]
     rule: Option<RuleDocument>,
+    /// In place of `rule`. The role is empty if the user itself has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_match: Option<FirstMatchRule>,
 }
 
 async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
     let question = checked_body(question)?;
-    let names = match question.roles.clone() {
-        Some(roles) => roles,
-        None if question.role.is_some() => Vec::new(),
-        None => roles_of(&api, question.user.as_deref(), &question.client_id).await?,
+    let Credential { roles: names, rules, .. } = match question.roles.clone() {
+        Some(roles) => Credential { roles, ..Credential::default() },
+        None if question.role.is_some() => Credential::default(),
+        None => credential_of(&api, question.user.as_deref(), &question.client_id).await?,
     };
     if names.len() > ROLES_MAX {
         return Err(Problem::bad_request(format!("a question has at most {ROLES_MAX} roles")));
     }
-    let mut roles: Vec<(Box<str>, RoleDocument)> = Vec::new();
+    let mut roles: Vec<(Box<str>, RoleDocument)> = Vec::from_iter(rules.map(|rules| ("".into(), *rules)));
     for name in names {
         let row = api.row(AccessKind::Role, &name).await?;
         let role = row.and_then(|row| serde_json::from_str(&row.document).ok());
         roles.extend(role.map(|role| (name, role)));
     }
-    let Question { user, client_id, common_name, role, action, topic, .. } = question;
+    let Question { user, client_id, common_name, address, role, action, topic, .. } = question;
     let role = role
         .map(RoleDocument::translated)
         .transpose()
@@ -90,21 +98,21 @@ async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decis
     let decision = tokio::task::spawn_blocking(move || {
         let client =
             Names { user: user.as_deref(), client_id: &client_id, common_name: common_name.as_deref() };
-        explain(&roles, client, action, &topic)
+        explain_at(&roles, client, address, action, &topic)
     });
     let decision = decision.await.map_err(|_| Problem::unavailable("the node is stopping"))?;
     let decision = decision.map_err(|fault| Problem::bad_request(fault.to_string()))?;
     let (allowed, by) = (decision.allowed, decision.by);
     let (role, rule) = by.map_or((None, None), |(role, rule)| (Some(role), rule));
-    Ok(Json(Decision { allowed, role, rule }))
+    Ok(Json(Decision { allowed, role, rule, first_match: decision.first_match }))
 }
 
-/// Roles of the credential that a client would authenticate by.
-async fn roles_of(api: &ApiState, user: Option<&str>, client_id: &str) -> Result<Vec<Box<str>>, Problem> {
+/// The credential that a client would authenticate by.
+async fn credential_of(api: &ApiState, user: Option<&str>, client_id: &str) -> Result<Credential, Problem> {
     for id in CredentialId::candidates(user, client_id) {
         let row = api.row(AccessKind::Credential, &id.row_name()).await?.filter(|row| row.version > 0);
         if let Some(credential) = row.and_then(|row| serde_json::from_str::<Credential>(&row.document).ok()) {
-            return Ok(credential.roles);
+            return Ok(credential);
         }
     }
     Err(Problem::new(StatusCode::NOT_FOUND, "the client has no credential; name its roles in `roles`"))

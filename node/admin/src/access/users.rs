@@ -151,6 +151,8 @@ pub(super) struct CredentialBody {
     pub(super) client_ids: Option<Vec<Box<str>>>,
     pub(super) disabled: Option<bool>,
     pub(super) note: Option<String>,
+    /// Whether rules that an import has stored with it stay. By default they go only when its roles are set to none.
+    pub(super) keep_rules: Option<bool>,
 }
 
 async fn list(State(api): Shared, url: Url<ListQuery>) -> Result<Json<PageAnswer<ShownCredential>>, Problem> {
@@ -327,29 +329,23 @@ async fn write(
     Ok(CredentialChanged { version: answer.version, password, pending: answer.pending })
 }
 
-/// The change that replaces a credential by one with another hash, or stores a new one. With the same hash its clients stay.
-pub(super) async fn replacement(
-    api: &ApiState,
-    id: &CredentialId,
-    new: CredentialBody,
-) -> Result<AccessChange, Problem> {
-    check_name(id)?;
-    let (version, old) = stored(api, id).await?;
-    let (credential, _) = merged(old.as_ref(), new, false).await?;
-    change(id, &credential, Some(version))
-}
-
 /// A stored credential and its version; 0: there is none.
-async fn stored(api: &ApiState, id: &CredentialId) -> Result<(u64, Option<Credential>), Problem> {
+pub(super) async fn stored(api: &ApiState, id: &CredentialId) -> Result<(u64, Option<Credential>), Problem> {
     let row = api.row(KIND, &id.row_name()).await?.filter(|row| row.version > 0);
     let old = row.as_ref().and_then(|row| serde_json::from_str(&row.document).ok());
     Ok((row.map_or(0, |row| row.version), old))
 }
 
-fn change(id: &CredentialId, new: &Credential, expected: Option<u64>) -> Result<AccessChange, Problem> {
+pub(super) fn change(
+    id: &CredentialId,
+    new: &Credential,
+    expected: Option<u64>,
+) -> Result<AccessChange, Problem> {
     let text = serde_json::to_string(new).expect("it has no maps");
-    if text.len() > KIND.document_bytes_max() {
-        return Err(Problem::bad_request("the credential is larger than 4 KiB".into()));
+    let bytes_max =
+        if new.rules.is_some() { Credential::WITH_RULES_BYTES_MAX } else { KIND.document_bytes_max() };
+    if text.len() > bytes_max {
+        return Err(Problem::bad_request(format!("the credential is larger than {} KiB", bytes_max / 1024)));
     }
     Ok(AccessChange::new(KIND, id.row_name(), Some(text)).expecting(expected))
 }
@@ -364,7 +360,7 @@ pub(super) async fn begin_credentials(api: &ApiState, author: &Author) -> Result
     Ok(())
 }
 
-fn check_name(id: &CredentialId) -> Result<(), Problem> {
+pub(super) fn check_name(id: &CredentialId) -> Result<(), Problem> {
     if !id.is_valid() {
         return Err(Problem::bad_request("a name has from 1 to 1024 bytes, and no U+0000".into()));
     }
@@ -389,14 +385,15 @@ async fn merged(
 ) -> Result<(Credential, Option<String>), Problem> {
     let default = Credential::default();
     let kept = old.filter(|_| merge).unwrap_or(&default);
+    let keeps_rules = new.keep_rules.unwrap_or(new.roles.as_ref().map_or(merge, |roles| !roles.is_empty()));
     let mut credential = Credential {
-        password: old.and_then(|old| old.password.clone()),
-        secret_changed: old.map_or(0, |old| old.secret_changed),
-        scram: old.map(|old| old.scram.clone()).unwrap_or_default(),
+        rules: old.filter(|_| keeps_rules).and_then(|old| old.rules.clone()),
+
         roles: new.roles.unwrap_or_else(|| kept.roles.clone()),
         client_ids: new.client_ids.unwrap_or_else(|| kept.client_ids.clone()),
         disabled: new.disabled.unwrap_or(kept.disabled),
         note: new.note.unwrap_or_else(|| kept.note.clone()),
+        ..old.cloned().unwrap_or_default()
     };
     let mut generated = None;
     let chosen = new.password.clone();
@@ -410,7 +407,7 @@ async fn merged(
             checked.map_err(|fault| Problem::bad_request(format!("`password_hash` {fault}")))?;
             Some(hash).filter(|hash| credential.password.as_ref() != Some(hash))
         }
-        (None, None) if new.generate_password || credential.password.is_none() => {
+        (None, None) if new.generate_password || old.is_none() => {
             let password = generate_password().map_err(|_| no_random())?;
             generated = Some(password.clone());
             Some(hash(move || PasswordHash::of_generated(&password)).await?)
@@ -418,6 +415,9 @@ async fn merged(
         (None, None) => None,
     };
     let ends_connections = hash.is_some() || old.is_some_and(|old| old.client_ids != credential.client_ids);
+    if hash.is_some() {
+        (credential.no_password, credential.replaced_hash) = (false, None);
+    }
     if new.scram {
         let password = chosen.or_else(|| generated.clone());
         let missing = || Problem::bad_request("`scram` needs a new password".into());
@@ -426,11 +426,15 @@ async fn merged(
         (credential.password, credential.scram) = (hash, Vec::new());
     }
     if ends_connections {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let now = u64::try_from(now).unwrap_or(u64::MAX);
-        credential.secret_changed = now.max(credential.secret_changed + 1);
+        end_connections(&mut credential);
     }
     Ok((credential, generated))
+}
+
+/// Marks the secret as changed.
+pub(super) fn end_connections(credential: &mut Credential) {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    credential.secret_changed = u64::try_from(now).unwrap_or(u64::MAX).max(credential.secret_changed + 1);
 }
 
 /// Hashes a password on another thread, because it may take 20 ms.

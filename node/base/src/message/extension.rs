@@ -1,8 +1,8 @@
-//! The extension block of a record: names of the publisher, and the mark of a QoS 0 copy. Only integrations read it.
+//! The extension block of a record: names of the publisher, and the mark of a QoS 0 copy.
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 1 | flags: client id, user name, Common Name, copy |
+//! | 1 | flags: client id, user name, Common Name, copy, owner, queued |
 //! | 2 + n | each flagged name, in this order |
 //!
 //! Unknown flags and further bytes are kept and ignored.
@@ -10,6 +10,8 @@
 use super::take_u16;
 
 const COPY: u8 = 0b1000;
+/// The record was imported from the queues of sessions. It also has `COPY`, so history and shared subscriptions pass it.
+const QUEUED: u8 = 0b10_0000;
 /// Bit of the owner, which follows the other names.
 const OWNER_BIT: u8 = 4;
 
@@ -53,6 +55,20 @@ impl ExtensionFields<'_> {
 }
 
 impl<'a> Extension<'a> {
+    /// The block of an imported message that was queued. Only the `recipient` finds it in the log, and those whose flights name it.
+    #[doc(hidden)]
+    pub fn queued(recipient: Option<&str>, buffer: &'a mut Vec<u8>) -> Self {
+        ExtensionFields { client_id: recipient, copy: true, ..ExtensionFields::default() }.encode(buffer);
+        buffer[0] |= QUEUED;
+        Self(buffer)
+    }
+
+    /// Whether it is such a block. Then [`Extension::client_id`] is the recipient.
+    #[doc(hidden)]
+    pub fn is_queued(self) -> bool {
+        self.0.first().is_some_and(|flags| flags & QUEUED != 0)
+    }
+
     /// Client Identifier of the publisher; of a lifecycle event, that of its client.
     pub fn client_id(self) -> Option<&'a str> {
         self.name(0)

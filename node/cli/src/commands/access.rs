@@ -36,6 +36,9 @@ pub enum AccessCommandError {
         /// The errors.
         faults: String,
     },
+    /// An import has stored nothing, or not all.
+    #[error(transparent)]
+    Import(#[from] holdfast_node_import::ImportFailed),
 }
 
 /// A credential that is to be added or changed.
@@ -108,18 +111,25 @@ pub fn show_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandE
 /// # Errors
 /// [`AccessCommandError`] if the node refuses it or does not answer.
 pub fn list_access(api: &ApiClient, path: &str, fields: &[&str]) -> Result<String, AccessCommandError> {
-    let mut rows: Vec<Vec<String>> = Vec::new();
+    Ok(columns(fields, all_rows(api, path, |item| fields.iter().map(|field| cell(&item[*field])).collect())?))
+}
+
+/// Something of each row under `/api/v1/access/PATH`.
+pub(super) fn all_rows<T>(
+    api: &ApiClient,
+    path: &str,
+    select: impl Fn(&Value) -> T,
+) -> Result<Vec<T>, CallError> {
+    let mut rows = Vec::new();
     let mut cursor = String::new();
     loop {
         let page = format!("/api/v1/access/{path}?limit={PAGE}{cursor}");
         let page = api.send(Method::GET, &page, None)?;
-        for item in page["items"].as_array().into_iter().flatten() {
-            rows.push(fields.iter().map(|field| cell(&item[*field])).collect());
-        }
+        rows.extend(page["items"].as_array().into_iter().flatten().map(&select));
         let Some(next) = page["next_cursor"].as_str() else { break };
         cursor = format!("&cursor={next}");
     }
-    Ok(columns(fields, rows))
+    Ok(rows)
 }
 
 fn cell(value: &Value) -> String {
@@ -179,8 +189,12 @@ pub fn add_block(
 pub fn test_access(api: &ApiClient, question: &Value) -> Result<String, AccessCommandError> {
     let answer = api.send(Method::POST, "/api/v1/access/test", Some(question))?;
     let mut text = if answer["allowed"] == true { "allowed" } else { "refused" }.to_owned();
-    match (&answer["role"], &answer["rule"]) {
+    match (&answer["role"], answer.get("first_match").unwrap_or(&answer["rule"])) {
         (Value::Null, _) => text.push_str(": no rule matches"),
+        (role, Value::Null) if role == "" => text.push_str(" by a pattern of the user"),
+        (role, rule) if role == "" => {
+            write!(text, " by a rule of the user: {rule}").expect("a string takes it")
+        }
         (role, Value::Null) => write!(text, " by a pattern of the role {role}").expect("a string takes it"),
         (role, rule) => write!(text, " by the role {role}: {rule}").expect("a string takes it"),
     }

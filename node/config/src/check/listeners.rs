@@ -187,8 +187,18 @@ impl Table<'_> {
         {
             providers.get_or_insert_default().push(PASSWORD_FILE.to_owned());
         }
-        let is_closed =
-            providers.is_some() || acl_file.is_some() && self.layers.switch("allow_anonymous") != Some(true);
+        let user_from_certificate = self.layers.switch(&self.key("user_from_certificate")) == Some(true);
+        if user_from_certificate
+            && (self.text("client_certificate") != Some("required") || providers.is_some())
+        {
+            self.wrong(
+                "user_from_certificate",
+                "needs client_certificate = \"required\", and excludes `password_file` and `providers`",
+            );
+        }
+        let is_closed = providers.is_some()
+            || user_from_certificate
+            || acl_file.is_some() && self.layers.switch("allow_anonymous") != Some(true);
         let anonymous = match self.layers.switch(&self.key("allow_anonymous")) {
             Some(true) => Some(AnonymousClients::Allowed),
             None if !is_closed => None,
@@ -197,7 +207,7 @@ impl Table<'_> {
         let mount_point = self.text("mount_point").map(MountPoint::parse);
         let mount_point =
             mount_point.and_then(|parsed| parsed.map_err(|fault| self.wrong("mount_point", fault)).ok());
-        ListenerRules { providers, anonymous, password_file, acl_file, mount_point }
+        ListenerRules { providers, anonymous, password_file, acl_file, mount_point, user_from_certificate }
     }
 
     fn origins(&mut self) -> Vec<String> {

@@ -15,6 +15,7 @@ use holdfast_node_access::{
 use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{AccessChanged, CountClosed, Event, Tally};
+use holdfast_node_state::access::PASSWORDLESS_IN_USE;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
 use holdfast_node_state::meta::{INTEGRATIONS_LEVEL, MOUNTS_LEVEL, Meta};
 use tokio::sync::oneshot::Sender;
@@ -89,6 +90,7 @@ impl AccessControl {
         self.stored.secret = ClusterSecret::new(&meta.secret("access"));
         self.stored.set_blocks(documents(table, AccessKind::Block));
         self.stored.set_has_credentials(table.get(AccessKind::Setting, CREDENTIALS_IN_USE).is_some());
+        self.stored.has_passwordless = table.get(AccessKind::Setting, PASSWORDLESS_IN_USE).is_some();
         self.integrations.load(table, &self.shared);
         let limits_changed = self.load_limits(table);
         if !self.publish(workers) && limits_changed {

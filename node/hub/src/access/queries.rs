@@ -4,6 +4,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use holdfast_log::GroupId;
+use holdfast_node_access::Credential;
 use holdfast_node_access::{Block, CredentialId, ProviderDocument, RoleDocument};
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::{Page, PageQuery};
@@ -11,6 +12,7 @@ use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::{AccessDocument, AuditEntry, Query};
 use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
+use holdfast_node_state::meta::IMPORTS_LEVEL;
 use holdfast_node_state::meta::{
     ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
 };
@@ -50,13 +52,28 @@ fn needs_level_7(change: &AccessChange) -> bool {
     }
 }
 
+fn needs_level_9(change: &AccessChange) -> bool {
+    let Some(document) = &change.document else { return false };
+    match change.kind() {
+        AccessKind::Role => {
+            serde_json::from_str::<RoleDocument>(document).is_ok_and(|role| !role.first_match.is_empty())
+        }
+        AccessKind::Credential => {
+            serde_json::from_str::<Credential>(document).is_ok_and(|credential| credential.needs_level_9())
+        }
+        _ => false,
+    }
+}
+
 /// The feature level that the cluster needs for an operation.
 pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let has_integration = op.changes.iter().any(|change| change.kind() == AccessKind::Integration);
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if op.changes.iter().any(needs_level_7) {
+    if op.changes.iter().any(needs_level_9) {
+        IMPORTS_LEVEL
+    } else if op.changes.iter().any(needs_level_7) {
         MOUNTS_LEVEL
     } else if roles.any(|role| !role.quotas.is_empty() || role.rules.iter().any(|rule| rule.escapes)) {
         QUOTAS_LEVEL

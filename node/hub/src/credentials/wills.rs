@@ -3,7 +3,6 @@
 //! If that group is not local, the outbox stops at the will until its leader has answered, so that entries stay in order.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use holdfast_log::GroupId;
 use holdfast_node_access::{
@@ -105,24 +104,22 @@ pub(super) fn ask_leaders(hub: &mut Hub) {
 /// The client of a will. It has the roles of its credential as they are now, or those of its session if the credential is
 /// deleted.
 fn client_of_will(client_id: &str, will: &Will, now: Option<FoundCredential>) -> Principal {
-    let anonymous = Principal { proof: Proof::Session, ..Principal::anonymous(client_id.into()) };
+    let address = will.address.as_ref().and_then(|address| address.parse().ok());
+    let anonymous = Principal { address, proof: Proof::Session, ..Principal::anonymous(client_id.into()) };
     let Some(client) = &will.client else {
         let user = Subject::parse(&will.username).name();
         return Principal { user: user.map(Into::into), ..anonymous };
     };
-    let roles: Vec<Box<str>> = match now {
-        Some(found) => found.credential.roles,
-        None => client.roles.iter().map(|role| role.as_str().into()).collect(),
+    let roles = client.roles.iter().map(|role| role.as_str().into()).collect();
+    let rights = match (now, &client.rules) {
+        (Some(found), _) => Rights::of(&found.credential),
+        (None, Some(text)) => Rights::Own { rules: StoredRole::from_text(text).into(), roles },
+        (None, None) => Rights::Roles(roles),
     };
-    let roles: Arc<[Box<str>]> = roles.into();
-    let own = client
-        .rules
-        .as_deref()
-        .map(|text| Rights::Own { rules: StoredRole::from_text(text).into(), roles: Arc::clone(&roles) });
     Principal {
         user: client.user.as_deref().map(Into::into),
         common_name: client.common_name.as_deref().map(Into::into),
-        rights: own.unwrap_or(Rights::Roles(roles)),
+        rights,
         ..anonymous
     }
 }

@@ -34,6 +34,9 @@ pub const AUDIT: u8 = b'j';
 /// Name of the setting that says that credentials are or were stored. It comes before the first credential, and stays.
 pub const CREDENTIALS_IN_USE: &str = "credentials_in_use";
 
+/// The same for credentials without a password. Until then a client without one causes no search.
+pub const PASSWORDLESS_IN_USE: &str = "passwordless_in_use";
+
 /// One row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessRow {

@@ -4,6 +4,8 @@
 //! never changed. A connected clean session has a record too, so that each client id has one owner.
 
 use holdfast_codec::{RetainHandling, SubscribeOptions};
+use holdfast_node_base::message::Record;
+use holdfast_node_base::routing::hash;
 
 pub use super::positions::{Position, Positions, position};
 
@@ -72,6 +74,9 @@ pub struct Will {
     /// The listener of its client, if that has rules of its own. From feature level 7 on.
     #[prost(string, optional, tag = "11")]
     pub listener: Option<String>,
+    /// The address of its client, if rules may ask for it. From feature level 9 on.
+    #[prost(message, optional, boxed, tag = "12")]
+    pub address: Option<Box<String>>,
 }
 
 impl Will {
@@ -165,6 +170,9 @@ pub struct Flight {
     /// Whether it belongs to a replay of the log, so that it carries its position.
     #[prost(bool, tag = "8")]
     pub replayed: bool,
+    /// Whether it was imported from a queue, and never sent.
+    #[prost(bool, tag = "9")]
+    pub is_unsent: bool,
 }
 
 /// Retained messages that are still to be sent for a new subscription.
@@ -241,6 +249,14 @@ pub struct Intent {
     /// Partition of the topic.
     #[prost(uint32, optional, tag = "4")]
     pub partition: Option<u32>,
+}
+
+impl Intent {
+    /// The hash of an exchange that was open when its directory was imported, or converted from layout 1.
+    #[doc(hidden)]
+    pub fn unkeyed_hash(record: &Record<'_>) -> u64 {
+        hash(record.topic.as_bytes()) ^ hash(record.payload).rotate_left(17)
+    }
 }
 
 /// An incoming QoS 2 message that was refused. Its client may not know that.

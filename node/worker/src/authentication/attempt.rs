@@ -7,8 +7,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use aws_lc_rs::hmac;
-use holdfast_node_access::logins::{DIGEST_BYTES, Digest, ProviderReason, RefusedClient};
+use holdfast_node_access::logins::{Digest, ProviderReason, RefusedClient};
 use holdfast_node_access::{
     Admission, CredentialId, CredentialProof, FoundCredential, Method, PASSWORD_FILE, Policy, Principal,
     Proof, Provider, ProviderAnswer, ScramExchange, Shown,
@@ -17,10 +16,17 @@ use holdfast_node_base::metrics::count_provider_answer;
 use holdfast_node_channel::{Secret, SecretResult, ServiceQuestion, TokenCheck};
 
 use super::candidate::Candidate;
+use super::candidate::{certificate_user, secret_digest};
 use super::step::{AttemptStep, Login, Recalled};
 
 /// Reason why a password is refused. It does not say which part is wrong: operators may pass it on.
 const UNKNOWN: &str = "unknown name or wrong password";
+
+const NO_PASSWORD: &str = "the client has sent no password";
+
+const NO_COMMON_NAME: &str =
+    "listener.*.user_from_certificate needs a certificate with one Common Name, and no SCRAM";
+
 /// Reason why a secret is not looked at.
 pub(super) const HELD_UP: &str = "too many wrong secrets came from the address of the client";
 
@@ -54,6 +60,8 @@ pub struct Attempt {
     proof: Option<Vec<u8>>,
     /// Digest of the secret by which the client was accepted.
     digest: Option<Digest>,
+    /// The weak hash by which it was accepted, for the pool.
+    pub(crate) rehash: Option<Secret>,
 }
 
 impl fmt::Debug for Attempt {
@@ -81,8 +89,13 @@ impl Attempt {
             awaits_client: false,
             proof: None,
             digest: None,
+            rehash: None,
         };
         let step = match admission {
+            _ if policy.has_certificate_users() => match certificate_user(&attempt.login) {
+                Some(principal) => AttemptStep::Accept(principal.into()),
+                None => attempt.refuse(ProviderAnswer::Failure(NO_COMMON_NAME.into())),
+            },
             Admission::Anonymous => attempt.accept_anonymous(),
             Admission::Refused => AttemptStep::Refuse,
             Admission::Verify(hash) => {
@@ -152,7 +165,11 @@ impl Attempt {
                 service.sees_password()
                     && self.login.password.as_ref().is_some_and(|password| !password.is_empty())
             }
-            _ => matches!(principal.proof, Proof::FilePassword(_) | Proof::Credential { .. }),
+            _ => matches!(
+                principal.proof,
+                Proof::FilePassword(_)
+                    | Proof::Credential { by: CredentialProof::Password | CredentialProof::Scram(_), .. }
+            ),
         }
     }
 
@@ -174,30 +191,7 @@ impl Attempt {
     /// Digest of the password with one of the candidates, or of what the current provider verifies. `None`: the client has shown
     /// no secret, or not the secret itself.
     fn digest(&self, policy: &Policy, candidate: usize) -> Option<Digest> {
-        let Login { client_id, user, password, scram: None, .. } = &self.login else { return None };
-        let mut context =
-            hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, policy.secret().bytes()));
-        let mut add = |part: &[u8]| {
-            context.update(&(part.len() as u64).to_be_bytes());
-            context.update(part);
-        };
-        match self.candidates.get(candidate) {
-            Some(Candidate::File(hash)) => add(hash.to_text().as_bytes()),
-            Some(Candidate::Credential(found, _)) => {
-                add(found.id.subject(found.created).as_bytes());
-                add(&found.credential.secret_changed.to_be_bytes());
-                add(found.credential.password.as_deref().unwrap_or_default().as_bytes());
-            }
-            None => {
-                let provider = self.providers.get(self.current)?;
-                add(provider.name().as_bytes());
-                add(&provider.edition().to_be_bytes());
-                add(client_id.as_bytes());
-            }
-        }
-        add(user.as_deref().unwrap_or_default().as_bytes());
-        add(password.as_deref()?);
-        context.sign().as_ref().first_chunk::<DIGEST_BYTES>().copied()
+        secret_digest(policy, &self.login, self.candidates.get(candidate), self.providers.get(self.current))
     }
 
     /// User name and client id, by which credentials are found.
@@ -236,12 +230,17 @@ impl Attempt {
         let usable = found.into_iter().filter(|found| found.admits(client_id));
         match provider.as_ref().map(|provider| provider.method()) {
             Some(Method::Basic(settings)) => {
-                let asked = usable.filter(|found| settings.verifies(&found.id));
-                let candidates = asked.filter_map(|found| {
-                    let hash = Arc::new(found.password()?);
-                    Some(Candidate::Credential(Box::new(found), Some(hash)))
-                });
-                self.candidates = candidates.collect();
+                let (passwordless, asked): (Vec<_>, Vec<_>) = usable
+                    .filter(|found| settings.verifies(&found.id))
+                    .partition(|found| found.credential.no_password);
+                let candidates = asked.into_iter().filter_map(Candidate::with_password);
+                self.candidates = candidates.filter(|_| self.login.password.is_some()).collect();
+                if let Some(found) = passwordless.into_iter().next().filter(|_| self.candidates.is_empty()) {
+                    self.candidates.push(Candidate::Credential(Box::new(found), None));
+                    return self.accept_candidate(0);
+                } else if self.login.password.is_none() {
+                    return self.provider_answered(policy, ProviderAnswer::Skipped(NO_PASSWORD.into()));
+                }
                 let has_client_id = self.credentials().any(|id| id.client_id.is_some());
                 self.is_for_client_id |= has_client_id;
                 self.check_password()
@@ -311,7 +310,7 @@ impl Attempt {
                 self.digest = self.digest(policy, index);
                 return self.accept_candidate(index);
             }
-            SecretResult::Correct(_) | SecretResult::Wrong => {
+            SecretResult::Correct(_) | SecretResult::Wrong | SecretResult::Rehashed(_) => {
                 self.is_wrong = true;
                 ProviderAnswer::Skipped(UNKNOWN.into())
             }
@@ -366,8 +365,8 @@ impl Attempt {
                     _ => ProviderAnswer::Skipped("the client does not use this mechanism".into()),
                 },
                 _ if scram.is_some() => ProviderAnswer::Skipped("the client authenticates by SCRAM".into()),
-                Method::Basic(_) if password.is_none() => {
-                    ProviderAnswer::Skipped("the client has sent no password".into())
+                Method::Basic(_) if password.is_none() && !policy.has_passwordless() => {
+                    ProviderAnswer::Skipped(NO_PASSWORD.into())
                 }
                 Method::Basic(_) => return AttemptStep::FindCredentials,
                 Method::Certificate => match certificate {
@@ -459,24 +458,15 @@ impl Attempt {
 
     /// Whether the candidate with this index is still valid: a stored credential may have changed since the CONNECT.
     fn is_admitted_by(&self, index: usize) -> bool {
-        match self.candidates.get(index) {
-            Some(Candidate::File(_)) => true,
-            Some(Candidate::Credential(found, _)) => found.admits(&self.login.client_id),
-            None => false,
-        }
+        self.candidates.get(index).is_some_and(|candidate| candidate.admits(&self.login))
     }
 
     fn accept_candidate(&mut self, index: usize) -> AttemptStep {
         let provider = self.providers.get(self.current).map_or(PASSWORD_FILE, |provider| provider.name());
         count_provider_answer(provider, "success");
         let candidate = self.candidates.swap_remove(index);
-        let client_id = Arc::clone(&self.login.client_id);
-        let by = |scram: &ScramExchange| CredentialProof::Scram(scram.mechanism());
-        let by = self.login.scram.as_ref().map_or(CredentialProof::Password, by);
-        AttemptStep::Accept(Box::new(match candidate {
-            Candidate::File(hash) => Principal::of_file(self.user().unwrap_or_default(), client_id, hash),
-            Candidate::Credential(found, _) => Principal::of_credential(&found, client_id, by),
-        }))
+        self.rehash = candidate.rehash(&self.login);
+        AttemptStep::Accept(candidate.into_principal(&self.login).into())
     }
 
     fn accept_anonymous(&self) -> AttemptStep {

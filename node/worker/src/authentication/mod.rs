@@ -4,8 +4,8 @@ mod attempt;
 mod pool;
 mod service;
 mod http_client;
-mod step;
 mod candidate;
+mod step;
 
 pub use attempt::Attempt;
 pub use pool::PasswordPool;

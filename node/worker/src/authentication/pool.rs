@@ -3,10 +3,12 @@
 //! Fast hashes are verified first. If a client would have to wait too long for a slow one, it is refused at once, so
 //! that the clients before it succeed.
 
+use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use holdfast_node_access::CredentialId;
 use holdfast_node_access::logins::RecentSet;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{Event, Mailbox, Secret, SecretCheck, SecretResult};
@@ -31,6 +33,8 @@ pub struct PasswordPool {
 struct Queue {
     fast: VecDeque<SecretCheck>,
     slow: VecDeque<SecretCheck>,
+    /// Weak hashes, which are replaced when no client waits. Beyond [`WAITING_MAX`] that is left to a later login.
+    weak: BTreeMap<CredentialId, SecretCheck>,
     /// Number of threads.
     threads: u32,
     /// Maximum time that a client may wait.
@@ -42,12 +46,18 @@ struct Queue {
 
 impl Queue {
     fn new(threads: u32, wait_max: Duration) -> Self {
-        let (fast, slow) = Default::default();
-        Self { fast, slow, threads, wait_max, slow_time: Duration::ZERO, stopping: false }
+        let (fast, slow, weak) = Default::default();
+        Self { fast, slow, weak, threads, wait_max, slow_time: Duration::ZERO, stopping: false }
     }
 
     /// Adds a password, or returns it if too many wait.
     fn push(&mut self, check: SecretCheck) -> Result<(), SecretCheck> {
+        if let Secret::Rehash(found, _) = &check.secret {
+            if self.weak.len() < WAITING_MAX {
+                self.weak.insert(found.id.clone(), check);
+            }
+            return Ok(());
+        }
         let is_slow = check.is_slow();
         let waiting = u32::try_from(self.slow.len()).unwrap_or(u32::MAX);
         let is_late = is_slow && self.slow_time * waiting > self.wait_max * self.threads;
@@ -63,7 +73,7 @@ impl Queue {
     }
 
     fn pop(&mut self) -> Option<SecretCheck> {
-        self.fast.pop_front().or_else(|| self.slow.pop_front())
+        self.fast.pop_front().or_else(|| self.slow.pop_front()).or_else(|| Some(self.weak.pop_first()?.1))
     }
 
     /// Updates the average time for a slow hash.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_codec::{PacketKind, Qos};
 use holdfast_node_access::{
-    AccessRefusal, Action, AuthorizedDelivery, CredentialId, FoundCredential, Grant, Mechanism, MountFault,
+    AccessRefusal, Action, AuthorizedDelivery, CredentialId, FoundCredential, Mechanism, MountFault,
     PacketFlags, Policy, Principal, Quotas, SecurityContext, authorize,
 };
 use holdfast_node_base::limits::{ClientLimiter, ClientLimits, Limits};
@@ -135,10 +135,10 @@ impl SessionClient {
     /// Whether it may have a subscription. Of a subscription that is not shared a part may be forbidden, so each message is
     /// checked as well, by [`SessionClient::authorize`].
     pub fn may_subscribe(&self, subscription: &Subscription) -> bool {
-        let grant =
-            |access: &SecurityContext| access.may_subscribe(subscription.plain(), subscription.is_shared());
-        self.access.as_deref().is_none_or(|access| grant(access) != Grant::Refused)
-            && self.allows_flags(Action::Subscribe, subscription.plain(), subscription.qos(), false)
+        let share = subscription.is_shared().then_some(&*subscription.filter);
+        self.access.as_ref().is_none_or(|access| {
+            access.allows_subscription(subscription.plain(), share, subscription.qos().get())
+        })
     }
 
     /// Wall time at which it must authenticate again, ms since 1970; `None`: never.

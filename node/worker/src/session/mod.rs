@@ -24,6 +24,7 @@ use std::sync::Arc;
 use holdfast_codec::{PacketKind, Qos, SubscribeOptions, TopicFilter, Version};
 use holdfast_log::GroupId;
 use holdfast_node_base::message::ExtensionFields;
+use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_state::session::record::{self, Positions};
 
@@ -159,6 +160,16 @@ impl Subscription {
 }
 
 impl Session {
+    /// Whether its subscriptions may bring this record of the log.
+    #[inline]
+    pub(crate) fn reads(&self, record: &Record<'_>) -> bool {
+        match record.extension {
+            _ if !record.is_copy() => true,
+            queued if queued.is_queued() => queued.client_id() == Some(&self.client_id),
+            _ => self.client.reads_copies,
+        }
+    }
+
     /// Whether the session group keeps subscriptions, cursor and QoS 2 states.
     pub fn durable(&self) -> bool {
         self.lifetime.is_durable()

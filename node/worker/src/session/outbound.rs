@@ -99,6 +99,8 @@ pub struct Flight {
     pub options: u8,
     /// Whether it belongs to a replay of the log.
     pub replayed: bool,
+    /// Whether it was imported from a queue, and never sent.
+    pub is_unsent: bool,
 }
 
 /// Source of a message that waits for its commit.
@@ -138,6 +140,7 @@ impl Outbound {
                 share: flight.share.as_deref().map(Into::into),
                 options: 0,
                 replayed: flight.replayed,
+                is_unsent: flight.is_unsent,
             });
             if flight.stage() == Stage::Published {
                 outbound.resend.push_back(number);
@@ -428,6 +431,7 @@ impl Flight {
             retained: self.retained.as_deref().map(str::to_owned),
             share: self.share.as_deref().map(str::to_owned),
             replayed: self.replayed,
+            is_unsent: self.is_unsent,
         }
     }
 }

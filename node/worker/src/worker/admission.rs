@@ -35,7 +35,9 @@ pub(super) fn admit(
     let AcceptedConnect { pending, attach } = connect;
     let context = SecurityContext::new(policy, principal).map_err(|refusal| match refusal {
         AccessRefusal::UnusableName(_) => by_roles(ReasonCode::ClientIdentifierNotValid, refusal.to_string()),
-        AccessRefusal::MountPoint(_) => by_roles(ReasonCode::NotAuthorized, refusal.to_string()),
+        AccessRefusal::Denied | AccessRefusal::MountPoint(_) => {
+            by_roles(ReasonCode::NotAuthorized, refusal.to_string())
+        }
         AccessRefusal::Withdrawn => by_roles(ReasonCode::NotAuthorized, "its access was just withdrawn"),
     })?;
     let allows_level_7 = conns.env.context.shared.allows_level_7.load(Ordering::Acquire);
@@ -58,7 +60,7 @@ pub(super) fn admit(
     Ok(())
 }
 
-/// The will as it is stored. `None`: an ACL file forbids it, and as in mosquitto its client connects without it.
+/// The will as it is stored. `None`: an ACL file or imported rules forbid it, and as in mosquitto its client connects without it.
 fn admit_will(
     conns: &mut Connections,
     key: ConnectionKey,
@@ -77,7 +79,7 @@ fn admit_will(
         || !context.allows_flags(Action::Publish, &will.topic, flags)
     {
         will_refused(conns, key, &client.client_id, client.user.as_deref(), &will.topic);
-        if !context.follows_acl_file() {
+        if !context.follows_acl_file() && !context.has_first_match() {
             return Err(by_roles(ReasonCode::NotAuthorized, "it may not publish to the topic of its will"));
         }
         conns.env.counters.dropped(Dropped::NotAuthorized);
@@ -88,6 +90,8 @@ fn admit_will(
         return Err(by_roles(ReasonCode::QuotaExceeded, "its will is larger than quotas.will_bytes"));
     }
     will.is_owned = will.retain && context.quotas().limits_retained();
+    will.address =
+        client.address.filter(|_| context.has_first_match()).map(|address| address.to_string().into());
     set_client(&mut will, client);
     Ok(Some(will))
 }

@@ -14,7 +14,9 @@ use holdfast_node_access::{
     ClientNames, FoundCredential, Mechanism, Policy, Principal, ProviderAnswer, ScramExchange,
 };
 use holdfast_node_base::metrics::record_authentication;
+use holdfast_node_channel::query::Query;
 use holdfast_node_channel::{ConnectionKey, Request, SecretCheck, SecretResult, ServiceCall};
+use holdfast_node_state::access::AccessOp;
 
 use super::admission::admit;
 use super::client_events::authentication_failed;
@@ -173,6 +175,18 @@ impl Authentication {
         key: ConnectionKey,
         result: SecretResult,
     ) -> ConnectStep {
+        if let SecretResult::Rehashed(change) = result {
+            let request = change.map(|change| {
+                let op = AccessOp { changes: vec![*change], ..AccessOp::default() };
+                Request::Query(Query::ChangeAccess {
+                    op,
+                    confirm: false,
+                    reply: tokio::sync::oneshot::channel().0,
+                })
+            });
+            conns.env.out.requests.extend(request);
+            return ConnectStep::Wait;
+        }
         self.advance(conns, key, |attempt, policy| attempt.checked(policy, result))
     }
 
@@ -379,6 +393,14 @@ fn accept(
         let own = principal.expires_at.unwrap_or(u64::MAX);
         principal.expires_at = Some(own.min(certificate.expires_at));
     }
+    principal.address = conns.get(key).map(|conn| conn.peer.address().ip());
+    let (worker, rehash) = (conns.env.context.worker, pending.attempt.rehash.take());
+    conns.env.out.secret_checks.extend(rehash.map(|secret| SecretCheck {
+        worker,
+        connection: key,
+        secret,
+        stranger: None,
+    }));
     let proof = pending.attempt.take_proof();
     let mechanism = pending.attempt.scram().map(|scram| scram.mechanism());
     let proof = mechanism.zip(proof).map(|(mechanism, message)| ScramProof { mechanism, message });

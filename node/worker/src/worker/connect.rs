@@ -116,6 +116,7 @@ fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
         return None;
     }
     Some(Will {
+        address: None,
         topic: will.topic.to_owned(),
         payload: Bytes::copy_from_slice(will.payload),
         properties: Bytes::copy_from_slice(&without_position(&will.forward)),

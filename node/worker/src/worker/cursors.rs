@@ -311,6 +311,7 @@ mod tests {
             retained: None,
             share: None,
             replayed: false,
+            is_unsent: false,
             options: 1,
         });
         parts.conns.window_changed(key.slot);

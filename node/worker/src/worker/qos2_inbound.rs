@@ -9,7 +9,6 @@ use std::hash::Hasher;
 
 use holdfast_codec::{Ack as AckPacket, AckKind, PacketId, Publish, ReasonCode, Version, encode_ack};
 use holdfast_node_base::message::Record;
-use holdfast_node_base::routing::hash;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_state::session::op::{Intents, Kind, Release};
 use holdfast_node_state::session::record::Intent;
@@ -34,11 +33,6 @@ fn content_hash(session: &Session, record: &Record<'_>) -> u64 {
     hasher.finish()
 }
 
-/// The hash of an exchange that was open when its directory was converted from layout 1.
-fn unkeyed_hash(record: &Record<'_>) -> u64 {
-    hash(record.topic.as_bytes()) ^ hash(record.payload).rotate_left(17)
-}
-
 impl Publisher {
     /// Handles a QoS 2 PUBLISH. A session that ends with its connection keeps the identifier in memory. A durable one
     /// commits it first, so that another owner recognizes a repeated message.
@@ -53,8 +47,10 @@ impl Publisher {
         record.slot = conns.env.context.route.topic_slot(record.topic);
         let partition = conns.env.context.route.partition_of_slot(record.slot);
         let session = conns.open_session(key);
-        let known =
-            session.inbound.known_hash(packet_id.get()).filter(|known| *known == unkeyed_hash(&record));
+        let known = session
+            .inbound
+            .known_hash(packet_id.get())
+            .filter(|known| *known == Intent::unkeyed_hash(&record));
         let hash = known.unwrap_or_else(|| content_hash(session, &record));
         let form = AckForm { ack: Ack::PubRec, packet_id: packet_id.get() };
         match session.inbound.qos2_arrives(form.packet_id, hash, publish.dup) {

@@ -277,8 +277,9 @@ pub(super) fn receiver_in_slot(
     position: LogPosition,
 ) -> Option<Receiver> {
     let ignore_filters = Fault::IgnoreFilter.is_in(conns.env.settings.fault);
-    let session =
-        conns.session_at(slot).filter(|session| !record.is_copy() || session.client.reads_copies)?;
+    // A flight has no offset here. It may name a queued message, which has no recipient then.
+    let is_of_flight = position.offset == u64::MAX && record.extension.is_queued();
+    let session = conns.session_at(slot).filter(|session| is_of_flight || session.reads(record))?;
     let mut receiver: Option<Receiver> = None;
     for subscription in session.plain_subscriptions() {
         let Some(starts) = &subscription.starts else { continue };

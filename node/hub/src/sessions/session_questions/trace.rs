@@ -64,10 +64,16 @@ pub(super) fn share(share: &Share, message: HistoryPosition) -> Option<(Delivery
     Some((DeliveryState::of(is_assigned, message.offset, next), next))
 }
 
-/// The roles of the credential that a subject names, if it still exists. This node leads the group of the credential.
+/// The roles of the credential that a subject names, if it exists and has no rules of its own.
+/// This node leads the group of the credential.
 pub(super) fn roles(groups: &Groups, subject: &str) -> Option<Vec<Box<str>>> {
     let (id, created) = CredentialId::from_subject(subject)?;
-    Some(credentials::find(groups, &id).filter(|found| found.created == created)?.credential.roles)
+    Some(
+        credentials::find(groups, &id)
+            .filter(|found| found.created == created && found.credential.rules.is_none())?
+            .credential
+            .roles,
+    )
 }
 
 /// Whether the client of a session may read a topic by the rules of now; `None` if only its provider or listener knows.
@@ -85,7 +91,7 @@ pub(crate) fn is_allowed(
     let user = subject.name().map(Into::into);
     let client = match subject.user {
         SubjectUser::Credential(_) => Principal { user, rights: Rights::Roles(roles?.into()), ..client },
-        SubjectUser::Provider(_) => return None,
+        SubjectUser::Imported(_) | SubjectUser::Provider(_) => return None,
         _ if policy.listeners().iter().any(|listener| listener.acl.is_some()) => return None,
         SubjectUser::Anonymous | SubjectUser::File { .. } => Principal { user, ..client },
     };

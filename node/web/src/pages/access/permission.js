@@ -7,7 +7,7 @@ import { useLoad } from 'lib/load.js';
 import { Choice, useDebounced } from 'ui/controls.js';
 import { Field } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
-import { readRule, roleLink } from './rules.js';
+import { readFirstMatch, readRule, roleLink } from './rules.js';
 
 /** The client id of a question that names none. */
 const ANY_CLIENT = 'any';
@@ -38,6 +38,8 @@ async function decide(question) {
     user: user || null,
     client_id: question.client_id || ANY_CLIENT,
   });
+  const ordered = decision.first_match && readFirstMatch(decision.first_match);
+  if (ordered) decision.rule = { [ordered.effect]: ordered.action, topic: ordered.topic };
   const isUnmatched = !decision.allowed && !decision.rule;
   const roles = role ? [role] : isUnmatched && user ? await rolesOf(user) : [];
   return { ...decision, question, nearest: nearest(roles, question), names: role ? [] : roles.map(({ name }) => name) };
@@ -74,13 +76,14 @@ export function PermissionTest({ user = '', clientId = '', role, changed }) {
   </section>`;
 }
 
-function Decision({ allowed, role, rule, nearest: near, names, question: { action, topic } }) {
+function Decision({ allowed, role, rule, nearest: near, names, question: { action, topic, role: unsaved } }) {
+  const owner = unsaved ? 'this role' : 'the user';
   const named = (name) => html`role <a href=${roleLink(name)}>${name}</a>`;
   const quote = (one) => html`${readRule(one).action} <code>${one.topic}</code>`;
   const text =
     allowed || rule
       ? html`
-          A ${rule ? 'rule' : 'pattern'} of ${role ? named(role) : 'this role'} ${allowed ? 'allows' : 'denies'} it${rule
+          A ${rule ? 'rule' : 'pattern'} of ${role ? named(role) : owner} ${allowed ? 'allows' : 'denies'} it${rule
             ? [': ', quote(rule)]
             : '.'}
         `

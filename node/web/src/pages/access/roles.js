@@ -10,23 +10,19 @@ import { Field } from 'ui/forms.js';
 import { Amount } from 'ui/marks.js';
 import { State } from 'ui/states.js';
 import { PermissionTest } from './permission.js';
-import { Rules, readRule } from './rules.js';
+import { Rules, allRules, readRule } from './rules.js';
 
 const COLUMNS = [
   {
     title: 'Allows',
     kind: 'mono',
-    cell: ({ rules = [] }) =>
-      rules
-        .filter(({ allow }) => allow)
-        .map(({ topic }) => topic)
-        .join(', '),
+    cell: (role) => [...new Set(allRules(role).flatMap(({ effect, topic }) => (effect === 'allow' ? [topic] : [])))].join(', '),
   },
   {
     title: 'Denies',
     width: 70,
     kind: 'right',
-    cell: ({ rules = [] }) => html`<${Amount} value=${rules.filter(({ deny }) => deny).length} />`,
+    cell: (role) => html`<${Amount} value=${allRules(role).filter(({ effect }) => effect === 'deny').length} />`,
   },
 ];
 const PARTIAL = [
@@ -47,12 +43,12 @@ export const Roles = () =>
   <//>`;
 
 function RoleReader({ stored }) {
-  const { name, rules, patterns, partial } = stored;
-  return html`<h2 class="name">${name}</h2><${Rules} role=${stored} /><${PermissionTest} role=${{ rules, patterns, partial }} />`;
+  const { name, rules, patterns, partial, first_match } = stored;
+  return html`<h2 class="name">${name}</h2><${Rules} role=${stored} /><${PermissionTest} role=${{ rules, patterns, partial, first_match }} />`;
 }
 
 function RoleEditor(props) {
-  const { name, rules: stored = [], patterns, limits, quotas, mount_point } = props.stored;
+  const { name, rules: stored = [], patterns, limits, quotas, mount_point, first_match } = props.stored;
   // A link may propose one more rule.
   const { action, topic = '' } = route.value.query;
   const proposed = action || !name ? [{ effect: 'allow', action: action ?? 'both', topic }] : [];
@@ -85,6 +81,7 @@ function RoleEditor(props) {
 
   return html`
     <${DocumentEditor} ...${props} read=${read} removal="Its users lose its rules at once, its denies too.">
+      ${first_match && html`<${Rules} role=${{ first_match }} />`}
       ${rules.map(line)}
       <div class="row">
         <small>${'${user}, ${client_id} and ${cn} stand for one level.'}</small>
@@ -103,16 +100,16 @@ function RoleEditor(props) {
         onInput=${({ target }) => setPartial(target.value)}
       />
       <details open=${Boolean(mount_point)}>
-        <summary>Mount point, limits and patterns</summary>
+        <summary>${first_match ? 'Imported rules, mount' : 'Mount'} point, limits and patterns</summary>
         <${Field}
           label="As JSON"
           name="more"
           rows="5"
-          initial=${JSON.stringify({ mount_point, limits, quotas, patterns }, null, 2)}
+          initial=${JSON.stringify({ mount_point, limits, quotas, patterns, first_match }, null, 2)}
           hint=${'For example {"limits": {"messages_in": ["100/s"]}, "quotas": {"sessions": 5}}'}
         />
       </details>
     <//>
-    <${PermissionTest} role=${{ ...role, patterns }} />
+    <${PermissionTest} role=${{ ...role, patterns, first_match }} />
   `;
 }

@@ -11,11 +11,42 @@ export const readRule = ({ allow, deny, topic }) => ({ effect: deny ? 'deny' : '
 /** The names of roles. */
 export const RoleNames = ({ roles }) => (roles?.length ? roles.join(', ') : html`<span class="warn">none: may do nothing</span>`);
 
+const COMPARISONS = { exact: 'this text only', pattern: 'regular expression' };
+
+/** A condition on clients, in words. */
+function readCondition(who) {
+  const [[kind, value]] = Object.entries(who);
+  if (!Array.isArray(value)) return `${kind.replaceAll('_', ' ')} ${value}`;
+  return `(${value.map(readCondition).join(kind === 'all' ? ' and ' : ' or ') || (kind === 'all' ? 'anybody' : 'nobody')})`;
+}
+
+export function readFirstMatch({ allow, deny, topic, compare, who, qos, retain }) {
+  const flags = [qos && `QoS ${qos.join(' or ')}`, retain !== undefined && (retain ? 'retained' : 'not retained')];
+  return {
+    effect: deny ? 'deny' : 'allow',
+    action: (deny ?? allow).join(', '),
+    topic: topic ?? (compare === 'wildcards' ? 'any wildcard' : 'any topic'),
+    note: [COMPARISONS[compare], who && `for ${readCondition(who)}`, ...flags].filter(Boolean).join(', '),
+  };
+}
+
+/** The rules and patterns of a role whose order has no meaning. */
+function unorderedRules(role) {
+  const patterns = Object.entries(role.patterns ?? {}).flatMap(([action, all]) =>
+    all.map((topic) => ({ effect: 'allow', action, topic, note: COMPARISONS.pattern })),
+  );
+  return [...(role.rules ?? []).map(readRule), ...patterns];
+}
+
+export const allRules = (role) => [...unorderedRules(role), ...(role.first_match ?? []).map(readFirstMatch)];
+
+const orderedLine = ({ effect, action, topic, note }) => html`<li class="rule ordered">
+  <${Badge} level=${effect === 'deny' ? 'bad' : 'good'}>${effect}<//>
+  <div><code>${topic}</code><small>${[action, note].filter(Boolean).join(' · ')}</small></div>
+</li>`;
+
 /** The rules and patterns of a role, with what they mean for `user`. */
 export function Rules({ role, user }) {
-  const patterns = Object.entries(role.patterns ?? {}).flatMap(([action, all]) =>
-    all.map((topic) => ({ effect: 'allow', action, topic, note: 'regular expression' })),
-  );
   function line({ effect, action, topic, note }) {
     const own = user && topic.includes('${user}') && `for ${user}: ${topic.split('${user}').join(user)}`;
     return html`<li class="rule">
@@ -25,8 +56,12 @@ export function Rules({ role, user }) {
       <small>${note || own || (effect === 'deny' && 'a deny always wins')}</small>
     </li>`;
   }
-  const all = [...(role.rules ?? []).map(readRule), ...patterns];
-  return all.length
-    ? html`<ul class="lines">${all.map(line)}</ul>`
-    : html`<p class="soft">It has no rules, and allows nothing.</p>`;
+  const [all, ordered] = [unorderedRules(role), role.first_match ?? []];
+  if (!all.length && !ordered.length) return html`<p class="soft">It has no rules, and allows nothing.</p>`;
+  return html`
+    ${all.length > 0 && html`<ul class="lines">${all.map(line)}</ul>`}
+    ${ordered.length > 0 &&
+      html`<p class="small soft">Imported rules: the first that matches decides.</p>
+        <ul class="lines">${ordered.map(readFirstMatch).map(orderedLine)}</ul>`}
+  `;
 }

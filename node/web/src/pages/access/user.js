@@ -42,7 +42,8 @@ const RightsFields = ({ roles, stored = {} }) => html`
     <legend class="small soft">Roles</legend>
     <div class="actions">
       ${roles.map(({ name }) => html`<${Check} label=${name} name="role:${name}" initial=${stored.roles?.includes(name)} />`)}
-      ${!roles.length && html`<p>Without a <a href="#/access/roles">role</a> a user may do nothing.</p>`}
+      ${stored.rules && html`<${Check} label="Its own rules" name="keep_rules" initial=${true} />`}
+      ${!roles.length && !stored.rules && html`<p>Without a <a href="#/access/roles">role</a> a user may do nothing.</p>`}
     </div>
   </fieldset>
   <div class="fields">
@@ -51,9 +52,11 @@ const RightsFields = ({ roles, stored = {} }) => html`
   </div>
 `;
 
-function readRights(values) {
-  const roles = Object.keys(values).filter((name) => name.startsWith('role:'));
-  return { roles: roles.map((name) => name.slice('role:'.length)), client_ids: parseList(values.client_ids), note: values.note };
+/** The roles that a user `had` keep their order, which counts for imported rules. */
+function readRights(values, had = []) {
+  const chosen = Object.keys(values).flatMap((name) => (name.startsWith('role:') ? [name.slice('role:'.length)] : []));
+  const roles = [...new Set([...had.filter((name) => chosen.includes(name)), ...chosen])];
+  return { roles, client_ids: parseList(values.client_ids), note: values.note };
 }
 
 export function NewUser({ query, roles, isFirst, onSaved }) {
@@ -96,7 +99,8 @@ export function User({ query, roles, onSaved, children }) {
         onRemoved=${() => onSaved(null, {})}
       />
       ${children}
-      ${roles.filter(({ name }) => stored.roles.includes(name)).map(role)}
+      ${stored.rules && html`<section><h2>Its own rules</h2><${Rules} role=${stored.rules} user=${query.user} /></section>`}
+      ${stored.roles.flatMap((name) => roles.filter((one) => one.name === name)).map(role)}
     `;
   }
   return html`<div class="stack">
@@ -127,6 +131,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
   const { version, disabled } = stored;
   const target = credentialPath(stored);
   const patch = (body) => sendConfirmed('PATCH', target, body).then(onSaved);
+  const readOwnRules = (values) => stored.rules && { keep_rules: Boolean(values.keep_rules) };
   const toggle = disabled ? 'Enable' : 'Disable';
   switch (part) {
     case 'password':
@@ -144,7 +149,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
         version=${version}
         onSaved=${onSaved}
         onCancel=${cancel}
-        read=${(values) => ({ target, body: { ...readRights(values), disabled } })}
+        read=${(values) => ({ target, body: { ...readRights(values, stored.roles), disabled, ...readOwnRules(values) } })}
       >
         <${RightsFields} roles=${roles} stored=${stored} />
       <//>`;

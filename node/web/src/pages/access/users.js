@@ -22,12 +22,14 @@ const COLUMNS = [
         <b>${credentialName(one)}</b>
       </a>`,
   },
-  { title: 'Roles', cell: (one) => html`<${RoleNames} roles=${one.roles} />` },
+  { title: 'Roles', cell: (one) => html`<${RoleNames} roles=${one.rules ? ['own rules', ...one.roles] : one.roles} />` },
   {
     title: 'Authenticated by',
     kind: 'soft',
     cell: ({ secret, disabled }) =>
-      ['password', secret.scram.length && 'SCRAM', disabled && 'disabled'].filter(Boolean).join(', '),
+      [secret.kind === 'none' ? 'name alone' : secret.kind && 'password', secret.scram.length && 'SCRAM', disabled && 'disabled']
+        .filter(Boolean)
+        .join(', '),
   },
   { title: 'Changed', width: 124, kind: 'right soft', cell: (one) => html`<${Time} at=${one.changed} />` },
 ];

@@ -22,6 +22,7 @@ fn flight(packet_id: u16, offset: u64) -> Flight {
         share: None,
         options: 0,
         replayed: false,
+        is_unsent: false,
     }
 }
 
@@ -35,6 +36,7 @@ fn send(outbound: &mut Outbound, offset: u64) -> u16 {
 fn recorded(packet_id: u32, offset: u64, stage: Stage) -> record::Flight {
     record::Flight {
         replayed: false,
+        is_unsent: false,
         packet_id,
         partition: 1,
         offset,

@@ -125,7 +125,7 @@ impl Delivery {
         packet_id: u16,
     ) {
         match conns.open_session(key).outbound.by_id(packet_id) {
-            Some(flight) if flight.exactly_once => {
+            Some(flight) if flight.exactly_once && !flight.is_unsent => {
                 release_flight(conns, key, PacketId::new(packet_id).expect("a flight has one"));
             }
             _ => self.finish_flight(conns, key, packet_id),
@@ -177,6 +177,7 @@ impl Delivery {
         let Some(flight) = conns.open_session(key).outbound.by_id(packet_id) else { return };
         let Some(source) = flight.source.take() else { return };
         flight.step = Step::Published;
+        let dup = dup && !std::mem::take(&mut flight.is_unsent);
         let (exactly_once, retained) = (flight.exactly_once, flight.retained.is_some());
         let (position, offset) = (LogPosition::new(flight.partition, u64::MAX), flight.offset);
         let options = SubscribeOptions::from_u8(flight.options).ok();
@@ -220,7 +221,10 @@ impl Delivery {
         let ids = receiver.as_ref().map_or_else(Default::default, |receiver| receiver.ids.clone());
         let as_published = match options {
             Some(options) if options.retain_as_published => true,
-            _ => dup && receiver.is_some_and(|receiver| receiver.retain_as_published),
+            _ => {
+                record.extension.is_queued()
+                    || dup && receiver.is_some_and(|receiver| receiver.retain_as_published)
+            }
         };
         self.encoded.clear();
         let form = PublishForm {

@@ -77,6 +77,7 @@ pub(super) fn start(
         retained: is_retained.then(|| message.record.topic.into()),
         share: None,
         replayed: false,
+        is_unsent: false,
         options: 0,
     };
     if start_flight(conns, slot, flight, source)

@@ -205,8 +205,7 @@ impl Delivery {
             }
             return;
         };
-        if session.outbound.is_lagging(partition) || message.record.is_copy() && !session.client.reads_copies
-        {
+        if session.outbound.is_lagging(partition) || !session.reads(message.record) {
             return;
         }
         let offer = match session.is_held() {
@@ -300,6 +299,7 @@ impl Delivery {
                 source: None,
                 retained: None,
                 replayed: false,
+                is_unsent: false,
                 share: receiver.share.clone(),
                 options: options.to_u8(),
             };

@@ -190,6 +190,7 @@ fn send_retained(
             retained: (!replays_log).then(|| record.topic.into()),
             share: None,
             replayed: replays_log,
+            is_unsent: false,
             options: SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) }.to_u8(),
         };
         if !start_flight(conns, slot, flight, source) {
