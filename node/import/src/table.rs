@@ -63,13 +63,19 @@ fn find_columns<const N: usize>(
     header: &csv::StringRecord,
     columns: [&str; N],
 ) -> Result<[Option<usize>; N], String> {
-    let mut found = [None; N];
-    for (at, name) in header.iter().enumerate().filter(|(_, name)| !name.trim().is_empty()) {
-        let Some(column) = columns
+    let column_of = |name| {
+        columns
             .iter()
             .position(|spellings| spellings.split('|').any(|known| normalized(known) == normalized(name)))
-        else {
+    };
+    let mut found = [None; N];
+    for (at, name) in header.iter().enumerate().filter(|(_, name)| !name.trim().is_empty()) {
+        let Some(column) = column_of(name) else {
             let known = columns.map(|spellings| spellings.split('|').next().unwrap_or_default()).join(", ");
+            // Such a row may have a password.
+            if header.iter().all(|name| column_of(name).is_none()) {
+                return Err(format!("the first row is no header; it may name: {known}"));
+            }
             return Err(format!(
                 "the column {:?} is unknown; the first row may name: {known}",
                 &name[..name.floor_char_boundary(60)]

@@ -152,3 +152,9 @@ def test_nothing_is_stored_if_a_hash_costs_too_much_or_the_node_would_refuse_a_u
             code, text = run("import", "tbmq", export(tmp_path / "table", rows), "--http", node.http)
             assert code == 1 and "line 3: error" in text and cause in text, text
             assert [call(node, "GET", f"access/{kind}")[1]["items"] for kind in ("users", "roles")] == [[], []]
+
+
+def test_spaces_around_a_password_of_emqx_do_not_belong_to_it(nodes, tmp_path):
+    users = Site(tmp_path).write("users.csv", "user_id, password, is_superuser;spaced, kelp, false")
+    succeeds("import", "emqx", "--users", users, "--http", nodes[0].http)
+    assert attempt(nodes[0], "", login("spaced"))[1] == 0

@@ -175,3 +175,25 @@ def test_an_import_is_repeated_until_its_node_has_run_and_a_bad_database_changes
         assert_whole(node, 3)
     code, text = run(*site.command())
     assert code == 1 and "a node has run on it" in text
+
+
+def test_a_session_without_a_user_does_not_get_that_of_the_one_before(site):
+    site.configure("listener <a>; password_file ~/users; allow_anonymous true; persistence true; persistence_location ~/")
+
+    def visit():
+        for number, user in enumerate(["ann", None, None, None, "bob", "bob"]):
+            client = mqtt.Raw(site.at("a"), 5).send(mqtt.connect(f"c{number}", 5, False, props=mqtt.HOUR, login=login(user)))
+            yield client.expect(mqtt.CONNACK)[:2]
+            leave(client)
+
+    with site.mosquitto():
+        assert set(visit()) == {b"\0\0"}
+    assert "3 sessions show no verified user" in succeeds(*site.command())
+    with site.node():
+        assert set(visit()) == {b"\1\0"}
+
+
+def test_a_forgotten_volume_is_reported(site):
+    site.configure("listener <a>; persistence true; persistence_location ~/volume/")
+    text = succeeds(*site.command())
+    assert "no sessions and no retained messages are imported" in text and "--root" in text, text

@@ -109,6 +109,7 @@ impl Listing {
 
 pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<FirstMatchRule> {
     let mut listings: BTreeMap<Kind, Listing> = BTreeMap::new();
+    let mut empty_lists = 0;
     for source in sources {
         let Some(whole) = source.json::<&RawValue>(&source.text, report) else { continue };
         let page = if whole.get().starts_with('[') {
@@ -116,6 +117,15 @@ pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<FirstMatchRul
         } else {
             source.json(whole.get(), report).unwrap_or_default()
         };
+        if page.data.as_ref().is_some_and(Vec::is_empty) {
+            empty_lists += 1;
+            if page.meta["count"].as_u64() > Some(0) || page.meta["page"].as_u64() > Some(1) {
+                report.error(
+                    &source.place,
+                    "this page lies behind the end of its list; give the pages before it",
+                );
+            }
+        }
         let (is_list, mut meta) = (page.data.is_some(), Some((source.place.clone(), page.meta)));
         for (place, entry) in source.items::<Entry<'_>>(&page.data.unwrap_or(vec![whole]), report) {
             let (kind, who, name) = match (entry.clientid, entry.username) {
@@ -136,6 +146,12 @@ pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<FirstMatchRul
                 listing.rules.extend(report.ok(&place, rule.translate(who.clone())).into_iter().flatten());
             }
         }
+    }
+    if let Some(first) = sources.first().filter(|_| listings.len() + empty_lists < 3) {
+        report.note(
+            &first.place,
+            "one of the answers `clients`, `users` and `all` is missing, and with it what it denies",
+        );
     }
     listings.values().for_each(|listing| listing.check_pages(report));
     listings.into_values().flat_map(|listing| listing.rules).collect()

@@ -59,6 +59,9 @@ pub(crate) fn convert(
     } else {
         report.note(place, "what no rule matches is denied; if EMQX had authorization.no_match = allow, add --no-match allow");
     }
+    if users.is_empty() {
+        report.note(place, "users of an earlier import keep their rules; name them again with --users");
+    }
     if args.user_id_type == "clientid" || args.anonymous {
         report.note(place, "a user name that no password proves does not count for the rules");
     }

@@ -28,9 +28,10 @@ pub(super) fn read(source: &Source, args: &EmqxArgs, report: &mut Report) -> Vec
         source.items(&source.json::<Vec<_>>(&source.text, report).unwrap_or_default(), report)
     } else {
         let rows = rows(source, ["password", "user_id", "password_hash", "salt", "is_superuser"], report);
-        let entries = rows.into_iter().map(|(place, [password, others @ ..])| {
-            let [user_id, password_hash, salt, is_superuser] =
-                others.map(|cell| filled(&cell).map(str::to_owned));
+        let entries = rows.into_iter().map(|(place, cells)| {
+            // EMQX takes spaces for separators, so none belongs to a password.
+            let [password, user_id, password_hash, salt, is_superuser] =
+                cells.map(|cell| filled(&cell).map(str::to_owned));
             (
                 place,
                 Entry {

@@ -59,6 +59,12 @@ pub fn read_access_files(passwords: &Source, acl: Option<&Source>, plan: &mut Ac
     for (line, entry) in password_lines(&passwords.text) {
         let place = passwords.place.at(line);
         let Some((name, hash)) = plan.report.ok(&place, entry) else { continue };
+        if acl.is_some() && name.contains(['+', '#']) {
+            plan.report.note(
+                &place,
+                format!("each `pattern` without %u counts for {name:?}; in mosquitto none did"),
+            );
+        }
         let own = sections.remove(&AclScope::User(name));
         if own.as_ref().is_some_and(|own| {
             own.iter().all(|line| line.rule.allows)

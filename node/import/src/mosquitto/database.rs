@@ -27,6 +27,8 @@ pub struct Database {
     pub sessions: BTreeMap<String, Session>,
     /// Whether mosquitto wrote it at its end.
     pub(super) is_final: bool,
+    /// Port and user name of the last session, as they were written.
+    previous: (u16, Vec<u8>),
 }
 
 /// A message that is retained or queued.
@@ -167,6 +169,12 @@ fn forwarded(block: &[u8]) -> Result<Vec<u8>, Damage> {
     }
 }
 
+/// For a session without a user or a port, 2.0.11 writes that of the session before, with the bytes of the port or of the length
+/// swapped. Such a name may run on into mosquitto's memory, so it must not be shown.
+fn is_left_over(number: u16, previous: u16) -> bool {
+    number != previous && number == previous.swap_bytes()
+}
+
 fn read_part(file: &mut impl Read, bytes: u32) -> Result<Vec<u8>, Damage> {
     let (mut part, requested) = (Vec::new(), bytes as usize);
     let available = file.take(bytes.into()).read_to_end(&mut part)?;
@@ -278,8 +286,13 @@ impl Database {
         let [port, user_bytes] = if version == 5 { [0; 2] } else { shorts(rest)? };
         skip_padding(rest, [id_bytes, user_bytes])?;
         let session = self.sessions.entry(text(rest, id_bytes)?).or_default();
-        session.user = Some(text(rest, user_bytes)?).filter(|user| !user.is_empty());
-        (session.port, session.expiry, session.expires_at) = ((port > 0).then_some(port), expiry, expires_at);
+        let (previous_port, previous_user) = std::mem::replace(&mut self.previous, (port, rest.to_vec()));
+        let is_anonymous = user_bytes == 0
+            || is_left_over(user_bytes, previous_user.len() as u16)
+                && previous_user.iter().zip(*rest).all(|(one, other)| one == other);
+        session.user = if is_anonymous { None } else { Some(text(rest, user_bytes)?) };
+        session.port = (port > 0 && !is_left_over(port, previous_port)).then_some(port);
+        (session.expiry, session.expires_at) = (expiry, expires_at);
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ use holdfast_node_access::MountPoint;
 use toml::Table;
 
 use super::conf::{Conf, Section};
+use super::roots::Roots;
 use super::security::{Security, SecurityReader, Users};
 use super::settings::{Settings, inside};
 use super::tls;
@@ -26,7 +27,7 @@ pub(super) struct Listener {
     table: Table,
 }
 
-fn addresses(section: &Section, is_local: bool) -> Option<(u16, Vec<String>)> {
+fn addresses(section: &Section, is_local: bool, roots: Roots<'_>) -> Option<(u16, Vec<String>)> {
     let named = section.get("listener port").map(|directive| directive.taken("the address of a listener"));
     let port = named
         .map_or(Some(DEFAULT_PORT), |named| named.ok(named.word().parse().map_err(|_| "expected a port")))?;
@@ -37,8 +38,9 @@ fn addresses(section: &Section, is_local: bool) -> Option<(u16, Vec<String>)> {
         .get("bind_address")
         .map(|directive| (directive.taken("the address of a listener"), directive.word())));
     if port == 0 {
-        return named?
-            .ok(host.map(|(_, path)| (0, vec![path.to_owned()])).ok_or("port 0 needs the path of a socket"));
+        return named?.ok(host
+            .map(|(_, path)| (0, vec![roots.locate(path).display().to_string()]))
+            .ok_or("port 0 needs the path of a socket"));
     }
     let has_ipv6 = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
     let domain = section.get("socket_domain").map(|domain| domain.taken("the address of a listener"));
@@ -77,7 +79,7 @@ fn read_one(
     is_local: bool,
     reader: &mut SecurityReader<'_>,
 ) -> Option<Listener> {
-    let (port, addresses) = addresses(section, is_local)?;
+    let (port, addresses) = addresses(section, is_local, reader.roots)?;
     if section.get("psk_hint").is_some() && section.get("certfile").is_none() {
         return None;
     }

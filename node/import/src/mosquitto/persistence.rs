@@ -1,6 +1,6 @@
 //! Finds the database, and takes out of it what a node cannot keep.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{BufReader, ErrorKind};
 use std::path::Path;
@@ -76,6 +76,30 @@ fn bind_to_user(session: &mut Session, listeners: &[Listener]) -> bool {
     })
 }
 
+fn bind_to_users(
+    sessions: &mut BTreeMap<String, Session>,
+    place: &Place,
+    listeners: &[Listener],
+    report: &mut Report,
+) {
+    for (id, session) in &mut *sessions {
+        if !bind_to_user(session, listeners) {
+            let (id, user) = (short(id), short(session.user.as_deref().unwrap_or_default()));
+            report.note(place, format!("the session {id:?} waits for the user {user:?}, who is not known"));
+        }
+    }
+    if let count @ 1.. = sessions.values().filter(|session| session.user.is_none()).count() {
+        report.note(
+            place,
+            format!("{count} sessions show no verified user; each goes to the first client with its id"),
+        );
+    }
+}
+
+fn short(text: &str) -> &str {
+    &text[..text.floor_char_boundary(200)]
+}
+
 /// Afterwards all names are valid, and each message that is named exists, unless its PUBREL is all that is left.
 /// `now` is in seconds since 1970.
 pub(super) fn clean(
@@ -87,7 +111,7 @@ pub(super) fn clean(
 ) {
     remove_obsolete(database, place, now, report);
     let (Database { messages, retained, sessions, .. }, limits) = (database, Limits::default());
-    let short = |text: &str| text[..text.floor_char_boundary(200)].to_owned();
+
     for (_, message) in messages.extract_if(|_, message| {
         !topic_name_valid(&message.topic, &limits)
             || is_reserved(&message.topic)
@@ -110,18 +134,8 @@ pub(super) fn clean(
             format!("the session {:?}: no client may have this id", short(&id)),
         );
     }
+    bind_to_users(sessions, place, listeners, report);
     for (id, session) in sessions {
-        let user = session.user.clone().unwrap_or_default();
-        if !bind_to_user(session, listeners) {
-            report.note(
-                place,
-                format!(
-                    "the session {:?} waits for the user {:?}, who is not known",
-                    short(id),
-                    short(&user)
-                ),
-            );
-        }
         for (filter, _) in
             session.subscriptions.extract_if(.., |filter, _| TopicFilter::parse(filter, &limits).is_none())
         {

@@ -160,6 +160,8 @@ fn what_cannot_be_decided_alike_fails_with_its_line() {
     let page = json!({ "data": [{ "username": "a", "rules": [] }], "meta": { "hasnext": true, "page": 1 } });
     let text = errors(&plan_of("", &[page], &EmqxArgs::default()));
     assert!(text.contains("more pages") && text.contains("--first"), "{text}");
+    let page = json!({ "data": [], "meta": { "count": 7, "page": 2 } });
+    assert!(errors(&plan_of("", &[page], &EmqxArgs::default())).contains("behind the end"));
 }
 
 #[test]
