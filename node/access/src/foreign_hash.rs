@@ -153,7 +153,7 @@ mod tests {
         for (text, fault) in [
             (format!("$2a$14${bcrypt}"), None),
             (format!("$2a$15${bcrypt}"), Some(HashFault::Costly)),
-            (format!("$2a$10${}ä", &bcrypt[2..]), Some(HashFault::Damaged)),
+            (format!("$2a$10${}\u{e4}", &bcrypt[2..]), Some(HashFault::Damaged)),
             (format!("PBKDF2$sha512$2000000$salt${digest}"), None),
             (format!("PBKDF2$sha256$2000000$salt${digest}"), Some(HashFault::Costly)),
             ("PBKDF2$sha512$1$salt$".to_owned(), Some(HashFault::Damaged)),

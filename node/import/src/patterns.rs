@@ -66,7 +66,7 @@ mod tests {
     fn a_pattern_matches_no_more_than_in_java() {
         let matches = |pattern, text| regex::Regex::new(&translate(pattern).unwrap()).unwrap().is_match(text);
         assert!(matches(r"^[\w-]\d\Q.+\E\<$", "-1.+<"));
-        assert!(!matches(r"\w", "ä") && !matches(r"\d", "٣") && !matches(r"\Q.\E", "a"));
+        assert!(!matches(r"\w", "\u{e4}") && !matches(r"\d", "\u{663}") && !matches(r"\Q.\E", "a"));
         assert!(
             ["a*+a", "(?!a).*", "[[:alpha:]]", r"\p{Alpha}", r"(a)\1"]
                 .iter()

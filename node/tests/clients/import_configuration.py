@@ -168,10 +168,11 @@ def test_the_bridge_of_the_manual_moves_retained_messages_and_traffic(site):
     bridge = re.search(r"```toml\n(.*?)```", (ROOT / "docs/migration.md").read_text(), re.DOTALL)[1]
     site.users("users", "holdfast")
     site.configure("listener <old>; password_file ~/users; allow_anonymous true")
-    folders = site.write("integrations/old.toml", bridge.replace("1884", str(site.ports["old"]))), site.write("secrets/old", "kelp")
+    files = site.write("integrations/old.toml", bridge.replace("1884", str(site.ports["old"]))).parent
+    secrets = site.write("secrets/old", "kelp").parent
     with site.mosquitto():
         old = enter(site.at("old"), "").publish("lamp", b"on", retain=True).subscribe("to/old", 1)
-        with running(site.folder, f'integrations.dir = "{folders[0].parent}"\naccess.secrets_dir = "{folders[1].parent}"') as node:
+        with running(site.folder, f'integrations.dir = "{files}"\naccess.secrets_dir = "{secrets}"') as node:
             assert enter(node, "").subscribe("lamp").message().payload == b"on"
             assert enter(node, "").subscribe("lamp").message().retain
             new = enter(node, "").subscribe("to/new", 1)

@@ -73,7 +73,8 @@ def test_dynamic_security_keeps_the_priorities_of_rules_roles_and_groups(tmp_pat
         acls = [one | {"acltype": kind, "allow": chance.random() < 0.6} for kind in kinds for one in links("topic", FILTERS, 2)]
         document["roles"].append({"rolename": name, "acls": acls})
     document["roles"] += [role("end", kinds[1:], ["end"]), role("keeper", kinds[:1], ["#", "$x/#"])]
-    document["clients"] += [admin | {"username": user, "roles": end + links("rolename", roles, chance.randrange(3))} for user in USERS]
+    for user in USERS:
+        document["clients"].append(admin | {"username": user, "roles": end + links("rolename", roles, chance.randrange(3))})
     document["clients"].append(admin | {"username": "keeper", "roles": [{"rolename": "keeper"}]})
     document["groups"] = [
         {"groupname": name, "roles": end + links("rolename", roles, 2), "clients": links("username", USERS, 6)} for name in "zyx"]

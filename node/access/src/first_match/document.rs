@@ -87,7 +87,6 @@ pub enum Comparison {
 /// Clients for which a rule counts. A pattern is a regular expression that is found anywhere in the name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-#[schema(no_recursion)]
 pub enum ClientCondition {
     /// By its verified user name.
     User(String),
@@ -101,8 +100,11 @@ pub enum ClientCondition {
     CommonNamePattern(String),
     /// By its address or network.
     Address(String),
-    /// All of these.
+    /// All of these conditions.
+    // The description of the API writes such schemas out, so none may contain itself.
+    #[schema(value_type = Vec<Object>)]
     All(Vec<ClientCondition>),
-    /// One of these.
+    /// One of these conditions.
+    #[schema(value_type = Vec<Object>)]
     Any(Vec<ClientCondition>),
 }

@@ -58,7 +58,7 @@ pub fn plan_tbmq(file: &Path, allow_no_password: bool) -> AccessPlan {
     plan
 }
 
-/// Checks a plan and stores it. Returns the report.
+/// Checks a plan and stores it. Returns the counts, and in further lines the report.
 pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<String, AccessCommandError> {
     plan.report.check(false)?;
     let rules = if plan.certificate_rules.is_empty() {
@@ -70,9 +70,11 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
     let cluster = match current_cluster(api) {
         Err(error @ CallError::Unreachable { .. }) if dry_run => {
             return Ok(format!(
-                "{}{counts} would be stored; only the files are checked ({error})",
+                "{counts} would be stored; only the files are checked ({error})\n{}",
                 plan.report
-            ));
+            )
+            .trim_end()
+            .to_owned());
         }
         other => other?,
     };
@@ -96,12 +98,12 @@ pub fn store(api: &ApiClient, mut plan: AccessPlan, dry_run: bool) -> Result<Str
             .then_some("the rules for clients without a user name replace the role `anonymous`\n"),
     );
     if dry_run {
-        return Ok(format!("{text}{counts} would be stored"));
+        return Ok(format!("{counts} would be stored\n{text}").trim_end().to_owned());
     }
     plan.hash_passwords(&cluster.cluster_id);
     write(api, &plan, &providers)
         .map_err(|error| ImportFailed(format!("the import is not complete, and can be repeated: {error}")))?;
-    Ok(format!("{text}{counts} are stored"))
+    Ok(format!("{counts} are stored\n{text}").trim_end().to_owned())
 }
 
 fn refusal(cause: String) -> AccessCommandError {

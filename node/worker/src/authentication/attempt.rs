@@ -15,8 +15,7 @@ use holdfast_node_access::{
 use holdfast_node_base::metrics::count_provider_answer;
 use holdfast_node_channel::{Secret, SecretResult, ServiceQuestion, TokenCheck};
 
-use super::candidate::Candidate;
-use super::candidate::{certificate_user, secret_digest};
+use super::candidate::{Candidate, secret_digest};
 use super::step::{AttemptStep, Login, Recalled};
 
 /// Reason why a password is refused. It does not say which part is wrong: operators may pass it on.
@@ -92,7 +91,7 @@ impl Attempt {
             rehash: None,
         };
         let step = match admission {
-            _ if policy.has_certificate_users() => match certificate_user(&attempt.login) {
+            _ if policy.has_certificate_users() => match attempt.login.certificate_user() {
                 Some(principal) => AttemptStep::Accept(principal.into()),
                 None => attempt.refuse(ProviderAnswer::Failure(NO_COMMON_NAME.into())),
             },

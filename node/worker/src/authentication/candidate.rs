@@ -67,23 +67,6 @@ impl Candidate {
     }
 }
 
-/// The client whose user name is the Common Name of its certificate.
-pub(super) fn certificate_user(login: &Login) -> Option<Principal> {
-    let user = login
-        .certificate
-        .as_ref()?
-        .names
-        .first()?
-        .clone()
-        .filter(|name| !name.is_empty() && !name.contains('\0') && login.scram.is_none())?;
-    Some(Principal {
-        common_name: Some(user.clone()),
-        user: Some(user),
-        proof: Proof::Certificate,
-        ..Principal::anonymous(Arc::clone(&login.client_id))
-    })
-}
-
 /// Digest of a password with what verifies it: the candidate, or else the provider.
 pub(super) fn secret_digest(
     policy: &Policy,
@@ -114,4 +97,23 @@ pub(super) fn secret_digest(
     add(user.as_deref().unwrap_or_default().as_bytes());
     add(password.as_deref()?);
     context.sign().as_ref().first_chunk::<DIGEST_BYTES>().copied()
+}
+
+impl Login {
+    /// The client whose user name is the Common Name of its certificate.
+    pub(super) fn certificate_user(&self) -> Option<Principal> {
+        let user = self
+            .certificate
+            .as_ref()?
+            .names
+            .first()?
+            .clone()
+            .filter(|name| !name.is_empty() && !name.contains('\0') && self.scram.is_none())?;
+        Some(Principal {
+            common_name: Some(user.clone()),
+            user: Some(user),
+            proof: Proof::Certificate,
+            ..Principal::anonymous(Arc::clone(&self.client_id))
+        })
+    }
 }

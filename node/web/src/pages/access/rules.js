@@ -42,7 +42,7 @@ export const allRules = (role) => [...unorderedRules(role), ...(role.first_match
 
 const orderedLine = ({ effect, action, topic, note }) => html`<li class="rule ordered">
   <${Badge} level=${effect === 'deny' ? 'bad' : 'good'}>${effect}<//>
-  <div><code>${topic}</code><small>${[action, note].filter(Boolean).join(' · ')}</small></div>
+  <div><code>${topic}</code><small>${[action, note].filter(Boolean).join(' \u00b7 ')}</small></div>
 </li>`;
 
 /** The rules and patterns of a role, with what they mean for `user`. */
