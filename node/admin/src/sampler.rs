@@ -89,8 +89,13 @@ async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Proble
         api.ask(|reply| Query::Integration(IntegrationQuery::Status { name: None, reply })).await?;
     let mut state = api.monitor.state();
     let before = state.integrations.remove(&node).unwrap_or_default();
+    let now = state.sample.time;
     let failing = statuses.into_iter().filter_map(|(name, status)| {
-        let needs_attention = match status.progress?.state {
+        let needs_attention = match status.progress.as_ref()?.state {
+            IntegrationState::Running => {
+                let reason = status.refusal_of_all(now)?;
+                return Some((name, FailingIntegration { reason, needs_attention: true }));
+            }
             IntegrationState::Misconfigured => true,
             IntegrationState::Retrying => before.contains_key(&name),
             _ => return None,

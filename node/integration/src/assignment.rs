@@ -32,6 +32,9 @@ pub struct Assignment {
     pub publisher: u64,
     /// End of the lease of this node by the monotonic clock. Unit: ms.
     pub lease_end: Arc<AtomicU64>,
+    /// As in its row.
+    #[doc(hidden)]
+    pub created_at: Vec<u64>,
 }
 
 /// Starts a run.

@@ -104,3 +104,8 @@ pub fn original(record: &Record<'_>) -> Option<LoggedMessage> {
     Record { topic, qos, retain, properties: &properties, ..*record }.encode(&mut bytes);
     Some(LoggedMessage { partition, offset, stamp: stamp.parse().ok()?, record: bytes.into() })
 }
+
+/// Whether a dead letter, or its retry, is of the integration that was created at these offsets.
+pub fn is_own(letter: &LoggedMessage, created_at: &[u64]) -> bool {
+    Some(&letter.offset) >= created_at.get(letter.partition.index())
+}

@@ -27,11 +27,27 @@ pub struct IntegrationRow {
     pub paused: bool,
     /// Offset of each partition at which it begins to read, unless it has a cursor there.
     pub starts: Vec<u64>,
+    /// End of each partition at its creation. Dead letters before it are of an earlier integration with its name.
+    /// Empty if it was created below feature level 9.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub created_at: Vec<u64>,
     /// Commands that its session may not have carried out yet, by the version of the row before each.
     pub commands: BTreeMap<u64, CursorCommand>,
 }
 
 impl IntegrationRow {
+    /// Whether nodes below feature level 9 cannot read it.
+    #[doc(hidden)]
+    pub fn needs_level_9(&self) -> bool {
+        !self.created_at.is_empty()
+            || self.settings.iter().any(|(name, value)| match name.as_str() {
+                "proxy" | "idempotent" | "tombstones" | "request_bytes_max" => true,
+                "url" | "headers" => value.to_string().contains("${raw_secret:"),
+                _ => false,
+            })
+    }
+
     /// Whether it names a topic such as `$aws/#`, which nodes below feature level 7 refuse.
     #[doc(hidden)]
     pub fn needs_level_7(&self) -> bool {

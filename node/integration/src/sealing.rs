@@ -100,9 +100,14 @@ pub fn seal(
 }
 
 /// The servers that get the secrets of these settings.
-fn servers(settings: &Value) -> [Value; 4] {
-    let fields =
-        [&settings["url"], &settings["auth"]["token_url"], &settings["server"], &settings["servers"]];
+fn servers(settings: &Value) -> [Value; 5] {
+    let fields = [
+        &settings["url"],
+        &settings["auth"]["token_url"],
+        &settings["server"],
+        &settings["servers"],
+        &settings["proxy"],
+    ];
     fields.map(|field| field.as_str().map_or_else(|| field.clone(), |url| origin(url).into()))
 }
 
@@ -122,4 +127,21 @@ pub fn mask(settings: &mut Map<String, Value>) {
             fields.insert(field.to_owned(), MASK.into());
         }
     }
+}
+
+/// The first of the sealed settings that names a file in `access.secrets_dir`.
+pub fn setting_with_file(settings: &Map<String, Value>) -> Option<String> {
+    settings.iter().find_map(|(name, value)| {
+        let has_file = match (name.as_str(), value) {
+            ("auth" | "sasl" | "tls", Value::Object(table)) => {
+                return Some(format!("{name}.{}", setting_with_file(table)?));
+            }
+            ("url" | "headers", _) => {
+                ["${secret:", "${raw_secret:"].iter().any(|start| value.to_string().contains(start))
+            }
+            (_, Value::String(text)) => name.ends_with("_file") && !text.starts_with(SEALED_PREFIX),
+            _ => false,
+        };
+        has_file.then(|| name.clone())
+    })
 }

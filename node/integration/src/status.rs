@@ -32,8 +32,21 @@ pub struct Status {
     pub gaps: Vec<Gap>,
     /// `None`: this node does not lead the session group.
     pub progress: Option<Progress>,
+    /// Dead letters since the last delivery.
+    #[serde(default)]
+    dead_letters_in_a_row: u64,
     #[serde(skip)]
     logged_at: u64,
+}
+
+impl Status {
+    /// The last error, if ten messages or more in a row have become dead letters, the last within an hour.
+    #[doc(hidden)]
+    pub fn refusal_of_all(&self, now: u64) -> Option<String> {
+        let count = Some(self.dead_letters_in_a_row).filter(|count| *count >= 10)?;
+        let last = self.errors.last().filter(|error| now.saturating_sub(error.last) < 3_600_000)?;
+        Some(format!("the last {count} messages are dead letters: {}", last.error))
+    }
 }
 
 /// A failure that holds messages back.
@@ -125,7 +138,13 @@ impl StatusRecorder {
 
     /// Counts finished messages.
     pub fn count(&self, result: MessageResult, messages: u64) {
-        *self.lock().messages.entry(result).or_default() += messages;
+        let mut own = self.lock();
+        *own.messages.entry(result).or_default() += messages;
+        match result {
+            MessageResult::DeadLetter => own.dead_letters_in_a_row += messages,
+            MessageResult::Delivered if messages > 0 => own.dead_letters_in_a_row = 0,
+            _ => {}
+        }
         self.metrics.messages(result, messages);
     }
 

@@ -13,7 +13,7 @@ use holdfast_node_base::routing::hash;
 use holdfast_node_channel::query::PublishedMessage;
 use holdfast_node_channel::{ConnectionKey, Event, FeedEvent, FeedMessage, FeedRequest};
 use holdfast_node_integration::batch::{Batch, MessageId, TargetContext};
-use holdfast_node_integration::dead_letter::{DeadLetter, original};
+use holdfast_node_integration::dead_letter::{DeadLetter, is_own, original};
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::logged::for_target;
 use holdfast_node_integration::outcome::{Outcome, Reply};
@@ -186,7 +186,9 @@ impl BatchSender {
         for FeedMessage { packet_id, expiry, mut message, .. } in messages {
             let position = MessageId { partition: message.partition.get(), offset: message.offset };
             if let Some(first) = original(&message.record()) {
-                if !self.allows(Action::Subscribe, first.record().topic) {
+                if !is_own(&message, &self.run.assignment.created_at)
+                    || !self.allows(Action::Subscribe, first.record().topic)
+                {
                     self.run.assignment.status.count(MessageResult::Skipped, 1);
                     self.finished.push(packet_id);
                     continue;

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use holdfast_node_channel::shared_state::SharedState;
-use holdfast_node_integration::connection::connector;
+use holdfast_node_integration::connection::connector::{self, Route};
+use holdfast_node_integration::connection::proxy::Proxy;
 use holdfast_node_integration::connection::secret::{SecretName, SecretSource, SecretValue};
 use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::{TlsFiles, TlsSettings};
@@ -23,17 +24,43 @@ pub struct Outbound {
     sealing_key: Option<Arc<SealingKey>>,
     own_addresses: Arc<Mutex<Vec<SocketAddr>>>,
     shared: Arc<SharedState>,
+    has_secrets_dir: bool,
+    proxy: Option<Proxy>,
 }
 
 impl Outbound {
     /// Connects under these rules, with the secrets that the node has at the time.
     pub fn new(rules: AddressRules, shared: Arc<SharedState>) -> Self {
-        Self { rules: Arc::new(rules), sealing_key: None, own_addresses: Arc::default(), shared }
+        Self {
+            rules: Arc::new(rules),
+            sealing_key: None,
+            own_addresses: Arc::default(),
+            shared,
+            has_secrets_dir: true,
+            proxy: None,
+        }
     }
 
     /// The same with the key of `access.key_file`.
     pub fn with_sealing_key(self, key: Option<SealingKey>) -> Self {
         Self { sealing_key: key.map(Arc::new), ..self }
+    }
+
+    /// The same for a node with or without `access.secrets_dir`.
+    #[doc(hidden)]
+    pub fn with_secrets_dir(self, has_secrets_dir: bool) -> Self {
+        Self { has_secrets_dir, ..self }
+    }
+
+    /// Whether `access.secrets_dir` is set.
+    #[doc(hidden)]
+    pub fn has_secrets_dir(&self) -> bool {
+        self.has_secrets_dir
+    }
+
+    /// The same for an integration with this proxy.
+    pub(crate) fn through(&self, proxy: Option<&Proxy>) -> Self {
+        Self { proxy: proxy.cloned(), ..self.clone() }
     }
 
     /// The key of `access.key_file`.
@@ -76,7 +103,7 @@ impl Outbound {
 
     /// A connector with TLS, or without it if `tls` is `None`. `timeout` limits each step of a connection.
     pub fn connector(&self, tls: Option<TlsSettings>, timeout: Duration) -> Connector {
-        Connector { outbound: self.clone(), tls, timeout, config: Mutex::default() }
+        Connector { outbound: self.clone(), tls, timeout, is_forwarded: false, config: Mutex::default() }
     }
 }
 
@@ -92,11 +119,18 @@ pub struct Connector {
     outbound: Outbound,
     tls: Option<TlsSettings>,
     timeout: Duration,
+    /// Whether a proxy reads the requests.
+    pub(crate) is_forwarded: bool,
     /// The last TLS configuration, and the files that it was made of.
     config: Mutex<Option<(TlsFiles, Arc<ClientConfig>)>>,
 }
 
 impl Connector {
+    /// The same for HTTP. Most proxies open tunnels only to the port of HTTPS.
+    pub(crate) fn for_http(self) -> Self {
+        Self { is_forwarded: self.outbound.proxy.is_some() && self.tls.is_none(), ..self }
+    }
+
     /// Resolves the name, checks each address, calls a checked one, and does the TLS handshake.
     ///
     /// # Errors
@@ -104,7 +138,12 @@ impl Connector {
     pub async fn connect(&self, server: &Server, steps: &mut Steps) -> Result<Stream, Failure> {
         let own = self.outbound.own_addresses();
         let refusal = |address| self.outbound.rules.refusal(address, &own);
-        connector::connect(server, refusal, || self.tls_config(), self.timeout, steps).await
+        let route = match &self.outbound.proxy {
+            None => Route::Direct(server),
+            Some(proxy) if self.is_forwarded => Route::Forwarded(proxy, server),
+            Some(proxy) => Route::Tunnel(proxy, server),
+        };
+        connector::connect(route, refusal, || self.tls_config(), self.timeout, steps).await
     }
 
     /// The TLS configuration for the present files; `None` without TLS. It is a new one after a file has changed.

@@ -54,7 +54,9 @@ impl IntegrationThread {
         let own = config.integrations.clone();
         let rules = AddressRules { allowed: own.targets_allowed, denied: own.targets_denied };
         let key = config.access.key_file.as_deref().map(read_key).transpose()?;
-        let outbound = Outbound::new(rules, Arc::clone(shared)).with_sealing_key(key);
+        let outbound = Outbound::new(rules, Arc::clone(shared))
+            .with_sealing_key(key)
+            .with_secrets_dir(config.access.secrets_dir.is_some());
         outbound.set_own_addresses(setup.addresses.clone());
         setup.outbound.get_or_init(|| outbound.clone());
         let (stopping, (sender, starts)) = (watch::Sender::new(false), mpsc::unbounded_channel());

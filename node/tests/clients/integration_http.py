@@ -4,13 +4,15 @@ import base64
 import contextlib
 import datetime
 import json
+import shlex
 import signal
 import subprocess
+import tomllib
 import urllib.parse
 
 import pytest
 
-from broker import binary, holdfast, until
+from broker import binary, call, holdfast, until
 from http_target import Answer, HttpTarget
 from target_node import TargetNode, dead_letters, examples
 
@@ -22,7 +24,7 @@ PAYLOADS = [b'say "hi" \\', b"one\r\ntwo", b"a\0b", b"\xff\xc3(", b"", "\u2028\U
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
-    with TargetNode(tmp_path_factory.mktemp("http"), {"key": SECRET}) as node:
+    with TargetNode(tmp_path_factory.mktemp("http"), {"key": SECRET, "hook": "T0/B0/X?sv=1&sig=a%2Bb", "spaced": "a b"}) as node:
         yield node
 
 
@@ -333,3 +335,69 @@ def test_the_commands_operate_the_integration_of_the_documentation(node, target,
     node.status("orders", lambda status: status["oldest"] != oldest)
     run("remove", "orders")
     assert "404" in run("status", "orders", code=1)
+
+
+def oauth2(issuer):
+    return {"kind": "oauth2", "token_url": issuer.url, "client_id": "hf", "client_secret_file": "key"}
+
+
+@pytest.mark.parametrize("status, answer, cause", [
+    (400, {"error": "invalid_scope", "error_description": f"not for\n {SECRET}"}, "invalid_scope: not for ***"),
+    (200, {"access_token": "t", "token_type": "DPoP"}, "`token_type` is DPoP"),
+])
+def test_the_reason_why_there_is_no_token_is_named(node, serve, target, name, status, answer, cause):
+    node.save(name, kind="http", url=target.url, auth=oauth2(serve(lambda _: Answer(status, json.dumps(answer).encode()))))
+    assert cause in node.steps(name)["login"]
+
+
+def test_a_token_is_renewed_after_a_403_and_after_a_life_with_a_fraction(node, serve, client, name):
+    tokens = iter([{"access_token": "old"}, {"access_token": "short", "expires_in": 0.5}, {"access_token": "last"}])
+    issuer = serve(lambda _: Answer(body=json.dumps({"token_type": "bearer", **next(tokens)}).encode()))
+    target = serve(lambda request: 403 if request.headers["Authorization"] == "Bearer old" else 200)
+    node.save(name, kind="http", url=target.url, auth=oauth2(issuer))
+    until(lambda: client.publish(name, "x", 1) or target.wait_accepted(1)[-1].headers["Authorization"] == "Bearer last")
+    assert node.status(name)["errors"] == []
+
+
+def test_a_raw_secret_is_sent_as_it_is_written(node, target, client, name):
+    node.save(name, kind="http", url=target.url + "/services/${raw_secret:spaced}")
+    client.publish(name, "x", 1)
+    node.wait_error(name, "no valid part of a URL")
+    node.save(name, kind="http", url=target.url + "/services/${raw_secret:hook}")
+    assert target.wait_accepted(1)[0].path == "/services/T0/B0/X?sv=1&sig=a%2Bb"
+    assert node.api("POST", f"{name}/preview", {})[1]["requests"][0]["destination"].endswith("/services/***")
+
+
+def test_the_health_names_an_integration_whose_target_refuses_everything(node, serve, name):
+    def findings():
+        return [one["advice"] for one in call(node, "GET", "health")[1]["findings"] if one["subject"] == name]
+
+    target = serve(lambda _: 400)
+    node.save(name, kind="http", url=target.url)
+    node.publish_all([(name, b"x")] * 10)
+    assert "400" in until(findings)[0]
+    target.script = lambda _: 200
+    node.publish_all([(name, b"x")])
+    until(lambda: not findings())
+
+
+def test_a_new_integration_gets_no_dead_letter_of_an_earlier_one_with_its_name(node, serve, client, name):
+    old, new, dead = serve(lambda _: 400), serve(lambda _: 400), dead_letters(client, name)
+    for target, level in [(old, "old"), (new, "new")]:
+        node.remove_all()
+        node.save(name, kind="http", url=target.url, topics=[f"{name}/{level}"], start="earliest")
+        node.publish_all([(f"{name}/{level}", level.encode())])
+        assert dead()[0] == level.encode()
+        assert node.api("POST", f"{name}/dead_letters/retry", {})[1] == {"retried": 1}
+        assert dead()[0] == level.encode()
+    assert {request.json()["payload"] for request in new.requests} == {"new"}
+
+
+def test_the_example_of_replies_works(node, serve, client, name):
+    [command] = [block for block in examples("integration-http.md", "sh") if "responder" in block]
+    [settings] = [block for block in examples("integration-http.md", "toml") if "responder" in block]
+    holdfast(*shlex.split(command)[1:], "--http", node.http)
+    node.save(name, kind="http", url=serve(lambda _: Answer(body=b"ok")).url, topics=["plant/+/order"], **tomllib.loads(settings))
+    client.subscribe("plant/7/reply", 1)
+    client.publish("plant/7/order", "x", 1, ResponseTopic="plant/7/reply")
+    assert client.payload() == "ok"

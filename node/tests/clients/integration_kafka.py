@@ -220,6 +220,97 @@ def test_a_hostile_kafka_server_gets_no_record(node, tansu, name, request_key, e
     assert tansu.produced_bytes == 0
 
 
+@pytest.mark.parametrize("fault", ["deleted", "forbidden", "read only"])
+def test_a_kafka_topic_that_fails_after_its_use_holds_no_other(node, mock, name, fault):
+    mock.create("used")
+    save(node, name, mock, topic="${topic.2}", retry={"delay": "1h", "delay_max": "1h"})
+    node.publish_all([(f"{name}/used", b"first")])
+    node.wait_delivered(name, 1)
+    of_topic, of_batch = {"deleted": (3, 3), "forbidden": (29, 29), "read only": (0, 29)}[fault]
+    mock.call("topic_set_error", "used", of_topic)
+    mock.fail(PRODUCE, of_batch)
+    node.publish_all([(f"{name}/used", b"waits")])
+    node.status(name, lambda status: status["errors"])
+    node.publish_all([(f"{name}/{name}", b"good")])
+    assert node.wait_delivered(name, 2)["messages"]["dead_letter"] == 0
+    assert [record.value() for record in read_topic(mock.servers, name)] == [b"good"]
+
+
+@pytest.mark.parametrize("limit, settings", [(1_046_528, {}), (65_536, {"request_bytes_max": "64KiB"})])
+def test_a_backlog_passes_a_broker_that_closes_at_large_requests(node, tansu, name, limit, settings):
+    tansu.request_max = limit
+    save(node, name, tansu, batch={"messages_max": 200, "bytes_max": "4MiB", "wait": "1m"}, **settings)
+    messages = [(topic, payload * 100) for topic, payload in numbered(name, 200)]
+    node.publish_all(messages)
+    assert node.wait_delivered(name, 200)["errors"] == []
+    assert_once_and_in_order(read_topic(tansu.servers, name, at_least=200), messages)
+
+
+def test_partitions_that_are_added_while_an_answer_is_lost_repeat_no_record(node, tansu, name):
+    def edit(key, answer):
+        if key == METADATA and not lost:
+            head, _, partitions = answer.partition(name.encode() + struct.pack(">bi", 0, PARTITIONS))
+            return head + name.encode() + struct.pack(">bi", 0, 2) + partitions[:2 * len(partitions) // PARTITIONS]
+        return lost.append(answer) if key == PRODUCE and not lost else answer
+
+    lost, tansu.edit, messages = [], edit, numbered(name, 200)
+    save(node, name, tansu, batch={"messages_max": 200, "wait": "1m"})
+    node.publish_all(messages)
+    node.wait_delivered(name, 200)
+    records = read_topic(tansu.servers, name, at_least=200)
+    assert_once_and_in_order(records, messages)
+    assert {record.partition() for record in records} == {0, 1}
+
+
+def test_the_producer_pauses_as_long_as_a_broker_asks(node, tansu, name):
+    def edit(key, answer):
+        return (times.append(time.monotonic()) or answer[:-4] + struct.pack(">i", 700)) if key == PRODUCE else answer
+
+    times, tansu.edit = [], edit
+    save(node, name, tansu, batch={"messages_max": 1})
+    node.publish_all(numbered(name, 2))
+    node.wait_delivered(name, 2)
+    assert times[1] - times[0] >= 0.7
+
+
+def test_a_refused_producer_id_fails_the_test_and_is_not_needed_without_idempotence(node, mock, name):
+    mock.fail(INIT_PRODUCER_ID, *[31] * 50)
+    save(node, name, mock)
+    assert "idempotent = false" in node.steps(name)["metadata"]
+    save(node, name, mock, idempotent=False, batch={"messages_max": 5})
+    assert not any(node.steps(name).values())
+    node.publish_all(numbered(name, 40))
+    assert node.wait_delivered(name, 40)["errors"] == []
+    assert_once_and_in_order(read_topic(mock.servers, name), numbered(name, 40))
+
+
+def test_a_listener_that_wants_a_login_is_recognized(node, tansu, name):
+    tansu.sasl = ("SCRAM-SHA-256", "hf", "kelp")
+    save(node, name, tansu)
+    assert "may need `sasl`" in node.steps(name)["metadata"]
+
+
+def test_a_dead_letter_has_the_words_of_the_broker_or_the_limit(node, tansu, connect, name):
+    def edit(key, answer):
+        refusal = struct.pack(">h24xiih", 87, 1, 0, 6) + b"no key" + struct.pack(">hi", -1, 0)
+        return answer[:18 + len(name)] + refusal if key == PRODUCE else answer
+
+    tansu.edit, dead = edit, dead_letters(connect(broker=node), name)
+    save(node, name, tansu, request_bytes_max=5_000)
+    node.publish_all([(name, b"x"), (name, bytes(5_000))])
+    assert dead()[1]["error"].endswith(": no key") and "the record exceeds" in dead()[1]["error"]
+
+
+@pytest.mark.parametrize("settings, deletion", [({}, b""), ({"tombstones": True}, None)])
+def test_a_deleted_retained_message_is_a_tombstone_on_demand(node, mock, connect, name, settings, deletion):
+    save(node, name, mock, **settings)
+    client = connect(broker=node)
+    for payload, retain in [("on", True), ("", False), ("", True)]:
+        client.publish(name, payload, 1, retain=retain)
+    node.wait_delivered(name, 3)
+    assert [record.value() for record in read_topic(mock.servers, name)] == [b"on", b"", deletion]
+
+
 def test_a_bad_setting_of_kafka_is_refused_by_its_name(node, name):
     for settings, field in [
         ({"servers": []}, "servers"), ({"servers": ["tcp://k:1"]}, "servers"), ({"topic": "a b"}, "topic"), ({"key": "${x}"}, "key"),

@@ -92,12 +92,12 @@ class Tansu:
     """A Kafka server with its topics in memory. Clients reach it through a proxy.
 
     `tls` is an SSLContext. `sasl` is mechanism, user and password. `edit` takes the key of a request and the answer, and
-    returns the answer to send, or None to close the connection.
+    returns the answer to send, or None to close the connection. A request above `request_max` closes it too.
     """
 
     def __init__(self):
         self.tls, self.sasl, self.edit = None, None, lambda key, answer: answer
-        self.produced_bytes = 0
+        self.produced_bytes, self.request_max = 0, float("inf")
         self.proxy = socketserver.ThreadingTCPServer(("127.0.0.1", 0), lambda client, *_: self._serve(client))
         self.proxy.daemon_threads = True
         self.servers = ["127.0.0.1:%d" % self.proxy.server_address[1]]
@@ -132,6 +132,8 @@ class Tansu:
             while True:
                 request = read_frame(requests)
                 key, version, correlation, name_length = struct.unpack_from(">hh4sh", request)
+                if len(request) > self.request_max:
+                    return
                 if login and key in (SASL_HANDSHAKE, SASL_AUTHENTICATE):
                     answer = correlation + login.answer(key, version, request[10 + name_length:])
                 elif login and not login.is_done and key != API_VERSIONS:

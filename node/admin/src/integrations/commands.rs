@@ -12,7 +12,7 @@ use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::integration::IntegrationQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
-use holdfast_node_integration::dead_letter::{TOPIC_PREFIX, encode_retry};
+use holdfast_node_integration::dead_letter::{TOPIC_PREFIX, encode_retry, is_own};
 use holdfast_node_integration::row::{CursorCommand, MessagePosition};
 use holdfast_node_state::access::Author;
 use serde::{Deserialize, Serialize};
@@ -183,7 +183,9 @@ async fn retry(
     id: Id,
     body: Body<Retry>,
 ) -> Result<Json<Retried>, Problem> {
-    let (name, Retry { from, to }) = (existing(&api, &checked_id(id)?).await?.name, checked_body(body)?);
+    let StoredIntegration { name, row, .. } = existing(&api, &checked_id(id)?).await?;
+    let Retry { from, to } = checked_body(body)?;
+
     let last = HistoryPosition { time: u64::MAX, partition: u16::MAX, offset: u64::MAX };
     let (from, to) = (bound(from, HistoryPosition::default())?, bound(to, last)?);
     api.audit(&author, vec![audited(&name, "dead_letters/retry")]).await?;
@@ -201,7 +203,8 @@ async fn retry(
     let mut retried = 0;
     loop {
         let mut page = api.read(|reply| HistoryRequest::Page(Box::new(query.clone()), reply)).await?;
-        page.messages.retain(|message| (from..=to).contains(&message.position()));
+        page.messages
+            .retain(|message| is_own(message, &row.created_at) && (from..=to).contains(&message.position()));
         if tokio::time::timeout(api.answer_max, publish(&api, &name, &page.messages)).await != Ok(true) {
             let detail =
                 format!("the log takes no messages now; at least {retried} dead letters are sent again");

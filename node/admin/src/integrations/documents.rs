@@ -9,14 +9,16 @@ use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::failure::InvalidSetting;
 use holdfast_node_integration::row::IntegrationRow;
-use holdfast_node_integration::sealing::{MASK, mask, origin};
+use holdfast_node_integration::sealing::{MASK, mask, origin, setting_with_file};
 use holdfast_node_state::access::{AccessChange, AccessOutcome, Author};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use super::files::has_file;
-use super::rows::{AddedFields, KIND, NewSettings, StoredIntegration, check_name, existing, facts, find};
+use super::rows::{
+    AddedFields, KIND, NewSettings, StoredIntegration, check_name, existing, facts, find, outbound,
+};
 use super::schemas::Integration;
 use crate::auth::changes::{document_change, expected_version};
 use crate::auth::requester::Requester;
@@ -99,6 +101,13 @@ async fn put(
     let old = find(&api, &name).await?;
     let version = changeable_version(&api, &name, old.as_ref(), &headers).await?;
     let new = NewSettings::of_request(&api, body, old.as_ref())?;
+    if !outbound(&api)?.has_secrets_dir()
+        && let Some(field) = setting_with_file(&new.document)
+    {
+        return Err(
+            InvalidSetting::new(field, "it names a file; set `access.secrets_dir` on all nodes").into()
+        );
+    }
     IntegrationRole::of(&name, &new.parsed, facts(&api).await?.policy)
         .map_err(|reason| InvalidSetting::new("role", reason))?;
     let row = IntegrationRow { in_file: false, ..new.into_row(&api, old.as_ref()).await? };

@@ -18,6 +18,7 @@ use holdfast_node_integration::sealing::seal;
 use holdfast_node_integration::settings::IntegrationSettings;
 use holdfast_node_runner::outbound::Outbound;
 use holdfast_node_state::access::{AccessKind, AccessOp, AuditedAction, Author};
+use holdfast_node_state::meta::IMPORTS_LEVEL;
 use holdfast_node_state::session::record::Position;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -209,11 +210,11 @@ impl NewSettings {
             }
             Some(_) => offsets_at(api, "now").await?,
         };
-        Ok(IntegrationRow {
-            settings: self.document,
-            starts,
-            ..old.map(|old| old.row.clone()).unwrap_or_default()
-        })
+        let mut row = old.map(|old| old.row.clone()).unwrap_or_default();
+        if old.is_none() && api.ask(|reply| Query::Cluster { reply }).await?.feature_level >= IMPORTS_LEVEL {
+            row.created_at = offsets_at(api, "now").await?;
+        }
+        Ok(IntegrationRow { settings: self.document, starts, ..row })
     }
 }
 

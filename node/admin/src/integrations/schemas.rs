@@ -73,6 +73,12 @@ pub(super) struct Integration {
     compression: Option<String>,
     /// `kafka`.
     sasl: Option<IntegrationSasl>,
+    /// `kafka`: `false` needs no producer id, and may store a batch twice.
+    idempotent: Option<bool>,
+    /// `kafka`: the deletion of a retained message is a record without a value.
+    tombstones: Option<bool>,
+    /// `kafka`: limit for a request to a broker.
+    request_bytes_max: Option<Size>,
     /// `mqtt`, required: `mqtt://HOST:PORT` or `mqtts://HOST:PORT`.
     server: Option<String>,
     /// `mqtt`, required: Client Identifier at the target.
@@ -100,6 +106,8 @@ pub(super) struct Integration {
     auth: Option<IntegrationAuth>,
     /// Names of files in `access.secrets_dir`.
     tls: Option<IntegrationTls>,
+    /// An HTTP proxy, as `http://HOST:PORT`.
+    proxy: Option<String>,
     /// Limit for an answer, and for each step of a new connection.
     timeout: Option<String>,
 }

@@ -61,6 +61,9 @@ fn needs_level_9(change: &AccessChange) -> bool {
         AccessKind::Credential => {
             serde_json::from_str::<Credential>(document).is_ok_and(|credential| credential.needs_level_9())
         }
+        AccessKind::Integration => {
+            serde_json::from_str::<IntegrationRow>(document).is_ok_and(|row| row.needs_level_9())
+        }
         _ => false,
     }
 }

@@ -214,6 +214,7 @@ impl Supervisor {
             boot: serving.boot,
             publisher: groups.meta().publisher(&self.client_id),
             lease_end: Arc::clone(context.lease_end),
+            created_at: own.row.created_at.clone(),
         });
         let (sender, stop) = watch::channel(false);
         if context.thread.is_none_or(|thread| thread.send(StartRun { assignment, stop }).is_err()) {

@@ -8,6 +8,7 @@ use holdfast_node_base::topic::{is_reserved, matches_filter, overlaps};
 use holdfast_node_base::units::duration;
 use serde::Deserialize;
 
+use crate::connection::proxy::Proxy;
 use crate::connection::secret::SecretName;
 use crate::connection::server::Server;
 use crate::connection::tls::TlsSettings;
@@ -24,6 +25,9 @@ const INFLIGHT_3_1_1: u16 = 20;
 pub struct BridgeSettings {
     /// The target.
     pub server: Server,
+    /// The way to it.
+    #[doc(hidden)]
+    pub proxy: Option<Proxy>,
     /// `None`: plain TCP.
     pub tls: Option<TlsSettings>,
     /// 3.1.1 or 5.0.
@@ -113,6 +117,7 @@ impl Mapping {
 #[serde(deny_unknown_fields)]
 pub struct BridgeDocument {
     server: String,
+    proxy: Option<Proxy>,
     /// The API uses `version` for that of the row.
     mqtt_version: Option<u8>,
     client_id: String,
@@ -182,6 +187,7 @@ impl BridgeDocument {
             version,
             client_id: self.client_id,
             auth: self.auth,
+            proxy: self.proxy,
             outgoing: mappings("out", self.out)?,
             incoming: mappings("in", self.incoming)?,
             keeps_retain: self.retain != Some(Retain::Drop),

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::proxy::{Proxy, tunnel};
 use super::server::Server;
 use super::tls::connection_failure;
 use crate::failure::{Failure, Steps};
@@ -41,16 +42,41 @@ impl Stream {
     }
 }
 
-/// Connects to an address of `server` that has no `refusal`, with TLS if `tls` gives settings. Each step has `timeout`.
+/// The way to a server.
+#[derive(Clone, Copy, Debug)]
+pub enum Route<'a> {
+    /// Without a proxy.
+    Direct(&'a Server),
+    /// A proxy passes the bytes on.
+    Tunnel(&'a Proxy, &'a Server),
+    /// A proxy passes requests of plain HTTP on.
+    Forwarded(&'a Proxy, &'a Server),
+}
+
+/// Connects to an address that has no `refusal`, with TLS if `tls` gives settings. Each step has `timeout`.
 pub async fn connect(
-    server: &Server,
+    route: Route<'_>,
     refusal: impl Fn(SocketAddr) -> Option<&'static str>,
     tls: impl FnOnce() -> Result<Option<Arc<ClientConfig>>, Failure>,
     timeout: Duration,
     steps: &mut Steps,
 ) -> Result<Stream, Failure> {
-    let addresses = steps.run("resolve", timeout, resolve(server, refusal)).await?;
-    let stream = steps.run("connect", timeout, call(server, &addresses, timeout)).await?;
+    let (next_hop, server) = match route {
+        Route::Direct(server) => (server, server),
+        Route::Tunnel(proxy, server) | Route::Forwarded(proxy, server) => (&proxy.0, server),
+    };
+    let resolved = async {
+        if next_hop != server {
+            check_behind_proxy(server, &refusal, timeout / 2).await?;
+        }
+        resolve(next_hop, &refusal).await
+    };
+    let addresses = steps.run("resolve", timeout, resolved).await?;
+    let called = async {
+        let stream = call(next_hop, &addresses, timeout).await?;
+        if matches!(route, Route::Tunnel(..)) { Box::pin(tunnel(stream, server)).await } else { Ok(stream) }
+    };
+    let stream = steps.run("connect", timeout, called).await?;
     let Some(config) = tls().transpose() else { return Ok(Stream::Plain(stream)) };
     let handshake = async { handshake(server, config?, stream).await };
     Ok(Stream::Tls(Box::new(steps.run("tls", timeout, handshake).await?)))
@@ -67,6 +93,22 @@ pub async fn handshake<T: StreamIo>(
     TlsConnector::from(config).connect(name, stream).await.map_err(|error| connection_failure(server, &error))
 }
 
+/// A proxy chooses among the addresses, so none may be refused. A name that only the proxy knows is left to its rules.
+async fn check_behind_proxy(
+    server: &Server,
+    refusal: impl Fn(SocketAddr) -> Option<&'static str>,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let found =
+        tokio::time::timeout(timeout, tokio::net::lookup_host((server.host.as_str(), server.port))).await;
+    let mut addresses = found.into_iter().flatten().flatten();
+    addresses.find_map(|address| Some(not_called(address, refusal(address)?))).map_or(Ok(()), Err)
+}
+
+fn not_called(address: SocketAddr, why: &str) -> Failure {
+    Failure::misconfigured(format!("{address} is not called: {why}"))
+}
+
 async fn resolve(
     server: &Server,
     refusal: impl Fn(SocketAddr) -> Option<&'static str>,
@@ -77,7 +119,7 @@ async fn resolve(
     let mut usable = Vec::new();
     for address in found {
         match refusal(address) {
-            Some(why) => failure = Failure::misconfigured(format!("{address} is not called: {why}")),
+            Some(why) => failure = not_called(address, why),
             None => usable.push(address),
         }
     }

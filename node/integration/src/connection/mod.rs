@@ -1,6 +1,7 @@
 //! Settings that all targets have: server, TLS, secrets and timeout.
 
 pub mod connector;
+pub mod proxy;
 pub mod addresses;
 pub mod timeout;
 pub mod tls;

@@ -29,6 +29,8 @@ enum Part {
     Literal(String),
     Variable(Variable),
     Secret(SecretName),
+    /// A secret that is a part of a URL as it is.
+    RawSecret(SecretName),
 }
 
 /// A text with placeholders.
@@ -55,6 +57,8 @@ impl TextTemplate {
             let (inside, rest) = piece.split_once('}').ok_or_else(|| invalid("a `${` lacks its `}`"))?;
             if let Some(name) = inside.strip_prefix("secret:") {
                 parts.push(Part::Secret(name.to_owned().try_into().map_err(invalid)?));
+            } else if let Some(name) = inside.strip_prefix("raw_secret:") {
+                parts.push(Part::RawSecret(name.to_owned().try_into().map_err(invalid)?));
             } else {
                 let (name, default) = inside
                     .split_once(":-")
@@ -81,7 +85,9 @@ impl TextTemplate {
 
     /// The secrets that it names.
     pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
-        self.0.iter().filter_map(|part| if let Part::Secret(name) = part { Some(name) } else { None })
+        self.0.iter().filter_map(|part| {
+            if let Part::Secret(name) | Part::RawSecret(name) = part { Some(name) } else { None }
+        })
     }
 
     /// The placeholder, if the template is nothing else.
@@ -114,7 +120,8 @@ impl TextTemplate {
             match (part, secrets) {
                 (Part::Literal(text), _) => out.push_str(text),
                 (Part::Variable(variable), _) => append(&variable.value(values)?.into_text(), &mut out)?,
-                (Part::Secret(_), None) => out.push_str(MASK),
+                (Part::Secret(_) | Part::RawSecret(_), None) => out.push_str(MASK),
+                (Part::RawSecret(name), Some(secrets)) => out.push_str(&part_of_url(name, secrets)?),
                 (Part::Secret(name), Some(secrets)) => {
                     // A bad secret is not the fault of the message, so it must not make a dead letter.
                     let secret = secrets.secret(name)?;
@@ -130,4 +137,15 @@ impl TextTemplate {
         }
         Ok(out)
     }
+}
+
+fn part_of_url(name: &SecretName, secrets: &dyn SecretSource) -> Result<String, Failure> {
+    let text = String::from_utf8_lossy(secrets.secret(name)?.expose()).into_owned();
+    // RFC 3986, 3.3 and 3.4.
+    let is_legal =
+        text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:@/?".contains(&byte));
+    if is_legal && !text.split(['/', '?']).any(|segment| matches!(segment, "." | "..")) {
+        return Ok(text);
+    }
+    Err(Failure::misconfigured(format!("the secret \"{}\" is no valid part of a URL", name.as_str())))
 }

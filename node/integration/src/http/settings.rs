@@ -11,6 +11,7 @@ use super::auth::AuthSettings;
 use super::reply::ReplyFormat;
 use super::request::RequestFormat;
 use super::url::UrlTemplate;
+use crate::connection::proxy::Proxy;
 use crate::connection::timeout::Timeout;
 use crate::connection::tls::TlsSettings;
 use crate::failure::InvalidSetting;
@@ -43,6 +44,9 @@ pub struct HttpSettings {
     fields: Option<Vec<String>>,
     template: Option<serde_json::Value>,
     reply: Option<ReplySettings>,
+    /// The way to the server, and to `auth.token_url`.
+    #[doc(hidden)]
+    pub proxy: Option<Proxy>,
     /// The table `auth`.
     #[doc(hidden)]
     pub auth: Option<AuthSettings>,

@@ -23,7 +23,7 @@ static HEADERS: [(&str, Placeholder); 4] = [
 /// Room for key and headers of one record. Unit: bytes.
 const HEADERS_BYTES: usize = 192;
 /// Size of a record, at most. A broker closes the connection after a request of 100 MiB, and names no reason.
-const RECORD_BYTES_MAX: usize = 64 << 20;
+pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// A message as a record.
 pub struct RenderedRecord {
@@ -53,6 +53,10 @@ pub struct RecordFormat {
     pub(super) key: Option<TextTemplate>,
     pub(super) headers: BTreeMap<String, TextTemplate>,
     pub(super) value: BodyFormat,
+    /// Whether the deletion of a retained message has no value.
+    pub(super) tombstones: bool,
+    /// Size of a record, at most.
+    pub(super) bytes_max: usize,
 }
 
 impl RecordFormat {
@@ -86,13 +90,13 @@ impl RecordFormat {
     /// One record as people read it.
     pub fn preview(&self, values: &Values<'_>) -> Result<Preview, Failure> {
         let (mut value, mut headers) = (Vec::new(), Vec::new());
-        self.value.write(values, &mut value)?;
+        let has_value = self.write_value(values, &mut value)?;
         self.each_header(values, |name, text| headers.push((name.to_owned(), text.to_owned())))?;
         Ok(Preview {
             destination: self.topic_for(values)?,
             key: self.key_for(values)?,
             headers,
-            ..Preview::of_body(&value)
+            ..if has_value { Preview::of_body(&value) } else { Preview::default() }
         })
     }
 
@@ -108,8 +112,11 @@ impl RecordFormat {
             None => put_varint(-1, out),
         }
         scratch.clear();
-        self.value.write(values, scratch)?;
-        put_bytes(scratch, out);
+        if self.write_value(values, scratch)? {
+            put_bytes(scratch, out);
+        } else {
+            put_varint(-1, out);
+        }
         scratch.clear();
         let mut count = 0;
         self.each_header(values, |name, text| {
@@ -119,8 +126,8 @@ impl RecordFormat {
         })?;
         put_varint(count, out);
         out.extend_from_slice(scratch);
-        if out.len() - start > RECORD_BYTES_MAX {
-            return Err(Failure::refused("the record exceeds 64 MiB"));
+        if out.len() - start > self.bytes_max {
+            return Err(Failure::refused(format!("the record exceeds {} bytes", self.bytes_max)));
         }
         // Without a key the MQTT topic chooses the partition, so that it stays in order.
         let hash = key_hash(key.as_deref().unwrap_or(message.topic).as_bytes());
@@ -130,6 +137,14 @@ impl RecordFormat {
             hash,
             content: start..out.len(),
         })
+    }
+
+    /// Returns whether the record has a value.
+    fn write_value(&self, values: &Values<'_>, out: &mut Vec<u8>) -> Result<bool, Failure> {
+        if self.tombstones && values.message.retain && values.message.payload.is_empty() {
+            return Ok(false);
+        }
+        self.value.write(values, out).map(|()| true)
     }
 
     fn topic_for(&self, values: &Values<'_>) -> Result<String, Failure> {

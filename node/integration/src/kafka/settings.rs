@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_node_base::units::size;
 use serde::Deserialize;
 
 use super::record_batch::Compression;
-use super::records::{HEADER_PREFIX, RecordFormat, topic_name};
+use super::records::{HEADER_PREFIX, RECORD_BYTES_MAX, RecordFormat, topic_name};
 use super::sasl::{SaslLogin, SaslSettings};
+use crate::connection::proxy::Proxy;
 use crate::connection::server::Server;
 use crate::connection::timeout::Timeout;
 use crate::connection::tls::TlsSettings;
 use crate::failure::InvalidSetting;
 use crate::format::body::{BodyFormat, BodySettings, Format, PayloadForm};
 use crate::format::template::TextTemplate;
+
+/// Bytes of a request beside its only record, at most.
+const REQUEST_HEAD_BYTES: usize = 512;
 
 /// The settings of a Kafka target. docs/integration-kafka.md describes each.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -28,6 +33,13 @@ pub struct KafkaSettings {
     fields: Option<Vec<String>>,
     template: Option<serde_json::Value>,
     sasl: Option<SaslSettings>,
+    idempotent: Option<bool>,
+    #[serde(default)]
+    tombstones: bool,
+    request_bytes_max: Option<serde_json::Value>,
+    /// The way to the brokers.
+    #[doc(hidden)]
+    pub proxy: Option<Proxy>,
     /// The table `tls`.
     #[doc(hidden)]
     pub tls: Option<TlsSettings>,
@@ -51,6 +63,22 @@ impl KafkaSettings {
         self.record_format()?;
         self.login()?;
         self.tls.as_ref().map_or(Ok(()), TlsSettings::check)
+    }
+
+    /// Whether batches have a producer id and sequence numbers.
+    #[doc(hidden)]
+    pub fn is_idempotent(&self) -> bool {
+        self.idempotent.unwrap_or(true)
+    }
+
+    /// The checked `request_bytes_max`, if it is set.
+    #[doc(hidden)]
+    pub fn request_bytes_max(&self) -> Result<Option<usize>, InvalidSetting> {
+        let Some(value) = &self.request_bytes_max else { return Ok(None) };
+        match value.as_u64().or_else(|| size(value.as_str()?)) {
+            Some(bytes) if (4 << 10..=RECORD_BYTES_MAX as u64).contains(&bytes) => Ok(Some(bytes as usize)),
+            _ => Err(InvalidSetting::new("request_bytes_max", "expected a size from 4KiB to 64MiB")),
+        }
     }
 
     /// The checked bootstrap servers.
@@ -92,6 +120,13 @@ impl KafkaSettings {
             template: self.template.as_ref(),
         })?;
         let key = key.map(|key| TextTemplate::parse("key", key)).transpose()?;
-        Ok(RecordFormat { topic, key, headers: headers.collect::<Result<_, _>>()?, value })
+        Ok(RecordFormat {
+            topic,
+            key,
+            headers: headers.collect::<Result<_, _>>()?,
+            value,
+            tombstones: self.tombstones,
+            bytes_max: self.request_bytes_max()?.map_or(RECORD_BYTES_MAX, |max| max - REQUEST_HEAD_BYTES),
+        })
     }
 }

@@ -49,7 +49,11 @@ const CLOSE_MAX: Duration = Duration::from_millis(100);
 
 /// Runs until the run is stopped or loses its session.
 pub(crate) async fn run(run: &Arc<Run>, settings: &BridgeSettings) {
-    let connector = run.context.outbound.connector(settings.tls.clone(), settings.timeout);
+    let connector = run
+        .context
+        .outbound
+        .through(settings.proxy.as_ref())
+        .connector(settings.tls.clone(), settings.timeout);
     let bridge = Bridge { run, settings, connector };
     let mut retries = Retries::new(run.assignment.settings.schedule);
     while let Err(failure) = bridge.attempt(&mut retries).await {

@@ -12,7 +12,7 @@ use holdfast_node_channel::FeedMessage;
 use holdfast_node_integration::assignment::Assignment;
 use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped};
 use holdfast_node_integration::bridge::settings::BridgeSettings;
-use holdfast_node_integration::dead_letter::{DeadLetter, original};
+use holdfast_node_integration::dead_letter::{DeadLetter, is_own, original};
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::row::MessagePosition;
 use holdfast_node_integration::settings::DeadLetterAction;
@@ -126,8 +126,8 @@ impl<'a> Outgoing<'a> {
         // No Local does not apply to retained messages.
         let mut is_allowed = record.publisher != self.assignment.publisher;
         if let Some(first) = original(&record) {
-            is_allowed =
-                self.rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, first.record().topic));
+            is_allowed = is_own(&message, &self.assignment.created_at)
+                && self.rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, first.record().topic));
             message = first;
         }
         if !is_allowed {

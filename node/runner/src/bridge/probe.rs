@@ -16,7 +16,7 @@ use crate::outbound::Outbound;
 /// wildcard. Returns the steps up to the first one that failed.
 pub async fn test(settings: &BridgeSettings, outbound: &Outbound, send: bool) -> Vec<Step> {
     let (mut steps, timeout) = (Steps::default(), settings.timeout);
-    let connector = outbound.connector(settings.tls.clone(), timeout);
+    let connector = outbound.through(settings.proxy.as_ref()).connector(settings.tls.clone(), timeout);
     if let Ok(mut connection) = TargetConnection::open(settings, &connector, &mut steps).await
         && let Ok(limits) = steps.run("login", timeout, connection.login(outbound, true)).await
     {

@@ -9,6 +9,7 @@ use holdfast_node_integration::batch::MaySend;
 use holdfast_node_integration::connection::secret::{SecretName, SecretValue};
 use holdfast_node_integration::connection::tls::TlsSettings;
 use holdfast_node_integration::failure::{Failure, FailureKind, InvalidSetting};
+use holdfast_node_integration::format::template::MASK;
 use holdfast_node_integration::http::auth::{AuthSettings, OauthSettings};
 use holdfast_node_integration::http::url::{form_encoded, percent_encoded};
 use hyper::Request;
@@ -87,6 +88,13 @@ impl Authorizer {
     }
 }
 
+/// A text of the authorization server as one short line, without the client's secret.
+fn shown(text: &str, secret: &SecretValue) -> String {
+    let secret = String::from_utf8_lossy(secret.expose());
+    let masked = text.replace(&*secret, MASK).replace(&percent_encoded(&secret).to_string(), MASK);
+    masked.chars().filter(|one| !one.is_control()).take(200).collect()
+}
+
 fn basic(user: &str, password: &[u8]) -> Result<HeaderValue, Failure> {
     authorization("Basic ", BASE64_STANDARD.encode([user.as_bytes(), b":", password].concat()).as_bytes())
 }
@@ -139,19 +147,30 @@ impl TokenClient {
 
     async fn fetch(&self, secret: &SecretValue, may_send: MaySend<'_>) -> Result<AccessToken, Failure> {
         let answer = self.pool.send(&self.request(secret)?, TOKEN_BYTES_MAX, may_send).await?;
+        let fields: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         if !answer.status.is_success() {
             // No answer of this server is the fault of a message.
-            let failure = failure_of(&answer, self.pool.server(), false);
+            let mut failure = failure_of(&answer, self.pool.server(), false);
+            // RFC 6749, 5.2.
+            let causes = ["error", "error_description"].into_iter().filter_map(|name| fields[name].as_str());
+            failure.reason.extend(causes.map(|text| format!(": {}", shown(text, secret))));
             let may_pass = failure.kind == FailureKind::Unavailable || answer.status.is_server_error();
             let kind = if may_pass { FailureKind::Unavailable } else { FailureKind::Misconfigured };
             return Err(Failure { kind, ..failure });
         }
-        let fields: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        // RFC 6749, 7.1. Some servers name no type.
+        if let Some(kind) = fields["token_type"].as_str().filter(|kind| !kind.eq_ignore_ascii_case("bearer"))
+        {
+            return Err(Failure::misconfigured(format!(
+                "its `token_type` is {}, and only Bearer can be used",
+                shown(kind, secret)
+            )));
+        }
         let token = fields["access_token"].as_str().filter(|token| !token.is_empty());
         let token = token.ok_or_else(|| Failure::misconfigured("the answer has no `access_token`"))?;
         // Some servers write the number as a text.
-        let life = fields["expires_in"].as_u64().or_else(|| fields["expires_in"].as_str()?.parse().ok());
-        let renew_after = life.map(|seconds| Duration::from_secs(seconds) / 5 * 4);
+        let life = fields["expires_in"].as_f64().or_else(|| fields["expires_in"].as_str()?.parse().ok());
+        let renew_after = life.and_then(|seconds| Duration::try_from_secs_f64(seconds * 0.8).ok());
         Ok(AccessToken { header: authorization("Bearer ", token.as_bytes())?, renew_after })
     }
 

@@ -50,6 +50,7 @@ impl HttpTarget {
         outbound: &Outbound,
     ) -> Result<Self, InvalidSetting> {
         settings.check(context.messages_max)?;
+        let outbound = &outbound.through(settings.proxy.as_ref());
         let (format, tls, timeout) = (settings.request_format()?, settings.tls.as_ref(), settings.timeout.0);
         let authorizer = settings.auth.as_ref().map(|auth| Authorizer::new(auth, tls, timeout, outbound));
         Ok(Self {
@@ -127,7 +128,7 @@ impl HttpTarget {
         self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a request, and returns an answer of 2xx. After a 401 it tries once with a new OAuth2 token.
+    /// Sends a request, and returns an answer of 2xx. After a 401 or 403 it tries once with a new OAuth2 token.
     async fn exchange(&self, mut request: Request<Bytes>, may_send: MaySend<'_>) -> Result<Answer, Failure> {
         let body_max = if self.reply.is_some() { REPLY_BYTES_MAX } else { ANSWER_BYTES_MAX };
         let mut may_renew = true;
@@ -144,7 +145,7 @@ impl HttpTarget {
                 return Ok(answer);
             }
             if let Some(authorizer) = &self.authorizer
-                && answer.status == StatusCode::UNAUTHORIZED
+                && matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
                 && std::mem::take(&mut may_renew)
                 && authorizer.discard(&request.headers()[AUTHORIZATION]).await
             {

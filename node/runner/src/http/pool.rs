@@ -107,7 +107,8 @@ impl Pool {
         timeout: Duration,
         outbound: &Outbound,
     ) -> Self {
-        let connector = outbound.connector(url.is_https.then(|| tls.cloned().unwrap_or_default()), timeout);
+        let connector =
+            outbound.connector(url.is_https.then(|| tls.cloned().unwrap_or_default()), timeout).for_http();
         Self {
             connector,
             server: url.server.clone(),
@@ -185,6 +186,12 @@ impl Pool {
     fn addressed(&self, request: &Request<Bytes>) -> Request<Bytes> {
         const AGENT: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
         let mut request = request.clone();
+        // RFC 9112, 3.2.2.
+        if self.connector.is_forwarded
+            && let Ok(absolute) = format!("http://{}{}", self.server, request.uri()).parse()
+        {
+            *request.uri_mut() = absolute;
+        }
         request.headers_mut().insert(HOST, self.host.clone());
         request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
         request

@@ -7,9 +7,7 @@ use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::connection_failure;
 use holdfast_node_integration::failure::Failure;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::{
-    ApiVersionsRequest, InitProducerIdRequest, ProduceRequest, RequestHeader, ResponseHeader,
-};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ProduceRequest, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -49,7 +47,7 @@ impl Connection {
         let answer = self.call_in(&ApiVersionsRequest::default(), 0).await?;
         check_code(answer.error_code, "its versions")?;
         self.offered = answer.api_keys;
-        self.version_of::<ProduceRequest>().and(self.version_of::<InitProducerIdRequest>()).map(drop)
+        self.version_of::<ProduceRequest>().map(drop)
     }
 
     /// Sends a request and reads its answer.
@@ -78,11 +76,11 @@ impl Connection {
         let server = &self.server;
         let answer = answer
             .map_err(|_| Failure::unavailable(format!("timeout: {server} did not answer in {timeout:?}")))?
-            .map_err(|error| connection_failure(server, &error))?;
+            .map_err(|error| self.broken(R::KEY, &error))?;
         self.used_at = Instant::now();
         let decoded = answer.and_then(|mut bytes| {
             let header = ResponseHeader::decode(&mut bytes, R::Response::header_version(version)).ok()?;
-            skip(R::ANSWER, &bytes).filter(|_| header.correlation_id == self.correlation_id)?;
+            skip(R::answer(version), &bytes).filter(|_| header.correlation_id == self.correlation_id)?;
             R::Response::decode(&mut bytes, version).ok()
         });
         decoded.ok_or_else(|| {
@@ -90,6 +88,15 @@ impl Connection {
                 "the answer of {server} is not Kafka's protocol: check port and `tls`"
             ))
         })
+    }
+
+    /// A listener with SASL answers ApiVersions, and closes the connection at any other first request.
+    fn broken(&self, request: ApiKey, error: &std::io::Error) -> Failure {
+        let mut failure = connection_failure(&self.server, error);
+        if request == ApiKey::Metadata && self.correlation_id == 2 {
+            failure.reason += "; this listener may need `sasl`";
+        }
+        failure
     }
 
     fn encode<R: VersionedRequest>(&mut self, request: &R, version: i16) -> Result<Vec<u8>, Failure> {

@@ -30,6 +30,11 @@ pub(super) trait VersionedRequest: Encodable + HeaderVersion {
     const KEY: ApiKey;
     const VERSIONS: RangeInclusive<i16>;
     const ANSWER: &'static [Element];
+
+    /// The layout in one of the versions.
+    fn answer(_version: i16) -> &'static [Element] {
+        Self::ANSWER
+    }
 }
 
 impl VersionedRequest for ApiVersionsRequest {
@@ -75,8 +80,15 @@ impl VersionedRequest for MetadataRequest {
 impl VersionedRequest for ProduceRequest {
     type Response = messages::ProduceResponse;
     const KEY: ApiKey = ApiKey::Produce;
-    const VERSIONS: RangeInclusive<i16> = 7..=7;
+    const VERSIONS: RangeInclusive<i16> = 7..=8;
     const ANSWER: &'static [Element] = &[Array(&[Text, Array(&[Fixed(30)])]), Fixed(4)];
+
+    /// Version 8 adds the reasons for refused records (KIP-467).
+    fn answer(version: i16) -> &'static [Element] {
+        const WITH_REASONS: &[Element] =
+            &[Array(&[Text, Array(&[Fixed(30), Array(&[Fixed(4), Text]), Text])]), Fixed(4)];
+        if version < 8 { Self::ANSWER } else { WITH_REASONS }
+    }
 }
 
 /// The bytes after the elements of a layout. `None`: some are missing.

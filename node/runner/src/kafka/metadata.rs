@@ -97,7 +97,7 @@ impl Metadata {
                 Some(ResponseError::InvalidTopicException) if self.topic_varies => FailureKind::Refused,
                 // Only the messages for this topic wait.
                 _ if self.topic_varies && !self.topics.contains_key(name) => FailureKind::Unclear,
-                _ => failure.kind,
+                _ => self.confined(failure.kind),
             };
             return Err(Failure { kind, ..failure });
         }
@@ -119,13 +119,18 @@ impl Metadata {
     /// Returns the class of the failure. A publisher that names a topic that does not exist must not stop all others.
     fn note_unknown_topic(&mut self, name: &str) -> FailureKind {
         if !self.topic_varies || self.topics.contains_key(name) {
-            return FailureKind::Misconfigured;
+            return self.confined(FailureKind::Misconfigured);
         }
         if self.unknown_since.len() > 100 * TOPICS_MAX {
             self.unknown_since.clear();
         }
         let since = self.unknown_since.entry(name.to_owned()).or_insert_with(Instant::now);
         if since.elapsed() < CREATION_TIME { FailureKind::Unclear } else { FailureKind::Refused }
+    }
+
+    /// The class of a failure of one topic. If messages choose their topics, it holds back no other.
+    pub(super) fn confined(&self, kind: FailureKind) -> FailureKind {
+        if self.topic_varies && kind == FailureKind::Misconfigured { FailureKind::Unclear } else { kind }
     }
 
     /// Forgets idle topics if there is no room for another one, and returns their names.

@@ -36,6 +36,7 @@ pub struct KafkaTarget {
     context: TargetContext,
     format: RecordFormat,
     brokers: Brokers,
+    is_idempotent: bool,
     /// Batches take turns, because each has records for most partitions.
     producer: Mutex<Producer>,
 }
@@ -48,9 +49,14 @@ impl KafkaTarget {
     ) -> Result<Self, InvalidSetting> {
         settings.check()?;
         let format = settings.record_format()?;
-        let producer = Mutex::new(Producer::new(settings.compression, Metadata::new(format.topic.varies())));
+        let producer = Mutex::new(Producer::new(settings, Metadata::new(format.topic.varies()))?);
         Ok(Self {
-            brokers: Brokers::new(settings, &context.integration, outbound)?,
+            brokers: Brokers::new(
+                settings,
+                &context.integration,
+                &outbound.through(settings.proxy.as_ref()),
+            )?,
+            is_idempotent: settings.is_idempotent(),
             context,
             format,
             producer,
@@ -60,9 +66,12 @@ impl KafkaTarget {
     pub(crate) async fn send(&self, batch: Batch<'_>) -> Result<(), Failure> {
         let records = self.format.render(batch.messages, &self.context)?;
         let mut producer = self.producer.lock().await;
-        let start = Instant::now();
+        let (start, mut is_first) = (Instant::now(), true);
         while let Err(failure) = producer.write(&records, &self.brokers, batch.may_send).await {
-            if failure.kind != FailureKind::Unavailable || start.elapsed() > RETRY_TIME {
+            // After an error code, fresh metadata shows whether it concerns only one topic.
+            let may_repeat =
+                std::mem::take(&mut is_first) && failure.status.is_some() || start.elapsed() <= RETRY_TIME;
+            if failure.kind != FailureKind::Unavailable || !may_repeat {
                 return Err(failure);
             }
             tokio::time::sleep(RETRY_DELAY).await;
@@ -86,11 +95,14 @@ impl KafkaTarget {
         result
     }
 
-    /// Checks that a fixed topic exists, and that each broker can be reached at the address that it advertises.
+    /// Checks that a fixed topic exists, that a producer gets an id, and that each broker is at the address that it advertises.
     async fn test_metadata(&self, mut connection: Connection) -> Result<(), Failure> {
         let request = metadata_request(&self.format.fixed_topic()).with_allow_auto_topic_creation(false);
         let mut metadata = Metadata::new(false);
         metadata.update(&request, &connection.call(&request).await?)?;
+        if self.is_idempotent {
+            errors::check_producer_id(&connection.call(&producer::producer_id_request()).await?)?;
+        }
         for server in metadata.servers() {
             self.brokers.open(&server, &mut Steps::default()).await?;
         }

@@ -17,6 +17,9 @@ const BATCH_BYTES_MAX: usize = 990_000;
 /// Bytes before the key of a record, at most.
 const RECORD_HEAD_BYTES: usize = 16;
 
+/// What the batches of a producer have that is not idempotent.
+const NO_SEQUENCE: ProducerSequence = ProducerSequence { producer_id: -1, producer_epoch: -1, first: -1 };
+
 /// A batch that the partition may or may not have.
 struct OpenBatch {
     bytes: Bytes,
@@ -45,12 +48,25 @@ impl PartitionProducer {
         self.sequence = Some(ProducerSequence { producer_id, producer_epoch, first: 0 });
     }
 
+    pub(super) fn do_without_producer_id(&mut self) {
+        self.sequence = Some(NO_SEQUENCE);
+    }
+
+    /// Whether the open batch, or else the first of `records`, has at most so many bytes.
+    pub(super) fn fits(&self, records: &[&RenderedRecord], room: usize) -> bool {
+        match &self.open {
+            Some(open) => open.bytes.len() <= room,
+            None => records.first().is_some_and(|first| RECORD_HEAD_BYTES + first.content.len() <= room),
+        }
+    }
+
     /// The batch to send: the open one, or else a new one with the first of `records`, whose contents are in `contents`.
     pub(super) fn next_batch(
         &mut self,
         records: &[&RenderedRecord],
         contents: &[u8],
         compression: Compression,
+        room: usize,
     ) -> Result<Bytes, Failure> {
         if let Some(open) = &mut self.open {
             open.is_repeated = true;
@@ -60,7 +76,7 @@ impl PartitionProducer {
         let mut size = 0;
         let fitting = records.iter().take_while(|record| {
             size += RECORD_HEAD_BYTES + record.content.len();
-            size <= BATCH_BYTES_MAX
+            size <= BATCH_BYTES_MAX.min(room)
         });
         let records = &records[..fitting.count().max(1)];
         let mut builder = RecordBatchBuilder::with_capacity(size);
@@ -84,14 +100,18 @@ impl PartitionProducer {
             check_code(code, format_args!("the topic {topic}")).err().filter(|_| !is_duplicate)
         else {
             // Sequence numbers begin again at 0 after the largest.
-            sequence.first = sequence.first.wrapping_add(open.ids.len() as i32) & i32::MAX;
+            if *sequence != NO_SEQUENCE {
+                sequence.first = sequence.first.wrapping_add(open.ids.len() as i32) & i32::MAX;
+            }
             return Ok(open.ids);
         };
         let blames_records = matches!(failure.kind, FailureKind::Refused | FailureKind::Unclear);
         if ends_producer_id(code) {
             self.sequence = None;
         } else if !blames_records {
-            self.open = Some(open);
+            // Kafka checks the right first, so it does not have the batch. Its messages may become dead letters.
+            let is_forbidden = code == ResponseError::TopicAuthorizationFailed.code() && !open.is_repeated;
+            self.open = (!is_forbidden).then_some(open);
         } else if open.is_repeated {
             // An earlier attempt may have used the sequence numbers: other records under them would be dropped as repeats.
             self.sequence = None;
@@ -115,7 +135,7 @@ mod tests {
     fn send(producer: &mut PartitionProducer, offset: u64) -> Bytes {
         let record =
             RenderedRecord { id: MessageId { partition: 0, offset }, timestamp: 0, hash: 0, content: 0..1 };
-        producer.next_batch(&[&record], &[offset as u8], Compression::None).unwrap()
+        producer.next_batch(&[&record], &[offset as u8], Compression::None, usize::MAX).unwrap()
     }
 
     #[test]

@@ -1,25 +1,35 @@
 //! Writes the records of a batch to their partitions: in rounds, with one request to each leader in a round.
 
 use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use holdfast_node_integration::batch::{MaySend, Message};
 use holdfast_node_integration::connection::server::Server;
-use holdfast_node_integration::failure::{Failure, FailureKind};
+use holdfast_node_integration::failure::{Failure, FailureKind, InvalidSetting};
 use holdfast_node_integration::kafka::record_batch::Compression;
 use holdfast_node_integration::kafka::records::{RenderedRecord, RenderedRecords};
+use holdfast_node_integration::kafka::settings::KafkaSettings;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse, TopicName};
 
 use super::brokers::Brokers;
-use super::errors::check_code;
+use super::errors::{check_producer_id, explanation};
 use super::metadata::Metadata;
 use super::partition::PartitionProducer;
 use crate::arrived::ArrivedMessages;
 
 /// The leader answers when all in-sync replicas have the batch.
 const ACKS_ALL: i16 = -1;
+/// Default of `request_bytes_max`. Azure Event Hubs closes the connection above 1,046,528.
+const REQUEST_BYTES_MAX: usize = 1_000_000;
+/// Bytes of a request beside its batches, and of each batch beside its records and the name of its topic, at most.
+const HEAD_BYTES: usize = 112;
+/// Longest pause that a broker can ask for.
+const THROTTLE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct TopicPartition {
@@ -39,11 +49,23 @@ pub(super) struct Producer {
     metadata: Metadata,
     partitions: HashMap<TopicPartition, PartitionProducer>,
     arrived: ArrivedMessages,
+    is_idempotent: bool,
+    request_bytes_max: usize,
+    /// A broker reads no request of a producer above its quota until then (KIP-219).
+    throttled_until: Instant,
 }
 
 impl Producer {
-    pub(super) fn new(compression: Compression, metadata: Metadata) -> Self {
-        Self { compression, metadata, partitions: HashMap::new(), arrived: ArrivedMessages::default() }
+    pub(super) fn new(settings: &KafkaSettings, metadata: Metadata) -> Result<Self, InvalidSetting> {
+        Ok(Self {
+            compression: settings.compression,
+            metadata,
+            partitions: HashMap::new(),
+            arrived: ArrivedMessages::default(),
+            is_idempotent: settings.is_idempotent(),
+            request_bytes_max: settings.request_bytes_max()?.unwrap_or(REQUEST_BYTES_MAX),
+            throttled_until: Instant::now(),
+        })
     }
 
     /// Writes those of the records that Kafka does not have yet.
@@ -58,6 +80,7 @@ impl Producer {
                 .retain(|partition, producer| partition.topic.as_str() != idle || producer.has_open_batch());
         }
         if let Some(request) = self.metadata.request(records.topics.keys())? {
+            self.wait_for_quota().await;
             let answer = brokers.call_any(&self.metadata.servers(), &request, may_send).await?;
             self.metadata.update(&request, &answer)?;
         }
@@ -65,12 +88,18 @@ impl Producer {
         loop {
             queues.retain_mut(|queue| {
                 queue.records.retain(|record| !self.arrived.contains(record.id));
-                !queue.records.is_empty()
+                !queue.records.is_empty() || self.has_open_batch(&queue.partition)
             });
             if queues.is_empty() {
                 return Ok(());
             }
-            if let Err(failure) = self.round(&queues, &records.bytes, brokers, may_send).await {
+            // Open batches go first: if the topic has got more partitions, their records are in other queues now.
+            let has_open = queues.iter().any(|queue| self.has_open_batch(&queue.partition));
+            let due = Vec::from_iter(
+                queues.iter().filter(|queue| self.has_open_batch(&queue.partition) == has_open),
+            );
+            self.wait_for_quota().await;
+            if let Err(failure) = self.round(&due, &records.bytes, brokers, may_send).await {
                 if failure.kind != FailureKind::Refused {
                     self.metadata.expire();
                 }
@@ -84,6 +113,16 @@ impl Producer {
         self.arrived.finish(messages);
     }
 
+    fn has_open_batch(&self, partition: &TopicPartition) -> bool {
+        self.partitions.get(partition).is_some_and(PartitionProducer::has_open_batch)
+    }
+
+    async fn wait_for_quota(&self) {
+        if self.throttled_until > Instant::now() {
+            tokio::time::sleep_until(self.throttled_until.into()).await;
+        }
+    }
+
     fn queues<'a>(&self, records: &'a RenderedRecords) -> Result<Vec<PartitionQueue<'a>>, Failure> {
         let mut queues = Vec::new();
         for (topic, records) in &records.topics {
@@ -93,7 +132,7 @@ impl Producer {
                 by_partition[record.hash as usize % count].push(record);
             }
             let topic = TopicName(topic.clone().into());
-            for (index, records) in (0..).zip(by_partition).filter(|(_, records)| !records.is_empty()) {
+            for (index, records) in (0..).zip(by_partition) {
                 queues.push(PartitionQueue {
                     partition: TopicPartition { topic: topic.clone(), index },
                     records,
@@ -103,10 +142,10 @@ impl Producer {
         Ok(queues)
     }
 
-    /// Sends one batch to each partition, and returns the first failure.
+    /// Sends one batch to each partition that fits into the request to its leader, and returns the first failure.
     async fn round(
         &mut self,
-        queues: &[PartitionQueue<'_>],
+        queues: &[&PartitionQueue<'_>],
         contents: &[u8],
         brokers: &Brokers,
         may_send: MaySend<'_>,
@@ -115,18 +154,25 @@ impl Producer {
         let timeout_ms = (brokers.timeout.as_millis() * 4 / 5) as i32;
         let empty = ProduceRequest::default().with_acks(ACKS_ALL).with_timeout_ms(timeout_ms);
         let mut requests = HashMap::<Server, ProduceRequest>::new();
+        let mut sizes = HashMap::<&Server, usize>::new();
         for PartitionQueue { partition, records } in queues {
             let leader = self.metadata.leader(&partition.topic, partition.index)?;
             let producer = self.partitions.entry(partition.clone()).or_default();
-            if producer.needs_producer_id() {
-                let request = InitProducerIdRequest::default()
-                    .with_transactional_id(None)
-                    .with_transaction_timeout_ms(i32::MAX);
-                let answer = brokers.call(leader, &request, may_send).await?;
-                check_code(answer.error_code, "a producer id")?;
+            let (size, head) =
+                (sizes.entry(leader).or_insert(HEAD_BYTES), HEAD_BYTES + partition.topic.len());
+            let room = self.request_bytes_max.saturating_sub(*size + head);
+            if requests.contains_key(leader) && !producer.fits(records, room) {
+                continue;
+            }
+            if !self.is_idempotent {
+                producer.do_without_producer_id();
+            } else if producer.needs_producer_id() {
+                let answer = brokers.call(leader, &producer_id_request(), may_send).await?;
+                check_producer_id(&answer)?;
                 producer.set_producer_id(answer.producer_id.0, answer.producer_epoch);
             }
-            let batch = producer.next_batch(records, contents, self.compression)?;
+            let batch = producer.next_batch(records, contents, self.compression, room)?;
+            *size += head + batch.len();
             add_batch(requests.entry(leader.clone()).or_insert_with(|| empty.clone()), partition, batch);
         }
         let calls: Vec<_> =
@@ -139,26 +185,44 @@ impl Producer {
     }
 
     fn answered(&mut self, request: &ProduceRequest, answer: &ProduceResponse) -> Result<(), Failure> {
-        let mut codes = HashMap::new();
+        let pause = Duration::from_millis(answer.throttle_time_ms.try_into().unwrap_or(0)).min(THROTTLE_MAX);
+        self.throttled_until = self.throttled_until.max(Instant::now() + pause);
+        let mut answers = HashMap::new();
         for topic in &answer.responses {
-            codes.extend(
-                topic.partition_responses.iter().map(|one| ((&topic.name, one.index), one.error_code)),
-            );
+            answers.extend(topic.partition_responses.iter().map(|one| ((&topic.name, one.index), one)));
         }
         let mut result = Ok(());
         for TopicProduceData { name, partition_data, .. } in &request.topic_data {
             for &PartitionProduceData { index, .. } in partition_data {
-                let producer =
-                    self.partitions.entry(TopicPartition { topic: name.clone(), index }).or_default();
-                let code = codes
+                let own = answers
                     .get(&(name, index))
                     .ok_or_else(|| Failure::unavailable("Kafka's answer lacks a partition"));
-                let stored = code.and_then(|code| producer.answered(*code, name));
-                result = result.and(stored.map(|ids| self.arrived.add(ids)));
+                result = result.and(own.and_then(|own| self.partition_answered(name, own)));
             }
         }
         result
     }
+
+    fn partition_answered(
+        &mut self,
+        topic: &TopicName,
+        answer: &PartitionProduceResponse,
+    ) -> Result<(), Failure> {
+        let producer =
+            self.partitions.entry(TopicPartition { topic: topic.clone(), index: answer.index }).or_default();
+        let stored = producer.answered(answer.error_code, topic).map_err(|mut failure| {
+            if answer.error_code == ResponseError::TopicAuthorizationFailed.code() {
+                failure.kind = self.metadata.confined(failure.kind);
+            }
+            failure.reason.extend(explanation(answer).map(|text| format!(": {text}")));
+            failure
+        });
+        stored.map(|ids| self.arrived.add(ids))
+    }
+}
+
+pub(super) fn producer_id_request() -> InitProducerIdRequest {
+    InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(i32::MAX)
 }
 
 /// Adds a batch to a request. The batches of one topic must follow each other.

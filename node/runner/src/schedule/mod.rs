@@ -295,7 +295,12 @@ impl<T> Scheduler<T> {
         // Without another key, no probe could end the outage that a poisoned message has begun.
         let is_outage = is_probe && !(failure.may_be_poison && self.queues.len() == self.delayed.len() + 1);
         let is_of_target = matches!(failure.kind, FailureKind::Unavailable | FailureKind::Misconfigured);
-        if is_of_target && (is_outage || !others_pass || failure.retry_after.is_some()) {
+        // A target that forbids a batch is not overloaded, so the halves go at once.
+        let is_halved = items.len() > 1
+            && failure.may_be_poison
+            && failure.kind == FailureKind::Misconfigured
+            && self.outage.is_none();
+        if is_of_target && !is_halved && (is_outage || !others_pass || failure.retry_after.is_some()) {
             self.target_failed(is_probe, failure, now);
             // Other keys make the next probe, in case a message causes the failure.
             let keys = self.put_back(items);

@@ -140,6 +140,27 @@ fn a_message_that_is_limited_for_its_rate_is_never_overtaken() {
 }
 
 #[test]
+fn a_forbidden_batch_is_halved_at_once_and_a_forbidden_integration_still_backs_off() {
+    let (keys, forbidden) =
+        (Vec::from_iter(0..100), || Failure { may_be_poison: true, ..Failure::misconfigured("403") });
+    for bad in 0..100 {
+        let [delivered, _] = run_against(scheduler(100, &keys), |_| 0, |one, _| (one == bad).then(forbidden));
+        // Until a request has succeeded, the refusal of a single message counts as an outage.
+        assert!(delivered.len() == 99 && delivered[98].1 <= u64::from(bad == 0), "{bad}: {delivered:?}");
+    }
+    let mut requests = 0;
+    run_against(
+        scheduler(100, &keys),
+        |_| 0,
+        |_, second| {
+            requests += u32::from(second < 60);
+            Some(forbidden())
+        },
+    );
+    assert!(requests < 16, "{requests}");
+}
+
+#[test]
 fn an_outage_makes_no_dead_letter() {
     for kind in [FailureKind::Unavailable, FailureKind::Misconfigured] {
         let [_, dead] = run(scheduler(10, &[1, 2].repeat(100)), kind, |_| true);

@@ -34,10 +34,10 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 /// | 6 | quotas of roles, the owner of a retained message, and escapes in rules |
 /// | 7 | rules of listeners, mount points, ordered rules, more settings of providers, integrations on topics such as `$aws/#`, birth certificates |
 /// | 8 | sweeps: session groups close boots and end sessions in steps |
-/// | 9 | imports: `first_match`, credentials with rules, with hashes of other brokers or without a password |
+/// | 9 | imports: `first_match`, credentials with rules, with hashes of other brokers or without a password; integrations with `created_at`, a proxy, a raw secret or new settings of Kafka |
 pub const LEVEL: u32 = 9;
 
-/// Feature level that imports from other brokers need.
+/// Feature level that imports from other brokers need, and some settings of integrations.
 pub const IMPORTS_LEVEL: u32 = 9;
 
 /// Feature level from which session groups have sweeps.

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use holdfast_node_access::Connection;
 use holdfast_node_base::text;
 use holdfast_node_integration::connection::addresses::refusal_for_providers;
-use holdfast_node_integration::connection::connector::{StreamIo, connect, handshake};
+use holdfast_node_integration::connection::connector::{Route, StreamIo, connect, handshake};
+use holdfast_node_integration::connection::proxy::tunnel;
 use holdfast_node_integration::connection::server::Server;
 use holdfast_node_integration::connection::tls::TlsFiles;
 use holdfast_node_integration::failure::Steps;
@@ -118,12 +119,21 @@ impl HttpClient {
                 return Err(RequestError::Unreachable(format!("{target} is not called: {why}")));
             }
             let next_hop = server(connection.proxy.as_ref().unwrap_or(url));
-            let stream =
-                connect(&next_hop, refusal_for_providers, || Ok(None), TOTAL_MAX, &mut Steps::default())
-                    .await;
+            let stream = connect(
+                Route::Direct(&next_hop),
+                refusal_for_providers,
+                || Ok(None),
+                TOTAL_MAX,
+                &mut Steps::default(),
+            )
+            .await;
             let mut stream = stream.map_err(|failure| RequestError::Unreachable(failure.reason))?.into_io();
             match connection.proxy {
-                Some(_) if is_secure => stream = tunnel(stream, &target).await?,
+                Some(_) if is_secure => {
+                    stream = tunnel(stream, &target)
+                        .await
+                        .map_err(|failure| RequestError::Unreachable(failure.reason))?
+                }
                 // RFC 9112, 3.2.2.
                 Some(_) => *request.uri_mut() = url.clone(),
                 None => {}
@@ -183,25 +193,12 @@ fn same_origin(url: &Uri, location: &str) -> Option<Uri> {
         .filter(|target: &Uri| target.scheme() == url.scheme() && server(target) == server(url))
 }
 
-/// Asks a proxy for a connection to the target. RFC 9110, 9.3.6.
-async fn tunnel(proxy: Box<dyn StreamIo>, target: &Server) -> Result<Box<dyn StreamIo>, RequestError> {
-    let authority = target.to_string().parse().unwrap_or_default();
-    let mut request = request(Method::CONNECT, &authority, Bytes::new());
-    *request.uri_mut() = authority;
-    let answer = exchange(proxy, request).await?;
-    if !answer.status().is_success() {
-        return Err(RequestError::Unreachable(format!("the proxy answers with {}", answer.status())));
-    }
-    let parts = hyper::upgrade::on(answer).await?.downcast::<TokioIo<Box<dyn StreamIo>>>();
-    Ok(parts.expect("`exchange` has made this type").io.into_inner())
-}
-
 async fn exchange(
     stream: Box<dyn StreamIo>,
     request: Request<Full<Bytes>>,
 ) -> Result<Response<Incoming>, RequestError> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     // It ends when sender and answer are dropped. Its errors reach them.
-    tokio::task::spawn_local(connection.with_upgrades());
+    tokio::task::spawn_local(connection);
     Ok(sender.send_request(request).await?)
 }
