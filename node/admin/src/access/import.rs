@@ -14,7 +14,7 @@ use holdfast_node_state::access::{AccessOp, Author};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::users::{self};
+use super::users;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::state::ApiState;
@@ -112,9 +112,7 @@ async fn import(
     body: TextBody<String>,
 ) -> Result<Json<Imported>, Problem> {
     let (lines, mut errors) = check_lines(&api, body.text).await?;
-    if !lines.is_empty() {
-        users::begin_credentials(&api, &author).await?;
-    }
+    users::begin_credentials(&api, &author).await?;
     if lines.iter().any(|line| line.credential.no_password)
         && api.row(AccessKind::Setting, PASSWORDLESS_IN_USE).await?.is_none()
     {
