@@ -115,6 +115,11 @@ bench-at-size: build
     @scripts/tools.sh test
     {{env}} scripts/bench-at-size.sh
 
+# Measure the integration for PostgreSQL beside psql's \copy (argument: the number of rows)
+bench-postgres *args: build
+    @scripts/tools.sh test
+    {{env}} sh -c 'HOLDFAST_BIN="$CARGO_TARGET_DIR/release/holdfast" scripts/clients.sh bench postgres "$@"' bench {{args}}
+
 # Measure a million retained topics, and 10 GB of retained payloads (arguments: --only many)
 bench-retained *args: build
     {{env}} sh -c 'scripts/bench-retained.py "$CARGO_TARGET_DIR/release/holdfast" "$@"' bench {{args}}

@@ -9,9 +9,9 @@ if [ "${1:-}" = interop ]; then
     shift
     exec python3 "$root/scripts/interop.py" "$@"
 fi
-# `clients.sh console NAME` runs a program of node/tests/console.
-if [ "${1:-}" = console ]; then
-    program=$root/node/tests/console/$2.py && shift 2
+# `clients.sh console NAME` runs a program of node/tests/console, and `clients.sh bench NAME` one of node/tests/bench.
+if [ "${1:-}" = console ] || [ "${1:-}" = bench ]; then
+    program=$root/node/tests/$1/$2.py && shift 2
     PYTHONPATH="$PYTHONPATH:$root/node/tests/clients" exec python3 "$program" "$@"
 fi
 cd "$root/node/tests/clients"

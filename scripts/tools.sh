@@ -15,6 +15,7 @@
 #                             and for the console Chromium, Playwright, axe-core and nginx; Schemathesis
 #   scripts/tools.sh fonts    the fonts of the pictures of the console
 #   scripts/tools.sh kafka    the Kafka server Tansu and the client librdkafka, into .tools; a part of `test`
+#   scripts/tools.sh databases   PostgreSQL, InfluxDB and ClickHouse; a part of `test`
 #   scripts/tools.sh release  dpkg-dev, which knows the packages of libraries
 #   scripts/tools.sh containers   what scripts/release-test.sh needs: iproute2, and the types of Kubernetes into .tools/kubernetes
 #   scripts/tools.sh browser  Chromium with its driver, and certutil, to try MQTT.js in a page
@@ -47,8 +48,9 @@ main() {
     containers) need_iproute && need_kubernetes ;;
     libclang) shift && have_libclang "$@" ;;
     kafka) need_kafka ;;
+    databases) need_databases ;;
     test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients &&
-        need_kafka && need_console_tools && need_linters &&
+        need_kafka && need_databases && need_console_tools && need_linters &&
         need_requirements schemathesis "$root/node/tests/clients/requirements-schemathesis.txt" ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
@@ -263,6 +265,15 @@ need_kafka() {
     have openssl || if can_apt; then apt_install openssl; else refuse openssl; fi
     for name in librdkafka tansu; do
         need_requirements "$name" "$root/node/tests/clients/requirements-$name.txt"
+    done
+}
+
+need_databases() {
+    for pair in 'postgresql:/usr/lib/postgresql/*/bin/initdb' influxdb:/usr/bin/influxd clickhouse-server:/usr/sbin/clickhouse-server; do
+        ls ${pair#*:} >/dev/null 2>&1 && continue
+        can_apt || refuse "${pair%:*}"
+        apt_install "${pair%:*}"
+        no_service "${pair%:*}"
     done
 }
 

@@ -62,6 +62,8 @@ pub use provider::{
     ProviderDocument, ProviderFault, Reason, RuleVersion, ScramExchange, ScramSettings, Secrets, Service,
     ServiceSettings, Shown, TokenPlace, TokenSettings, Tokens, check_secret_name, is_private_key,
 };
+#[doc(hidden)]
+pub use provider::{Database, DatabaseUrl};
 pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};
 pub use role_document::{Partial, PatternsDocument, RoleDocument, RoleFault, RuleDocument};

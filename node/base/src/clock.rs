@@ -4,8 +4,8 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use time::{OffsetDateTime, UtcDateTime};
 
 /// Source of time.
 pub trait Clock: Send + Sync {
@@ -25,6 +25,14 @@ pub fn apart(ms: u64) -> String {
 pub fn parse_rfc_3339(text: &str) -> Option<u64> {
     let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
     u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()
+}
+
+/// A time in ms since 1970 as in RFC 3339, in UTC. The format ends with the year 9999.
+#[doc(hidden)]
+pub fn format_rfc_3339(ms: u64) -> String {
+    let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
+    let ((year, month, day), (hour, minute, second, millis)) = (time.to_calendar_date(), time.as_hms_milli());
+    format!("{year:04}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z", u8::from(month))
 }
 
 /// The machine's clock.

@@ -95,6 +95,9 @@ pub struct SharedDemand {
     index: Mutex<Arc<DemandIndex>>,
     events_known: AtomicBool,
     limit: Mutex<EventLimit>,
+    /// Id of this cluster, which the bridges of other clusters ask for.
+    #[doc(hidden)]
+    pub cluster_id: std::sync::OnceLock<String>,
 }
 
 impl SharedDemand {

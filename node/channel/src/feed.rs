@@ -24,7 +24,7 @@ pub enum FeedRequest {
     Packets(ConnectionKey, Vec<u8>),
     /// The target of a bridge has a new session: forget its unfinished QoS 2 messages.
     ForgetIncoming(ConnectionKey),
-    /// Commit the subscriptions of a bridge at its target. [`FeedEvent::TargetRecorded`] follows.
+    /// Commit the state at the target. [`FeedEvent::TargetRecorded`] follows.
     RecordTarget(ConnectionKey, Box<TargetSession>),
 }
 
@@ -54,7 +54,7 @@ pub struct OpenedFeed {
     pub limits: Limits,
     /// Whether it accepts retained messages.
     pub retain_available: bool,
-    /// Subscriptions of a bridge at its target, as far as they are known.
+    /// The state at the target, as far as it is known.
     pub target: TargetSession,
 }
 
@@ -78,4 +78,7 @@ pub struct FeedMessage {
     pub expiry: Option<u32>,
     /// The message. Its record is a copy: one message must not keep a whole entry in memory.
     pub message: LoggedMessage,
+    /// Whether it comes from the retained messages, and so not in the order of its partition.
+    #[doc(hidden)]
+    pub is_retained: bool,
 }

@@ -35,6 +35,9 @@ pub struct Assignment {
     /// As in its row.
     #[doc(hidden)]
     pub created_at: Vec<u64>,
+    /// Number of partitions of the log.
+    #[doc(hidden)]
+    pub partitions: u16,
 }
 
 /// Starts a run.

@@ -67,6 +67,9 @@ pub struct TargetContext {
     pub epoch: u64,
     /// `batch.messages_max`. Above 1 a JSON body is always an array.
     pub messages_max: usize,
+    /// Number of partitions of the log.
+    #[doc(hidden)]
+    pub partitions: u16,
 }
 
 /// Says whether this runner may start a request now.

@@ -63,6 +63,15 @@ impl Failure {
     pub fn refused(reason: impl Into<String>) -> Self {
         Self::new(FailureKind::Refused, reason)
     }
+
+    /// The same with the answer in its reason. Only a dead letter, which has the payload anyway, may show that.
+    #[doc(hidden)]
+    pub fn with_answer(mut self) -> Self {
+        if let Some(body) = &self.body {
+            self.reason = format!("{}: {body}", self.reason);
+        }
+        self
+    }
 }
 
 /// A setting that cannot be used.
@@ -85,7 +94,7 @@ impl InvalidSetting {
 /// One step of a connection test.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Step {
-    /// Its name: `resolve`, `connect`, `tls`, `login`, `metadata` or `send`.
+    /// Its name: `resolve`, `connect`, `tls`, `login`, `metadata`, `table`, `positions` or `send`.
     pub step: &'static str,
     /// Its duration.
     pub seconds: f64,

@@ -6,6 +6,7 @@ use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
 
 use crate::batch::{Message, MessageId};
+use crate::failure::Failure;
 use crate::settings::IntegrationSettings;
 
 /// Whether an integration wants a record that one of its filters matches.
@@ -32,4 +33,12 @@ pub fn for_target(message: &LoggedMessage) -> Message<'_> {
         user: extension.user(),
         common_name: extension.common_name(),
     }
+}
+
+/// Whether a message meets the condition `when`.
+///
+/// # Errors
+/// A [`Failure`] for the status if the condition has no result. The message is skipped.
+pub fn meets_condition(settings: &IntegrationSettings, message: &LoggedMessage) -> Result<bool, Failure> {
+    settings.when.as_ref().map_or(Ok(true), |condition| condition.holds(&for_target(message)))
 }

@@ -37,6 +37,25 @@ pub struct IntegrationRow {
 }
 
 impl IntegrationRow {
+    /// Whether nodes below feature level 10 would refuse or misread it.
+    #[doc(hidden)]
+    pub fn needs_level_10(&self) -> bool {
+        let is_new = |inside: &str| {
+            inside.split(":-").next().is_some_and(|name| name == "time" || name.contains(":="))
+        };
+        self.settings.iter().any(|(name, value)| match (name.as_str(), value.as_str()) {
+            ("when" | "action", _) | ("kind", Some("postgres" | "influx")) | ("format", Some("ndjson")) => {
+                true
+            }
+            _ => value
+                .to_string()
+                .split("${")
+                .skip(1)
+                .filter_map(|rest| rest.split_once('}'))
+                .any(|(inside, _)| is_new(inside)),
+        })
+    }
+
     /// Whether nodes below feature level 9 cannot read it.
     #[doc(hidden)]
     pub fn needs_level_9(&self) -> bool {

@@ -17,9 +17,14 @@ pub const SEALED_PREFIX: &str = "sealed/";
 pub const MASK: &str = "***";
 /// Bytes of the key file, at least.
 pub const KEY_BYTES_MIN: usize = 32;
-/// Table and field of each secret.
-const SECRETS: [(&str, &str); 4] =
-    [("auth", "password"), ("auth", "token"), ("auth", "client_secret"), ("sasl", "password")];
+/// Table and field of each secret. The table without a name is the settings themselves.
+const SECRETS: [(&str, &str); 5] = [
+    ("", "password"),
+    ("auth", "password"),
+    ("auth", "token"),
+    ("auth", "client_secret"),
+    ("sasl", "password"),
+];
 
 /// The key of `access.key_file`. Its `Debug` output names only the algorithm.
 #[derive(Debug)]
@@ -72,11 +77,15 @@ pub fn seal(
     }
     let has_same_servers = servers(&whole) == servers(&stored.clone().into());
     for (table, field) in SECRETS {
-        let fields = match settings.get_mut(table) {
-            None | Some(Value::Null) => continue,
-            Some(Value::Object(fields)) => fields,
-            // A list would be read as the fields in their order, and stored with its secret.
-            Some(_) => return Err(InvalidSetting::new(table, "expected a table")),
+        let fields = if table.is_empty() {
+            &mut *settings
+        } else {
+            match settings.get_mut(table) {
+                None | Some(Value::Null) => continue,
+                Some(Value::Object(fields)) => fields,
+                // A list would be read as the fields in their order, and stored with its secret.
+                Some(_) => return Err(InvalidSetting::new(table, "expected a table")),
+            }
         };
         let Some(secret) = fields.remove(field) else { continue };
         let file = format!("{field}_file");
@@ -86,15 +95,23 @@ pub fn seal(
                 Err("enter the secret again for another server".to_owned())
             }
             (Some(MASK), _) => {
-                let old = stored.get(table).and_then(|fields| fields.get(&file));
+                let old = if table.is_empty() {
+                    stored.get(&file)
+                } else {
+                    stored.get(table).and_then(|fields| fields.get(&file))
+                };
                 old.cloned().ok_or_else(|| "no secret is stored".to_owned())
             }
             (None | Some(""), _) => Err("expected a text".to_owned()),
             (Some(_), None) => Err(format!("set `access.key_file` on all nodes, or use `{file}`")),
             (Some(secret), Some(key)) => Ok(key.seal(secret).into()),
         };
-        fields
-            .insert(file, sealed.map_err(|reason| InvalidSetting::new(format!("{table}.{field}"), reason))?);
+        fields.insert(
+            file,
+            sealed.map_err(|reason| {
+                InvalidSetting::new(format!("{table}.{field}").trim_start_matches('.'), reason)
+            })?,
+        );
     }
     Ok(())
 }
@@ -120,7 +137,12 @@ pub fn origin(url: &str) -> &str {
 /// Replaces the sealed secrets of stored settings by [`MASK`].
 pub fn mask(settings: &mut Map<String, Value>) {
     for (table, field) in SECRETS {
-        let Some(Value::Object(fields)) = settings.get_mut(table) else { continue };
+        let fields = if table.is_empty() {
+            Some(&mut *settings)
+        } else {
+            settings.get_mut(table).and_then(Value::as_object_mut)
+        };
+        let Some(fields) = fields else { continue };
         let file = format!("{field}_file");
         if fields.get(&file).and_then(Value::as_str).is_some_and(|name| name.starts_with(SEALED_PREFIX)) {
             fields.remove(&file);

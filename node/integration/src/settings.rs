@@ -1,5 +1,6 @@
 //! Settings of an integration: the fields that all kinds have, and those of its kind.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_codec::{Limits, Qos, TopicFilter};
@@ -13,7 +14,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::bridge::settings::{BridgeDocument, BridgeSettings};
+use crate::condition::Condition;
 use crate::failure::InvalidSetting;
+use crate::http::influx::InfluxDocument;
 use crate::target_settings::{TargetDefaults, TargetSettings};
 
 /// Topic Filters of one integration, at most.
@@ -48,12 +51,15 @@ pub struct IntegrationSettings {
     pub backlog_max: u64,
     /// Age up to which it keeps messages from retention.
     pub backlog_age: Duration,
+    /// The condition that its messages must meet.
+    #[doc(hidden)]
+    pub when: Option<Arc<Condition>>,
 }
 
 /// Settings that depend on the kind of an integration.
 #[derive(Clone, Debug)]
 pub enum KindSettings {
-    /// A target that takes batches: HTTP or Kafka.
+    /// A target that takes batches.
     Target(TargetSettings),
     /// A bridge to another MQTT broker.
     Mqtt(Box<BridgeSettings>),
@@ -140,6 +146,7 @@ impl IntegrationSettings {
             filters,
             events: events.map(|kinds| kinds.into_iter().collect()),
             role: fields.take("role")?,
+            when: fields.take::<String>("when")?.as_deref().map(Condition::parse).transpose()?.map(Arc::new),
             forwards_qos0: fields.take("qos0")? != Some(Qos0::Skip),
             start: fields.take("start")?.unwrap_or_else(|| "now".to_owned()),
             retained: fields.take("retained")?.unwrap_or(is_bridge),
@@ -187,6 +194,7 @@ impl IntegrationSettings {
     /// Whether its messages need the names of their publishers.
     pub fn needs_names(&self) -> bool {
         match &self.kind {
+            _ if self.when.as_deref().is_some_and(Condition::needs_names) => true,
             KindSettings::Target(target) => target.needs_names(),
             KindSettings::Mqtt(_) => false,
         }
@@ -210,14 +218,35 @@ struct KindParts {
 
 impl KindParts {
     fn of_target(
-        own: Map<String, Value>,
+        mut own: Map<String, Value>,
         fields: &mut Fields,
         has_events: bool,
     ) -> Result<Self, InvalidSetting> {
-        if !own.get("kind").is_some_and(|kind| kind == "http" || kind == "kafka") {
-            return Err(InvalidSetting::new("kind", "expected `http`, `kafka` or `mqtt`"));
-        }
-        let target: TargetSettings = own_fields(own)?;
+        let target = match own.get("kind").and_then(Value::as_str) {
+            Some("http" | "kafka") => own_fields(own)?,
+            Some("postgres") => {
+                if let Some(name) =
+                    ["order_by", "concurrency"].into_iter().find(|name| fields.values.contains_key(*name))
+                {
+                    return Err(InvalidSetting::new(
+                        name,
+                        "the kind `postgres` has no such field: it writes each partition in order",
+                    ));
+                }
+                fields.values.entry("window").or_insert(u16::MAX.into());
+                own_fields(own)?
+            }
+            Some("influx") => {
+                own.remove("kind");
+                TargetSettings::Http(Box::new(own_fields::<InfluxDocument>(own)?.into_http()?))
+            }
+            _ => {
+                return Err(InvalidSetting::new(
+                    "kind",
+                    "expected `http`, `kafka`, `mqtt`, `postgres` or `influx`",
+                ));
+            }
+        };
         let schedule = schedule(fields, target.defaults())?;
         target.check(schedule.messages_max)?;
         let topics: Vec<String> = fields.take("topics")?.unwrap_or_default();
@@ -257,7 +286,8 @@ fn own_fields<T: DeserializeOwned>(own: Map<String, Value>) -> Result<T, Invalid
 }
 
 /// Fields that all kinds have.
-const COMMON_FIELDS: [&str; 15] = [
+const COMMON_FIELDS: [&str; 16] = [
+    "when",
     "topics",
     "events",
     "role",

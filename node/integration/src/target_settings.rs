@@ -1,10 +1,11 @@
-//! Settings of the targets that take batches: HTTP and Kafka.
+//! Settings of the targets that take batches: HTTP, Kafka and PostgreSQL.
 
 use serde::Deserialize;
 
 use crate::failure::InvalidSetting;
 use crate::http::settings::HttpSettings;
 use crate::kafka::settings::KafkaSettings;
+use crate::postgres::settings::PostgresSettings;
 
 /// The settings of an integration that belong to its kind. Unknown fields are errors.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -14,6 +15,9 @@ pub enum TargetSettings {
     Http(Box<HttpSettings>),
     /// A Kafka cluster.
     Kafka(Box<KafkaSettings>),
+    /// A table of PostgreSQL.
+    #[doc(hidden)]
+    Postgres(Box<PostgresSettings>),
 }
 
 /// Defaults of the scheduler that depend on the kind of target.
@@ -34,14 +38,29 @@ impl TargetSettings {
         match self {
             Self::Http(settings) => settings.check(messages_max),
             Self::Kafka(settings) => settings.check(),
+            Self::Postgres(settings) => settings.check(),
         }
     }
 
     /// Defaults of the scheduler for this kind.
     pub fn defaults(&self) -> TargetDefaults {
         match self {
+            Self::Postgres(_) => TargetDefaults { messages_max: 16_384, concurrency: 1 },
+            Self::Http(settings) if settings.takes_lines() => {
+                TargetDefaults { messages_max: 1_000, concurrency: 2 }
+            }
             Self::Http(_) => TargetDefaults { messages_max: 1, concurrency: 8 },
             Self::Kafka(_) => TargetDefaults { messages_max: 4_096, concurrency: 1 },
+        }
+    }
+
+    /// Whether the target is a database, whose answer says what is wrong with a message.
+    #[doc(hidden)]
+    pub fn is_database(&self) -> bool {
+        match self {
+            Self::Http(settings) => settings.takes_lines(),
+            Self::Kafka(_) => false,
+            Self::Postgres(_) => true,
         }
     }
 
@@ -50,6 +69,7 @@ impl TargetSettings {
         match self {
             Self::Http(settings) => settings.needs_names(),
             Self::Kafka(_) => true,
+            Self::Postgres(settings) => settings.row_format().is_ok_and(|format| format.needs_names()),
         }
     }
 }

@@ -12,17 +12,18 @@ use holdfast_node_base::metrics::MessageResult;
 use holdfast_node_base::routing::hash;
 use holdfast_node_channel::query::PublishedMessage;
 use holdfast_node_channel::{ConnectionKey, Event, FeedEvent, FeedMessage, FeedRequest};
-use holdfast_node_integration::batch::{Batch, MessageId, TargetContext};
-use holdfast_node_integration::dead_letter::{DeadLetter, is_own, original};
+use holdfast_node_integration::batch::{Batch, MessageId};
+use holdfast_node_integration::dead_letter::DeadLetter;
 use holdfast_node_integration::failure::{Failure, FailureKind};
 use holdfast_node_integration::logged::for_target;
 use holdfast_node_integration::outcome::{Outcome, Reply};
 use holdfast_node_integration::settings::{DeadLetterAction, OrderBy};
 use holdfast_node_integration::target_settings::TargetSettings;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::feed;
 use crate::run::{DRAIN_MAX, Run};
 use crate::schedule::{Item, Request, Scheduler};
 use crate::target::Target;
@@ -43,21 +44,9 @@ struct Unfinished {
 /// Runs until the run is stopped or loses its session.
 pub(crate) async fn run(run: &Arc<Run>, settings: &TargetSettings) {
     let assignment = &run.assignment;
-    let (sender, mut feed) = unbounded_channel();
-    run.worker().send_one(Event::Feed(FeedRequest::Open(Arc::clone(assignment), sender)));
-    let first = tokio::select! {
-        first = feed.recv() => first,
-        () = run.stopped() => None,
-    };
-    let Some(FeedEvent::Opened(opened)) = first else { return };
+    let Some((mut feed, opened)) = feed::open(run).await else { return };
     let (connection, epoch) = (opened.connection, opened.epoch);
-    let context = TargetContext {
-        integration: assignment.name.clone(),
-        cluster: assignment.cluster.clone(),
-        node: assignment.node,
-        epoch,
-        messages_max: assignment.settings.schedule.messages_max,
-    };
+    let context = feed::target_context(run, epoch);
     let target = match Target::new(settings, context, &run.context.outbound) {
         Ok(target) => Arc::new(target),
         Err(invalid) => {
@@ -89,8 +78,7 @@ pub(crate) async fn run(run: &Arc<Run>, settings: &TargetSettings) {
     let _ = timeout(DRAIN_MAX, sender.drain()).await;
     sender.report();
     drop(sender);
-    run.worker().send_one(Event::Feed(FeedRequest::Close(connection)));
-    while feed.recv().await.is_some() {}
+    feed::close(run, feed, connection).await;
 }
 
 /// Sends the messages of one epoch.
@@ -183,18 +171,12 @@ impl BatchSender {
     fn receive(&mut self, messages: Vec<FeedMessage>) {
         let now = self.run.now();
         self.in_window += messages.len();
-        for FeedMessage { packet_id, expiry, mut message, .. } in messages {
+        for FeedMessage { packet_id, expiry, message, .. } in messages {
             let position = MessageId { partition: message.partition.get(), offset: message.offset };
-            if let Some(first) = original(&message.record()) {
-                if !is_own(&message, &self.run.assignment.created_at)
-                    || !self.allows(Action::Subscribe, first.record().topic)
-                {
-                    self.run.assignment.status.count(MessageResult::Skipped, 1);
-                    self.finished.push(packet_id);
-                    continue;
-                }
-                message = first;
-            }
+            let Some(message) = feed::select(&self.run, self.rights.as_ref(), message) else {
+                self.finished.push(packet_id);
+                continue;
+            };
             let key = match self.run.assignment.settings.order_by {
                 OrderBy::Topic => hash(message.record().topic.as_bytes()),
                 OrderBy::Client => message.record().publisher,

@@ -3,12 +3,15 @@
 //! Formats, TLS and sockets of targets are on this thread, so a slow target delays no worker.
 
 mod batches;
+mod transactions;
 pub mod bridge;
 mod schedule;
+mod feed;
 mod run;
 pub mod target;
 mod http;
 mod kafka;
+mod postgres;
 mod arrived;
 pub mod outbound;
 
@@ -17,6 +20,7 @@ use std::time::Duration;
 
 use holdfast_node_integration::assignment::StartRun;
 use holdfast_node_integration::settings::KindSettings;
+use holdfast_node_integration::target_settings::TargetSettings;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 
@@ -57,6 +61,7 @@ pub fn run_thread(context: RunnerContext, mut starts: UnboundedReceiver<StartRun
 
 async fn run(run: Arc<Run>) {
     match &run.assignment.settings.kind {
+        KindSettings::Target(TargetSettings::Postgres(settings)) => transactions::run(&run, settings).await,
         KindSettings::Target(target) => batches::run(&run, target).await,
         KindSettings::Mqtt(settings) => bridge::run(&run, settings).await,
     }

@@ -136,6 +136,20 @@ impl Connector {
     /// # Errors
     /// The [`Failure`] of the step that failed. `steps` has it as well.
     pub async fn connect(&self, server: &Server, steps: &mut Steps) -> Result<Stream, Failure> {
+        self.connect_with(server, || self.tls_config(), steps).await
+    }
+
+    /// The same for a protocol that begins TLS itself.
+    pub(crate) async fn connect_plain(&self, server: &Server, steps: &mut Steps) -> Result<Stream, Failure> {
+        self.connect_with(server, || Ok(None), steps).await
+    }
+
+    async fn connect_with(
+        &self,
+        server: &Server,
+        tls: impl FnOnce() -> Result<Option<Arc<ClientConfig>>, Failure>,
+        steps: &mut Steps,
+    ) -> Result<Stream, Failure> {
         let own = self.outbound.own_addresses();
         let refusal = |address| self.outbound.rules.refusal(address, &own);
         let route = match &self.outbound.proxy {
@@ -143,7 +157,7 @@ impl Connector {
             Some(proxy) if self.is_forwarded => Route::Forwarded(proxy, server),
             Some(proxy) => Route::Tunnel(proxy, server),
         };
-        connector::connect(route, refusal, || self.tls_config(), self.timeout, steps).await
+        connector::connect(route, refusal, tls, self.timeout, steps).await
     }
 
     /// The TLS configuration for the present files; `None` without TLS. It is a new one after a file has changed.

@@ -15,7 +15,7 @@ use holdfast_node_channel::{Event, Mailbox, Request};
 use holdfast_node_integration::assignment::{Assignment, StartRun};
 use holdfast_node_integration::dead_letter::{DeadLetter, TOPIC_PREFIX};
 use holdfast_node_integration::failure::{Failure, FailureKind};
-use holdfast_node_integration::settings::DeadLetterAction;
+use holdfast_node_integration::settings::{DeadLetterAction, KindSettings};
 use holdfast_node_integration::status::Waiting;
 use tokio::sync::{oneshot, watch};
 
@@ -120,10 +120,13 @@ impl Run {
     }
 
     /// Publishes a dead letter if the settings say so, and counts it. The caller finishes its message afterwards.
-    pub(crate) async fn dead_letter(&self, letter: DeadLetter) {
+    pub(crate) async fn dead_letter(&self, mut letter: DeadLetter) {
         let Assignment { name, cluster, settings, status, .. } = &*self.assignment;
         let (partition, offset) = (letter.message.partition.get(), letter.message.offset);
         tracing::debug!(integration = name, partition, offset, "dead letter: {}", letter.failure);
+        if matches!(&settings.kind, KindSettings::Target(target) if target.is_database()) {
+            letter.failure = letter.failure.with_answer();
+        }
         // Dead letters of dead letters could multiply.
         let is_first = !letter.message.record().topic.starts_with(TOPIC_PREFIX);
         if is_first && settings.schedule.dead_letter == DeadLetterAction::Publish {

@@ -1,4 +1,4 @@
-//! Targets that take batches of messages: HTTP and Kafka.
+//! Targets that take batches of messages: HTTP, Kafka and PostgreSQL.
 //!
 //! A target makes one attempt and names the class of a failure. Order, delays and dead letters belong to the scheduler.
 
@@ -12,6 +12,8 @@ use crate::outbound::Outbound;
 
 pub use crate::http::HttpTarget;
 pub use crate::kafka::KafkaTarget;
+#[doc(hidden)]
+pub use crate::postgres::PostgresTarget;
 
 /// A target with its connections. The runner makes a new one for each epoch.
 pub enum Target {
@@ -19,6 +21,9 @@ pub enum Target {
     Http(Box<HttpTarget>),
     /// A Kafka cluster.
     Kafka(Box<KafkaTarget>),
+    /// A table of PostgreSQL.
+    #[doc(hidden)]
+    Postgres(Box<PostgresTarget>),
 }
 
 impl Target {
@@ -34,6 +39,9 @@ impl Target {
         Ok(match settings {
             TargetSettings::Http(own) => Self::Http(Box::new(HttpTarget::new(own, context, outbound)?)),
             TargetSettings::Kafka(own) => Self::Kafka(Box::new(KafkaTarget::new(own, context, outbound)?)),
+            TargetSettings::Postgres(own) => {
+                Self::Postgres(Box::new(PostgresTarget::new(own, context, outbound)?))
+            }
         })
     }
 
@@ -48,6 +56,7 @@ impl Target {
         match self {
             Self::Http(target) => target.send(batch).await,
             Self::Kafka(target) => target.send(batch).await.map(|()| None),
+            Self::Postgres(target) => target.send(batch).await.map(|()| None),
         }
     }
 
@@ -62,6 +71,7 @@ impl Target {
         let connected = match self {
             Self::Http(target) => target.test(&mut steps).await,
             Self::Kafka(target) => target.test(&mut steps).await,
+            Self::Postgres(target) => target.test(&mut steps).await,
         };
         if let (Ok(()), Some(message)) = (connected, message) {
             let batch = Batch { messages: &[message], may_send: &|| true };
@@ -79,6 +89,7 @@ impl Target {
         match self {
             Self::Http(target) => target.preview(message),
             Self::Kafka(target) => target.preview(message),
+            Self::Postgres(target) => target.preview(message),
         }
     }
 }

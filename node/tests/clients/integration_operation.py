@@ -119,7 +119,7 @@ def test_wrong_settings_and_the_client_ids_of_integrations_are_refused(node, tar
 
 def test_the_description_of_the_api_has_the_fields_of_each_kind(node):
     described = call(node, "GET", "openapi.json")[1]["components"]["schemas"]["Integration"]["properties"]
-    for kind in ("http", "kafka", "mqtt"):
+    for kind in ("http", "kafka", "mqtt", "postgres", "influx"):
         detail = call(node, "PUT", "integrations/out", {"kind": kind, "colour": 1})[1]["detail"]
         assert {"tls"} < set(re.findall(r"`(\w+)`", detail.split("expected")[1])) <= set(described)
 

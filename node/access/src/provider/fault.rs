@@ -7,7 +7,7 @@ pub enum ProviderFault {
     #[error("{0}")]
     Json(#[from] serde_json::Error),
     /// There is no method, or more than one.
-    #[error("a provider needs exactly one of `basic`, `certificate`, `jwt`, `scram` and `http`")]
+    #[error("a provider needs exactly one of `basic`, `certificate`, `jwt`, `scram`, `http` and `postgres`")]
     Method,
     /// Its clients have roles of their own.
     #[error("`roles` has no effect with this method: users and certificate rules have roles of their own")]

@@ -9,6 +9,8 @@ mod scram;
 mod secrets;
 mod service;
 mod settings;
+mod database;
+mod database_url;
 mod jwt;
 mod claims;
 mod dialect;
@@ -22,6 +24,8 @@ use std::sync::Arc;
 pub(crate) use certificate::{CertificateRule, admit_certificate};
 pub use certificate::{CertificateRuleDocument, ClientCertificate};
 pub use connection::Connection;
+pub use database::Database;
+pub use database_url::DatabaseUrl;
 pub use fault::{ProviderFault, check_secret_name};
 pub use jwt::{TokenPlace, TokenSettings, Tokens, is_private_key};
 pub use key_set::KeySet;
@@ -78,6 +82,9 @@ pub enum ProviderAnswer {
     Skipped(Reason),
     /// The provider cannot decide now.
     Unavailable(Reason),
+    /// The client is this one if its password fits the hash. `None`: it is unknown, which must take as long to find out.
+    #[doc(hidden)]
+    Unverified(Option<(Box<Identity>, Arc<crate::PasswordHash>)>),
 }
 
 /// How a provider authenticates clients.
@@ -93,6 +100,9 @@ pub enum Method {
     Scram(ScramSettings),
     /// By an HTTP service.
     Service(Service),
+    /// By the hashes in a database.
+    #[doc(hidden)]
+    Database(Database),
     /// Not at all: its settings cannot be used on this node.
     Unusable(Reason),
 }
@@ -217,7 +227,7 @@ impl ProviderAnswer {
         match self {
             Self::Success(_) => "success",
             Self::Failure(_) => "failure",
-            Self::Skipped(_) => "skipped",
+            Self::Unverified(_) | Self::Skipped(_) => "skipped",
             Self::Unavailable(_) => "unavailable",
         }
     }
@@ -231,7 +241,7 @@ impl ProviderAnswer {
     /// The reason; empty for a success.
     pub fn reason(&self) -> &str {
         match self {
-            Self::Success(_) => "",
+            Self::Unverified(_) | Self::Success(_) => "",
             Self::Failure(reason) | Self::Skipped(reason) | Self::Unavailable(reason) => reason,
         }
     }

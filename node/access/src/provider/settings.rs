@@ -5,6 +5,7 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::Method;
+use super::database::{Database, DatabaseSettings};
 use super::fault::ProviderFault;
 use super::jwt::{TokenSettings, Tokens};
 use super::scram::Mechanism;
@@ -47,6 +48,9 @@ pub struct ProviderDocument {
     /// By an HTTP service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<ServiceSettings>,
+    /// By the hashes in a PostgreSQL database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<DatabaseSettings>,
 }
 
 /// What happens to a client if a provider is not available.
@@ -126,6 +130,7 @@ impl Default for ProviderDocument {
             jwt: None,
             scram: None,
             http: None,
+            postgres: None,
         }
     }
 }
@@ -180,8 +185,14 @@ impl ProviderDocument {
 
     fn check(&self) -> Result<(), ProviderFault> {
         let Self { basic, certificate, jwt, scram, http, .. } = self;
-        let methods =
-            [basic.is_some(), certificate.is_some(), jwt.is_some(), scram.is_some(), http.is_some()];
+        let methods = [
+            basic.is_some(),
+            certificate.is_some(),
+            jwt.is_some(),
+            scram.is_some(),
+            http.is_some(),
+            self.postgres.is_some(),
+        ];
         if methods.into_iter().filter(|is_there| *is_there).count() != 1 {
             return Err(ProviderFault::Method);
         }
@@ -189,13 +200,16 @@ impl ProviderDocument {
             return Err(ProviderFault::Roles);
         }
         jwt.as_ref().map_or(Ok(()), TokenSettings::check)?;
+        self.postgres.iter().try_for_each(DatabaseSettings::check)?;
         http.as_ref().map_or(Ok(()), ServiceSettings::check)
     }
 
     /// Names of the secrets that it uses.
     pub(super) fn secret_names(&self) -> impl Iterator<Item = &str> {
         let of_tokens = self.jwt.iter().filter_map(|jwt| jwt.secret_file.as_deref());
-        of_tokens.chain(self.http.iter().flat_map(ServiceSettings::secret_names))
+        of_tokens
+            .chain(self.postgres.iter().filter_map(|database| database.password_file.as_deref()))
+            .chain(self.http.iter().flat_map(ServiceSettings::secret_names))
     }
 
     /// Prepares the method with the secrets of this node.
@@ -209,7 +223,10 @@ impl ProviderDocument {
             (_, Some(jwt), ..) => Method::Token(Tokens::new(jwt, secrets)?),
             (_, _, Some(scram), _) => Method::Scram(scram.clone()),
             (.., Some(http)) => Method::Service(Service::new(http, secrets)?),
-            _ => Method::Certificate,
+            _ => match &self.postgres {
+                Some(database) => Method::Database(Database::new(database, secrets)?),
+                None => Method::Certificate,
+            },
         })
     }
 }

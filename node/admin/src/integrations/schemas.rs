@@ -13,10 +13,12 @@ use utoipa::ToSchema;
 /// The settings of an integration. A description begins with the kinds that have the field.
 #[derive(ToSchema)]
 pub(super) struct Integration {
-    /// Kind of the target: `http`, `kafka` or `mqtt`.
+    /// Kind of the target: `http`, `kafka`, `mqtt`, `postgres` or `influx`.
     kind: String,
-    /// `http`, `kafka`: Topic Filters.
+    /// All but `mqtt`: Topic Filters.
     topics: Option<Vec<String>>,
+    /// A condition in CEL that messages must meet.
+    when: Option<String>,
     /// Kinds of lifecycle events.
     events: Option<Vec<String>>,
     /// Role that limits its topics.
@@ -29,13 +31,13 @@ pub(super) struct Integration {
     retained: Option<bool>,
     #[schema(minimum = 1, maximum = 65535)]
     window: Option<u64>,
-    /// `http`, `kafka`.
+    /// `http`, `kafka`, `influx`.
     #[schema(pattern = "^(topic|client|partition|none)$")]
     order_by: Option<String>,
-    /// `http`, `kafka`.
+    /// `http`, `kafka`, `influx`.
     #[schema(minimum = 1, maximum = 256)]
     concurrency: Option<u64>,
-    /// `http`, `kafka`.
+    /// All but `mqtt`.
     batch: Option<IntegrationBatch>,
     retry: Option<IntegrationRetry>,
     attempts_max: Option<u64>,
@@ -43,7 +45,7 @@ pub(super) struct Integration {
     dead_letter: Option<String>,
     backlog_max: Option<Size>,
     backlog_age: Option<String>,
-    /// `http`, required: path and query may have placeholders.
+    /// `http`, `postgres`, `influx`, required. With `http`, path and query may have placeholders.
     url: Option<String>,
     /// `http`.
     #[schema(pattern = "^(POST|PUT|PATCH|DELETE|GET)$")]
@@ -53,21 +55,49 @@ pub(super) struct Integration {
     /// `http`, `kafka`: values may have placeholders.
     headers: Option<BTreeMap<String, String>>,
     /// `http`, `kafka`.
-    #[schema(pattern = "^(json|raw|tbmq)$")]
+    #[schema(pattern = "^(json|ndjson|raw|tbmq)$")]
     format: Option<String>,
     /// `http`, `kafka`: form of the payload inside JSON.
     #[schema(pattern = "^(text|json|base64)$")]
     payload: Option<String>,
-    /// `http`, `kafka`: fields of the format `json`.
-    fields: Option<Vec<String>>,
+    /// `http`, `kafka`: fields of the format `json`. `influx`, required: fields of a point.
+    fields: Option<IntegrationFields>,
     /// `http`, `kafka`: a JSON value with placeholders.
     template: Option<Value>,
+    /// `http` with `ndjson`: template of a line before each message.
+    action: Option<Value>,
+    /// `postgres`, required: `TABLE` or `SCHEMA.TABLE`.
+    table: Option<String>,
+    /// `postgres`, required: values with placeholders, by column.
+    columns: Option<BTreeMap<String, String>>,
+    /// `postgres`: `false` needs no table for positions, and may store a row twice.
+    exactly_once: Option<bool>,
+    /// `postgres`.
+    password: Option<String>,
+    /// `postgres`.
+    password_file: Option<String>,
+    /// `influx`: version of the write API, from 1 to 3.
+    api: Option<u64>,
+    /// `influx` 1 and 3.
+    database: Option<String>,
+    /// `influx` 1.
+    retention_policy: Option<String>,
+    /// `influx` 2.
+    bucket: Option<String>,
+    /// `influx` 2.
+    org: Option<String>,
+    /// `influx`, required: it may have placeholders.
+    measurement: Option<String>,
+    /// `influx`: values may have placeholders.
+    tags: Option<BTreeMap<String, String>>,
+    /// `influx`: time of a point.
+    time: Option<String>,
     /// `kafka`, required: brokers as `host:port`.
     servers: Option<Vec<String>>,
     /// `kafka`, required: the Kafka topic, with placeholders.
     topic: Option<String>,
-    /// `kafka`: key of the record, with placeholders.
-    key: Option<String>,
+    /// `kafka`: key of the record, with placeholders. `postgres`: columns for which one row is kept.
+    key: Option<IntegrationKey>,
     /// `kafka`.
     #[schema(pattern = "^(none|lz4|zstd)$")]
     compression: Option<String>,
@@ -102,7 +132,7 @@ pub(super) struct Integration {
     keep_alive: Option<String>,
     /// `mqtt`: time for which the target keeps the session; 5.0 only.
     session_expiry: Option<String>,
-    /// `http`; `mqtt` has only `basic`.
+    /// `http`, `influx`; `mqtt` has only `basic`.
     auth: Option<IntegrationAuth>,
     /// Names of files in `access.secrets_dir`.
     tls: Option<IntegrationTls>,
@@ -214,4 +244,20 @@ enum Size {
 pub(super) enum SeekTarget {
     Position(String),
     Offsets(BTreeMap<String, u64>),
+}
+
+/// Names, or names with their values.
+#[derive(Deserialize, ToSchema)]
+#[serde(untagged)]
+enum IntegrationFields {
+    Names(Vec<String>),
+    Values(BTreeMap<String, String>),
+}
+
+/// A text with placeholders, or names of columns.
+#[derive(Deserialize, ToSchema)]
+#[serde(untagged)]
+enum IntegrationKey {
+    Text(String),
+    Columns(Vec<String>),
 }

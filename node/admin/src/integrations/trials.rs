@@ -11,7 +11,6 @@ use axum::{Extension, Json};
 use holdfast_node_access::Action;
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
-use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::history::{HistoryCursor, HistoryFilter, HistoryQuery, HistoryRequest, Watch};
@@ -19,7 +18,7 @@ use holdfast_node_channel::query::{PublishedMessage, Query};
 use holdfast_node_integration::assignment::IntegrationRole;
 use holdfast_node_integration::batch::{Message, TargetContext};
 use holdfast_node_integration::failure::{InvalidSetting, Step};
-use holdfast_node_integration::logged::{for_target, is_wanted};
+use holdfast_node_integration::logged::{for_target, is_wanted, meets_condition};
 use holdfast_node_integration::outcome::Preview;
 use holdfast_node_integration::settings::{IntegrationSettings, KindSettings};
 use holdfast_node_runner::bridge::probe;
@@ -133,7 +132,14 @@ async fn prepare(
     let (node, messages_max) = (cluster.node_id, settings.schedule.messages_max);
     Ok((
         settings,
-        TargetContext { integration: name, cluster: cluster.cluster_id, node, epoch: 0, messages_max },
+        TargetContext {
+            integration: name,
+            cluster: cluster.cluster_id,
+            node,
+            epoch: 0,
+            messages_max,
+            partitions: cluster.partitions.len() as u16,
+        },
     ))
 }
 
@@ -182,8 +188,10 @@ async fn preview(
     let policy = facts(&api).await?.policy;
     let role = IntegrationRole::of(&context.integration, &settings, policy);
     let rights = role.map_err(|reason| InvalidSetting::new("role", reason))?.map(|role| role.context());
-    let selects = |record: &Record<'_>| {
-        is_wanted(&settings, record)
+    let selects = |message: &LoggedMessage| {
+        let record = message.record();
+        is_wanted(&settings, &record)
+            && meets_condition(&settings, message) == Ok(true)
             && rights.as_ref().is_none_or(|own| own.decide(Action::Subscribe, record.topic))
     };
     let mut newest = Newest { selects: &selects, messages: BTreeMap::new() };
@@ -211,13 +219,13 @@ async fn preview(
 
 /// The newest messages that an integration would get.
 struct Newest<'a> {
-    selects: &'a (dyn Fn(&Record<'_>) -> bool + Sync),
+    selects: &'a (dyn Fn(&LoggedMessage) -> bool + Sync),
     messages: BTreeMap<HistoryPosition, LoggedMessage>,
 }
 
 impl Newest<'_> {
     fn add(&mut self, message: LoggedMessage) {
-        if (self.selects)(&message.record()) {
+        if (self.selects)(&message) {
             self.messages.insert(message.position(), message);
         }
         if self.messages.len() > SHOWN_MAX {

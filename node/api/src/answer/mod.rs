@@ -4,7 +4,6 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
-use time::UtcDateTime;
 use utoipa::ToSchema;
 
 mod placement;
@@ -443,12 +442,7 @@ impl<'de> Deserialize<'de> for Time {
 
 impl std::fmt::Display for Time {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // RFC 3339 ends with the year 9999.
-        let time = UtcDateTime::from_unix_timestamp_nanos(i128::from(self.0) * 1_000_000)
-            .unwrap_or(UtcDateTime::MAX);
-        let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
-        let (hour, minute, second, millis) = time.as_hms_milli();
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
+        f.write_str(&holdfast_node_base::clock::format_rfc_3339(self.0))
     }
 }
 

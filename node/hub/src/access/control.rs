@@ -92,6 +92,9 @@ impl AccessControl {
         self.stored.set_has_credentials(table.get(AccessKind::Setting, CREDENTIALS_IN_USE).is_some());
         self.stored.has_passwordless = table.get(AccessKind::Setting, PASSWORDLESS_IN_USE).is_some();
         self.integrations.load(table, &self.shared);
+        if let Some(founding) = meta.founding() {
+            self.shared.demand().cluster_id.get_or_init(|| founding.cluster_id.clone());
+        }
         let limits_changed = self.load_limits(table);
         if !self.publish(workers) && limits_changed {
             self.send(None, &[], workers);

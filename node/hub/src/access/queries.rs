@@ -12,6 +12,7 @@ use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::{AccessDocument, AuditEntry, Query};
 use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
+use holdfast_node_state::meta::DATABASES_LEVEL;
 use holdfast_node_state::meta::IMPORTS_LEVEL;
 use holdfast_node_state::meta::{
     ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
@@ -68,13 +69,27 @@ fn needs_level_9(change: &AccessChange) -> bool {
     }
 }
 
+fn needs_level_10(change: &AccessChange) -> bool {
+    let Some(document) = &change.document else { return false };
+    match change.kind() {
+        AccessKind::Provider => serde_json::from_str::<serde_json::Value>(document)
+            .is_ok_and(|provider| provider.get("postgres").is_some()),
+        AccessKind::Integration => {
+            serde_json::from_str::<IntegrationRow>(document).is_ok_and(|row| row.needs_level_10())
+        }
+        _ => false,
+    }
+}
+
 /// The feature level that the cluster needs for an operation.
 pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let has_integration = op.changes.iter().any(|change| change.kind() == AccessKind::Integration);
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if op.changes.iter().any(needs_level_9) {
+    if op.changes.iter().any(needs_level_10) {
+        DATABASES_LEVEL
+    } else if op.changes.iter().any(needs_level_9) {
         IMPORTS_LEVEL
     } else if op.changes.iter().any(needs_level_7) {
         MOUNTS_LEVEL
@@ -344,5 +359,38 @@ mod tests {
             }
             assert_eq!(found, "abcdefghijkl");
         }
+    }
+
+    #[test]
+    fn settings_that_earlier_nodes_cannot_read_wait_for_their_feature_level() {
+        let level = |kind, document| {
+            feature_level(&AccessOp {
+                changes: vec![AccessChange::new(kind, "name", Some(document))],
+                author: None,
+                actions: Vec::new(),
+            })
+        };
+        for (field, value, expected) in [
+            ("template", "${timestamp} ${payload.a:-b:=c} :=", 3),
+            ("proxy", "http://p", 9),
+            ("url", "${raw_secret:a}", 9),
+            ("kind", "postgres", 10),
+            ("kind", "influx", 10),
+            ("format", "ndjson", 10),
+            ("when", "true", 10),
+            ("template", "${payload.a:=0}", 10),
+            ("key", "${time}", 10),
+        ] {
+            let row = IntegrationRow {
+                settings: [(field.to_owned(), value.into())].into_iter().collect(),
+                ..Default::default()
+            };
+            assert_eq!(
+                level(AccessKind::Integration, serde_json::to_string(&row).unwrap()),
+                expected,
+                "{value}"
+            );
+        }
+        assert_eq!(level(AccessKind::Provider, r#"{"postgres":{}}"#.to_owned()), 10);
     }
 }

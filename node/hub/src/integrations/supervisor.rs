@@ -175,14 +175,18 @@ impl Supervisor {
         let serving = context.serving.as_mut()?;
         let core = session(groups, &self.client_id).map(|record| &record.core);
         let configured = core.map_or(0, |core| core.configured);
+        let is_current = configured == own.version
+            && core.and_then(|core| core.target.as_ref()).is_none_or(|target| target.rewind.is_empty());
         let owner = core.and_then(|core| core.owner).map(|owner| NodeId::new(owner.node));
         let may_release = owner.is_some_and(|node| node == groups.node || context.peers.is_up(node));
         let settings = match (&self.phase, &own.settings) {
             (_, Err(reason)) => return Some(self.hold(reason.clone())),
             (Phase::Releasing(until), _) if may_release && context.now < *until => return None,
-            (Phase::Configuring { replaces, .. }, _) if *replaces == configured => return None,
+            (Phase::Configuring { replaces, .. }, _) if *replaces == configured && !is_current => {
+                return None;
+            }
             _ if !knows_version(groups, configured) => return None,
-            (_, Ok(settings)) if configured != own.version => {
+            (_, Ok(settings)) if !is_current => {
                 let op = own.operation(&self.client_id, settings, groups.route, configured);
                 let skips =
                     op.cursor_changes.iter().filter(|one| one.skip.is_some() && one.after >= configured);
@@ -215,6 +219,7 @@ impl Supervisor {
             publisher: groups.meta().publisher(&self.client_id),
             lease_end: Arc::clone(context.lease_end),
             created_at: own.row.created_at.clone(),
+            partitions: groups.route.partitions(),
         });
         let (sender, stop) = watch::channel(false);
         if context.thread.is_none_or(|thread| thread.send(StartRun { assignment, stop }).is_err()) {

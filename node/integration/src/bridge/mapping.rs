@@ -2,6 +2,7 @@
 //!
 //! In 5.0 each bridge adds a User Property `holdfast-path`: `out:CLUSTER` when a message leaves a cluster, and
 //! `in:CLUSTER` when it enters one. A message leaves a cluster once, and enters none that it has passed.
+//! If the first bridge fetches it from another cluster, `holdfast-origin` names that one.
 
 use holdfast_codec::{Limits, Property, PublishHead, Qos, RawProperties, Version, topic_name_valid};
 use holdfast_node_base::message::Record;
@@ -9,6 +10,16 @@ use holdfast_node_base::message::Record;
 use super::settings::BridgeSettings;
 
 const PATH_PROPERTY: &str = "holdfast-path";
+const ORIGIN_PROPERTY: &str = "holdfast-origin";
+/// The User Property by which a CONNECT asks for the id of a cluster, and a CONNACK gives it.
+pub const CLUSTER_PROPERTY: &str = "holdfast-cluster";
+
+/// The value of [`CLUSTER_PROPERTY`].
+pub fn cluster_property<'a>(properties: &'a RawProperties<'_>) -> Option<&'a str> {
+    properties.iter().find_map(|property| {
+        if let Property::UserProperty(CLUSTER_PROPERTY, id) = property { Some(id) } else { None }
+    })
+}
 
 /// Bridges that one message crosses, at most.
 const PATH_MAX: usize = 8;
@@ -34,6 +45,9 @@ pub struct Mapper<'a> {
     /// Values of the path for a message that leaves this cluster, and for one that enters it.
     leaves: String,
     enters: String,
+    /// Id of the target, if it is a cluster of Holdfast.
+    #[doc(hidden)]
+    pub target_cluster: Option<String>,
     topic: String,
     properties: Vec<u8>,
 }
@@ -42,7 +56,7 @@ impl<'a> Mapper<'a> {
     /// A mapper for a bridge of the cluster with this id.
     pub fn new(settings: &'a BridgeSettings, cluster: &str) -> Self {
         let (leaves, enters) = (format!("out:{cluster}"), format!("in:{cluster}"));
-        Self { settings, leaves, enters, topic: String::new(), properties: Vec::new() }
+        Self { settings, leaves, enters, target_cluster: None, topic: String::new(), properties: Vec::new() }
     }
 
     /// The PUBLISH for the target, without Packet Identifier and before the limits of the target apply.
@@ -70,6 +84,11 @@ impl<'a> Mapper<'a> {
     fn extend_path(&mut self, properties: &[u8], is_incoming: bool) -> Result<(), Unmapped> {
         let mut bridges = 0;
         for property in RawProperties::new(properties).iter() {
+            if is_incoming
+                && matches!(property, Property::UserProperty(ORIGIN_PROPERTY, id) if self.enters.strip_prefix("in:") == Some(id))
+            {
+                return Err(Unmapped::Loop);
+            }
             if let Property::UserProperty(PATH_PROPERTY, value) = property {
                 bridges += 1;
                 if bridges >= PATH_MAX || value == self.leaves || is_incoming && value == self.enters {
@@ -81,6 +100,12 @@ impl<'a> Mapper<'a> {
             properties.clone_into(&mut self.properties);
             let own = if is_incoming { &self.enters } else { &self.leaves };
             Property::UserProperty(PATH_PROPERTY, own).encode(&mut self.properties);
+            if is_incoming
+                && bridges == 0
+                && let Some(id) = &self.target_cluster
+            {
+                Property::UserProperty(ORIGIN_PROPERTY, id).encode(&mut self.properties);
+            }
         }
         Ok(())
     }

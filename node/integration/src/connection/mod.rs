@@ -1,5 +1,7 @@
 //! Settings that all targets have: server, TLS, secrets and timeout.
 
+pub mod postgres;
+
 pub mod connector;
 pub mod proxy;
 pub mod addresses;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
+use super::line_protocol::PointFormat;
 use super::template::TextTemplate;
 use super::values::{Placeholder, Value, Values, write_json};
 use crate::failure::{Failure, InvalidSetting};
@@ -31,6 +32,7 @@ const FIELDS: [&str; 13] = [
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Format {
     Json,
+    Ndjson,
     Raw,
     Tbmq,
 }
@@ -87,12 +89,16 @@ pub(crate) enum BodyFormat {
     Fields(Vec<Field>, PayloadForm),
     Template(Vec<Piece>, PayloadForm),
     Tbmq(PayloadForm),
+    /// One line for each of these JSON formats.
+    Lines(Vec<BodyFormat>),
+    Points(Box<PointFormat>),
 }
 
 impl BodyFormat {
     pub(crate) fn new(settings: &BodySettings<'_>) -> Result<Self, InvalidSetting> {
         let form = settings.payload.unwrap_or(PayloadForm::Text);
         match (settings.format, settings.fields, settings.template) {
+            (Format::Ndjson, ..) => Err(InvalidSetting::new("format", "only the kind `http` has `ndjson`")),
             (Format::Json, Some(_), Some(_)) => {
                 Err(InvalidSetting::new("fields", "set either it or `template`"))
             }
@@ -119,14 +125,35 @@ impl BodyFormat {
         }
     }
 
+    /// The format `ndjson`, with the template of a line before each message.
+    pub(crate) fn ndjson(settings: &BodySettings<'_>, action: Option<&Json>) -> Result<Self, InvalidSetting> {
+        let item = BodySettings { format: Format::Json, ..*settings };
+        let action = action.map(|template| {
+            Self::new(&BodySettings { fields: None, template: Some(template), ..item })
+                .map_err(|invalid| InvalidSetting::new("action", invalid.reason))
+        });
+        action.into_iter().chain([Self::new(&item)]).collect::<Result<_, _>>().map(Self::Lines)
+    }
+
     pub(crate) fn is_raw(&self) -> bool {
         matches!(self, Self::Raw)
+    }
+
+    /// The media type of a body that is lines; `None`: it is one value.
+    pub(crate) fn type_of_lines(&self) -> Option<&'static str> {
+        match self {
+            Self::Lines(_) => Some("application/x-ndjson"),
+            Self::Points(_) => Some("text/plain; charset=utf-8"),
+            _ => None,
+        }
     }
 
     /// Whether the body, or the headers of a raw body, contain a name of the publisher.
     pub(crate) fn needs_names(&self) -> bool {
         match self {
             Self::Raw | Self::Tbmq(_) => true,
+            Self::Lines(lines) => lines.iter().any(Self::needs_names),
+            Self::Points(points) => points.needs_names(),
             Self::Fields(fields, _) => {
                 fields.iter().flat_map(|field| &field.placeholder).any(Placeholder::is_name)
             }
@@ -142,6 +169,19 @@ impl BodyFormat {
             Self::Raw => out.extend_from_slice(values.message.payload),
             Self::Fields(fields, form) => write_fields(fields, *form, values, out),
             Self::Tbmq(form) => write_tbmq(*form, values, out),
+            Self::Points(points) => points.write(values, out)?,
+            Self::Lines(lines) => {
+                for line in lines {
+                    let start = out.len();
+                    line.write(values, out)?;
+                    // In valid JSON these bytes are white space.
+                    out[start..]
+                        .iter_mut()
+                        .filter(|byte| matches!(byte, b'\n' | b'\r'))
+                        .for_each(|byte| *byte = b' ');
+                    out.push(b'\n');
+                }
+            }
             Self::Template(pieces, form) => {
                 for piece in pieces {
                     match piece {

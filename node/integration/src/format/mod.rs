@@ -1,5 +1,9 @@
 //! Templates and bodies: how a message becomes the bytes for a target.
 
 pub(crate) mod body;
+pub(crate) mod line_protocol;
+
 pub mod template;
 pub mod values;
+
+pub(crate) mod epoch_time;

@@ -1,4 +1,4 @@
-//! Texts with placeholders: `${name}`, `${name:-default}` and `${secret:FILE}`. A value is never read as a template.
+//! Texts with placeholders: `${name}`, `${name:-text}`, `${name:=json}` and `${secret:FILE}`. A value is never read as a template.
 
 use super::values::{Placeholder, Value, Values};
 use crate::connection::secret::{SecretName, SecretSource};
@@ -12,14 +12,48 @@ pub const MASK: &str = "***";
 pub(crate) struct Variable {
     name: String,
     pub(crate) placeholder: Placeholder,
-    default: Option<String>,
+    default: Option<DefaultValue>,
+}
+
+/// The value for a message that has none.
+#[derive(Debug)]
+enum DefaultValue {
+    Text(String),
+    /// Valid JSON that is no string.
+    Json(String),
 }
 
 impl Variable {
+    fn parse(inside: &str) -> Result<Self, String> {
+        let (name, rest) = inside
+            .split_at([":-", ":="].iter().filter_map(|sign| inside.find(sign)).min().unwrap_or(inside.len()));
+        let default = match rest.split_at_checked(2) {
+            None => None,
+            Some((":-", text)) => Some(DefaultValue::Text(text.to_owned())),
+            Some((_, json)) => Some(match serde_json::from_str(json) {
+                Ok(serde_json::Value::String(text)) => DefaultValue::Text(text),
+                Ok(_) => DefaultValue::Json(json.trim().to_owned()),
+                Err(_) => {
+                    return Err(format!(
+                        "the default of ${{{name}}} is no number, `true`, `false` or `null`: write a text after `:-`"
+                    ));
+                }
+            }),
+        };
+        let hint = if name == "topic.0" { ": the first level is ${topic.1}" } else { "" };
+        let placeholder =
+            Placeholder::named(name).ok_or_else(|| format!("there is no placeholder ${{{name}}}{hint}"))?;
+        Ok(Self { name: name.to_owned(), placeholder, default })
+    }
+
     /// Its value, or else its default.
     pub(crate) fn value<'a>(&'a self, values: &'a Values<'_>) -> Result<Value<'a>, Failure> {
-        let value =
-            values.get(&self.placeholder).or_else(|| Some(Value::Text(self.default.as_deref()?.into())));
+        let value = values.get(&self.placeholder).or_else(|| {
+            Some(match self.default.as_ref()? {
+                DefaultValue::Text(text) => Value::Text(text.into()),
+                DefaultValue::Json(json) => Value::Json(json),
+            })
+        });
         value.ok_or_else(|| Failure::refused(format!("the message has no value for ${{{}}}", self.name)))
     }
 }
@@ -60,13 +94,7 @@ impl TextTemplate {
             } else if let Some(name) = inside.strip_prefix("raw_secret:") {
                 parts.push(Part::RawSecret(name.to_owned().try_into().map_err(invalid)?));
             } else {
-                let (name, default) = inside
-                    .split_once(":-")
-                    .map_or((inside, None), |(name, text)| (name, Some(text.to_owned())));
-                let hint = if name == "topic.0" { ": the first level is ${topic.1}" } else { "" };
-                let placeholder = Placeholder::named(name)
-                    .ok_or_else(|| invalid(&format!("there is no placeholder ${{{name}}}{hint}")))?;
-                parts.push(Part::Variable(Variable { name: name.to_owned(), placeholder, default }));
+                parts.push(Part::Variable(Variable::parse(inside).map_err(|reason| invalid(&reason))?));
             }
             parts.extend(literal(rest));
         }
@@ -93,6 +121,24 @@ impl TextTemplate {
     /// The placeholder, if the template is nothing else.
     pub(crate) fn single(&self) -> Option<&Variable> {
         if let [Part::Variable(variable)] = &*self.0 { Some(variable) } else { None }
+    }
+
+    /// Whether the template is nothing but the time at which the log took the message.
+    pub(crate) fn is_time(&self) -> bool {
+        self.single().is_some_and(|variable| variable.placeholder.is_time())
+    }
+
+    /// Whether the template is nothing but the payload.
+    pub(crate) fn is_payload(&self) -> bool {
+        self.single().is_some_and(|variable| variable.placeholder == Placeholder::Payload)
+    }
+
+    /// The value for a message. A single placeholder keeps its type.
+    pub(crate) fn value<'a>(&'a self, values: &'a Values<'_>) -> Result<Value<'a>, Failure> {
+        match self.single() {
+            Some(variable) => variable.value(values),
+            None => Ok(Value::Text(self.render(values)?.into())),
+        }
     }
 
     /// The text with `x` for each placeholder, to check the rest.

@@ -1,11 +1,12 @@
 //! Placeholders, and their values for one message.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use holdfast_codec::{Property, RawProperties};
+use holdfast_node_base::clock::format_rfc_3339;
+use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::batch::{Message, TargetContext};
@@ -23,6 +24,7 @@ pub(crate) enum Placeholder {
     Qos,
     Retain,
     Timestamp,
+    Time,
     ContentType,
     ResponseTopic,
     CorrelationData,
@@ -46,6 +48,7 @@ impl Placeholder {
             "qos" => Self::Qos,
             "retain" => Self::Retain,
             "timestamp" => Self::Timestamp,
+            "time" => Self::Time,
             "content_type" => Self::ContentType,
             "response_topic" => Self::ResponseTopic,
             "correlation_data" => Self::CorrelationData,
@@ -65,6 +68,11 @@ impl Placeholder {
     /// Whether it is a name of the publisher. The log has those only on demand.
     pub(crate) fn is_name(&self) -> bool {
         matches!(self, Self::ClientId | Self::User | Self::CommonName)
+    }
+
+    /// Whether it is the time at which the log took the message.
+    pub(crate) fn is_time(&self) -> bool {
+        matches!(self, Self::Timestamp | Self::Time)
     }
 }
 
@@ -122,6 +130,7 @@ impl<'a> Values<'a> {
             Placeholder::Qos => return Some(Value::Number(message.qos.get().into())),
             Placeholder::Retain => return Some(Value::Json(if message.retain { "true" } else { "false" })),
             Placeholder::Timestamp => return Some(Value::Number(message.timestamp)),
+            Placeholder::Time => return owned(format_rfc_3339(message.timestamp)),
             Placeholder::CorrelationData => return owned(BASE64_STANDARD.encode(self.correlation_data()?)),
             Placeholder::PayloadBase64 => return owned(BASE64_STANDARD.encode(message.payload)),
             Placeholder::PayloadPath(path) => return json_at(message.payload, path),
@@ -190,12 +199,41 @@ fn json_at<'a>(payload: &'a [u8], path: &str) -> Option<Value<'a>> {
                 .copied()?
                 .get()
         } else {
-            serde_json::from_str::<BTreeMap<String, &RawValue>>(json).ok()?.remove(name)?.get()
+            let mut reader = serde_json::Deserializer::from_str(json);
+            let found = reader.deserialize_map(FieldFinder(name)).ok()??;
+            reader.end().ok()?;
+            found.get()
         };
     }
     if json.starts_with('"') {
         serde_json::from_str(json).ok().map(Value::Text)
     } else {
         Some(Value::Json(json))
+    }
+}
+
+/// Finds the last field with this name in an object, without an allocation for the others.
+struct FieldFinder<'a>(&'a str);
+
+#[derive(serde::Deserialize)]
+struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl<'de> Visitor<'de> for FieldFinder<'_> {
+    type Value = Option<&'de RawValue>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        let mut found = None;
+        while let Some(FieldName(name)) = fields.next_key()? {
+            if name == self.0 {
+                found = Some(fields.next_value()?);
+            } else {
+                fields.next_value::<IgnoredAny>()?;
+            }
+        }
+        Ok(found)
     }
 }

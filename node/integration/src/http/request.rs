@@ -5,6 +5,7 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
+use super::bulk::BulkFormat;
 use super::url::{UrlTemplate, form_encoded};
 use crate::batch::MessageId;
 use crate::connection::secret::SecretSource;
@@ -56,6 +57,8 @@ pub struct RequestFormat {
     pub(super) headers: Vec<(HeaderName, TextTemplate)>,
     /// `None`: requests have no body.
     pub(super) body: Option<BodyFormat>,
+    /// How to read answers that have a result for each message.
+    pub bulk: Option<BulkFormat>,
 }
 
 impl RequestFormat {
@@ -116,13 +119,16 @@ impl RequestFormat {
             headers.insert("idempotency-key", header_value("idempotency-key", &id)?);
         }
         if let Some(format) = &self.body {
-            *request.body_mut() = body(format, messages, is_array)?;
+            *request.body_mut() = body(format, messages, is_array && format.type_of_lines().is_none())?;
             // An empty body needs the header too, or servers answer 411.
             headers.insert(CONTENT_LENGTH, request.body().len().into());
             if format.is_raw() {
                 add_raw_headers(first, &mut headers)?;
             } else {
-                headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+                headers.insert(
+                    CONTENT_TYPE,
+                    HeaderValue::from_static(format.type_of_lines().unwrap_or("application/json")),
+                );
             }
         }
         for ((name, _), value) in self.headers.iter().zip(head.headers) {

@@ -8,6 +8,7 @@ use hyper::header::HeaderName;
 use serde::Deserialize;
 
 use super::auth::AuthSettings;
+use super::bulk::BulkFormat;
 use super::reply::ReplyFormat;
 use super::request::RequestFormat;
 use super::url::UrlTemplate;
@@ -16,6 +17,7 @@ use crate::connection::timeout::Timeout;
 use crate::connection::tls::TlsSettings;
 use crate::failure::InvalidSetting;
 use crate::format::body::{BodyFormat, BodySettings, Format, PayloadForm};
+use crate::format::line_protocol::{PointFormat, PointSettings};
 use crate::format::template::TextTemplate;
 
 const HEADERS_MAX: usize = 64;
@@ -32,7 +34,7 @@ const RESERVED_HEADERS: [&str; 8] = [
 ];
 
 /// The settings of an HTTP target. docs/integration-http.md describes each.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpSettings {
     url: String,
@@ -43,6 +45,10 @@ pub struct HttpSettings {
     payload: Option<PayloadForm>,
     fields: Option<Vec<String>>,
     template: Option<serde_json::Value>,
+    action: Option<serde_json::Value>,
+    /// The body of the kind `influx`.
+    #[serde(skip)]
+    points: Option<PointSettings>,
     reply: Option<ReplySettings>,
     /// The way to the server, and to `auth.token_url`.
     #[doc(hidden)]
@@ -68,6 +74,22 @@ struct ReplySettings {
 }
 
 impl HttpSettings {
+    /// Settings that post points to this URL.
+    pub(super) fn of_points(url: String, points: PointSettings) -> Self {
+        Self { url, points: Some(points), ..Self::default() }
+    }
+
+    /// Whether a body has a line for each message, and no reply needs one of them alone.
+    pub(crate) fn takes_lines(&self) -> bool {
+        self.points.is_some() || self.format == Some(Format::Ndjson) && self.reply.is_none()
+    }
+
+    /// The scheme of the header `Authorization` for a fixed token.
+    #[doc(hidden)]
+    pub fn token_scheme(&self) -> &'static str {
+        if self.points.is_some() && !self.url.contains("/api/v3/") { "Token" } else { "Bearer" }
+    }
+
     /// Checks the settings together with `batch.messages_max`.
     ///
     /// # Errors
@@ -135,9 +157,32 @@ impl HttpSettings {
                 .iter()
                 .map(|(name, value)| self.header(name, value))
                 .collect::<Result<_, _>>()?,
-            body: (method != Method::GET).then(|| BodyFormat::new(&body)).transpose()?,
+            body: (method != Method::GET).then(|| self.body_format(&body)).transpose()?,
+            bulk: self.bulk_format()?,
             method,
         })
+    }
+
+    fn body_format(&self, body: &BodySettings<'_>) -> Result<BodyFormat, InvalidSetting> {
+        match (&self.points, body.format) {
+            (Some(points), _) => Ok(BodyFormat::Points(Box::new(PointFormat::new(points)?))),
+            (None, Format::Ndjson) => BodyFormat::ndjson(body, self.action.as_ref()),
+            (None, _) => BodyFormat::new(body),
+        }
+    }
+
+    fn bulk_format(&self) -> Result<Option<BulkFormat>, InvalidSetting> {
+        let is_bulk =
+            self.url.split('?').next().is_some_and(|path| path.trim_end_matches('/').ends_with("/_bulk"));
+        match (self.format, &self.action) {
+            (Some(Format::Ndjson), Some(action)) => Ok(is_bulk.then(|| BulkFormat::new(action))),
+            (Some(Format::Ndjson), None) if is_bulk => Err(InvalidSetting::new(
+                "action",
+                "`_bulk` needs it, such as { create = { _id = \"${id}\" } }",
+            )),
+            (_, Some(_)) => Err(InvalidSetting::new("action", "it needs the format `ndjson`")),
+            (_, None) => Ok(None),
+        }
     }
 
     fn header(&self, name: &str, value: &str) -> Result<(HeaderName, TextTemplate), InvalidSetting> {

@@ -2,7 +2,10 @@
 
 use std::num::NonZero;
 
-use holdfast_codec::{ConnAck, Connect, Limits, Packet, Qos, ReasonCode, Side, Version, decode};
+use holdfast_codec::{
+    ConnAck, Connect, Limits, Packet, Property, Qos, RawProperties, ReasonCode, Side, Version, decode,
+};
+use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::bridge::settings::{BridgeAuth, BridgeSettings};
 use holdfast_node_integration::connection::secret::SecretValue;
 use holdfast_node_integration::connection::tls::connection_failure;
@@ -45,6 +48,8 @@ pub struct TargetConnection<'a> {
     pub stream: Box<dyn StreamIo>,
     /// Bytes that were read and not handled.
     pub input: Vec<u8>,
+    /// Id of the target, if it is a cluster of Holdfast.
+    pub(super) cluster: Option<String>,
 }
 
 impl<'a> TargetConnection<'a> {
@@ -58,7 +63,7 @@ impl<'a> TargetConnection<'a> {
         steps: &mut Steps,
     ) -> Result<Self, Failure> {
         let stream = connector.connect(&settings.server, steps).await?.into_io();
-        Ok(Self { settings, stream, input: Vec::new() })
+        Ok(Self { settings, stream, input: Vec::new(), cluster: None })
     }
 
     /// Sends CONNECT and waits for CONNACK. A test has a clean session under another client id, so that it does not take
@@ -79,6 +84,7 @@ impl<'a> TargetConnection<'a> {
             return Err(Failure::misconfigured("the password has more than 65535 bytes"));
         }
         let client_id = format!("{}{}", settings.client_id, if is_test { "-test" } else { "" });
+        let mut question = Vec::new();
         let mut connect = Connect {
             clean_start: is_test,
             keep_alive: settings.keep_alive,
@@ -89,15 +95,24 @@ impl<'a> TargetConnection<'a> {
         if settings.version == Version::V5 && !is_test {
             connect.properties.session_expiry = Some(settings.session_expiry);
             connect.properties.receive_maximum = NonZero::new(RECEIVE_MAXIMUM);
+            if !settings.incoming.is_empty() {
+                Property::UserProperty(CLUSTER_PROPERTY, "?").encode(&mut question);
+                connect.properties.user_properties = RawProperties::new(&question);
+            }
         }
         let mut packet = Vec::new();
         connect.encode(&mut packet);
         self.send(&packet).await?;
-        self.receive(|packet| match packet {
-            Packet::ConnAck(connack) => accept(settings, connack),
+        let answer = self.receive(|packet| match packet {
+            Packet::ConnAck(connack) => Ok((
+                accept(settings, connack)?,
+                cluster_property(&connack.properties.user_properties).map(str::to_owned),
+            )),
             other => Err(unexpected(other)),
-        })
-        .await
+        });
+        let (limits, cluster) = answer.await?;
+        self.cluster = cluster;
+        Ok(limits)
     }
 
     /// Writes packets.

@@ -20,7 +20,7 @@ const REFUSED_TOPIC: &str = "$SYS";
 
 /// The direction `in`.
 pub(super) struct Incoming<'a> {
-    mapper: Mapper<'a>,
+    pub(super) mapper: Mapper<'a>,
     rights: Option<SecurityContext>,
     local: &'a OpenedFeed,
     /// Messages that the session has not acknowledged.

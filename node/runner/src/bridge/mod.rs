@@ -129,6 +129,7 @@ impl Bridge<'_> {
     ) -> Result<(), Failure> {
         let began = self.run.now();
         let mut relay = Relay::new(self.run, self.settings, local, limits, retries);
+        relay.incoming.mapper.target_cluster = sides.target.cluster.take();
         let result = self.exchange(sides, &mut relay, Duration::from_secs(limits.keep_alive.into())).await;
         relay.report(self.run.now(), true);
         let mut last =

@@ -14,6 +14,7 @@ use holdfast_node_integration::bridge::mapping::{Mapper, Unmapped};
 use holdfast_node_integration::bridge::settings::BridgeSettings;
 use holdfast_node_integration::dead_letter::{DeadLetter, is_own, original};
 use holdfast_node_integration::failure::{Failure, FailureKind};
+use holdfast_node_integration::logged::meets_condition;
 use holdfast_node_integration::row::MessagePosition;
 use holdfast_node_integration::settings::DeadLetterAction;
 
@@ -120,7 +121,7 @@ impl<'a> Outgoing<'a> {
 
     /// Queues a flight of the session.
     pub(super) fn push(&mut self, flight: FeedMessage, now: Duration, effects: &mut Effects) {
-        let FeedMessage { packet_id, expiry, mut message, exactly_once, is_repeat } = flight;
+        let FeedMessage { packet_id, expiry, mut message, exactly_once, is_repeat, .. } = flight;
         let position = MessagePosition { partition: message.partition.get().into(), offset: message.offset };
         let record = message.record();
         // No Local does not apply to retained messages.
@@ -181,6 +182,12 @@ impl<'a> Outgoing<'a> {
             return self.dead_letter(one, failure, attempts, effects);
         }
         let (record, flight) = (one.message.record(), self.unsent(&one));
+        let is_met = meets_condition(&self.assignment.settings, &one.message);
+        if is_met != Ok(true) {
+            effects.failures.extend(is_met.err());
+            effects.skipped += 1;
+            return effects.end_flight(flight);
+        }
         let mut head = match self.mapper.outgoing(&record) {
             Ok(head) => head,
             Err(why @ Unmapped::InvalidTopic) => {

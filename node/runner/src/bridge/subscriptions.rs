@@ -63,7 +63,7 @@ impl<'a> TargetSubscriptions<'a> {
             }
             changes.push_back(Change::Subscribe(mapping));
         }
-        let record = TargetSession { name, filters, epoch: local.epoch };
+        let record = TargetSession { name, filters, epoch: local.epoch, ..TargetSession::default() };
         Self {
             version: settings.version,
             record,

@@ -25,7 +25,7 @@ const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
 enum Scheme {
     Basic { user: String },
-    Bearer,
+    Bearer(&'static str),
     Oauth2(Box<TokenClient>),
 }
 
@@ -39,13 +39,14 @@ pub(super) struct Authorizer {
 impl Authorizer {
     pub(super) fn new(
         settings: &AuthSettings,
+        token_scheme: &'static str,
         tls: Option<&TlsSettings>,
         timeout: Duration,
         outbound: &Outbound,
     ) -> Result<Self, InvalidSetting> {
         let scheme = match settings {
             AuthSettings::Basic { user, .. } => Scheme::Basic { user: user.clone() },
-            AuthSettings::Bearer { .. } => Scheme::Bearer,
+            AuthSettings::Bearer { .. } => Scheme::Bearer(token_scheme),
             AuthSettings::Oauth2(own) => {
                 let url = own.url()?;
                 Scheme::Oauth2(Box::new(TokenClient {
@@ -61,7 +62,11 @@ impl Authorizer {
 
     /// The first word of the header.
     pub(super) fn scheme_name(&self) -> &'static str {
-        if matches!(self.scheme, Scheme::Basic { .. }) { "Basic" } else { "Bearer" }
+        match self.scheme {
+            Scheme::Basic { .. } => "Basic",
+            Scheme::Bearer(name) => name,
+            Scheme::Oauth2(_) => "Bearer",
+        }
     }
 
     pub(super) fn secret(&self) -> Result<SecretValue, Failure> {
@@ -73,7 +78,7 @@ impl Authorizer {
         let secret = self.secret()?;
         match &self.scheme {
             Scheme::Basic { user } => basic(user, secret.expose()),
-            Scheme::Bearer => authorization("Bearer ", secret.expose()),
+            Scheme::Bearer(name) => authorization(&format!("{name} "), secret.expose()),
             Scheme::Oauth2(client) => Box::pin(client.header(&secret, may_send)).await,
         }
     }

@@ -8,12 +8,13 @@ mod early_answer;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use holdfast_node_integration::batch::{Batch, MaySend, Message, TargetContext};
+use holdfast_node_integration::batch::{Batch, MaySend, Message, MessageId, TargetContext};
 use holdfast_node_integration::connection::timeout::TIMEOUT_MAX;
-use holdfast_node_integration::failure::{Failure, InvalidSetting, Steps};
+use holdfast_node_integration::failure::{Failure, FailureKind, InvalidSetting, Steps};
 use holdfast_node_integration::format::template::{MASK, TextTemplate};
 use holdfast_node_integration::format::values::Values;
-use holdfast_node_integration::http::answer::Answer;
+use holdfast_node_integration::http::answer::{Answer, BodyEnd};
+use holdfast_node_integration::http::bulk::{BulkFormat, FailedItem, ITEM_BYTES};
 use holdfast_node_integration::http::reply::{REPLY_BYTES_MAX, ReplyFormat};
 use holdfast_node_integration::http::request::{RenderedRequest, RequestFormat};
 use holdfast_node_integration::http::settings::HttpSettings;
@@ -52,7 +53,10 @@ impl HttpTarget {
         settings.check(context.messages_max)?;
         let outbound = &outbound.through(settings.proxy.as_ref());
         let (format, tls, timeout) = (settings.request_format()?, settings.tls.as_ref(), settings.timeout.0);
-        let authorizer = settings.auth.as_ref().map(|auth| Authorizer::new(auth, tls, timeout, outbound));
+        let authorizer = settings
+            .auth
+            .as_ref()
+            .map(|auth| Authorizer::new(auth, settings.token_scheme(), tls, timeout, outbound));
         Ok(Self {
             context,
             reply: settings.reply_format()?,
@@ -77,8 +81,15 @@ impl HttpTarget {
         let requests = self.format.render(&messages, Some(&self.outbound))?;
         let (is_split, mut last) = (requests.len() > 1, None);
         for RenderedRequest { request, ids } in requests {
-            last = Some(self.exchange(request, batch.may_send).await?);
-            if is_split {
+            let body_max = match (&self.format.bulk, &self.reply) {
+                (_, Some(_)) => REPLY_BYTES_MAX,
+                (Some(_), _) => ANSWER_BYTES_MAX + ids.len() * ITEM_BYTES + 8 * request.body().len(),
+                _ => ANSWER_BYTES_MAX,
+            };
+            let answer = last.insert(self.exchange(request, body_max, batch.may_send).await?);
+            if let Some(bulk) = self.format.bulk {
+                self.check_items(bulk, answer, ids)?;
+            } else if is_split {
                 self.arrived().add(ids);
             }
         }
@@ -128,9 +139,39 @@ impl HttpTarget {
         self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Notes the items of a bulk request that have arrived. Fails for one of the others, and prefers one that can pass later.
+    fn check_items(&self, bulk: BulkFormat, answer: &Answer, ids: Vec<MessageId>) -> Result<(), Failure> {
+        if answer.end == BodyEnd::Broken {
+            return Err(Failure::unavailable("the answer of `_bulk` is incomplete"));
+        }
+        let mut failures = Vec::new();
+        for (result, id) in bulk.results(&answer.body, ids.len())?.into_iter().zip(ids) {
+            let Err(FailedItem { status, mut error }) = result else {
+                self.arrived().add([id]);
+                continue;
+            };
+            error.truncate(error.floor_char_boundary(EXCERPT_BYTES));
+            let reason = format!("{} answered {status} for an item", self.pool.server());
+            let kind = status::kind_of_item(
+                status.as_u16(),
+                bulk.destination_varies || self.format.url.path.varies(),
+            );
+            failures.push(Failure {
+                status: Some(status.as_u16()),
+                body: Some(error),
+                ..Failure::new(kind, reason)
+            });
+        }
+        failures.into_iter().min_by_key(|failure| failure.kind == FailureKind::Refused).map_or(Ok(()), Err)
+    }
+
     /// Sends a request, and returns an answer of 2xx. After a 401 or 403 it tries once with a new OAuth2 token.
-    async fn exchange(&self, mut request: Request<Bytes>, may_send: MaySend<'_>) -> Result<Answer, Failure> {
-        let body_max = if self.reply.is_some() { REPLY_BYTES_MAX } else { ANSWER_BYTES_MAX };
+    async fn exchange(
+        &self,
+        mut request: Request<Bytes>,
+        body_max: usize,
+        may_send: MaySend<'_>,
+    ) -> Result<Answer, Failure> {
         let mut may_renew = true;
         loop {
             if let Some(authorizer) = &self.authorizer {

@@ -15,6 +15,7 @@ use crate::changes::Changes;
 mod op;
 mod placement;
 mod key;
+mod levels;
 
 pub use key::ClusterKey;
 pub use op::{
@@ -22,50 +23,12 @@ pub use op::{
 };
 pub use placement::{NodeChange, PlacementOp, PlacementTable};
 
-/// Highest feature level that this version knows. It rises with each kind of entry, record or message that earlier
-/// versions do not know.
-///
-/// | level | new |
-/// | --- | --- |
-/// | 2 | rows of access control in the meta group and in session groups |
-/// | 3 | integrations, the extension block of records, lifecycle events, actions of operators on clients |
-/// | 4 | the placement table: a node has only its share of the groups |
-/// | 5 | node heartbeats: idle groups hibernate; the meta group keeps its last serving member; the entries of a recovery |
-/// | 6 | quotas of roles, the owner of a retained message, and escapes in rules |
-/// | 7 | rules of listeners, mount points, ordered rules, more settings of providers, integrations on topics such as `$aws/#`, birth certificates |
-/// | 8 | sweeps: session groups close boots and end sessions in steps |
-/// | 9 | imports: `first_match`, credentials with rules, with hashes of other brokers or without a password; integrations with `created_at`, a proxy, a raw secret or new settings of Kafka |
-pub const LEVEL: u32 = 9;
+use levels::LAST_SERVING_MEMBER_LEVEL;
 
-/// Feature level that imports from other brokers need, and some settings of integrations.
-pub const IMPORTS_LEVEL: u32 = 9;
-
-/// Feature level from which session groups have sweeps.
-pub const SWEEP_LEVEL: u32 = 8;
-
-/// Feature level from which subjects name listeners and mount points.
-pub const MOUNTS_LEVEL: u32 = 7;
-
-/// Feature level from which roles have quotas, and their rules escapes.
-pub const QUOTAS_LEVEL: u32 = 6;
-
-/// Feature level from which idle groups hibernate.
-pub const HIBERNATION_LEVEL: u32 = 5;
-
-/// Feature level from which the meta group refuses to drain or remove the last member that serves.
-const LAST_SERVING_MEMBER_LEVEL: u32 = 5;
-
-/// Feature level from which the placement table exists.
-pub const PLACEMENT_LEVEL: u32 = 4;
-
-/// Feature level from which integrations, extension blocks and lifecycle events exist.
-pub const INTEGRATIONS_LEVEL: u32 = 3;
-
-/// Feature level from which rows of access control exist.
-pub const ACCESS_LEVEL: u32 = 2;
-
-/// Feature level from which operators change subscriptions, and their actions on clients have audit records.
-pub const CLIENT_ACTIONS_LEVEL: u32 = 3;
+pub use levels::{
+    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, DATABASES_LEVEL, HIBERNATION_LEVEL, IMPORTS_LEVEL,
+    INTEGRATIONS_LEVEL, LEVEL, MOUNTS_LEVEL, PLACEMENT_LEVEL, QUOTAS_LEVEL, SWEEP_LEVEL,
+};
 
 /// Boots of one node that the lost entries of a recovered meta group are assumed to have granted, at most.
 const LOST_BOOTS_MAX: u64 = 1_000_000;

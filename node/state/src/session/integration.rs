@@ -92,8 +92,15 @@ impl Sessions {
 fn change_record(record: &mut SessionRecord, op: &Configure) {
     let mut next = cursor(record, &record.window.next);
     let window = &mut record.window;
+    for to in record.core.target.iter_mut().flat_map(|target| std::mem::take(&mut target.rewind)) {
+        next.insert(to.partition, to.next);
+        window.flights.retain(|flight| flight.partition != to.partition || flight.retained.is_some());
+    }
     for change in op.cursor_changes.iter().filter(|change| change.after >= record.core.configured) {
         next.extend(change.seek.iter().map(|to| (to.partition, to.next)));
+        if let Some(target) = &mut record.core.target {
+            target.written.retain(|range| position(&change.seek, range.partition).is_none());
+        }
         window.flights.retain_mut(|flight| {
             let stays = position(&change.seek, flight.partition).is_none()
                 && change.skip != Some(Position { partition: flight.partition, next: flight.offset });

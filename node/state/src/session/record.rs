@@ -332,10 +332,10 @@ pub struct Core {
     pub target: Option<Box<TargetSession>>,
 }
 
-/// The session of a bridge at its target.
+/// The state of an integration at its target: the session of a bridge, or what a database has stored.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct TargetSession {
-    /// Server, protocol level and Client Identifier.
+    /// Server, protocol level and Client Identifier; for a database the cluster and the table of positions.
     #[prost(string, tag = "1")]
     pub name: String,
     /// All subscriptions that it may have.
@@ -344,6 +344,31 @@ pub struct TargetSession {
     /// Epoch of the local owner that has recorded this.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
+    /// What the database has confirmed. A partition is missing after a seek.
+    #[prost(message, repeated, tag = "4")]
+    #[doc(hidden)]
+    pub written: Vec<WrittenRange>,
+    /// Offsets to which the cursor has to return, because the database has lost commits.
+    #[prost(message, repeated, tag = "5")]
+    #[doc(hidden)]
+    pub rewind: Vec<Position>,
+}
+
+/// The offsets of a partition that a database has confirmed since the last seek.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct WrittenRange {
+    /// Number of the partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// Epoch of the first runner after that seek. Positions of another generation do not count.
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    /// Offset of the first message; `None`: none has come.
+    #[prost(uint64, optional, tag = "3")]
+    pub first: Option<u64>,
+    /// Offset behind the last confirmed message.
+    #[prost(uint64, tag = "4")]
+    pub next: u64,
 }
 
 /// A subscription of a bridge at its target.

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use holdfast_node_access::logins::{Digest, ProviderReason, RefusedClient};
 use holdfast_node_access::{
-    Admission, CredentialId, CredentialProof, FoundCredential, Method, PASSWORD_FILE, Policy, Principal,
-    Proof, Provider, ProviderAnswer, ScramExchange, Shown,
+    Admission, CredentialId, CredentialProof, FoundCredential, Identity, Method, PASSWORD_FILE, Policy,
+    Principal, Proof, Provider, ProviderAnswer, ScramExchange, Shown,
 };
 use holdfast_node_base::metrics::count_provider_answer;
-use holdfast_node_channel::{Secret, SecretResult, ServiceQuestion, TokenCheck};
+use holdfast_node_channel::{Secret, SecretResult, TokenCheck};
 
 use super::candidate::{Candidate, secret_digest};
 use super::step::{AttemptStep, Login, Recalled};
@@ -48,6 +48,8 @@ pub struct Attempt {
     current: usize,
     /// What the pool compares the password with, in the order of its hashes.
     candidates: Vec<Candidate>,
+    /// Who the client is if its password fits the hash that a database has returned.
+    unverified: Option<Box<Identity>>,
     answers: Vec<Answered>,
     /// Whether a provider has looked at the secret, and does not accept it.
     is_wrong: bool,
@@ -82,6 +84,7 @@ impl Attempt {
             providers: Arc::default(),
             current: 0,
             candidates: Vec::new(),
+            unverified: None,
             answers: Vec::new(),
             is_wrong: false,
             is_for_client_id: false,
@@ -159,7 +162,7 @@ impl Attempt {
     /// Whether the provider that has accepted the client has verified a password or token.
     pub(crate) fn has_verified_secret(&self, principal: &Principal) -> bool {
         match self.providers.get(self.current).map(|provider| provider.method()) {
-            Some(Method::Token(_)) => true,
+            Some(Method::Token(_) | Method::Database(_)) => true,
             Some(Method::Service(service)) => {
                 service.sees_password()
                     && self.login.password.as_ref().is_some_and(|password| !password.is_empty())
@@ -288,6 +291,15 @@ impl Attempt {
 
     /// The current provider has answered.
     pub fn provider_answered(&mut self, policy: &Policy, answer: ProviderAnswer) -> AttemptStep {
+        if let ProviderAnswer::Unverified(found) = answer {
+            let (identity, hash) = found.unzip();
+            self.unverified = identity;
+            return AttemptStep::Check(Secret::Password {
+                hashes: hash.into_iter().collect(),
+                password: self.login.password.clone(),
+            });
+        }
+        self.unverified = None;
         let digest = self.digest(policy, 0);
         match self.answered(answer) {
             Some(AttemptStep::Accept(principal)) => {
@@ -305,6 +317,9 @@ impl Attempt {
             SecretResult::Busy => return AttemptStep::RefuseBusy,
             SecretResult::AddressMustWait => return self.hold_up(policy),
             SecretResult::Answered(answer) => answer,
+            SecretResult::Correct(_) if self.unverified.is_some() => {
+                ProviderAnswer::Success(self.unverified.take().expect("just seen"))
+            }
             SecretResult::Correct(index) if self.is_admitted_by(index) => {
                 self.digest = self.digest(policy, index);
                 return self.accept_candidate(index);
@@ -390,14 +405,14 @@ impl Attempt {
                     let common_name = certificate.as_ref().and_then(|shown| shown.names.first()?.as_deref());
                     let (user, password) = (user.as_deref(), password.as_deref());
                     match service.body(Shown { client_id, user, password, common_name }) {
-                        Some(body) => {
-                            let (client_id, user) = (Arc::clone(client_id), user.map(Into::into));
-                            let provider = Arc::clone(&provider);
-                            let question = ServiceQuestion { provider, client_id, user, body };
-                            return AttemptStep::Ask(Box::new(question));
-                        }
+                        Some(body) => return self.login.ask(&provider, body),
                         None => ProviderAnswer::Skipped("the password is no text".into()),
                     }
+                }
+                Method::Database(_) if password.is_none() => ProviderAnswer::Skipped(NO_PASSWORD.into()),
+                Method::Database(database) => {
+                    self.is_for_client_id |= database.checks_client_id;
+                    return self.login.ask(&provider, Vec::new());
                 }
                 Method::Unusable(reason) => ProviderAnswer::Unavailable(reason.clone()),
             };

@@ -3,6 +3,7 @@
 mod attempt;
 mod pool;
 mod service;
+mod database_client;
 mod http_client;
 mod candidate;
 mod step;

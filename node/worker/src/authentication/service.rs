@@ -1,4 +1,4 @@
-//! The authentication HTTP client: one thread that asks HTTP services about clients, and reads key sets for tokens.
+//! The authentication client: one thread that asks HTTP services and databases about clients, and reads key sets for tokens.
 //!
 //! A service costs no other thread anything: requests are bounded in number, time and size, and a service that has failed
 //! often is asked only once a second.
@@ -13,11 +13,13 @@ use std::time::{Duration, Instant};
 use holdfast_node_access::{Method, Provider, ProviderAnswer};
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{ConnectionKey, Event, Mailbox, ServiceCall, ServiceQuestion};
+use holdfast_node_integration::failure::FailureKind;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method as HttpMethod, StatusCode};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::attempt::HELD_UP;
+use super::database_client::DatabaseClient;
 use super::http_client::{HttpClient, TOTAL_MAX, request};
 
 /// Requests at one time.
@@ -82,7 +84,7 @@ impl ServiceClient {
     /// Sends the calls of a worker's turn. A call that finds no room is answered at once.
     pub fn send(&self, batch: &mut Vec<ServiceCall>) {
         for call in batch.drain(..) {
-            let (client, bytes) = (Asker::of(&call), call.question.body.len());
+            let (client, bytes) = (Asker::of(&call), question_bytes(&call.question));
             let waiting = self.waiting.fetch_add(bytes, Ordering::Relaxed);
             if waiting + bytes > WAITING_BYTES_MAX || self.calls.try_send(call).is_err() {
                 self.waiting.fetch_sub(bytes, Ordering::Relaxed);
@@ -132,7 +134,10 @@ impl ServiceThread {
                     Some((permit, call)) => self.answer(&http, permit, call),
                     None => return,
                 },
-                _ = keys.tick() => self.read_keys(&http),
+                _ = keys.tick() => {
+                    self.read_keys(&http);
+                    http.databases.close_unused();
+                }
                 () = self.stopped.notified() => return,
             }
         }
@@ -140,7 +145,7 @@ impl ServiceThread {
 
     /// Asks the service about a client. Calls leave the queue only when they can be made, so that its bounds hold.
     fn answer(&self, http: &Rc<Http>, permit: OwnedSemaphorePermit, call: ServiceCall) {
-        self.waiting.fetch_sub(call.question.body.len(), Ordering::Relaxed);
+        self.waiting.fetch_sub(question_bytes(&call.question), Ordering::Relaxed);
         let (client, workers) = (Asker::of(&call), Arc::clone(&self.workers));
         if call.stranger.is_some_and(|stranger| self.shared.logins.must_wait(stranger)) {
             return client.reply(&workers, ProviderAnswer::Unavailable(HELD_UP.into()));
@@ -186,24 +191,47 @@ async fn next_call(
     Some((permit, calls.recv().await?))
 }
 
+fn question_bytes(question: &ServiceQuestion) -> usize {
+    question.body.len() + question.user.as_deref().map_or(0, str::len)
+}
+
 /// Sends requests.
 #[derive(Default)]
 struct Http {
     /// By name and edition of the provider.
     health: RefCell<HashMap<(Arc<str>, u64), Health>>,
     client: HttpClient,
+    databases: DatabaseClient,
 }
 
 impl Http {
     /// Asks the service of a provider about a client.
     async fn ask(&self, question: ServiceQuestion, deadline: Instant) -> ProviderAnswer {
         let ServiceQuestion { provider, client_id, user, body } = question;
-        let Method::Service(service) = provider.method() else {
-            return ProviderAnswer::Unavailable("the provider is no service".into());
-        };
+
         if !self.may_ask(&provider) {
             return ProviderAnswer::Unavailable("the service has not answered several times in a row".into());
         }
+        if let Method::Database(database) = provider.method() {
+            let found = self
+                .databases
+                .query(&provider, database, [user.as_deref(), Some(&client_id)], deadline)
+                .await;
+            self.asked(
+                &provider,
+                !found.as_ref().is_err_and(|failure| failure.kind == FailureKind::Unavailable),
+            );
+            return match found {
+                Ok(rows) => database.answer(&rows, &client_id, user.as_deref()),
+                Err(failure) if failure.kind == FailureKind::Refused => {
+                    database.answer(&[], &client_id, None)
+                }
+                Err(failure) => ProviderAnswer::Unavailable(failure.reason.into()),
+            };
+        }
+        let Method::Service(service) = provider.method() else {
+            return ProviderAnswer::Unavailable("the provider is no service".into());
+        };
         let mut request = request(HttpMethod::POST, service.url(), body.into());
         let headers = request.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

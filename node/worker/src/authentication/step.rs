@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_node_access::{ClientCertificate, Principal, ScramExchange};
+use holdfast_node_access::{ClientCertificate, Principal, Provider, ScramExchange};
 use holdfast_node_channel::{Secret, ServiceQuestion};
 
 /// What a client shows with its CONNECT.
@@ -19,6 +19,14 @@ pub struct Login {
     pub scram: Option<ScramExchange>,
 }
 
+impl Login {
+    /// Asks the service or database of a provider about this client.
+    pub(super) fn ask(&self, provider: &Arc<Provider>, body: Vec<u8>) -> AttemptStep {
+        let (provider, client_id) = (Arc::clone(provider), Arc::clone(&self.client_id));
+        AttemptStep::Ask(Box::new(ServiceQuestion { provider, client_id, user: self.user.clone(), body }))
+    }
+}
+
 /// What the worker has to do next.
 #[derive(Debug)]
 pub enum AttemptStep {
@@ -32,7 +40,7 @@ pub enum AttemptStep {
     FindCredentials,
     /// Let the pool verify a secret.
     Check(Secret),
-    /// Ask an HTTP service.
+    /// Ask an HTTP service or a database.
     Ask(Box<ServiceQuestion>),
     /// Send this to the client, and wait for its answer.
     Challenge(Vec<u8>),

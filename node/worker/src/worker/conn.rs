@@ -149,6 +149,8 @@ pub struct PendingConnack {
     pub scram: Option<ScramProof>,
     /// The integration that connects. It gets no CONNACK.
     pub integration: Option<Box<IntegrationClient>>,
+    /// Whether a bridge asks for the id of this cluster.
+    pub wants_cluster_id: bool,
 }
 
 /// The last message of a SCRAM exchange.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_codec::{
-    ConnAck, ConnAckProperties, Connect, Qos, ReasonCode, Version, Violation, connect_version,
-    topic_name_valid,
+    ConnAck, ConnAckProperties, Connect, Property, Qos, RawProperties, ReasonCode, Version, Violation,
+    connect_version, topic_name_valid,
 };
 use holdfast_node_access::{Mechanism, Policy};
 use holdfast_node_base::fault::Fault;
@@ -15,6 +15,7 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::history::without_position;
+use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 use holdfast_node_state::session::Attached;
 use holdfast_node_state::session::op::Attach;
@@ -101,6 +102,7 @@ pub(super) fn attach(
         server_keep_alive: (keep_alive != connect.keep_alive).then_some(keep_alive),
         server_expiry: (expiry != wanted_expiry).then_some(expiry),
         response_information: properties.request_response_information,
+        wants_cluster_id: cluster_property(&properties.user_properties).is_some(),
         access: None,
         scram: None,
         integration: None,
@@ -207,7 +209,14 @@ pub(super) fn send_connack(
     let deny = Fault::DenySession.is_in(settings.fault) && core.epoch.is_multiple_of(5);
     // The client id is not used: it may not be a valid topic level, and anybody who knows it can take the session over.
     let response = format!("response/{:x}/", core.incarnation);
+    let mut user_properties = Vec::new();
+    if pending.wants_cluster_id
+        && let Some(id) = conns.env.context.shared.demand().cluster_id.get()
+    {
+        Property::UserProperty(CLUSTER_PROPERTY, id).encode(&mut user_properties);
+    }
     let properties = ConnAckProperties {
+        user_properties: RawProperties::new(&user_properties),
         session_expiry: pending.server_expiry,
         receive_maximum: NonZero::new(settings.receive_maximum),
         maximum_qos: Qos::ExactlyOnce,

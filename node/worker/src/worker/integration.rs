@@ -46,6 +46,7 @@ pub(super) fn attach(
         server_keep_alive: None,
         server_expiry: None,
         response_information: false,
+        wants_cluster_id: false,
         access: client.assignment.role.as_ref().map(|role| Box::new(role.context())),
         scram: None,
         integration: Some(Box::new(client)),

@@ -96,8 +96,12 @@ pub(super) fn pass(session: &mut Session, packet_id: u16, message: FeedRecord<'_
     record.encode(&mut bytes);
     session.outbound.set_bytes(packet_id, u32::try_from(bytes.len()).unwrap_or(u32::MAX));
     let message = LoggedMessage { partition: Partition::new(partition), offset, stamp, record: bytes.into() };
-    let exactly_once = session.outbound.by_id(packet_id).is_some_and(|flight| flight.exactly_once);
-    feed.messages.push(FeedMessage { packet_id, exactly_once, is_repeat, expiry, message });
+    let (exactly_once, is_retained) = session
+        .outbound
+        .by_id(packet_id)
+        .map(|flight| (flight.exactly_once, flight.retained.is_some()))
+        .unwrap_or_default();
+    feed.messages.push(FeedMessage { packet_id, exactly_once, is_repeat, expiry, message, is_retained });
 }
 
 /// Counts a message that expired before a session read it, if the session is that of an integration.

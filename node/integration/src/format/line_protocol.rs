@@ -1,0 +1,229 @@
+//! InfluxDB's line protocol. No value can end its part of the line.
+
+use std::collections::BTreeMap;
+
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::epoch_time::parse_nanos;
+use super::template::TextTemplate;
+use super::values::{Value, Values, write_json};
+use crate::failure::{Failure, InvalidSetting};
+
+const NANOS_PER_MS: u64 = 1_000_000;
+
+/// The settings about a point.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct PointSettings {
+    pub(crate) measurement: String,
+    pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) fields: BTreeMap<String, String>,
+    pub(crate) time: Option<String>,
+}
+
+/// The type of a field, as its template gives it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum FieldType {
+    /// That of the value. Each number is a float, so that 21 and 21.5 fit one field.
+    Inferred,
+    Integer,
+    Unsigned,
+    Text,
+}
+
+#[derive(Debug)]
+struct Field {
+    name: String,
+    template: TextTemplate,
+    kind: FieldType,
+}
+
+/// Writes messages as points.
+#[derive(Debug)]
+pub(crate) struct PointFormat {
+    measurement: TextTemplate,
+    tags: Vec<(String, TextTemplate)>,
+    fields: Vec<Field>,
+    time: TextTemplate,
+}
+
+impl PointFormat {
+    pub(crate) fn new(settings: &PointSettings) -> Result<Self, InvalidSetting> {
+        if settings.fields.is_empty() {
+            return Err(InvalidSetting::new("fields", "name at least one, such as value = \"${payload}\""));
+        }
+        for (table, names) in [("tags", &settings.tags), ("fields", &settings.fields)] {
+            let is_invalid = |name: &&String| {
+                matches!(name.as_str(), "" | "time")
+                    || name.contains("${")
+                    || name.contains('"')
+                    || write_name(name, b"", &mut Vec::new()).is_err()
+            };
+            if let Some(name) = names.keys().find(is_invalid) {
+                return Err(InvalidSetting::new(table, format!("{name:?} cannot be a name")));
+            }
+        }
+        let measurement = TextTemplate::parse("measurement", &settings.measurement)?;
+        write_measurement(&measurement.sample(), &mut Vec::new())
+            .map_err(|failure| InvalidSetting::new("measurement", failure.reason))?;
+        let tags = settings
+            .tags
+            .iter()
+            .map(|(name, text)| Ok((name.clone(), TextTemplate::parse(&format!("tags.{name}"), text)?)));
+        Ok(Self {
+            measurement,
+            tags: tags.collect::<Result<_, _>>()?,
+            fields: settings
+                .fields
+                .iter()
+                .map(|(name, text)| Field::new(name, text))
+                .collect::<Result<_, _>>()?,
+            time: TextTemplate::parse("time", settings.time.as_deref().unwrap_or("${timestamp}"))?,
+        })
+    }
+
+    pub(crate) fn needs_names(&self) -> bool {
+        let (tags, fields) =
+            (self.tags.iter().map(|(_, tag)| tag), self.fields.iter().map(|field| &field.template));
+        tags.chain(fields).chain([&self.measurement, &self.time]).any(TextTemplate::needs_names)
+    }
+
+    /// Appends one line. The protocol has no null and no empty tag, so those are left out.
+    pub(crate) fn write(&self, values: &Values<'_>, out: &mut Vec<u8>) -> Result<(), Failure> {
+        write_measurement(&self.measurement.value(values)?.into_text(), out)?;
+        for (name, template) in &self.tags {
+            let text = match template.value(values)? {
+                Value::Json("null") => continue,
+                value => value.into_text(),
+            };
+            if !text.is_empty() {
+                write_key(b',', name, out)?;
+                write_name(&text, b",= ", out)?;
+            }
+        }
+        let mut separator = b' ';
+        for field in &self.fields {
+            let value = field.value(values)?;
+            if !matches!(value, Value::Json("null")) {
+                write_key(std::mem::replace(&mut separator, b','), &field.name, out)?;
+                field.write(value, out).ok_or_else(|| {
+                    Failure::refused(format!(
+                        "the value for the field {} is no integer in its range",
+                        field.name
+                    ))
+                })?;
+            }
+        }
+        if separator == b' ' {
+            return Err(Failure::refused("all fields of the point are null"));
+        }
+        out.push(b' ');
+        write_json(&self.nanos(values)?, out);
+        out.push(b'\n');
+        Ok(())
+    }
+
+    fn nanos(&self, values: &Values<'_>) -> Result<i128, Failure> {
+        let value = self.time.value(values)?;
+        if self.time.is_time() || matches!(value, Value::Json("null")) {
+            // A point replaces one of the same time. So each partition has a share of the millisecond, which its offsets divide.
+            let (id, share) = (values.message.id, NANOS_PER_MS / u64::from(values.context.partitions.max(1)));
+            let within = (u64::from(id.partition) * share + id.offset % share) % NANOS_PER_MS;
+            return Ok(i128::from(values.message.timestamp) * i128::from(NANOS_PER_MS) + i128::from(within));
+        }
+        let text = value.into_text();
+        let nanos = parse_nanos(&text)
+            .map(i128::from)
+            .or_else(|| Some(OffsetDateTime::parse(&text, &Rfc3339).ok()?.unix_timestamp_nanos()));
+        nanos.ok_or_else(|| {
+            Failure::refused("the value for `time` is neither a number since 1970 nor a time as in RFC 3339")
+        })
+    }
+}
+
+impl Field {
+    fn new(name: &str, text: &str) -> Result<Self, InvalidSetting> {
+        let parse = |text: &str| TextTemplate::parse(&format!("fields.{name}"), text);
+        let number_before = |suffix: char| {
+            text.strip_suffix(suffix).filter(|rest| {
+                rest.parse::<i64>().is_ok() || parse(rest).is_ok_and(|template| template.single().is_some())
+            })
+        };
+        let (text, kind) = match (
+            text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')),
+            number_before('i'),
+            number_before('u'),
+        ) {
+            (Some(inner), ..) => (inner, FieldType::Text),
+            (_, Some(inner), _) => (inner, FieldType::Integer),
+            (.., Some(inner)) => (inner, FieldType::Unsigned),
+            _ => (text, FieldType::Inferred),
+        };
+        Ok(Self { name: name.to_owned(), template: parse(text)?, kind })
+    }
+
+    fn value<'a>(&'a self, values: &'a Values<'_>) -> Result<Value<'a>, Failure> {
+        if self.kind != FieldType::Text
+            && self.template.is_payload()
+            && let Some(json) = values.json_payload().filter(|json| is_scalar(json))
+        {
+            return Ok(Value::Json(json));
+        }
+        self.template.value(values)
+    }
+
+    fn write(&self, value: Value<'_>, out: &mut Vec<u8>) -> Option<()> {
+        let (is_text, text) = (matches!(value, Value::Text(_)), value.into_text());
+        let whole = text.strip_suffix(".0").unwrap_or(&text);
+        match self.kind {
+            FieldType::Integer => out.extend(format!("{}i", whole.parse::<i64>().ok()?).bytes()),
+            FieldType::Unsigned => out.extend(format!("{}u", whole.parse::<u64>().ok()?).bytes()),
+            FieldType::Inferred if !is_text && is_scalar(&text) => out.extend(text.bytes()),
+            FieldType::Inferred | FieldType::Text => {
+                out.push(b'"');
+                write_escaped(&text, b"\"\\", out);
+                out.push(b'"');
+            }
+        }
+        Some(())
+    }
+}
+
+/// Whether valid JSON is a number, a Boolean or null.
+fn is_scalar(json: &str) -> bool {
+    !json.starts_with(['{', '[', '"'])
+}
+
+fn write_measurement(text: &str, out: &mut Vec<u8>) -> Result<(), Failure> {
+    if text.is_empty() || text.starts_with('#') {
+        return Err(Failure::refused("the measurement is empty or begins with #"));
+    }
+    write_name(text, b", ", out)
+}
+
+fn write_key(separator: u8, name: &str, out: &mut Vec<u8>) -> Result<(), Failure> {
+    out.push(separator);
+    write_name(name, b",= ", out)?;
+    out.push(b'=');
+    Ok(())
+}
+
+/// Appends a text without quotes. Version 1 has no escape for a backslash there, so one that could begin an escape is refused.
+fn write_name(text: &str, special: &[u8], out: &mut Vec<u8>) -> Result<(), Failure> {
+    if text.contains(char::is_control)
+        || text.split('\\').skip(1).any(|rest| rest.is_empty() || rest.starts_with([',', '=', ' ', '"']))
+    {
+        return Err(Failure::refused(
+            "a measurement or tag has a control character, or a backslash that the line protocol cannot carry",
+        ));
+    }
+    write_escaped(text, special, out);
+    Ok(())
+}
+
+fn write_escaped(text: &str, special: &[u8], out: &mut Vec<u8>) {
+    for byte in text.bytes() {
+        out.extend(special.contains(&byte).then_some(b'\\'));
+        out.push(byte);
+    }
+}

@@ -1,0 +1,7 @@
+//! Settings of a PostgreSQL target, and the format of its rows.
+
+pub mod settings;
+
+pub mod rows;
+
+pub mod names;

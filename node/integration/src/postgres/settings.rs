@@ -1,0 +1,76 @@
+//! The settings of the kind `postgres`, and their checks.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_access::DatabaseUrl;
+use serde::Deserialize;
+
+use super::names::{TableNames, check_name};
+use super::rows::{Column, RowFormat};
+use crate::connection::proxy::Proxy;
+use crate::connection::secret::SecretName;
+use crate::connection::timeout::Timeout;
+use crate::connection::tls::TlsSettings;
+use crate::failure::InvalidSetting;
+use crate::format::template::TextTemplate;
+
+const COLUMNS_MAX: usize = 256;
+
+/// The settings of a PostgreSQL target. docs/integration-postgres.md describes each.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PostgresSettings {
+    url: String,
+    table: String,
+    columns: BTreeMap<String, String>,
+    #[serde(default)]
+    key: Vec<String>,
+    exactly_once: Option<bool>,
+    /// The secret with the password.
+    pub password_file: Option<SecretName>,
+    /// The table `tls`.
+    pub tls: Option<TlsSettings>,
+    /// The way to the server.
+    pub proxy: Option<Proxy>,
+    /// Limit of each statement.
+    #[serde(default)]
+    pub timeout: Timeout,
+}
+
+impl PostgresSettings {
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+        self.url()?;
+        self.row_format()?;
+        self.tls.iter().try_for_each(TlsSettings::check)
+    }
+
+    /// Whether positions are written with the rows.
+    pub fn is_exactly_once(&self) -> bool {
+        self.exactly_once != Some(false)
+    }
+
+    /// The checked URL.
+    pub fn url(&self) -> Result<DatabaseUrl, InvalidSetting> {
+        DatabaseUrl::parse(&self.url, self.tls.is_some())
+            .map_err(|reason| InvalidSetting::new("url", format!("it {reason}")))
+    }
+
+    /// The checked format of rows.
+    pub fn row_format(&self) -> Result<RowFormat, InvalidSetting> {
+        if !(1..=COLUMNS_MAX).contains(&self.columns.len()) {
+            return Err(InvalidSetting::new("columns", format!("expected from 1 to {COLUMNS_MAX}")));
+        }
+        if let Some(name) = self.key.iter().find(|name| !self.columns.contains_key(*name)) {
+            return Err(InvalidSetting::new("key", format!("{name:?} is not one of `columns`")));
+        }
+        let columns = self.columns.iter().map(|(name, text)| {
+            check_name("columns", name)?;
+            Ok(Column {
+                name: name.clone(),
+                is_key: self.key.contains(name),
+                template: TextTemplate::parse(&format!("columns.{name}"), text)?,
+            })
+        });
+        Ok(RowFormat { tables: TableNames::parse(&self.table)?, columns: columns.collect::<Result<_, _>>()? })
+    }
+}

@@ -1,0 +1,167 @@
+//! The rows of one transaction. It leaves out the messages that the database has, and finds those that it refuses.
+
+use std::time::Duration;
+
+use foldhash::HashSet;
+use holdfast_node_base::logged_message::LoggedMessage;
+use holdfast_node_base::metrics::MessageResult;
+use holdfast_node_integration::batch::MessageId;
+use holdfast_node_integration::connection::postgres::DatabaseConnection;
+use holdfast_node_integration::failure::{Failure, FailureKind};
+use holdfast_node_integration::format::values::Values;
+use holdfast_node_integration::logged::for_target;
+
+use super::confirmed::Confirmed;
+use crate::postgres::PostgresTarget;
+use crate::postgres::table::{Refusals, Table};
+
+/// Savepoints with rows. Above 64 in one transaction, PostgreSQL slows down all its sessions.
+const SAVEPOINTS_MAX: usize = 48;
+/// Failed statements of one transaction.
+const FAILURES_MAX: usize = 256;
+
+/// An unfinished message.
+pub(super) struct Queued {
+    pub(super) packet_id: u16,
+    /// Its position in the window. A dead letter that is sent again has another one than its message.
+    pub(super) position: MessageId,
+    pub(super) message: LoggedMessage,
+    pub(super) is_retained: bool,
+    pub(super) expires_at: Option<Duration>,
+    /// The reason why it gets no row. It is counted already.
+    pub(super) result: Option<MessageResult>,
+}
+
+impl Queued {
+    /// Its name in the table of replays; `None`: its position tells whether the database has it.
+    fn replay_id(&self, confirmed: &Confirmed) -> Option<String> {
+        let id = MessageId { partition: self.message.partition.get(), offset: self.message.offset };
+        (self.is_retained || id != self.position).then(|| confirmed.replay_id(id))?
+    }
+}
+
+/// A connection that may write.
+pub(super) struct Claim {
+    pub(super) connection: DatabaseConnection,
+    pub(super) table: Table,
+    /// The offsets in the database; empty if rows are written at least once.
+    pub(super) offsets: Vec<i64>,
+}
+
+/// A transaction that lacks only its COMMIT.
+#[derive(Default)]
+pub(super) struct Prepared {
+    /// It finishes so many messages from the start of its batch.
+    pub(super) count: usize,
+    /// Dead letters that were sent again, and that an earlier retry has written.
+    pub(super) repeats: Vec<usize>,
+    pub(super) refusals: Refusals,
+    pub(super) offsets: Vec<i64>,
+}
+
+/// Writes transactions.
+pub(super) struct RowWriter<'a> {
+    target: &'a PostgresTarget,
+    /// Rows of the next statement. A failure halves it and a success doubles it, so a bad row ends up alone.
+    rows_max: usize,
+}
+
+impl<'a> RowWriter<'a> {
+    pub(super) fn new(target: &'a PostgresTarget) -> Self {
+        Self { target, rows_max: usize::MAX }
+    }
+
+    /// Begins a transaction, and writes rows and positions for the first messages of a batch.
+    pub(super) async fn prepare(
+        &mut self,
+        claim: &Claim,
+        batch: &[Queued],
+        confirmed: &Confirmed,
+    ) -> Result<Prepared, Failure> {
+        let connection = &claim.connection;
+        connection.begin("").await?;
+        let is_stored = |queued: &Queued| {
+            !queued.is_retained
+                && claim
+                    .offsets
+                    .get(usize::from(queued.position.partition))
+                    .is_some_and(|next| queued.position.offset < next.cast_unsigned())
+        };
+        let mut wanted: Vec<usize> =
+            (0..batch.len()).filter(|at| batch[*at].result.is_none() && !is_stored(&batch[*at])).collect();
+        let replays: Vec<_> =
+            wanted.iter().filter_map(|at| Some((*at, batch[*at].replay_id(confirmed)?))).collect();
+        let mut prepared =
+            Prepared { count: batch.len(), offsets: claim.offsets.clone(), ..Prepared::default() };
+        let with_replays = self.target.positions().filter(|_| !replays.is_empty());
+        if let Some(tables) = with_replays {
+            let mut known = tables
+                .known_replays(connection, &Vec::from_iter(replays.iter().map(|(_, id)| id.as_str())))
+                .await?;
+            prepared
+                .repeats
+                .extend(replays.iter().filter(|(_, id)| !known.insert(id.clone())).map(|(at, _)| *at));
+            wanted.retain(|at| prepared.repeats.binary_search(at).is_err());
+        }
+        self.write_rows(claim, batch, &wanted, &mut prepared).await?;
+        prepared.repeats.retain(|at| *at < prepared.count);
+        if let Some(tables) = with_replays {
+            let unwritten: HashSet<_> =
+                prepared.refusals.iter().map(|(at, _)| at).chain(&prepared.repeats).collect();
+            let written: Vec<_> = replays
+                .iter()
+                .filter(|(at, _)| *at < prepared.count && !unwritten.contains(at))
+                .map(|(_, id)| id.as_str())
+                .collect();
+            tables.add_replays(connection, &written).await?;
+        }
+        if let Some(tables) = self.target.positions() {
+            for Queued { position, .. } in batch[..prepared.count].iter().filter(|queued| !queued.is_retained)
+            {
+                let next = &mut prepared.offsets[usize::from(position.partition)];
+                *next = (position.offset.cast_signed() + 1).max(*next);
+            }
+            tables.advance(connection, &claim.offsets, &prepared.offsets).await?;
+        }
+        Ok(prepared)
+    }
+
+    async fn write_rows(
+        &mut self,
+        claim: &Claim,
+        batch: &[Queued],
+        mut wanted: &[usize],
+        prepared: &mut Prepared,
+    ) -> Result<(), Failure> {
+        let (mut savepoints, mut failures, mut before) = (0, 0, "SAVEPOINT part");
+        while !wanted.is_empty() && savepoints < SAVEPOINTS_MAX && failures < FAILURES_MAX {
+            let (part, rest) = wanted.split_at(self.rows_max.min(wanted.len()));
+            let messages: Vec<_> = part.iter().map(|at| for_target(&batch[*at].message)).collect();
+            let rows: Vec<_> =
+                messages.iter().map(|message| Values::new(message, &self.target.context)).collect();
+            if !before.is_empty() {
+                claim.connection.execute(before).await?;
+            }
+            let written = claim.table.write(&claim.connection, &self.target.format, &rows).await;
+            self.rows_max =
+                if written.is_ok() { self.rows_max.saturating_mul(2) } else { part.len().div_ceil(2) };
+            match written {
+                Ok(refusals) => {
+                    prepared.refusals.extend(refusals.into_iter().map(|(at, failure)| (part[at], failure)));
+                    (savepoints, wanted, before) = (savepoints + 1, rest, "RELEASE part; SAVEPOINT part");
+                }
+                Err(failure) if failure.kind == FailureKind::Refused => {
+                    claim.connection.execute("ROLLBACK TO part").await?;
+                    (failures, before) = (failures + 1, "");
+                    if let [at] = part {
+                        prepared.refusals.push((*at, failure));
+                        wanted = rest;
+                    }
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        prepared.count = wanted.first().copied().unwrap_or(batch.len());
+        Ok(())
+    }
+}
