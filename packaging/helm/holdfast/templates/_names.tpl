@@ -1,0 +1,42 @@
+{{- define "holdfast.name" -}}
+{{ contains "holdfast" .Release.Name | ternary .Release.Name (print .Release.Name "-holdfast") }}
+{{- end }}
+
+{{- define "holdfast.labels" -}}
+{{ dict "app.kubernetes.io/name" "holdfast" "app.kubernetes.io/instance" .Release.Name | toJson }}
+{{- end }}
+
+{{/* The metadata of an object. Takes a dict with `root`, and optionally `suffix`, `labels` and `annotations`. */}}
+{{- define "holdfast.metadata" -}}
+metadata:
+  name: {{ include "holdfast.name" .root }}{{ with .suffix }}-{{ . }}{{ end }}
+  namespace: {{ .root.Release.Namespace | quote }}
+  labels: {{ merge (include "holdfast.labels" .root | fromJson) (.labels | default dict) | toJson }}
+  {{- with .annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+{{- end }}
+
+{{/* The enabled listeners by name, as JSON. */}}
+{{- define "holdfast.listeners" }}
+  {{- $enabled := dict }}
+  {{- range $name, $listener := .Values.listeners }}
+    {{- if $listener.enabled }}{{ $_ := set $enabled $name $listener }}{{ end }}
+  {{- end }}
+  {{- toJson $enabled }}
+{{- end }}
+
+{{/* tls.hosts as JSON, divided into `dnsNames` and `ipAddresses`. */}}
+{{- define "holdfast.hosts" }}
+  {{- $hosts := dict "dnsNames" list "ipAddresses" list }}
+  {{- range .Values.tls.hosts }}
+    {{- $kind := regexMatch "^[0-9.]+$|:" . | ternary "ipAddresses" "dnsNames" }}
+    {{- $_ := set $hosts $kind (append (get $hosts $kind) .) }}
+  {{- end }}
+  {{- toJson $hosts }}
+{{- end }}
+
+{{/* The secret with the certificate that MQTT clients see. */}}
+{{- define "holdfast.serverSecret" -}}
+{{ .Values.tls.existingSecret | default (print (include "holdfast.name" .) (ternary "-issued" "-server" .Values.tls.certManager.enabled)) }}
+{{- end }}

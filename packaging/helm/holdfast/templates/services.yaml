@@ -1,0 +1,40 @@
+# Names of the nodes. They need each other before they are ready.
+apiVersion: v1
+kind: Service
+{{ include "holdfast.metadata" (dict "root" . "suffix" "nodes" "labels" (dict "app.kubernetes.io/component" "nodes")) }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ include "holdfast.labels" . }}
+  ports:
+    - {name: cluster, port: 7883, protocol: UDP}
+    - {name: http, port: 8083}
+---
+# Console and admin API. They have a service of their own, so that no load balancer for MQTT exposes them.
+apiVersion: v1
+kind: Service
+{{ include "holdfast.metadata" (dict "root" . "suffix" "console") }}
+spec:
+  selector: {{ include "holdfast.labels" . }}
+  ports:
+    - {name: http, port: 8083}
+---
+# For MQTT clients. Only nodes that are ready get connections.
+apiVersion: v1
+kind: Service
+{{ include "holdfast.metadata" (dict "root" . "annotations" .Values.service.annotations) }}
+spec:
+  type: {{ .Values.service.type }}
+  {{- if ne .Values.service.type "ClusterIP" }}
+  externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy }}
+  {{- end }}
+  selector: {{ include "holdfast.labels" . }}
+  ports:
+    {{- range $name, $listener := include "holdfast.listeners" . | fromJson }}
+    - name: {{ quote $name }}
+      port: {{ $listener.servicePort | default $listener.port }}
+      targetPort: {{ quote $name }}
+      {{- with $listener.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
+    {{- end }}

@@ -1,0 +1,107 @@
+# docs/helm.md explains these values.
+
+# Required: the image in your registry, with its tag or digest.
+image: ""
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Nodes. Drain and remove a node before you lower it.
+replicas: 3
+
+# The volume of each pod. Kubernetes refuses a later change of these values.
+storage:
+  size: 50Gi
+  # Empty is the default class.
+  className: ""
+
+# MQTT listeners. One of another name also needs a `kind`. Each may have a `servicePort` and a `nodePort`.
+listeners:
+  mqtt: {enabled: false, port: 1883}
+  mqtts: {enabled: true, port: 8883}
+  ws: {enabled: false, port: 8084}
+  wss: {enabled: false, port: 8085}
+
+# The service of these listeners.
+service:
+  type: ClusterIP
+  annotations: {}
+  # With NodePort and LoadBalancer. Local keeps the addresses of clients, which rate limits and rules need.
+  externalTrafficPolicy: Local
+
+# The certificate that MQTT clients see. By default the chart makes it, with an authority of its own.
+tls:
+  # Names and addresses that clients use.
+  hosts: []
+  # A secret with tls.crt and tls.key.
+  existingSecret: ""
+  certManager:
+    enabled: false
+    issuerRef: {}
+
+# The certificates of the link between nodes.
+link:
+  # Node numbers in the certificate of each pod. Each join of any pod uses up one at most.
+  numbersPerPod: 100
+  # A secret with ca.pem, and POD.pem and POD.key for each pod.
+  existingSecret: ""
+
+admin:
+  # A secret whose `password` is the first password of `admin`.
+  existingSecret: ""
+
+# Keys of docs/configuration.md, nested or with dots.
+settings: {}
+
+# Console and admin API, always with TLS.
+ingress:
+  enabled: false
+  className: ""
+  annotations: {}
+  host: ""
+  # A second host, which leads to the listener `ws`.
+  websocketHost: ""
+  tlsSecret: ""
+  # The network policy lets this namespace reach the HTTP port.
+  controllerNamespace: ""
+
+networkPolicy:
+  enabled: true
+  # Further namespaces that reach the HTTP port.
+  httpNamespaces: [monitoring]
+
+# For the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  interval: 10s
+  # A secret whose `token` has the role `metrics`. Empty is NAME-prometheus.
+  tokenSecret: ""
+alerts:
+  enabled: false
+  labels: {}
+# A ConfigMap for the sidecar of Grafana.
+dashboard:
+  enabled: false
+  labels: {grafana_dashboard: "1"}
+
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+  limits: {memory: 4Gi}
+# With `preferred`, pods may share a machine, whose loss then stops the cluster.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+extraEnv: []
+# For files that settings name.
+extraVolumes: []
+extraVolumeMounts: []
