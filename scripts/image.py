@@ -20,7 +20,7 @@ import tempfile
 PACKAGES = {
     "base-files": r"usr/lib/os-release|etc/os-release|etc/debian_version",
     "ca-certificates": r"usr/share/ca-certificates/mozilla/.*\.crt",
-    "libc6": r"lib64/.*|lib/[^/]*/(ld-|lib)[^/]*\.so[^/]*",
+    "libc6": r"lib64/.*|lib/ld-[^/]*|lib/[^/]*/(ld-|lib)[^/]*\.so[^/]*",
     "libgcc-s1": r"lib/.*\.so[^/]*",
     "libstdc++6": r"usr/lib/[^/]*/[^/]*\.so[^/]*",
 }
@@ -44,10 +44,24 @@ ENVIRONMENT = {
 SECOND = 1_000_000_000
 
 
-def package_files(folder):
+def apt_options(folder, architecture):
+    """Another architecture gets package lists of its own, so that those of the machine stay as they are."""
+    if architecture == subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip():
+        return []
+    # As root, apt downloads as the user _apt.
+    pathlib.Path(folder).chmod(0o755)
+    pathlib.Path(folder, "lists/partial").mkdir(parents=True)
+    settings = {"APT::Architecture": architecture, "APT::Architectures": architecture, "Dir::Cache": folder,
+                "Dir::State::Lists": f"{folder}/lists", "Dir::State::Status": "/dev/null"}
+    options = [f"--option={name}={value}" for name, value in settings.items()]
+    subprocess.run(["apt-get", *options, "update", "-qq"], check=True)
+    return options
+
+
+def package_files(folder, architecture):
     """Path, mode, content and link target of all files from Debian's packages."""
-    subprocess.run(["apt-get", "download", "-q", *PACKAGES], cwd=folder, check=True, stdout=subprocess.DEVNULL,
-                   stderr=subprocess.DEVNULL)
+    subprocess.run(["apt-get", *apt_options(folder, architecture), "download", "-q", *PACKAGES], cwd=folder, check=True,
+                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     authorities = []
     for package, pattern in PACKAGES.items():
         file, = pathlib.Path(folder).glob(f"{package}_*.deb")
@@ -75,9 +89,9 @@ def entry(path, epoch, **fields):
     return info
 
 
-def make_layer(program, epoch):
+def make_layer(program, architecture, epoch):
     with tempfile.TemporaryDirectory() as folder:
-        files = {path: (mode, content, link) for path, mode, content, link in package_files(folder)}
+        files = {path: (mode, content, link) for path, mode, content, link in package_files(folder, architecture)}
     files |= {path: (0o644, text.encode(), None) for path, text in TEXTS.items()}
     files["usr/bin/holdfast"] = (0o755, pathlib.Path(program).read_bytes(), None)
     folders = {str(parent) for path in [*files, *(f"{path}/x" for path in [*OWNED, "tmp"])]
@@ -98,11 +112,10 @@ def make_layer(program, epoch):
     return layer.getvalue()
 
 
-def make_config(layer, version, epoch):
+def make_config(layer, architecture, version, epoch):
     created = datetime.datetime.fromtimestamp(epoch, datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
-    architecture = subprocess.run(["dpkg", "--print-architecture"], check=True, capture_output=True, text=True).stdout
     return {
-        "architecture": architecture.strip(),
+        "architecture": architecture,
         "os": "linux",
         "created": created,
         "config": {
@@ -126,12 +139,12 @@ def make_config(layer, version, epoch):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("program", "version", "epoch", "out"):
+    for name in ("program", "architecture", "version", "epoch", "out"):
         parser.add_argument(f"--{name}", required=True)
     args = parser.parse_args()
     epoch = int(args.epoch)
-    layer = make_layer(args.program, epoch)
-    config = json.dumps(make_config(layer, args.version, epoch)).encode()
+    layer = make_layer(args.program, args.architecture, epoch)
+    config = json.dumps(make_config(layer, args.architecture, args.version, epoch)).encode()
     names = f"{hashlib.sha256(config).hexdigest()}.json", f"{hashlib.sha256(layer).hexdigest()}/layer.tar"
     # A tag may not have every character of a version.
     tags = [f"holdfast:{re.sub('[^A-Za-z0-9_.-]', '-', args.version)}", "holdfast:latest"]

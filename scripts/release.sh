@@ -1,16 +1,20 @@
 #!/bin/sh
-# Makes a release in dist/: an archive, a Debian package, a container image, checksums, a list of the components (SBOM)
-# and the notes. The same commit gives the same files, wherever it is compiled, if compiler and libraries are the same.
+# Makes a release in dist/: for each architecture an archive, a Debian package, a container image and a list of the components
+# (SBOM); then one index of the images, the Helm chart, checksums and the notes.
+# The same commit gives the same files, wherever it is compiled, if compiler and libraries are the same.
 # Run it through scripts/env.sh.
 #
 #   scripts/release.sh            of the tagged version; refuses anything else
 #   scripts/release.sh untagged   of the commit of now, as a version before the next one
+#
+# ARCHITECTURES is amd64, arm64 or both (default: that of this machine, and arm64).
 set -eu
 # The modes of the files belong to the release.
 umask 022
 root=$(cd "$(dirname "$0")/.." && pwd)
 dist=$root/dist
 work=$CARGO_TARGET_DIR/dist
+native=$(dpkg --print-architecture)
 # Bytes of the program, at most.
 program_bytes_max=40000000
 
@@ -28,19 +32,15 @@ main() {
     elif ! git tag --points-at HEAD | grep -qx "v$version"; then
         fail "this commit has no tag v$version; try the recipe with: ./just release untagged"
     fi
-    rust_target=$(rustc -vV | sed -n 's/^host: //p')
-    name=holdfast-$version-linux-$(uname -m)
-    rm -rf "$dist" "$work/tree"
-    mkdir -p "$dist" "$work/tree"
+    chart_version=$(echo "$version" | tr '~' -)
+    rm -rf "$dist"
+    mkdir -p "$dist" "$work"
     notes >"$dist/notes.md"
-    compile
-    python3 scripts/sbom.py --target "$rust_target" --version "$version" --epoch "$SOURCE_DATE_EPOCH" \
-        --sbom "$dist/$name.cdx.json" --licenses "$work/tree/third-party-licenses.txt"
-    make_tree
-    make_archive
-    make_package
-    python3 scripts/image.py --program "$work/tree/holdfast" --version "$version" --epoch "$SOURCE_DATE_EPOCH" \
-        --out "$dist/$name-image.tar"
+    for architecture in ${ARCHITECTURES:-$(printf '%s\n' "$native" arm64 | uniq)}; do
+        make_for_architecture
+    done
+    python3 scripts/image-index.py --out "$dist/holdfast-$version-oci.tar" "$dist"/*-image.tar
+    pack "$work/tree/packaging/helm/holdfast" holdfast >"$dist/holdfast-$chart_version.tgz"
     (cd "$dist" && sha256sum -- * >"$work/SHA256SUMS" && mv "$work/SHA256SUMS" .)
     ls -l "$dist" >&2
 }
@@ -58,50 +58,48 @@ notes() {
         END { exit !found }' CHANGELOG.md || fail "CHANGELOG.md has no section $section"
 }
 
-# In a target folder of its own, because the paths of this machine are replaced: in Rust and in C, RocksDB included.
-compile() {
-    cargo_home=${CARGO_HOME:-$HOME/.cargo}
-    rust=$(rustc --print sysroot)
-    build=$work/build
-    flags=
-    c_flags=
-    for pair in "$root=/holdfast" "$build=/target" "$cargo_home=/cargo" "$rust=/rust"; do
-        flags="$flags\"--remap-path-prefix=$pair\","
-        c_flags="$c_flags -ffile-prefix-map=$pair"
-    done
-    CARGO_TARGET_DIR=$build ROCKSDB_LIB_DIR=$build/rocksdb CXXFLAGS=$c_flags
-    # mimalloc names the time of its compilation, and clang before 16 ignores SOURCE_DATE_EPOCH.
-    CFLAGS="$c_flags -Wno-builtin-macro-redefined -D__DATE__=__VERSION__ -D__TIME__=__VERSION__"
-    HOLDFAST_GIT_HASH=$commit HOLDFAST_RUSTC=$(rustc -V | cut -d' ' -f2)
-    (
-        export CARGO_TARGET_DIR ROCKSDB_LIB_DIR CFLAGS CXXFLAGS HOLDFAST_GIT_HASH HOLDFAST_RUSTC
-        scripts/rocksdb.sh
-        cargo build --release --locked -p holdfast-node --bin holdfast --config "target.$rust_target.rustflags=[$flags]" \
-            --config 'profile.release.debug=false' --config 'profile.release.strip="symbols"'
-    )
-    program=$build/release/holdfast
+make_for_architecture() {
+    case $native/$architecture in
+    amd64/amd64) processor=x86_64 cross="" emulator="" ;;
+    arm64/arm64) processor=aarch64 cross="" emulator="" ;;
+    amd64/arm64) processor=aarch64 cross=scripts/arm64.sh emulator="qemu-aarch64-static -L /usr/aarch64-linux-gnu" ;;
+    *) fail "a machine of $native cannot compile for $architecture" ;;
+    esac
+    [ -z "$cross" ] || scripts/release-tools.sh arm64
+    rust_target=$processor-unknown-linux-gnu
+    name=holdfast-$version-linux-$processor
+    program=$work/tree/holdfast
+    rm -rf "$work/tree"
+    mkdir "$work/tree"
+    $cross scripts/release-build.sh "$rust_target" "$program"
     size=$(stat -c %s "$program")
     [ "$size" -lt "$program_bytes_max" ] || fail "the program has $size bytes, and may have $program_bytes_max"
-    for path in "$root" "$cargo_home" "$rust"; do
-        ! grep -aoF -m 3 "$path/" "$program" >&2 || fail "the program names $path, which is a folder of this machine"
-    done
+    python3 scripts/sbom.py --target "$rust_target" --version "$version" --epoch "$SOURCE_DATE_EPOCH" \
+        --sbom "$dist/$name.cdx.json" --licenses "$work/tree/third-party-licenses.txt"
+    make_tree
+    pack "$work/tree" "$name" >"$dist/$name.tar.gz"
+    make_package
+    python3 scripts/image.py --program "$program" --architecture "$architecture" --version "$version" \
+        --epoch "$SOURCE_DATE_EPOCH" --out "$dist/$name-image.tar"
 }
 
 # What both the archive and the package have.
 make_tree() {
-    cp "$program" LICENSE packaging/holdfast.toml packaging/holdfast.service "$work/tree"
-    git archive HEAD packaging/compose packaging/kubernetes grafana | tar -C "$work/tree" -x
-    "$program" man --out "$work/tree/man"
+    cp LICENSE packaging/holdfast.toml packaging/holdfast.service "$work/tree"
+    git archive HEAD packaging/compose packaging/helm packaging/kubernetes grafana | tar -C "$work/tree" -x
+    sed -i -e '/^#/d' -e "s/0\.0\.0/$chart_version/" "$work/tree/packaging/helm/holdfast/Chart.yaml"
+    $emulator "$program" man --out "$work/tree/man"
     mkdir "$work/tree/completions"
-    "$program" completions bash >"$work/tree/completions/holdfast.bash"
-    "$program" completions zsh >"$work/tree/completions/_holdfast"
-    "$program" completions fish >"$work/tree/completions/holdfast.fish"
+    $emulator "$program" completions bash >"$work/tree/completions/holdfast.bash"
+    $emulator "$program" completions zsh >"$work/tree/completions/_holdfast"
+    $emulator "$program" completions fish >"$work/tree/completions/holdfast.fish"
     chmod -R u=rwX,go=rX "$work/tree"
 }
 
-make_archive() {
-    tar -C "$work/tree" --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --format=gnu \
-        --transform "s|^\.|$name|" -c . | gzip -n9 >"$dist/$name.tar.gz"
+# Prints an archive of the folder $1, which is called $2 there. Links become files.
+pack() {
+    tar -C "$1" --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --format=gnu \
+        --dereference --hard-dereference --transform "s|^\.|$2|" -c . | gzip -n9
 }
 
 make_package() {
@@ -125,7 +123,7 @@ make_package() {
     cat >"$package/DEBIAN/control" <<TEXT
 Package: holdfast
 Version: $version
-Architecture: $(dpkg --print-architecture)
+Architecture: $architecture
 Maintainer: The Holdfast contributors
 Installed-Size: $(du -sk --apparent-size "$package" | cut -f1)
 Depends: $(libraries), passwd
@@ -145,7 +143,13 @@ TEXT
 libraries() {
     mkdir -p "$work/libraries/debian"
     echo "Source: holdfast" >"$work/libraries/debian/control"
-    (cd "$work/libraries" && dpkg-shlibdeps -O "$program" 2>/dev/null) | sed 's/^shlibs:Depends=//'
+    if [ -z "$cross" ]; then
+        (cd "$work/libraries" && dpkg-shlibdeps -O "$program" 2>/dev/null)
+    else
+        # The packages of the cross compiler have other names, and give no version for libstdc++.
+        (cd "$work/libraries" && DEB_HOST_ARCH=arm64 dpkg-shlibdeps -O -l/usr/aarch64-linux-gnu/lib "$program" 2>/dev/null) |
+            sed -E "s/:arm64|-arm64-cross//g; s/(libstdc\+\+6)(,|$)/\1 (>= $(aarch64-linux-gnu-gcc -dumpversion))\2/"
+    fi | sed 's/^shlibs:Depends=//'
 }
 
 main "$@"

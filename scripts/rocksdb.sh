@@ -74,9 +74,10 @@ crate_folder() {
     echo "$folder"
 }
 
-# The same instructions that .cargo/config.toml allows to Rust.
+# The same instructions that .cargo/config.toml allows to Rust. ROCKSDB_CROSS names another processor, for clang.
 processor_flags() {
-    case $(uname -m) in
+    [ -z "${ROCKSDB_CROSS:-}" ] || echo "--target=$ROCKSDB_CROSS-linux-gnu"
+    case ${ROCKSDB_CROSS:-$(uname -m)} in
     x86_64) echo "-msse4.2 -mpclmul" ;;
     aarch64) echo "-march=armv8-a+crc+crypto" ;;
     esac

@@ -44,7 +44,7 @@ def wait_until(what, is_true):
 
 
 class Image:
-    """An unpacked image archive."""
+    """An unpacked image archive. One for arm64 runs under qemu-user on other machines."""
 
     def __init__(self, archive, folder):
         self.root = pathlib.Path(folder) / "root"
@@ -52,10 +52,14 @@ class Image:
         with tarfile.open(archive) as tar:
             manifest, = json.load(tar.extractfile("manifest.json"))
             self.tags = manifest["RepoTags"]
-            self.settings = json.load(tar.extractfile(manifest["Config"]))["config"]
+            config = json.load(tar.extractfile(manifest["Config"]))
+            self.settings = config["config"]
             for layer in manifest["Layers"]:
                 with tarfile.open(fileobj=tar.extractfile(layer)) as files:
                     files.extractall(self.root)
+        if config["architecture"] != run("dpkg", "--print-architecture").strip():
+            shutil.copy(shutil.which("qemu-aarch64-static"), self.root / "qemu")
+            self.settings["Entrypoint"].insert(0, "/qemu")
         # A runtime creates these.
         for name in ("proc", "dev"):
             (self.root / name).mkdir(exist_ok=True)

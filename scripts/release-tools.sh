@@ -1,0 +1,81 @@
+#!/bin/sh
+# Installs what only releases and their tests need. If nothing is missing, it prints nothing.
+#
+#   scripts/release-tools.sh arm64   the cross compilers, Rust's library for arm64, and qemu-user
+#   scripts/release-tools.sh test    skopeo and qemu-user; helm and a control plane of Kubernetes, into .tools/helm
+set -eu
+root=$(cd "$(dirname "$0")/.." && pwd)
+tools=$root/.tools
+rust_target=aarch64-unknown-linux-gnu
+
+main() {
+    mkdir -p "$tools"
+    case ${1:-} in
+    arm64)
+        need_debian clang++ clang
+        need_debian aarch64-linux-gnu-g++ g++-aarch64-linux-gnu
+        need_debian qemu-aarch64-static qemu-user-static
+        need_rust_for_arm64
+        ;;
+    test)
+        need_debian skopeo skopeo
+        need_debian qemu-aarch64-static qemu-user-static
+        need_control_plane
+        ;;
+    *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
+    esac
+}
+
+say() { echo "set-up: $*" >&2; }
+have() { command -v "$1" >/dev/null 2>&1; }
+
+# The program $1, from the package $2.
+need_debian() {
+    have "$1" && return
+    say "installing with apt-get (once): $2"
+    apt_get install -y --no-install-recommends "$2" && return
+    apt_get update && apt_get install -y --no-install-recommends "$2" && return
+    say "apt-get could not install $2 (details in .tools/apt.log)"
+    exit 1
+}
+
+apt_get() {
+    set -- env DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=600 "$@"
+    [ "$(id -u)" = 0 ] || set -- sudo "$@"
+    "$@" >"$tools/apt.log" 2>&1
+}
+
+# Packages of conda-forge, in .tools/$1.
+need_conda() {
+    folder=$tools/$1 && shift
+    [ "$(cat "$folder/installed" 2>/dev/null)" != "$*" ] || return 0
+    say "installing from conda-forge into .tools (once): $*"
+    rm -rf "$folder"
+    micromamba create --yes --override-channels -c conda-forge -p "$folder" "$@" >"$tools/micromamba.log" 2>&1 || {
+        say "micromamba could not install them (details in .tools/micromamba.log)"
+        exit 1
+    }
+    echo "$*" >"$folder/installed"
+}
+
+# A library fits only its own compiler, so that of conda-forge comes with one: the oldest that Cargo.toml allows.
+need_rust_for_arm64() {
+    [ ! -d "$(rustc --print target-libdir --target "$rust_target")" ] || return 0
+    if have micromamba; then
+        version=$(sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' "$root/Cargo.toml")
+        need_conda rust-arm64 --no-deps "rust=$version" "rust-std-$rust_target=$version" "rust-std-x86_64-unknown-linux-gnu=$version"
+    else
+        rustup target add "$rust_target"
+    fi
+}
+
+need_control_plane() {
+    have helm && have kubectl && have kube-apiserver && have kube-controller-manager && have etcd && return
+    have micromamba || {
+        say "install micromamba, or put helm, kubectl, kube-apiserver, kube-controller-manager and etcd on the PATH"
+        exit 1
+    }
+    need_conda helm kubernetes-helm=4.2.0 kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+}
+
+main "$@"
