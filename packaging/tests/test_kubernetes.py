@@ -129,10 +129,9 @@ def test_pods_start_in_any_order_change_their_addresses_and_are_scaled(make, net
     wait_until("all are alive", lambda: [state for state, _ in pods.nodes().values()] == ["alive"] * 3)
 
     # From three to five, and back.
+    # One at a time: node 4 would be refused after node 5.
     for number in (3, 4):
-        pods.start(number)
-    for number in (3, 4):
-        pods.running[number].wait_ready()
+        pods.start(number).wait_ready()
     wait_until("five nodes vote", lambda: sorted(pods.nodes()) == [1, 2, 3, 4, 5]
                and all(votes > 0 for _, votes in pods.nodes().values()))
     for number in (4, 3):
