@@ -85,13 +85,13 @@ fix:
 build: rocksdb
     {{env}} cargo build --release -p holdfast-node -p holdfast-chaos --bins
 
-# Make a release of the tagged version in dist/: archive, Debian package, container image, checksums, SBOM, notes
+# Make a release of the tagged version in dist/, also for arm64: archives, Debian packages, images, Helm chart, checksums, SBOM, notes
 release *args:
     @scripts/tools.sh build
     @scripts/tools.sh release
     {{env}} scripts/release.sh {{args}}
 
-# Try what `release` has made: the package on a new minimal Debian, then image, compose file and Kubernetes manifests
+# Try what `release` has made: the package on a new minimal Debian, then image, compose file, Kubernetes manifests, Helm chart and arm64
 release-test *args:
     @scripts/tools.sh test
     @scripts/tools.sh containers

@@ -231,6 +231,11 @@ need_console_tools() {
         pip_install_or_get_pip "$tools/playwright" -r "$wanted" || refuse python3 python3-pip
         cp "$wanted" "$tools/playwright/requirements.txt"
     fi
+    [ -d "$tools/oidc/node_modules/oidc-provider" ] ||
+        npm_or_get_it install --no-audit --no-fund --ignore-scripts --prefix "$tools/oidc" oidc-provider@8.8.1 >"$tools/npm.log" 2>&1 || {
+        say "npm could not install oidc-provider (details in .tools/npm.log)"
+        exit 1
+    }
     axe=4.14.1
     grep -qs "\"version\": \"$axe\"" "$tools/axe/node_modules/axe-core/package.json" && return
     say "installing axe-core into .tools (once)"

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use holdfast_cluster::link::cert::{self, CertError};
 use holdfast_log::NodeId;
 use holdfast_node::admin::{self, AccessCommandError, ApiArgs, ApiClient, CallError, UserChange};
@@ -17,28 +17,31 @@ use holdfast_node::cli::{
 use holdfast_node::config::Config;
 use holdfast_node::passwd::{self, Change, PasswdError};
 use holdfast_node::{backup, recover};
-use holdfast_node_api::format::printable_lines;
 use holdfast_node_cli::ImportCommand;
 use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, store};
+use holdfast_node_cli::commands::{access::table, status::check};
+use holdfast_node_cli::help::arrange;
 use holdfast_node_import::emqx;
 use serde_json::json;
 
 mod start;
 mod log_output;
 mod log_filter;
+mod output;
+
+use output::{
+    FAILED, MISUSED, SUCCESS, print, print_bytes, print_error, print_line, print_misuse, with_api,
+    with_report,
+};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Exit code after success, or after a requested stop.
-const SUCCESS: u8 = 0;
-/// Exit code after a failure.
-const FAILED: u8 = 1;
-/// Exit code for invalid settings or arguments.
-const MISUSED: u8 = 2;
-
 fn main() -> ExitCode {
-    ExitCode::from(run(Cli::parse().command))
+    let Cli { command, json } =
+        Cli::from_arg_matches(&arrange(Cli::command()).get_matches()).unwrap_or_else(|error| error.exit());
+    output::set_json(json);
+    ExitCode::from(run(command))
 }
 
 /// Runs a command, and returns its exit code.
@@ -48,31 +51,33 @@ fn run(command: Command) -> u8 {
             Ok(config) => start::run(&config),
             Err(mistakes) => print_misuse(&mistakes),
         },
-        Command::CheckConfig { config } => match Config::check_file(&config) {
-            Ok(config) => {
-                let faults = certificate_faults(&config);
-                faults.iter().map(|fault| print_error(&chain(fault), MISUSED)).max().unwrap_or(SUCCESS)
-            }
-            Err(mistakes) => print_misuse(&mistakes),
-        },
-        Command::Status { api } => with_api(&api, admin::status),
-        Command::Ready { api } => with_api(&api, admin::ready),
-        Command::HandOver { wait, api } => with_api(&api, |api| {
-            admin::hand_over(api, Duration::from_secs(wait), &mut |line| print_line(line))
-        }),
+        Command::CheckConfig { config } => check_config(&config),
+        Command::Status { check: true, api } => check_status(&api),
+        Command::Status { api, .. } => with_api(&api, admin::status),
+        Command::Ready { api } => {
+            api.of_one_node().map_or_else(|error| print_misuse(&error), |api| with_api(&api, admin::ready))
+        }
+        Command::HandOver { wait, api } => hand_over(&api, Duration::from_secs(wait)),
+        Command::Resource(command) => with_api(command.api(), |api| command.run(api)),
+        Command::Subscribe { args, api } => {
+            exit_code(ApiClient::new(&api).and_then(|api| args.run(&api, print)))
+        }
+        Command::Context { command } => exit_code(
+            command.run().map(|all| print(&table(&all, &["name", "current", "http", "token_file"]), &all)),
+        ),
         Command::Messages { args, api } => with_api(&api, |api| args.run(api)),
         Command::Trace { args, api } => with_api(&api, |api| args.run(api)),
         Command::Clients { args, api } => with_api(&api, |api| args.run(api)),
         Command::Topics { args, api } => with_api(&api, |api| args.run(api)),
         Command::Publish { args, api } => with_api(&api, |api| args.run(api)),
-        Command::Drain { node, undo, wait, api } => with_api(&api, |api| {
+        Command::Drain { node, undo, wait, api } => with_report(&api, |api| {
             if undo {
                 return admin::undrain(api, node);
             }
             admin::drain(api, node, Duration::from_secs(wait), &mut |line| print_line(line))
         }),
         Command::Placement(command) => change_placement(command),
-        Command::Remove { node, force, wait, api } => with_api(&api, |api| {
+        Command::Remove { node, force, wait, api } => with_report(&api, |api| {
             admin::remove(api, node, force, Duration::from_secs(wait), &mut |line| print_line(line))
         }),
         Command::Admin { command, api } => with_api(&api, |api| command.run(api, read_password_text)),
@@ -80,34 +85,76 @@ fn run(command: Command) -> u8 {
         Command::Backup(args) => save_backup(&args),
         Command::Recover(args) => recover(args),
         Command::Convert { data_dir, other_dir } => convert(&data_dir, &other_dir),
-        Command::Passwd { file, name, password_stdin, remove } => {
-            let change = match (remove, password_stdin) {
-                (true, _) => Ok(Change::Remove),
-                (false, true) => read_password().map(Change::Set),
-                (false, false) => Ok(Change::Generate),
-            };
-            match change {
-                Ok(change) => change_password(&file, &name, change),
-                Err(error) => print_error(&error, FAILED),
-            }
+        Command::Passwd { file, name, remove: true, .. } => change_password(&file, &name, Change::Remove),
+        Command::Passwd { file, name, password_stdin: false, .. } => {
+            change_password(&file, &name, Change::Generate)
         }
+        Command::Passwd { file, name, .. } => match read_password() {
+            Ok(password) => change_password(&file, &name, Change::Set(password)),
+            Err(error) => print_error(&error, FAILED),
+        },
         Command::Cert { command } => certificates(&command),
         Command::User { api, command } => with_api(&api, |api| user(api, command)),
         Command::Role { api, command } => with_api(&api, |api| role(api, command)),
         Command::Block { api, command } => with_api(&api, |api| block(api, command)),
+        Command::Access { api, command: command @ AccessCommand::Import { .. } } => {
+            with_report(&api, |api| access(api, command))
+        }
         Command::Access { api, command } => with_api(&api, |api| access(api, command)),
         Command::Import { command, dry_run } => import(command, dry_run),
         Command::Integration { api, command } => with_api(&api, |api| command.run(api)),
         Command::Completions { shell } => print_bytes(&completions(Cli::command(), shell)),
-        Command::Man { out } => match write_manual(Cli::command(), &out) {
+        Command::Man { out } => match write_manual(arrange(Cli::command()), &out) {
             Ok(()) => SUCCESS,
             Err(error) => print_error(&format!("cannot write to {}: {error}", out.display()), FAILED),
         },
-        Command::Version => {
-            print_line(&version_text(holdfast_cluster::FORMAT, holdfast_node::state::meta::LEVEL));
-            SUCCESS
-        }
+        Command::Version => version(),
     }
+}
+
+fn exit_code<T>(result: Result<T, CallError>) -> u8 {
+    result.map_or_else(|error| print_error(&chain(&error), FAILED), |_| SUCCESS)
+}
+
+fn check_config(file: &Path) -> u8 {
+    match Config::check_file(file) {
+        Ok(config) => certificate_faults(&config)
+            .iter()
+            .map(|fault| print_error(&chain(fault), MISUSED))
+            .max()
+            .unwrap_or(SUCCESS),
+        Err(mistakes) => print_misuse(&mistakes),
+    }
+}
+
+fn check_status(args: &ApiArgs) -> u8 {
+    let mut code = 3;
+    with_api(args, |api| {
+        let result = check(api);
+        code = match &result {
+            Ok((_, code)) => *code,
+            Err(CallError::NotReady(_)) => 2,
+            Err(_) => 3,
+        };
+        result.map(|(text, _)| text)
+    });
+    code
+}
+
+fn hand_over(args: &ApiArgs, wait: Duration) -> u8 {
+    match args.of_one_node() {
+        Ok(args) => with_report(&args, |api| admin::hand_over(api, wait, &mut print_line)),
+        Err(error) => print_misuse(&error),
+    }
+}
+
+fn version() -> u8 {
+    let (format, level) = (holdfast_cluster::FORMAT, holdfast_node::state::meta::LEVEL);
+    print(
+        &version_text(format, level),
+        &json!({ "version": env!("CARGO_PKG_VERSION"), "storage_format": format, "feature_level": level }),
+    );
+    SUCCESS
 }
 
 fn user(api: &ApiClient, command: UserCommand) -> Result<String, AccessCommandError> {
@@ -194,9 +241,9 @@ fn import(command: ImportCommand, dry_run: bool) -> u8 {
         }
         ImportCommand::Mosquitto(args) => holdfast_node::import::import_mosquitto(&args, dry_run, print_line)
             .map_or_else(|error| print_error(&error, FAILED), |()| SUCCESS),
-        ImportCommand::Emqx { args, api } => with_api(&api, |api| store(api, emqx::read(&args), dry_run)),
+        ImportCommand::Emqx { args, api } => with_report(&api, |api| store(api, emqx::read(&args), dry_run)),
         ImportCommand::Tbmq { file, allow_no_password, api } => {
-            with_api(&api, |api| store(api, plan_tbmq(&file, allow_no_password), dry_run))
+            with_report(&api, |api| store(api, plan_tbmq(&file, allow_no_password), dry_run))
         }
     }
 }
@@ -260,26 +307,10 @@ fn read_password_text() -> std::io::Result<String> {
 fn change_password(file: &Path, name: &str, change: Change) -> u8 {
     match passwd::change(file, name, change) {
         Ok(generated) => {
-            generated.iter().for_each(|password| print_line(password));
+            print(generated.as_deref().unwrap_or_default(), &json!({ "user": name, "password": generated }));
             SUCCESS
         }
         Err(error @ (PasswdError::Name(_) | PasswdError::Empty)) => print_misuse(&error),
-        Err(error) => print_error(&chain(&error), FAILED),
-    }
-}
-
-/// Runs a command that uses the API of a running node, and prints its result.
-fn with_api<E: std::error::Error + From<CallError>>(
-    args: &ApiArgs,
-    run: impl FnOnce(&ApiClient) -> Result<String, E>,
-) -> u8 {
-    match ApiClient::new(args).map(ApiClient::asking_on_a_terminal).map_err(E::from).and_then(|api| run(&api))
-    {
-        Ok(text) if text.is_empty() => SUCCESS,
-        Ok(text) => {
-            print_line(&text);
-            SUCCESS
-        }
         Err(error) => print_error(&chain(&error), FAILED),
     }
 }
@@ -306,16 +337,16 @@ fn save_backup(args: &BackupArgs) -> u8 {
 
 fn recover(args: RecoverArgs) -> u8 {
     let RecoverArgs { data_dir, write_list, lists, lost, other_dir, out, i_accept_data_loss } = args;
-    let result = match (other_dir.is_empty(), i_accept_data_loss) {
-        _ if let Some(file) = write_list => recover::write_list(&data_dir, &file),
-        (_, true) if !lists.is_empty() => recover::recover_in_place(&data_dir, &lists, &lost),
-        (_, false) if !lists.is_empty() => recover::report_in_place(&data_dir, &lists, &lost),
-        (true, true) => recover::recover_as_single_node(&data_dir),
-        (true, false) => recover::report(&data_dir),
-        (false, true) if out.is_none() => {
+    let result = match (write_list, other_dir.is_empty(), i_accept_data_loss) {
+        (Some(file), ..) => recover::write_list(&data_dir, &file),
+        (None, _, true) if !lists.is_empty() => recover::recover_in_place(&data_dir, &lists, &lost),
+        (None, _, false) if !lists.is_empty() => recover::report_in_place(&data_dir, &lists, &lost),
+        (None, true, true) => recover::recover_as_single_node(&data_dir),
+        (None, true, false) => recover::report(&data_dir),
+        (None, false, true) if out.is_none() => {
             return print_misuse(&"with --other-dir, name a new directory in --out");
         }
-        (false, _) => recover::merge(&[vec![data_dir], other_dir].concat(), out.as_deref()),
+        (None, false, _) => recover::merge(&[vec![data_dir], other_dir].concat(), out.as_deref()),
     };
     match result {
         Ok(report) => {
@@ -335,28 +366,4 @@ fn convert(data_dir: &Path, others: &[std::path::PathBuf]) -> u8 {
         }
         Err(error) => print_error(&chain(&error), if error.is_misuse() { MISUSED } else { FAILED }),
     }
-}
-
-fn print_misuse(what: &dyn std::fmt::Display) -> u8 {
-    print_error(what, MISUSED)
-}
-
-fn print_error(what: &dyn std::fmt::Display, code: u8) -> u8 {
-    use std::io::Write;
-    // Nothing can be reported if standard error is closed.
-    let _ = writeln!(std::io::stderr(), "holdfast: {}", printable_lines(&what.to_string()));
-    code
-}
-
-fn print_bytes(what: &[u8]) -> u8 {
-    use std::io::Write;
-    // The reader may have closed standard output.
-    let _ = std::io::stdout().write_all(what);
-    SUCCESS
-}
-
-fn print_line(what: &str) {
-    use std::io::Write;
-    // The reader may have closed standard output.
-    let _ = writeln!(std::io::stdout(), "{}", printable_lines(what.trim_end()));
 }

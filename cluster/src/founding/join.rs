@@ -148,6 +148,8 @@ impl JoinAnswer {
 pub struct JoinClient {
     cluster_id: String,
     request: JoinRequest,
+    /// Node numbers to request after a refusal, lowest first.
+    spare_numbers: BTreeSet<u64>,
     seeds: Vec<String>,
     dir: PathBuf,
     next: usize,
@@ -178,6 +180,7 @@ impl JoinClient {
         Ok(Self {
             cluster_id,
             request,
+            spare_numbers: BTreeSet::new(),
             seeds,
             dir,
             next,
@@ -187,6 +190,13 @@ impl JoinClient {
             next_report_ms: None,
             last_reason,
         })
+    }
+
+    /// Lets the node request the next higher of `numbers` whenever the cluster refuses one.
+    #[must_use]
+    pub fn with_spare_numbers(mut self, numbers: impl IntoIterator<Item = u64>) -> Self {
+        self.spare_numbers = numbers.into_iter().filter(|number| *number > self.request.node).collect();
+        self
     }
 
     /// Handles answers and sends the next request. To be called about ten times a second until it returns the
@@ -270,7 +280,14 @@ impl JoinClient {
                 return Ok(Some(joined));
             }
             Some(JoinOutcome::Refused(reason)) => {
-                return Err(JoinError::Refused { cluster_id: self.cluster_id.clone(), reason });
+                let Some(spare) = self.spare_numbers.pop_first() else {
+                    return Err(JoinError::Refused { cluster_id: self.cluster_id.clone(), reason });
+                };
+                self.request.node = spare;
+                self.last_reason = format!("asking for the spare number {spare}");
+                // A late refusal of the old number must not use up another one.
+                self.unanswered.clear();
+                self.next_ask_ms = 0;
             }
             // Ask another seed next: a drained node, for example, never serves again by itself.
             Some(JoinOutcome::Wait(why)) => {
@@ -368,6 +385,30 @@ mod tests {
         }
         assert_eq!(asked, ["drained", "late", "well", "frozen", "drained", "late", "well", "frozen"]);
         assert_eq!(client.unanswered, BTreeSet::from([3, 7]), "the frozen one has not answered");
+    }
+
+    #[test]
+    fn each_refused_number_is_followed_by_one_spare_number_until_none_is_left() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let request = JoinRequest::new("kelp".to_owned(), Some(2), "a:9".to_owned());
+        let client = JoinClient::new(
+            "reef".to_owned(),
+            request,
+            vec!["a:1".to_owned()],
+            "a:1",
+            dir.path().join("data"),
+        );
+        let mut client = client.expect("written").with_spare_numbers([202, 2, 102]);
+        let refusal = || Ok(Frame::App(JoinAnswer::new(JoinOutcome::Refused("taken".to_owned())).encode()));
+        for (token, spare) in [(0, 102), (2, 202)] {
+            client.on_asked(token);
+            client.on_asked(token + 1);
+            client.on_answer(token, refusal()).expect("a spare number");
+            client.on_answer(token + 1, refusal()).expect("a late answer");
+            assert_eq!(client.request.node, spare);
+        }
+        client.on_asked(4);
+        client.on_answer(4, refusal()).expect_err("no number is left");
     }
 
     #[test]

@@ -163,6 +163,13 @@ pub(super) fn node_of_uri(uri: &str) -> Option<NodeId> {
     (number != 0 && node_uri(node) == uri).then_some(node)
 }
 
+/// Node that the DNS name `node-N.holdfast.invalid` names, for issuers that cannot write a URI, such as Helm. `None` for any
+/// other name. No host has such a name (RFC 6761, 6.4).
+pub(super) fn node_of_dns_name(name: &str) -> Option<NodeId> {
+    let number = name.strip_prefix("node-")?.strip_suffix(".holdfast.invalid")?;
+    node_of_uri(&format!("{NODE_URI}{number}"))
+}
+
 fn authority(name: &str) -> Result<CertificateParams, CertError> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name.push(DnType::CommonName, name);
@@ -243,6 +250,20 @@ mod tests {
         assert!(matches!(write_server_files(dir.path(), &hosts), Err(CertError::Exists(_))));
         fs::remove_file(dir.path().join("ca.key")).expect("it is there");
         assert!(matches!(write_client_files(dir.path(), "eel"), Err(CertError::Read { .. })));
+    }
+
+    #[test]
+    fn only_the_reserved_dns_name_names_a_node() {
+        assert_eq!(node_of_dns_name("node-12.holdfast.invalid"), Some(NodeId::new(12)));
+        for name in [
+            "node-0.holdfast.invalid",
+            "node-01.holdfast.invalid",
+            "*.holdfast.invalid",
+            "node-1",
+            "node-1.holdfast.invalid.example",
+        ] {
+            assert_eq!(node_of_dns_name(name), None, "{name}");
+        }
     }
 
     #[test]

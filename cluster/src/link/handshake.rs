@@ -103,7 +103,8 @@ async fn send_hello(
 ) -> Result<IdentifiedConnection, ConnectionFailure> {
     let local_node = shared.local_node();
     let (mut send, recv) = connection.open_bi().await?;
-    send.write_all(&frame::seal(&Hello::new(&local_node, purpose))?).await?;
+    let greeting = Hello { expected_node_id: expected.map(NodeId::get), ..Hello::new(&local_node, purpose) };
+    send.write_all(&frame::seal(&greeting)?).await?;
     let mut reader = FrameReader::new(recv, HELLO_BYTES_MAX);
     let hello: Hello = frame::open(reader.next().await?.ok_or(CloseCode::Timeout)?)?;
     hello.check(&local_node, &shared.certificates.allowed_nodes(&connection))?;

@@ -55,6 +55,9 @@ pub(super) struct Hello {
     pub address: String,
     #[prost(enumeration = "Purpose", tag = "8")]
     pub purpose: i32,
+    /// Node that the dialer wants. A new node at the address of a dead one must not take such a connection for its own.
+    #[prost(uint64, optional, tag = "9")]
+    pub expected_node_id: Option<u64>,
 }
 
 /// Nodes that a certificate is valid for.
@@ -78,6 +81,7 @@ impl Hello {
             start_number: local_node.start_number,
             address: local_node.address.clone(),
             purpose: purpose as i32,
+            expected_node_id: None,
         }
     }
 
@@ -107,6 +111,9 @@ impl Hello {
                 }
                 if self.node() == Some(*node) && self.node_uuid != local_node.node_uuid {
                     return Err(CloseCode::SameId);
+                }
+                if self.expected_node_id.is_some_and(|expected| expected != node.get()) {
+                    return Err(CloseCode::OtherNode);
                 }
             }
             None if self.purpose != Purpose::Ask as i32 => return Err(CloseCode::Blank),

@@ -19,7 +19,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
-use super::cert::node_of_uri;
+use super::cert::{node_of_dns_name, node_of_uri};
 use super::hello::AllowedNodes;
 use crate::files::pem;
 
@@ -132,8 +132,9 @@ impl Certificates {
 
 /// Nodes that a certificate names.
 fn nodes_of(certificate: &CertificateDer<'_>) -> Vec<NodeId> {
-    let parsed = webpki::EndEntityCert::try_from(certificate);
-    parsed.map(|parsed| parsed.valid_uri_names().filter_map(node_of_uri).collect()).unwrap_or_default()
+    let Ok(parsed) = webpki::EndEntityCert::try_from(certificate) else { return Vec::new() };
+    let by_uri = parsed.valid_uri_names().filter_map(node_of_uri);
+    by_uri.chain(parsed.valid_dns_names().filter_map(node_of_dns_name)).collect()
 }
 
 impl CertFiles {

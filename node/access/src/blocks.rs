@@ -174,6 +174,38 @@ impl Blocks {
         found.chain(self.by_address(client.address)).find(|block| block.is_valid(now))
     }
 
+    /// Kind and value of a block in force for a client, as far as its names are known.
+    #[doc(hidden)]
+    pub fn name_for(
+        &self,
+        client_id: &str,
+        user: Option<&str>,
+        address: Option<IpAddr>,
+        now: u64,
+    ) -> Option<(&'static str, String)> {
+        let named = [
+            ("client_id", self.client_ids.get_key_value(client_id)),
+            ("user", user.and_then(|user| self.users.get_key_value(user))),
+        ];
+        let named =
+            named.into_iter().filter_map(|(kind, found)| Some((kind, found?.0.to_string(), found?.1)));
+        let patterns = self
+            .patterns
+            .iter()
+            .filter(|(_, (pattern, _))| pattern.is_match(client_id))
+            .map(|(text, (_, block))| ("pattern", text.to_string(), block));
+        let networks = self
+            .networks
+            .iter()
+            .filter(|(network, _)| address.is_some_and(|address| network.contains(&address.to_canonical())))
+            .map(|(network, block)| ("address", network.to_string(), block));
+        named
+            .chain(patterns)
+            .chain(networks)
+            .find(|(.., block)| block.is_valid(now))
+            .map(|(kind, value, _)| (kind, value))
+    }
+
     /// Whether no client of this address may connect at this time, ms since 1970.
     pub fn is_address_blocked(&self, address: IpAddr, now: u64) -> bool {
         self.by_address(address).any(|block| block.is_valid(now))

@@ -318,6 +318,40 @@ impl SecurityContext {
         last.allowed = allowed;
     }
 
+    /// The rule that keeps it from publishing to a topic, for operators.
+    #[doc(hidden)]
+    pub fn publish_refusal(&self, topic: &str) -> String {
+        let source = match (&self.rules, &self.principal.rights) {
+            _ if is_reserved(topic) || self.is_outside_mount_point(topic) => {
+                return "the topic is reserved".to_owned();
+            }
+            (ClientRules::Roles(_), Rights::Roles(names)) if names.is_empty() => {
+                return "it has no role".to_owned();
+            }
+            (ClientRules::Roles(_), Rights::Roles(names)) => format!("the role {}", names.join(" or ")),
+            (ClientRules::Roles(_), Rights::File) => "the role anonymous".to_owned(),
+            (ClientRules::Roles(_), _) => "the client or its roles".to_owned(),
+            _ => "access.acl_file".to_owned(),
+        };
+        let denying = match &self.rules {
+            ClientRules::Roles(roles)
+                if roles.decide(Action::Publish, topic) != Verdict::NoRule
+                    && roles.denying(topic).is_none() =>
+            {
+                return format!("an ordered rule of {source} denies it");
+            }
+            ClientRules::Roles(roles) => roles.denying(topic),
+            ClientRules::File { own, filled } => {
+                own.denying(filled, topic).or_else(|| self.policy.acl()?.everybody.denying(&[], topic))
+            }
+            ClientRules::None => None,
+        };
+        denying.map_or_else(
+            || format!("no rule of {source} allows it"),
+            |filter| format!("the rule `deny {filter}` of {source}"),
+        )
+    }
+
     fn may_receive(&self, topic: &str) -> bool {
         self.decide(Action::Subscribe, topic)
     }

@@ -76,7 +76,8 @@ impl ForeignHash {
                 (Method::pbkdf2(name, iterations, digest)?, salts.collect(), digest)
             }
             ["PBKDF2", ..] => return Err(HashFault::Damaged),
-            ["", name, cost, salt, digest] if let Some(name) = name.strip_prefix("pbkdf2-") => {
+            ["", name, cost, salt, digest] if name.starts_with("pbkdf2-") => {
+                let name = &name["pbkdf2-".len()..];
                 let iterations = cost.split(',').find_map(|part| part.strip_prefix("i=")).unwrap_or_default();
                 (Method::pbkdf2(name, iterations, digest)?, vec![decode(salt)?], digest)
             }

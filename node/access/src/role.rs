@@ -84,6 +84,14 @@ impl Role {
         by_rules
     }
 
+    /// The filter of a rule that denies publishing to a topic. `filled` are further rules, those of one client.
+    pub(crate) fn denying<'a>(&'a self, filled: &'a [Rule], topic: &str) -> Option<&'a str> {
+        let denies = |rule: &&Rule| {
+            !rule.allows && rule.actions.include(Action::Publish) && matches_filter(&rule.filter, topic)
+        };
+        self.rules.iter().chain(filled).find(denies).map(|rule| &*rule.filter)
+    }
+
     /// Decides about a subscription to a Topic Filter without Share Name.
     pub(crate) fn decide_filter(&self, filter: &str) -> FilterVerdict {
         let mut verdict = decide_filter(&self.rules, filter);

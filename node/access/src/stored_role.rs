@@ -150,7 +150,10 @@ impl StoredRole {
 /// Adds a rule to `templates` if it has placeholders, and else to `rules`.
 fn compile(rule: Rule, escapes: bool, rules: &mut Vec<Rule>, templates: &mut Vec<Template>) {
     match Template::parse(&rule, MARKS) {
-        Some(template) if escapes => templates.push_mut(template).unescape(),
+        Some(mut template) if escapes => {
+            template.unescape();
+            templates.push(template);
+        }
         Some(template) => templates.push(template),
         None if escapes => rules.push(Rule { filter: unescape(&rule.filter), ..rule }),
         None => rules.push(rule),
@@ -170,6 +173,11 @@ pub(crate) struct ClientRoles {
 }
 
 impl ClientRoles {
+    /// The filter of a rule that denies publishing to a topic.
+    pub(crate) fn denying(&self, topic: &str) -> Option<&str> {
+        self.roles.iter().find_map(|stored| stored.role.denying(&self.filled, topic))
+    }
+
     /// Fills in the names of a client.
     ///
     /// # Errors

@@ -48,9 +48,10 @@ impl<'a> Subject<'a> {
             Some(("credential", rest)) => SubjectUser::Credential(rest),
             Some(("imported", name)) => SubjectUser::Imported(name),
             Some(("provider", rest)) => SubjectUser::Provider(rest),
-            Some(("file", rest)) if let Some((listener, name)) = rest.split_once(':') => {
-                SubjectUser::File { listener: Some(listener), name }
-            }
+            Some(("file", rest)) => match rest.split_once(':') {
+                Some((listener, name)) => SubjectUser::File { listener: Some(listener), name },
+                None => SubjectUser::File { listener: None, name: text },
+            },
             _ => SubjectUser::File { listener: None, name: text },
         };
         Self { mount_point, user }

@@ -66,7 +66,12 @@ pub fn open(listener: TcpListener, api: ApiState) -> io::Result<HttpServer> {
     let address = listener.local_addr()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = oneshot::channel();
-    let serve = move || runtime.block_on(serve(listener, api, stopped));
+    let serve = move || {
+        let result = runtime.block_on(serve(listener, api, stopped));
+        // A call to another server, or a disk that hangs, must not delay the stop.
+        runtime.shutdown_background();
+        result
+    };
     let thread = std::thread::Builder::new().name("admin".into()).spawn(serve)?;
     Ok(HttpServer { address, stop, thread })
 }
@@ -107,7 +112,7 @@ async fn serve(listener: TcpListener, mut api: ApiState, stopped: oneshot::Recei
         }
     };
     let first_admin = async {
-        first_admin::create(api, is_reachable).await;
+        first_admin::create(Arc::clone(&api), is_reachable).await;
         std::future::pending().await
     };
     tokio::select! {
@@ -119,6 +124,7 @@ async fn serve(listener: TcpListener, mut api: ApiState, stopped: oneshot::Recei
     }
     drop(listener);
     // A longer request is aborted, so that no client delays the stop.
-    let _ = tokio::time::timeout(STOP_MAX, server.finish()).await;
+    let _ =
+        tokio::time::timeout(STOP_MAX, async { tokio::join!(server.finish(), api.monitor.save(true)) }).await;
     Ok(())
 }

@@ -58,6 +58,9 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
         NodeQuestion::Subscriptions(search) => {
             json(&api.ask(|reply| Query::Status(StatusQuery::Subscriptions { search, reply })).await?)
         }
+        NodeQuestion::Drops(reason) => json(&clients::drops::of_this_node(api, &reason).await?),
+        NodeQuestion::Publishers(wanted) => json(&api.shared().await?.client_log.publisher_names(wanted)),
+        NodeQuestion::History(question) => json(&api.monitor.history(question).await),
         NodeQuestion::Description => json(&api.node.get()?.description),
         NodeQuestion::Refusals { forget } => json(&refusals::of_this_node(api, forget).await?),
         NodeQuestion::ChangeSubscription(change) => json(&clients::actions::change_here(api, change).await?),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_node_api::answer::{Client, NodeState};
 use holdfast_node_api::findings::Level;
 use holdfast_node_api::page::PageQuery;
-use holdfast_node_base::metrics::{IntegrationState, set_certificate_end};
+use holdfast_node_base::metrics::{IntegrationState, cpu_seconds, resident_bytes, set_certificate_end};
 use holdfast_node_base::pem;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::integration::IntegrationQuery;
@@ -18,7 +18,7 @@ use x509_parser::parse_x509_certificate;
 use crate::context::sessions::id_and_node;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::monitor::{CertificateEnd, FailingIntegration, STEP};
+use crate::monitor::{CertificateEnd, FailingIntegration, MonitorState, STEP};
 
 /// Interval between two samples. Unit: ms.
 const INTERVAL: u64 = 1_000;
@@ -27,14 +27,27 @@ const SEARCHED_MAX: u32 = 4_096;
 /// Slow consumers that a node reports.
 const SLOW_MAX: usize = 16;
 
+/// Integrations of a node, and shared subscriptions, that have series; and the bytes of their names.
+const SERIES_MAX: usize = 32;
+const SERIES_NAME_MAX: usize = 128;
+
 /// Samples this node. It never returns.
 pub(crate) async fn run(api: Arc<ApiState>) {
+    let mut is_restored = false;
     loop {
         let began = tokio::time::Instant::now();
         let time = sample(&api).await.unwrap_or_else(|_| {
             api.monitor.state().latest = None;
             0
         });
+        if !is_restored
+            && time > 0
+            && let Ok(shared) = api.shared().await
+        {
+            is_restored = true;
+            let api = Arc::clone(&api);
+            tokio::spawn(async move { api.monitor.restore(shared, time).await });
+        }
         // Samples follow whole seconds of group time, so that a step ends on all nodes at once.
         tokio::time::sleep_until(began + Duration::from_millis(INTERVAL - time % INTERVAL + 5)).await;
     }
@@ -53,8 +66,12 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
         let mut state = api.monitor.state();
         let before = std::mem::replace(&mut state.sample, Arc::clone(&sample));
         state.events.sample(&sample);
+        if sample.time / STEP != before.time / STEP {
+            sample_process(&mut state);
+        }
         let has_ended = state.rates.sample(&sample);
         if has_ended {
+            tokio::spawn(sample_shares(Arc::clone(api), sample.cluster.node_id));
             tokio::spawn(sample_integrations(Arc::clone(api), sample.cluster.node_id));
             tokio::spawn(sample_clients(Arc::clone(api), Arc::clone(&sample)));
         }
@@ -78,8 +95,11 @@ async fn complete_step(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<()
     api.monitor.state().certificates.insert(sample.cluster.node_id, first_end);
     tokio::time::sleep(Duration::from_millis(INTERVAL.saturating_sub(sample.time % STEP))).await;
     api.fetch_reports().await?;
-    let rates = &mut api.monitor.state().rates;
-    rates.complete = rates.complete.max(sample.time / STEP * STEP);
+    {
+        let rates = &mut api.monitor.state().rates;
+        rates.complete = rates.complete.max(sample.time / STEP * STEP);
+    }
+    api.monitor.save(false).await;
     Ok(())
 }
 
@@ -90,6 +110,15 @@ async fn sample_integrations(api: Arc<ApiState>, node: u64) -> Result<(), Proble
     let mut state = api.monitor.state();
     let before = state.integrations.remove(&node).unwrap_or_default();
     let now = state.sample.time;
+    let running =
+        statuses.iter().filter_map(|(name, status)| Some((name.clone(), status.progress.as_ref()?)));
+    set_series(
+        &mut state,
+        "integration",
+        running.map(|(name, progress)| {
+            (name, [("rate", progress.mean_rate), ("lag", progress.lag.messages as f64)])
+        }),
+    );
     let failing = statuses.into_iter().filter_map(|(name, status)| {
         let needs_attention = match status.progress.as_ref()?.state {
             IntegrationState::Running => {
@@ -159,4 +188,51 @@ async fn sample_clients(api: Arc<ApiState>, sample: Arc<NodeSample>) -> Result<(
     }
     rates.prune(sample.time);
     Ok(())
+}
+
+/// Replaces the series of one kind.
+fn set_series<'a>(
+    state: &mut MonitorState,
+    kind: &str,
+    all: impl Iterator<Item = (String, [(&'a str, f64); 2])>,
+) {
+    state.rates.series.retain(|name, _| !name.starts_with(kind));
+    for (name, figures) in all.filter(|(name, _)| name.len() <= SERIES_NAME_MAX).take(SERIES_MAX) {
+        state.rates.series.extend(figures.map(|(figure, value)| (format!("{kind}/{name}/{figure}"), value)));
+    }
+}
+
+fn sample_process(state: &mut MonitorState) {
+    let (node, now) = (state.sample.cluster.node_id.to_string(), state.sample.time);
+    let Some((used, memory)) = cpu_seconds().zip(resident_bytes()) else { return };
+    if let Some((then, before)) = state.cpu.replace((now, used)).filter(|(then, _)| *then < now) {
+        let cores = ((used - before) * 1e6 / (now - then) as f64).round() / 1e3;
+        set_series(state, "node", [(node, [("cpu", cores), ("memory", memory)])].into_iter());
+    }
+}
+
+/// The first node that serves samples the shared subscriptions of all.
+async fn sample_shares(api: Arc<ApiState>, node: u64) {
+    let first = api
+        .monitor
+        .state()
+        .sample
+        .cluster
+        .nodes
+        .iter()
+        .find(|node| node.state == NodeState::Alive)
+        .map(|node| node.id);
+    let page = PageQuery { limit: SERIES_MAX, after: None };
+    let found = if first == Some(node) {
+        api.page(page, |page, reply| Query::SharedSubscriptions { page, reply }).await.ok().flatten()
+    } else {
+        None
+    };
+    let shares = found.iter().flat_map(|page| &page.items).map(|share| {
+        (
+            format!("{}/{}", share.share, share.filter),
+            [("behind", share.behind as f64), ("unacknowledged", share.unacknowledged as f64)],
+        )
+    });
+    set_series(&mut api.monitor.state(), "shared", shares);
 }

@@ -51,4 +51,7 @@ pub struct Finding {
     #[serde(default)]
     #[schema(required)]
     pub advice: String,
+    /// Code of the finding that causes this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
 }

@@ -2,9 +2,9 @@
 //!
 //! They are in ring buffers in memory. An event costs about 60 bytes, and a client costs nothing beside its events.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use foldhash::fast::RandomState;
 use prost::Message;
@@ -17,6 +17,12 @@ pub const EVENTS_MAX: usize = 50;
 const ACCEPTED_BYTES: usize = 28 << 20;
 /// Bytes of refusals. They have a buffer of their own, so that strangers cannot push out the other events.
 const REFUSED_BYTES: usize = 4 << 20;
+
+/// Memory for the ids of publishers.
+const PUBLISHERS_BYTES: usize = 4 << 20;
+/// Events of one kind that wait for the disk. Further ones are only in memory.
+const UNSAVED_MAX: usize = 2_000;
+
 /// Bytes of a text that are kept.
 const TEXT_BYTES_MAX: usize = 256;
 
@@ -63,6 +69,16 @@ pub struct ClientLogEvent {
     /// Session Present.
     #[prost(bool, tag = "7")]
     pub session_present: bool,
+    /// The cause for which a message was dropped, as the metric names it. `filter` is its topic, and `providers` the rule.
+    #[prost(string, optional, tag = "8")]
+    #[serde(default)]
+    #[doc(hidden)]
+    pub dropped: Option<String>,
+    /// The number by which records of the log name the client.
+    #[prost(fixed64, optional, tag = "9")]
+    #[serde(default)]
+    #[doc(hidden)]
+    pub publisher: Option<u64>,
 }
 
 /// The events of one node. All threads share it.
@@ -72,6 +88,12 @@ pub struct ClientLog {
     refused: Mutex<Ring>,
     /// Its random seed keeps clients from choosing ids with the same hash.
     hasher: RandomState,
+    /// The events of earlier processes.
+    restored: Mutex<Ring>,
+    /// Client ids by their numbers as publishers.
+    publishers: Mutex<Ring>,
+    /// Events that are not on disk yet: those of accepted clients, and refusals.
+    unsaved: [Mutex<Vec<(String, ClientLogEvent)>>; 2],
 }
 
 /// Encoded events, the oldest first.
@@ -91,15 +113,48 @@ impl ClientLog {
         let is_refusal = event.kind() == ClientLogKind::Refused;
         let (ring, bytes_max) =
             if is_refusal { (&self.refused, REFUSED_BYTES) } else { (&self.accepted, ACCEPTED_BYTES) };
+        let mut unsaved = lock(&self.unsaved[usize::from(is_refusal)]);
+        if unsaved.len() < UNSAVED_MAX && client_id.len() <= TEXT_BYTES_MAX {
+            unsaved.push((client_id.to_owned(), event.clone()));
+        }
+        drop(unsaved);
+        self.push(ring, bytes_max, client_id, event);
+    }
+
+    fn push(&self, ring: &Mutex<Ring>, bytes_max: usize, client_id: &str, mut event: ClientLogEvent) {
+        if let Some(publisher) = event.publisher.take() {
+            lock(&self.publishers).push(publisher, client_id.as_bytes(), PUBLISHERS_BYTES);
+        }
         let (hash, bytes) = (self.hasher.hash_one(client_id), event.encode_to_vec());
-        ring.lock().unwrap_or_else(PoisonError::into_inner).push(hash, &bytes, bytes_max);
+        lock(ring).push(hash, &bytes, bytes_max);
+    }
+
+    /// Adds an event of an earlier process.
+    #[doc(hidden)]
+    pub fn restore(&self, client_id: &str, event: ClientLogEvent) {
+        self.push(&self.restored, ACCEPTED_BYTES, client_id, event);
+    }
+
+    /// The events since the last call: those of accepted clients, and refusals.
+    #[doc(hidden)]
+    pub fn take_unsaved(&self) -> [Vec<(String, ClientLogEvent)>; 2] {
+        self.unsaved.each_ref().map(|events| std::mem::take(&mut *lock(events)))
+    }
+
+    /// The client ids of those of these publishers that were connected here lately.
+    #[doc(hidden)]
+    pub fn publisher_names(&self, mut wanted: BTreeSet<u64>) -> Vec<(u64, String)> {
+        lock(&self.publishers)
+            .newest(|hash| wanted.remove(&hash))
+            .filter_map(|(hash, bytes)| Some((hash, String::from_utf8(bytes).ok()?)))
+            .collect()
     }
 
     /// The last events of a client, the newest first.
     pub fn of(&self, client_id: &str) -> Vec<ClientLogEvent> {
         let hash = self.hasher.hash_one(client_id);
-        let find = |ring: &Mutex<Ring>| ring.lock().unwrap_or_else(PoisonError::into_inner).find(hash);
-        let mut events = [find(&self.refused), find(&self.accepted)].concat();
+        let find = |ring: &Mutex<Ring>| lock(ring).find(hash);
+        let mut events = [find(&self.refused), find(&self.accepted), find(&self.restored)].concat();
         events.sort_by_key(|event| std::cmp::Reverse(event.time));
         events.truncate(EVENTS_MAX);
         events
@@ -124,19 +179,31 @@ impl Ring {
     }
 
     fn find(&self, hash: u64) -> Vec<ClientLogEvent> {
-        let (mut found, mut start) = (Vec::new(), self.bytes.len());
-        for (of, length) in self.index.iter().rev() {
-            start -= length;
-            if *of == hash {
-                let bytes: Vec<u8> = self.bytes.range(start..start + length).copied().collect();
-                found.extend(ClientLogEvent::decode(&*bytes));
-                if found.len() == EVENTS_MAX {
-                    break;
-                }
-            }
-        }
-        found
+        let mut drops = BTreeSet::new();
+        let events = self
+            .newest(|of| of == hash)
+            .take(20 * EVENTS_MAX)
+            .filter_map(|(_, bytes)| ClientLogEvent::decode(&*bytes).ok());
+        // A drop that repeats would hide all other events.
+        events
+            .filter(|event| {
+                event.dropped.is_none() || drops.insert((event.dropped.clone(), event.filter.clone()))
+            })
+            .take(EVENTS_MAX)
+            .collect()
     }
+
+    fn newest(&self, mut is_wanted: impl FnMut(u64) -> bool) -> impl Iterator<Item = (u64, Vec<u8>)> {
+        let mut start = self.bytes.len();
+        self.index.iter().rev().filter_map(move |(hash, length)| {
+            start -= length;
+            is_wanted(*hash).then(|| (*hash, self.bytes.range(start..start + length).copied().collect()))
+        })
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

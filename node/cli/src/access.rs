@@ -136,8 +136,8 @@ pub enum BlockCommand {
         /// The client id, user, address or pattern
         #[arg(value_name = "VALUE")]
         value: String,
-        /// Time at which the block ends, as 2026-12-31T12:00:00Z [default: never]
-        #[arg(long, value_name = "TIME")]
+        /// Time at which the block ends, as 2h or 2026-12-31T12:00:00Z [default: never]
+        #[arg(long, value_name = "TIME", value_parser = crate::times::future)]
         until: Option<String>,
         /// Note for other operators
         #[arg(long, value_name = "TEXT", default_value = "")]

@@ -1,22 +1,26 @@
 //! HTTP requests to a running node, for commands of the command line.
 
 use std::io::{IsTerminal, Read};
-use std::net::IpAddr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use clap::Args;
-use holdfast_node_api::secret::OPERATOR_KEY_FILE;
-use holdfast_node_base::{pem, text};
+use holdfast_node_base::pem;
 use rustls::crypto::aws_lc_rs;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::http::request::Builder;
-use ureq::http::{Method, Request, StatusCode, Uri};
+use ureq::http::{Method, Request, StatusCode};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Error, Timeout};
 
+use crate::api_args::token;
+
+pub use crate::api_args::ApiArgs;
+pub use crate::call_error::CallError;
+
+/// Time that each of several nodes has to say whether it serves.
+const PROBE_MAX: Duration = Duration::from_secs(2);
 /// Time limit of a whole request: name lookup, connection and response.
 const TOTAL_MAX: Duration = Duration::from_secs(10);
 
@@ -32,83 +36,6 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of the largest response that is read. A cluster of a thousand partitions needs a tenth of it.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
-/// Variable of the environment with an API token.
-const TOKEN_VARIABLE: &str = "HOLDFAST_TOKEN";
-
-/// Variable of the environment with the data directory of a node.
-const DATA_DIR_VARIABLE: &str = "HOLDFAST_DATA_DIR";
-/// Data directories of a node that was started without `--data-dir`, and of the one of the Debian package.
-const DATA_DIRS: [&str; 2] = ["holdfast-data", "/var/lib/holdfast"];
-
-/// Arguments of commands that use the API of a running node.
-#[derive(Clone, Debug, Default, Args)]
-pub struct ApiArgs {
-    /// The HTTP address of any node that serves: HOST:PORT or https://HOST:PORT
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8083", global = true)]
-    pub http: String,
-    /// Certificate of the authority that the node's certificate comes from [default: the authorities of this machine]
-    #[arg(long, value_name = "FILE", global = true)]
-    pub ca: Option<PathBuf>,
-    /// File with an API token [default: the token in the variable HOLDFAST_TOKEN, else the key of the data directory]
-    #[arg(long, value_name = "FILE", global = true)]
-    pub token_file: Option<PathBuf>,
-    /// Data directory of a node on this machine; its operator.key is used if there is no token [default: the directory in
-    /// the variable HOLDFAST_DATA_DIR, else holdfast-data or /var/lib/holdfast]
-    #[arg(long, value_name = "DIR", global = true)]
-    pub data_dir: Option<PathBuf>,
-}
-
-/// A failed request. The command prints it and ends.
-#[derive(Debug, thiserror::Error)]
-pub enum CallError {
-    /// The person at the terminal has not confirmed the change.
-    #[error("not confirmed, so this change was not made")]
-    Declined,
-    /// The node cannot be reached or does not answer.
-    #[error("no answer from {address}: {cause}")]
-    Unreachable {
-        /// Address of the node.
-        address: String,
-        /// Description of the cause.
-        cause: String,
-    },
-    /// The node refused the request.
-    #[error("{address} answers with \"{status}\"{detail}")]
-    Refused {
-        /// Address of the node.
-        address: String,
-        /// HTTP status: code and reason.
-        status: String,
-        /// Explanation of the node, after a colon; empty if there is none.
-        detail: String,
-    },
-    /// The response is not that of a node, or of one with another version.
-    #[error("{address} answers with something else than a node")]
-    Strange {
-        /// Address of the node.
-        address: String,
-        /// Error of the decoder.
-        source: serde_json::Error,
-    },
-    /// A file with a token or a certificate cannot be used.
-    #[error("cannot use {}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The error.
-        source: std::io::Error,
-    },
-    /// The password cannot be read from standard input.
-    #[error("cannot read the password")]
-    Password(#[source] std::io::Error),
-    /// There is nothing of this name.
-    #[error("{0}")]
-    Unknown(String),
-    /// The node does not serve MQTT, for these reasons.
-    #[error("not ready: {0}")]
-    NotReady(String),
-}
-
 /// A node whose API is used.
 #[derive(Debug)]
 pub struct ApiClient {
@@ -118,6 +45,8 @@ pub struct ApiClient {
     tls: TlsConfig,
     /// Whether a person confirms a change that closes many connections.
     asks: bool,
+    /// What `--json` prints: the last answer, unless the command has put something in its place.
+    result: Mutex<Value>,
 }
 
 impl ApiClient {
@@ -126,9 +55,56 @@ impl ApiClient {
     /// # Errors
     /// [`CallError::File`] if one of them cannot be used.
     pub fn new(args: &ApiArgs) -> Result<Self, CallError> {
-        let address = match args.http.split_once("://") {
-            Some(_) => args.http.trim_end_matches('/').to_owned(),
-            None => format!("http://{}", args.http),
+        let args = args.resolved()?;
+        if !args.http.contains(',') {
+            return Self::of_address(&args, &args.http);
+        }
+        // The node is chosen before the command begins, so that no change is sent twice.
+        let (mut answering, mut causes) = (None, Vec::new());
+        for address in args.http.split(',').map(str::trim).filter(|address| !address.is_empty()) {
+            let node = Self::of_address(&args, address)?;
+            match node.ask(node.request(Method::GET, "/readyz"), String::new(), PROBE_MAX) {
+                Ok((StatusCode::OK, _)) => return Ok(node),
+                Ok(_) => answering = answering.or(Some(node)),
+                Err(error) => causes.push(cause(error)),
+            }
+        }
+        causes.dedup();
+        answering.ok_or_else(|| CallError::Unreachable { address: args.http, cause: causes.join("; ") })
+    }
+
+    /// Replaces the result for `--json`, and returns the previous one.
+    #[doc(hidden)]
+    pub fn set_result(&self, result: Value) -> Value {
+        std::mem::replace(&mut self.result.lock().unwrap_or_else(PoisonError::into_inner), result)
+    }
+
+    /// Reads pages of a list until they have `limit` items, because a page may end early. Returns the last page with all items.
+    pub(crate) fn pages(&self, path: &str, limit: usize) -> Result<Value, CallError> {
+        let (mut items, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let sign = if path.contains('?') { '&' } else { '?' };
+            let mut page: serde_json::Map<String, Value> =
+                self.get(&format!("{path}{sign}limit={}{cursor}", (limit - items.len()).min(1_000)))?;
+            if let Some(Value::Array(found)) = page.remove("items") {
+                items.extend(found);
+            }
+            match page.get("next_cursor").and_then(Value::as_str) {
+                Some(next) if items.len() < limit => cursor = format!("&cursor={next}"),
+                _ => {
+                    page.insert("items".to_owned(), items.into());
+                    self.set_result(page.clone().into());
+                    return Ok(page.into());
+                }
+            }
+        }
+    }
+
+    fn of_address(args: &ApiArgs, address: &str) -> Result<Self, CallError> {
+        let address = if address.contains("://") {
+            address.trim_end_matches('/').to_owned()
+        } else {
+            format!("http://{address}")
         };
         let is_secure = address.starts_with("https://");
         let roots = if is_secure { roots(args.ca.as_deref())? } else { Vec::new() };
@@ -137,7 +113,7 @@ impl ApiClient {
             .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
             .build();
         let token = token(args, &address)?;
-        Ok(Self { address, token, tls, asks: false })
+        Ok(Self { address, token, tls, asks: false, result: Mutex::default() })
     }
 
     /// Lets the person at the terminal, if there is one, confirm a change of access that closes many connections.
@@ -236,7 +212,7 @@ impl ApiClient {
         if body.is_empty() { Ok(Value::Null) } else { self.decode(body) }
     }
 
-    fn decode<T: DeserializeOwned>(&self, body: &str) -> Result<T, CallError> {
+    pub(crate) fn decode<T: DeserializeOwned>(&self, body: &str) -> Result<T, CallError> {
         serde_json::from_str(body)
             .map_err(|source| CallError::Strange { address: self.address.clone(), source })
     }
@@ -254,14 +230,22 @@ impl ApiClient {
     fn exchange(&self, request: Builder, body: String, total_max: Duration) -> Result<String, CallError> {
         let unreachable =
             |error| CallError::Unreachable { address: self.address.clone(), cause: cause(error) };
+        self.set_result(Value::Null);
         let (status, text) = self.ask(request, body, total_max).map_err(unreachable)?;
+        if status.is_success() {
+            self.set_result(serde_json::from_str(&text).unwrap_or_default());
+        }
         if status.is_success() { Ok(text) } else { Err(self.refusal(status, &text)) }
     }
 
     /// The error for a response with this status and body.
     fn refusal(&self, status: StatusCode, body: &str) -> CallError {
         let problem: Value = serde_json::from_str(body).unwrap_or_default();
-        let detail = problem["detail"].as_str().map(|detail| format!(": {detail}")).unwrap_or_default();
+        let mut detail = problem["detail"].as_str().map(|detail| format!(": {detail}")).unwrap_or_default();
+        if status == StatusCode::UNAUTHORIZED {
+            detail += "\nGive a valid token with --token-file FILE, HOLDFAST_TOKEN, or `holdfast context set`. On the machine of a node, \
+                       --data-dir DIR uses its key, and `holdfast token new` makes a token.";
+        }
         CallError::Refused { address: self.address.clone(), status: status.to_string(), detail }
     }
 
@@ -314,37 +298,6 @@ fn roots(file: Option<&Path>) -> Result<Vec<Certificate<'static>>, CallError> {
     Ok(roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect())
 }
 
-/// The token: from a file, from the environment, or the key of a node on this machine.
-fn token(args: &ApiArgs, address: &str) -> Result<Option<String>, CallError> {
-    let read = |path: PathBuf| match text::read(&path) {
-        Ok(text) => Ok(Some(text.trim().to_owned())),
-        Err(source) => Err(CallError::File { path, source }),
-    };
-    if let Some(path) = &args.token_file {
-        return read(path.clone());
-    }
-    if let Some(token) = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty()) {
-        return Ok(Some(token));
-    }
-    match &args.data_dir {
-        Some(dir) => read(dir.join(OPERATOR_KEY_FILE)),
-        // The key of this machine is not for others. If it is not there, the node may need none.
-        None if is_local(address) => {
-            let named = std::env::var_os(DATA_DIR_VARIABLE).map(PathBuf::from);
-            let dirs = named.map_or_else(|| DATA_DIRS.map(PathBuf::from).to_vec(), |named| vec![named]);
-            Ok(dirs.into_iter().find_map(|dir| read(dir.join(OPERATOR_KEY_FILE)).ok()?))
-        }
-        None => Ok(None),
-    }
-}
-
-/// Whether an address is on this machine.
-fn is_local(address: &str) -> bool {
-    let uri = address.parse::<Uri>().ok();
-    let host = uri.as_ref().and_then(Uri::host).unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
 /// Describes an error for an operator.
 fn cause(error: Error) -> String {
     match error {
@@ -386,7 +339,7 @@ mod tests {
             ("http://localhost.example:8083", false),
             ("http://127.0.0.1.example", false),
         ] {
-            assert_eq!(is_local(address), local, "{address}");
+            assert_eq!(crate::api_args::is_local(address), local, "{address}");
         }
     }
 

@@ -5,8 +5,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
-use holdfast_node_config::{self as config, Sources};
+use clap::{Parser, Subcommand};
+use holdfast_node_config::{self as config};
 
 use client::ApiArgs;
 use commands::accounts::{AdminCommand, TokenCommand};
@@ -19,6 +19,7 @@ pub use documents::{Shell, completions, write_manual};
 pub use import::{ImportCommand, MosquittoArgs};
 pub use placement::{MovesAction, PlacementCommand};
 pub use recovery::{BackupArgs, RecoverArgs};
+pub use start_args::StartArgs;
 
 mod access;
 mod cert_texts;
@@ -26,9 +27,17 @@ mod documents;
 mod import;
 mod placement;
 mod recovery;
+mod start_args;
+#[doc(hidden)]
+pub mod help;
 pub mod passwd;
 pub mod commands;
 pub mod client;
+mod api_args;
+#[doc(hidden)]
+pub mod context;
+mod call_error;
+mod times;
 
 /// Arguments of `holdfast`.
 #[derive(Debug, Parser)]
@@ -37,6 +46,9 @@ pub struct Cli {
     /// The command.
     #[command(subcommand)]
     pub command: Command,
+    /// Print JSON with the fields of the API; a stream has one value on each line
+    #[arg(long, global = true, display_order = 900)]
+    pub json: bool,
 }
 
 /// Commands of `holdfast`.
@@ -53,6 +65,9 @@ pub enum Command {
     },
     /// Says whether all is well, and shows the cluster as a table: nodes, partitions, leaders, lag
     Status {
+        /// Print only the findings. Exit code 0: all is well, 1: a warning, 2: a fault, 3: no answer
+        #[arg(long)]
+        check: bool,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
@@ -74,8 +89,8 @@ pub enum Command {
     },
     /// Prepares the stop of a node: it gives up its leaders, and reports until its restart that it is not ready
     HandOver {
-        /// Longest time to wait until it is complete, in seconds
-        #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+        /// Longest time to wait until it is complete
+        #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "20s")]
         wait: u64,
         /// The node that is going to stop
         #[command(flatten)]
@@ -125,8 +140,8 @@ pub enum Command {
         /// Make the node a full member again
         #[arg(long)]
         undo: bool,
-        /// Longest time to wait until it is complete, in seconds
-        #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+        /// Longest time to wait until it is complete
+        #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "5m")]
         wait: u64,
         /// The node whose API is used
         #[command(flatten)]
@@ -143,8 +158,8 @@ pub enum Command {
         /// Remove it even if it is alive, still has votes, or is needed for a majority
         #[arg(long)]
         force: bool,
-        /// Longest time to wait until it is complete, in seconds
-        #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+        /// Longest time to wait until it is complete
+        #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "5m")]
         wait: u64,
         /// The node whose API is used
         #[command(flatten)]
@@ -248,7 +263,7 @@ pub enum Command {
         #[arg(long, global = true)]
         dry_run: bool,
     },
-    /// Integrations: they send messages to HTTP servers, Kafka and other brokers
+    /// Integrations: they send messages to databases, HTTP servers, Kafka and other brokers
     Integration {
         /// The node whose API is used
         #[command(flatten)]
@@ -256,6 +271,24 @@ pub enum Command {
         /// The command.
         #[command(subcommand)]
         command: IntegrationCommand,
+    },
+    /// Commands for one client, subscriptions, providers and the like.
+    #[command(flatten)]
+    Resource(commands::resources::ResourceCommand),
+    /// Prints messages as they come, those of QoS 0 too
+    Subscribe {
+        /// Which ones
+        #[command(flatten)]
+        args: commands::subscribe::SubscribeArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Keeps the addresses and token files of clusters under names
+    Context {
+        /// The command.
+        #[command(subcommand)]
+        command: context::ContextCommand,
     },
     /// Prints the script with which a shell completes the commands
     Completions {
@@ -344,87 +377,6 @@ fn client_name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Flags of `start`. Each overrides the same setting in the environment and in the settings file.
-#[derive(Debug, Default, Args)]
-pub struct StartArgs {
-    /// TOML file with settings
-    #[arg(long, value_name = "FILE", env = "HOLDFAST_CONFIG")]
-    pub config: Option<PathBuf>,
-    /// Number of this node [default: chosen at founding]
-    #[arg(long, value_name = "N")]
-    pub node_id: Option<String>,
-    /// Data directory [default: holdfast-data]
-    #[arg(long, value_name = "DIR")]
-    pub data_dir: Option<String>,
-    /// Cluster addresses of the founding nodes [default: none, a single node]
-    #[arg(long, value_name = "HOST:PORT,...")]
-    pub seeds: Option<String>,
-    /// MQTT over TCP [default: 127.0.0.1:1883]
-    #[arg(long, value_name = "ADDR,...")]
-    pub mqtt: Option<String>,
-    /// MQTT over TLS [default: off]
-    #[arg(long, value_name = "ADDR,...")]
-    pub mqtts: Option<String>,
-    /// MQTT over WebSocket [default: off]
-    #[arg(long, value_name = "ADDR,...")]
-    pub ws: Option<String>,
-    /// MQTT over secure WebSocket [default: off]
-    #[arg(long, value_name = "ADDR,...")]
-    pub wss: Option<String>,
-    /// Certificate files for TLS, in PEM format [default: none]
-    #[arg(long, value_name = "FILE,...")]
-    pub tls_cert: Option<String>,
-    /// Private keys of the certificates, in the same order [default: none]
-    #[arg(long, value_name = "FILE,...")]
-    pub tls_key: Option<String>,
-    /// Admin API, metrics and health [default: 127.0.0.1:8083]
-    #[arg(long, value_name = "ADDR")]
-    pub http: Option<String>,
-    /// Connections between the nodes, UDP [default: 127.0.0.1:7883]
-    #[arg(long, value_name = "ADDR")]
-    pub cluster: Option<String>,
-    /// Nodes to which the cluster will grow; sizes it at founding [default: the seeds]
-    #[arg(long, value_name = "N")]
-    pub nodes_expected: Option<String>,
-    /// Partitions of the message log, fixed at founding; more above 8 nodes [default: 16]
-    #[arg(long, value_name = "N")]
-    pub partitions: Option<String>,
-    /// Replicas of all data, at most one per node, fixed at founding [default: 3]
-    #[arg(long, value_name = "N")]
-    pub replicas: Option<String>,
-    /// Accept clients without credentials, also from other machines [default: only from this machine]
-    #[arg(long)]
-    pub allow_anonymous: bool,
-}
-
-impl StartArgs {
-    /// Flags, environment and file as sources of a `Config`.
-    pub fn sources(&self) -> Sources {
-        let given = [
-            ("--node-id", &self.node_id),
-            ("--data-dir", &self.data_dir),
-            ("--seeds", &self.seeds),
-            ("--mqtt", &self.mqtt),
-            ("--mqtts", &self.mqtts),
-            ("--ws", &self.ws),
-            ("--wss", &self.wss),
-            ("--tls-cert", &self.tls_cert),
-            ("--tls-key", &self.tls_key),
-            ("--http", &self.http),
-            ("--cluster", &self.cluster),
-            ("--nodes-expected", &self.nodes_expected),
-            ("--partitions", &self.partitions),
-            ("--replicas", &self.replicas),
-        ];
-        let mut flags: Vec<(&'static str, String)> =
-            given.into_iter().filter_map(|(flag, text)| Some((flag, text.clone()?))).collect();
-        if self.allow_anonymous {
-            flags.push(("--allow-anonymous", "true".into()));
-        }
-        Sources { flags, environment: Vec::new(), file: self.config.clone() }.with_environment()
-    }
-}
-
 /// Output of `holdfast version`. `storage_format` is the version of the layout on disk, `feature_level` the highest
 /// level that this version knows.
 pub fn version_text(storage_format: u32, feature_level: u32) -> String {
@@ -488,7 +440,7 @@ mod tests {
             "holdfast start --mqtt 127.0.0.1:0 --partitions 4 --node-id 7 --data-dir /d --allow-anonymous";
         let cli = Cli::try_parse_from(line.split(' ')).expect("a good command line");
         let Command::Start(start) = cli.command else { panic!("the command is start") };
-        let sources = Sources { environment: Vec::new(), ..start.sources() };
+        let sources = config::Sources { environment: Vec::new(), ..start.sources() };
         let config = Config::load(&sources).expect("good settings");
         assert_eq!((config.listeners.mqtt[0].address.port(), config.partitions), (0, 4));
         assert_eq!((config.node_id.map(u64::from), config.data_dir), (Some(7), "/d".into()));

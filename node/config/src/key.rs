@@ -97,7 +97,7 @@ const fn millis(min: u64, max: u64) -> Kind {
     Kind::Time { min: Duration::from_millis(min), max: Duration::from_millis(max) }
 }
 
-/// All settings, in the order of docs/configuration.md.
+/// All settings, in the order of docs/configuration.md; then those of docs/administrators.md.
 pub const KEYS: &[Key] = &[
     flag("node_id", "--node-id", count(1, u32::MAX as u64), ""),
     flag("data_dir", "--data-dir", Kind::Text, "holdfast-data"),
@@ -226,4 +226,15 @@ pub const KEYS: &[Key] = &[
     key("storage.stall_timeout", seconds(5, DAY), "1m"),
     key("storage.fsync", Kind::Choice(&["always", "unsafe-none"]), "always"),
     key("metrics.enabled", Kind::Switch, "true"),
+    key("oidc.issuer", Kind::Text, ""),
+    key("oidc.client_id", Kind::Text, ""),
+    key("oidc.client_secret_file", Kind::Text, ""),
+    key("oidc.redirect_url", Kind::Text, ""),
+    key("oidc.ca", Kind::Text, ""),
+    key("oidc.scopes", Kind::List, ""),
+    key("oidc.groups_claim", Kind::Text, "groups"),
+    key("oidc.admin_groups", Kind::List, ""),
+    key("oidc.operator_groups", Kind::List, ""),
+    key("oidc.viewer_groups", Kind::List, ""),
+    key("oidc.payloads_groups", Kind::List, ""),
 ];

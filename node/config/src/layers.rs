@@ -12,8 +12,14 @@ use crate::mistake::{Mistakes, Origin};
 use crate::value::{self, Kind, Value};
 
 /// Variables of this program in the environment that are no settings.
-const OTHER_NAMES: [&str; 5] =
-    ["HOLDFAST_LOG", "HOLDFAST_IGNORE_LOCAL_REPLICAS", "HOLDFAST_CONFIG", "HOLDFAST_FAULT", "HOLDFAST_TOKEN"];
+const OTHER_NAMES: [&str; 6] = [
+    "HOLDFAST_URL",
+    "HOLDFAST_LOG",
+    "HOLDFAST_IGNORE_LOCAL_REPLICAS",
+    "HOLDFAST_CONFIG",
+    "HOLDFAST_FAULT",
+    "HOLDFAST_TOKEN",
+];
 
 /// Effective value of each setting, and its origin. Settings with an invalid value are missing.
 #[derive(Debug)]

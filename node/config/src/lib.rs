@@ -24,6 +24,8 @@ mod file;
 mod key;
 mod mistake;
 mod value;
+#[doc(hidden)]
+pub mod oidc;
 
 pub use description::{ListenerDescription, NodeDescription, Setting, Source};
 pub use key::{KEYS, Key};
@@ -130,6 +132,9 @@ pub struct Http {
     pub plain_login: bool,
     /// `tls.ca`: the authorities of the listeners' certificates, which it offers for download.
     pub ca: Option<PathBuf>,
+    /// `oidc.*`: single sign-on.
+    #[doc(hidden)]
+    pub oidc: Option<oidc::Oidc>,
 }
 
 /// Name of the listener for MQTT on the HTTP port, in limits and metrics.

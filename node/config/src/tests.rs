@@ -404,7 +404,15 @@ fn the_manual_has_every_key_with_its_default_and_range() {
         let cells = line.strip_prefix("| `")?.trim_end_matches('|').split('|');
         Some(cells.map(|cell| cell.trim().trim_matches('`').to_owned()).collect())
     };
-    let rows: Vec<Vec<String>> = manual.lines().filter_map(row).collect();
+    let rows: Vec<Vec<String>> = manual
+        .lines()
+        .chain(
+            include_str!("../../../docs/administrators.md")
+                .lines()
+                .filter(|line| line.starts_with("| `oidc.")),
+        )
+        .filter_map(row)
+        .collect();
     for (key, row) in KEYS.iter().zip(&rows) {
         let default = if key.default.is_empty() { "unset" } else { key.default };
         let range = if key.kind == Kind::Unavailable {

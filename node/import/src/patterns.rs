@@ -14,7 +14,8 @@ pub(crate) fn translate(pattern: &str) -> Result<String, String> {
     while let Some(char) = chars.next() {
         let rest = chars.as_str();
         match char {
-            '\\' if let Some(quoted) = rest.strip_prefix('Q') => {
+            '\\' if rest.starts_with('Q') => {
+                let quoted = &rest[1..];
                 let (quoted, after) = quoted.split_once("\\E").unwrap_or((quoted, ""));
                 translated += &regex::escape(quoted);
                 chars = after.chars();

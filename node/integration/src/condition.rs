@@ -3,6 +3,7 @@
 //! The work for a message is bounded: by length and depth of the expression, a budget for its loops, and constant patterns.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use cel::common::ast::{CallExpr, EntryExpr, Expr, LiteralValue};
@@ -19,6 +20,10 @@ const SOURCE_BYTES_MAX: usize = 2_048;
 const DEPTH_MAX: u16 = 24;
 /// Steps of all loops for one message.
 const ITERATIONS_MAX: u64 = 10_000;
+
+/// Steps times bytes of the message: each step may read all of it.
+const WORK_MAX: usize = 30_000_000;
+
 /// Size of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 const TYPES: [&str; 10] =
@@ -50,7 +55,7 @@ static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
 pub struct Condition {
     expression: IdedExpr,
     variables: BTreeMap<&'static str, Getter>,
-    functions: Context<'static, 'static>,
+    patterns: Arc<BTreeMap<String, Regex>>,
 }
 
 impl std::fmt::Debug for Condition {
@@ -76,14 +81,16 @@ impl Condition {
         })?;
         let mut references = References::default();
         references.collect(&expression, &[]).map_err(invalid)?;
-        let (References { variables, patterns }, mut functions) =
-            (references, Context::with_env(Arc::clone(&ENV)));
-        // The library's own `matches` would compile its pattern for each message.
+        Ok(Self { expression, variables: references.variables, patterns: Arc::new(references.patterns) })
+    }
+
+    /// The library's own `matches` would compile its pattern for each message.
+    fn add_matches(&self, context: &mut Context<'_, '_>) {
+        let patterns = Arc::clone(&self.patterns);
         let matches = move |This(text): This<Arc<String>>, pattern: Arc<String>| {
             patterns.get(&*pattern).is_some_and(|regex| regex.is_match(&text))
         };
-        functions.add_function("matches", matches).expect("the feature `regex` is off");
-        Ok(Self { expression, variables, functions })
+        context.add_function("matches", matches).expect("the feature `regex` is off");
     }
 
     pub(crate) fn needs_names(&self) -> bool {
@@ -92,12 +99,17 @@ impl Condition {
 
     /// A message that lacks a field does not meet the condition. Other errors are failures.
     pub(crate) fn holds(&self, message: &Message<'_>) -> Result<bool, Failure> {
-        let mut scope = self.functions.new_inner_scope();
+        let (work, bytes) = (AtomicUsize::new(0), message.payload.len() + message.properties.len());
+        let is_exhausted = move || work.fetch_add(bytes, Ordering::Relaxed) > WORK_MAX;
+        let mut scope = Context::with_env(Arc::clone(&ENV));
+        scope.set_interrupt(&is_exhausted);
+        self.add_matches(&mut scope);
         self.variables.iter().for_each(|(name, get)| scope.add_variable_from_value(*name, get(message)));
         // The texts of most errors repeat values.
         let cause = match scope.resolve(&self.expression) {
             Ok(Value::Bool(result)) => return Ok(result),
             Err(ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_)) => return Ok(false),
+            Err(ExecutionError::Interrupted) => "its loops are too long for so large a message".to_owned(),
             Ok(_) => "its result is neither true nor false".to_owned(),
             Err(
                 error @ (ExecutionError::NoSuchOverload(_) | ExecutionError::IterationBudgetExceeded { .. }),
@@ -250,6 +262,11 @@ mod tests {
 
     #[test]
     fn mistakes_and_unbounded_work_are_errors_without_the_payload() {
+        assert!(
+            result("payload.all(n, n in payload)", &format!("{:?}", [1; 9_000]))
+                .unwrap_err()
+                .contains("too long")
+        );
         let payload = format!("{:?}", ["secret"; 200]);
         for (source, part) in [
             ("paylod > 1", "no variable `paylod`"),

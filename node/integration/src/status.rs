@@ -73,6 +73,10 @@ pub struct Progress {
     pub rate: u64,
     /// The oldest unfinished message.
     pub oldest: Option<MessagePosition>,
+    /// The same over the last ten seconds.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub mean_rate: f64,
 }
 
 /// Distance of a committed cursor from the end of the log.

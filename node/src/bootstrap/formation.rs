@@ -204,8 +204,16 @@ impl FormationContext<'_> {
         Some(CertFiles { ca: tls.ca.clone(), cert: tls.cert.clone(), key: tls.key.clone() })
     }
 
-    /// The number that this node requests: the configured one, or that of its certificate. Certificate, configuration
-    /// and data directory must agree, because the other nodes check the certificate.
+    /// The numbers with which this node may join: those of its certificate, unless one is configured.
+    fn spare_numbers(&self) -> Result<Vec<u64>, NodeError> {
+        let Some(files) = self.files().filter(|_| self.config.node_id.is_none()) else {
+            return Ok(Vec::new());
+        };
+        Ok(files.nodes().map_err(LinkError::Tls)?.into_iter().map(NodeId::get).collect())
+    }
+
+    /// The number that this node requests: the configured one, or the lowest of its certificate. Certificate,
+    /// configuration and data directory must agree, because the other nodes check the certificate.
     fn number(&self, start: &DirectoryState) -> Result<Option<u64>, NodeError> {
         let given = self.config.node_id.map(std::num::NonZero::get);
         let Some(files) = self.files() else { return Ok(given) };
@@ -214,7 +222,7 @@ impl FormationContext<'_> {
             if let DirectoryState::Founded(record) = start { Some(record.identity.node_id) } else { given };
         match (known, &*named) {
             (Some(node), named) if named.contains(&node) => Ok(given),
-            (None, [node]) => Ok(Some(*node)),
+            (None, [_, ..]) => Ok(named.iter().min().copied()),
             (node, named) => Err(NodeError::Certificate {
                 path: files.cert,
                 names: named.iter().map(|node| format!(" {node}")).collect(),
@@ -358,7 +366,8 @@ impl FormationContext<'_> {
         tracing::info!(cluster_id, through, "a seed belongs to a cluster; this node requests to join it");
         let seeds = self.config.cluster.seeds.clone();
         let dir = self.config.data_dir.clone();
-        let mut client = JoinClient::new(cluster_id, request, seeds, through, dir)?;
+        let mut client = JoinClient::new(cluster_id, request, seeds, through, dir)?
+            .with_spare_numbers(self.spare_numbers()?);
         loop {
             let now = now(&**self.clock).ms;
             let record = client.step(link, now, &mut |text| {

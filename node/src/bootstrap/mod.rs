@@ -392,6 +392,7 @@ fn http_access(config: &Config, operator_key: &Arc<OnceLock<SecretDigest>>) -> R
     Ok(HttpAccess {
         open_metrics: config.allow_anonymous,
         plain_login: config.http.plain_login,
+        try_provider: Some(holdfast_node_worker::authentication::try_provider),
         operator_key: Arc::clone(operator_key),
         first_password: access::first_password(config)?,
         passwords: PasswordHasher::default(),

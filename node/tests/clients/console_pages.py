@@ -118,7 +118,7 @@ def test_the_console_is_used_by_keyboard(tab):
         expect(page).to_have_title(f"{title} - Holdfast")
     tab.press("f", *"graphs")
     expect(tab.row("")).to_have_count(3)
-    assert page.url.endswith("#/clients?prefix=graphs")
+    assert page.url.endswith("#/clients?contains=graphs")
     tab.press("Escape")
     for key, number in [("j", 1), ("j", 2), ("ArrowDown", 3), ("k", 2), ("ArrowUp", 1)]:
         tab.press(key)
@@ -138,7 +138,7 @@ def test_the_console_is_used_by_keyboard(tab):
         tab.press("ArrowDown", "Enter")
         expect(page).to_have_url(f"{tab.base}#/{route}")
         expect(page.locator("h1")).to_be_focused()
-    tab.open("account").field("Use single keys").uncheck()
+    tab.open("account").field("Use shortcuts of one key").uncheck()
     tab.press("g", "o")
     assert page.evaluate("location.hash") == "#/account"
 
@@ -147,8 +147,8 @@ def test_a_long_list_of_clients_keeps_few_rows_in_the_document(new_tab, own):
     tab = new_tab(f"http://{own.http}/", user=None).open("clients", "No client has connected yet")
     tab.sees(f"-p {own.port}")
     make_sessions(own, [f"buoy-{number:06}" for number in range(SESSIONS)])
-    tab.fill({"Client id begins with": "bouy"})
-    tab.sees('No client id begins with "bouy"')
+    tab.fill({"Client id contains": "bouy"})
+    tab.sees('No client id contains "bouy"')
     tab.click("Clear the filter")
     tab.sees("buoy-000000")
     tab.page.evaluate("""async () => {
@@ -259,7 +259,7 @@ def test_topics_mark_what_nobody_reads_and_a_retained_message_is_cleared(tab, fa
     expect(tab.row("depth")).to_contain_text("none")
     tab.row("depth").click()
     tab.sees("-3.5 metres")
-    tab.field("only retained").check()
+    tab.field("List retained messages").check()
     expect(tab.row(f"{name}/depth")).to_be_visible()
     tab.click("Clear", "Clear retained")
     until(lambda: not farm.api("GET", f"retained?filter={name}/depth")["items"])
@@ -302,7 +302,7 @@ def test_an_integration_is_tried_saved_and_operated_from_its_page(tab, farm, nam
 def test_the_overview_names_an_integration_that_cannot_deliver(tab, farm, name):
     with HttpTarget(lambda request: 401) as target:
         farm.api("PUT", f"integrations/{name}", {"kind": "http", "topics": ["kelp/#"], "url": target.url})
-        tab.open("overview").page.get_by_text(f"Integration {name} cannot deliver").click()
+        tab.open("overview").page.get_by_role("link", name=f"Integration {name} cannot deliver").click()
         expect(tab.page.locator(".badge")).to_have_text("misconfigured")
         tab.page.close()
         farm.api("DELETE", f"integrations/{name}")

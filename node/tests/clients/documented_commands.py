@@ -24,7 +24,9 @@ PROGRAM = re.compile(
 def definition(*path):
     """The subcommands of a command, and for each of its flags whether it takes a value. The source is `-h`."""
     text = holdfast(*path, "-h")
-    subcommands = re.findall(r"^  (\S+)", text.partition("\nCommands:\n")[2].partition("\n\n")[0], re.M)
+    # The program lists its own commands under several headings, and `help` in a sentence.
+    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0] if path else text.partition("\nOptions:\n")[0]
+    subcommands = re.findall(r"^  (\S+)", listed, re.M)
     options = re.findall(r"^  (?:(-\w), |    )(--[\w-]+)( <)?", text, re.M)
     return subcommands, {flag: bool(value) for *flags, value in options for flag in flags if flag}
 
@@ -59,7 +61,7 @@ def commands(page):
 
 def unknown_word(arguments):
     """The first subcommand or flag that the program does not have, or None."""
-    path, words = [], iter(arguments)
+    path, words = [], iter(arguments[1:] if arguments[0] == "help" else arguments)
     for word in words:
         subcommands, flags = definition(*path)
         if word.startswith("-"):

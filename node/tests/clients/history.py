@@ -138,7 +138,7 @@ def test_rates_and_events_are_the_same_on_all_nodes_and_outlive_a_node(nodes, cl
         return [round(10 * sum(column)) for column in zip(*each)], any(step["acknowledge_p99_ms"] is not None for step in rates["steps"])
 
     everywhere(nodes, "rates", totals, ([75, 5, 11], True))
-    everywhere(nodes, "health", lambda health: (health["level"], [one["code"] for one in health["findings"]]), ("good", ["refusals"]))
+    everywhere(nodes, "health", lambda health: (health["level"], [one["code"] for one in health["findings"]]), ("warn", ["refusals"]))
     everywhere(nodes, "cluster", lambda view: [(one["clients"], bool(one["disk_bytes"])) for one in view["nodes"]],
                [(0, True), (0, True), (1, True)])
     everywhere(nodes, "cluster", lambda view: all(one["leader"] == one["preferred_leader"] for one in view["partitions"]), True)

@@ -110,6 +110,7 @@ def test_failed_items_of_a_bulk_request_are_retried_or_dead_letters(node, name, 
         numbers = [line["reading"]["n"] for line in lines[1::2]]
         seen.extend(numbers)
         items = [{"create": {"status": statuses.get(n, [201]).pop(0), "error": {"type": "bad", "reason": "no"}}} for n in numbers]
+        items[0]["create"]["error"]["value"] = "\ud800" if len(items) > 1 else ""
         return Answer(200, json.dumps({"errors": True, "items": items}).encode())
 
     with HttpTarget(bulk) as target:
@@ -123,7 +124,8 @@ def test_failed_items_of_a_bulk_request_are_retried_or_dead_letters(node, name, 
 def test_defaults_have_their_type_and_a_condition_selects_messages(node, name, connect):
     with HttpTarget() as target:
         node.save(name, kind="http", url=target.url, when="payload.c > 30 && client_id.startsWith('pump')",
-                  template=["${payload.n:=0}", "${payload.n:=null}", "${payload.n:-0}", "${payload.c}", "${time}", "${timestamp}"])
+                  template=["${payload.n:=0}", "${payload.n:=null}", "${payload.n:-0}", "${payload.c}",
+                            "${time}", "${timestamp}"])
         connect("valve", node).publish(name, '{"c": 40}', 1)
         pump = connect("pump-7", node)
         for payload in ('{"c": 30}', "{}", '{"c": "hot"}', b"\xff", '{"c": 30.5}'):

@@ -176,3 +176,14 @@ def test_each_mistake_is_named_and_tls_is_verified(node, db, name):
     assert shown["password"] == "***" and "tls" in steps and not any(steps.values())
     assert db.rows("SELECT n FROM t") == [({"test": True},)]
     assert "again" in node.api("PUT", name, shown | {"url": plain.url})[1]["detail"]
+
+
+def test_a_slow_trigger_that_raises_a_code_of_its_own_stops_no_other_row(node, db, name):
+    db.sql("""CREATE TABLE t (n int); CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                  IF NEW.n = 0 THEN RAISE insufficient_privilege; END IF; PERFORM pg_sleep(0.003); RETURN NEW; END $$;
+              CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow()""")
+    out = save(node, db, name, timeout="1s")
+    out.post("pause")
+    send(node, *range(1000))
+    out.post("resume")
+    out.wait_counts(delivered=999, dead_letter=1)

@@ -42,5 +42,5 @@ def test_only_one_row_with_the_hash_of_the_password_admits_a_client(tmp_path):
         put(node, "providers/db", {"postgres": settings | {"query": "SELECT * FROM devices WHERE name = '${client_id}';"}})
         assert store(enter(node, "ann", ("admin", "new")), "open") < 0x80
         assert "admin" not in str(call(node, "GET", "clients/ann")[1])
-        for query in ("SELECT * FROM devices", "SELECT ${password}, ${user}"):
+        for query in ("SELECT * FROM devices", "SELECT ${password}, ${user}", "SELECT ${client_id} -- ${user}"):
             assert call(node, "PUT", "access/providers/db", {"postgres": settings | {"query": query}})[0] == 400

@@ -35,6 +35,8 @@ PAGES = [
     ("providers", "access/providers?name=passwords", "Enabled"),
     ("audit", "access/audit", "added"),
     ("cluster", "cluster", "partition 1"),
+    ("load", "load?since=-1h", "Node 3, memory"),
+    ("drops", "drops/not_authorized", "no right to the topic"),
     ("settings", "settings?show=set", "differs"),
     ("test", "test", "The same in a shell"),
     ("account", "account", "Log out"),

@@ -15,7 +15,7 @@ import { Title } from 'ui/title.js';
 import Overview from './pages/overview.js';
 
 const NAMES =
-  'clients subscriptions shared connect messages topics integrations access cluster settings test account admins tokens';
+  'clients subscriptions shared connect messages topics integrations access cluster settings test account admins tokens drops load';
 const PAGES = new Map(NAMES.split(' ').map((name) => [name, lazy(`pages/${name}`)])).set('overview', Overview);
 const Client = lazy('pages/client');
 const Login = lazy('ui/login');
@@ -54,7 +54,7 @@ function App() {
       ${outage.value && html`<${Outage} ...${outage.value} />`}
       ${identity.value ? html`<${Page} key=${page} ...${route.value} />` : login.error && html`<${Failure} ...${login} />`}
     </main>
-    ${needsLogin.value && html`<${Login} />`}
+    ${(needsLogin.value || /[?&]state=/.test(location.search)) && html`<${Login} />`}
   `;
 }
 

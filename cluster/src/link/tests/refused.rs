@@ -106,6 +106,7 @@ fn each_invalid_hello_closes_with_its_code() {
         (Hello { cluster_id: "other".to_owned(), ..hello() }, CloseCode::OtherCluster),
         (Hello { protocol_min: 7, protocol_max: 9, ..hello() }, CloseCode::Protocol),
         (Hello { node_id: 2, ..hello() }, CloseCode::SameId),
+        (Hello { expected_node_id: Some(7), ..hello() }, CloseCode::OtherNode),
         (Hello { node_id: 8, ..hello() }, CloseCode::UnknownNode),
         (Hello { node_id: 0, cluster_id: String::new(), ..hello() }, CloseCode::Blank),
         (Hello { purpose: 77, ..hello() }, CloseCode::Kind),

@@ -22,7 +22,7 @@ use verified::VerifiedSecrets;
 
 pub use guesses::Stranger;
 pub use recent::RecentSet;
-pub use refusals::{ProviderReason, Refusal, RefusedClient};
+pub use refusals::{DROPPED, ProviderReason, Refusal, RefusedClient};
 pub use verified::{DIGEST_BYTES, Digest};
 
 /// Bytes of a reason or client id in the log.
@@ -32,6 +32,8 @@ const LOGGED_BYTES_MAX: usize = 512;
 #[derive(Debug, Default)]
 pub struct Logins {
     refusals: Mutex<Refusals>,
+    /// Clients whose messages were dropped.
+    drops: Mutex<Refusals>,
     verified: Mutex<VerifiedSecrets>,
     guesses: Mutex<Guesses>,
     /// Wrong secrets that have counted, each with its address.
@@ -70,6 +72,39 @@ impl Logins {
     /// The refused clients, the last one first.
     pub fn refusals(&self) -> Vec<Refusal> {
         lock(&self.refusals).list()
+    }
+
+    /// The last `count` refusals that have changed after a time, the last one first.
+    #[doc(hidden)]
+    pub fn refusals_since(&self, time: u64, count: usize) -> Vec<Refusal> {
+        lock(&self.refusals).since(time).take(count).cloned().collect()
+    }
+
+    /// Adds the refusals of an earlier process, the oldest first.
+    #[doc(hidden)]
+    pub fn restore_refusals(&self, earlier: Vec<Refusal>) {
+        lock(&self.refusals).restore(earlier);
+    }
+
+    /// Notes a dropped message of or for a client. `cause` is the label of the metric.
+    #[doc(hidden)]
+    pub fn dropped(&self, client: RefusedClient, cause: &str, topic: &str, now: u64) {
+        lock(&self.drops).add(
+            client,
+            vec![ProviderReason { provider: cause.to_owned(), result: DROPPED, reason: topic.to_owned() }],
+            now,
+        );
+    }
+
+    /// The last `count` clients with drops for this cause, the last one first.
+    #[doc(hidden)]
+    pub fn drops(&self, cause: &str, count: usize) -> Vec<Refusal> {
+        lock(&self.drops)
+            .since(0)
+            .filter(|row| row.reasons[0].provider == cause)
+            .take(count)
+            .cloned()
+            .collect()
     }
 
     /// Forgets all refused clients.

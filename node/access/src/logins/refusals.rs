@@ -10,6 +10,10 @@ const CLIENTS_MAX: usize = 10_000;
 /// Bytes of a name that are kept. Names of strangers can be long.
 const NAME_BYTES_MAX: usize = 256;
 
+/// The result for a message that was dropped. Its client is connected, and has one row for each cause.
+#[doc(hidden)]
+pub const DROPPED: &str = "dropped";
+
 /// A client that was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RefusedClient {
@@ -80,6 +84,23 @@ impl Refusals {
         }
     }
 
+    /// Puts rows of an earlier process before those of this one. They are in the order of time, and replace each other.
+    pub(super) fn restore(&mut self, earlier: Vec<Refusal>) {
+        let own = std::mem::take(self).rows.into_values().map(|row| (row, true));
+        for (Refusal { client, reasons, count, first, last }, adds) in
+            earlier.into_iter().map(|row| (row, false)).chain(own)
+        {
+            self.add(client, reasons, last);
+            let row = self.rows.get_mut(&self.last_number).expect("just added");
+            (row.count, row.first) = (if adds { row.count - 1 + count } else { count }, row.first.min(first));
+        }
+    }
+
+    /// The rows that have changed after a time, the last one first.
+    pub(super) fn since(&self, time: u64) -> impl Iterator<Item = &Refusal> {
+        self.rows.values().rev().take_while(move |row| row.last > time)
+    }
+
     pub(super) fn list(&self) -> Vec<Refusal> {
         self.rows.values().rev().cloned().collect()
     }
@@ -94,7 +115,14 @@ impl Refusals {
 type RowKey = (RefusedClient, Option<String>);
 
 fn row_key(client: &RefusedClient, reasons: &[ProviderReason]) -> RowKey {
-    (client.clone(), reasons.first().filter(|_| client.client_id.is_empty()).map(|said| said.reason.clone()))
+    let part = reasons.first().and_then(|said| {
+        if said.result == DROPPED {
+            Some(&said.provider)
+        } else {
+            client.client_id.is_empty().then_some(&said.reason)
+        }
+    });
+    (client.clone(), part.cloned())
 }
 
 fn shorten(name: &mut String) {

@@ -74,6 +74,10 @@ impl DatabaseSettings {
         for (number, name) in (1..).zip(PLACEHOLDERS) {
             query = query.replace(&format!("'{name}'"), name).replace(name, &format!("(${number})"));
         }
+        // A name in a comment would count as checked.
+        if query.contains("--") || query.contains("/*") {
+            return Err(ProviderFault::Setting("query", "must not have comments".to_owned()));
+        }
         if query.contains("${") || !self.query.contains("${") {
             return Err(ProviderFault::Setting(
                 "query",

@@ -140,7 +140,8 @@ impl Provider {
 
     /// A provider from its stored row. If its settings cannot be used on this node, it is never available, so that no client
     /// is admitted by a provider behind it.
-    pub(crate) fn from_row(name: &str, version: u64, document: &str, secrets: &Secrets) -> Self {
+    #[doc(hidden)]
+    pub fn from_row(name: &str, version: u64, document: &str, secrets: &Secrets) -> Self {
         let parsed = ProviderDocument::parse(document);
         let (document, method) = match parsed {
             Ok(document) => {

@@ -5,6 +5,7 @@
 
 use crate::auth::routes::Routes;
 
+mod provider_test;
 mod blocks;
 mod import;
 mod limits;
@@ -19,6 +20,7 @@ mod rows;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
+    provider_test::add(routes);
     blocks::add(routes);
     import::add(routes);
     limits::add(routes);

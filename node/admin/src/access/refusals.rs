@@ -1,4 +1,4 @@
-//! Clients that the nodes have refused. Each node has its own list in memory.
+//! Clients that the nodes have refused. Each node has its own list.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -11,10 +11,10 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_channel::query::Query;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
-use crate::context::input::Shared;
+use crate::context::input::{Shared, Url, checked};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
@@ -37,6 +37,13 @@ pub(super) fn add(routes: &mut Routes) {
             .named("forgetRefusals", "Empties the lists of all nodes that answer.")
             .answers(204, "The list is empty."),
     );
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct RefusalsQuery {
+    /// Refusals, at most; by default all.
+    limit: Option<usize>,
 }
 
 /// Refused clients of all nodes, the last one first.
@@ -82,13 +89,15 @@ struct ShownReason {
 }
 
 /// Answers with the refusals of all nodes, the last one first.
-async fn list(State(api): Shared) -> Result<Json<Refusals>, Problem> {
+async fn list(State(api): Shared, url: Url<RefusalsQuery>) -> Result<Json<Refusals>, Problem> {
+    let RefusalsQuery { limit } = checked(url)?;
     let found = api.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: false }).await?;
     let mut items = Vec::new();
     for (node, refusals) in found.answers {
         items.extend(refusals.into_iter().map(|refusal| RefusalAtNode { refusal, node }));
     }
     items.sort_by_key(|item| Reverse(item.refusal.last.0));
+    items.truncate(limit.unwrap_or(usize::MAX));
     Ok(Json(Refusals { items, missing_nodes: found.missing }))
 }
 
@@ -104,6 +113,9 @@ async fn forget(State(api): Shared) -> Result<StatusCode, Problem> {
 /// [`Problem`] with status 503 if the broker does not answer.
 pub(crate) async fn of_this_node(api: &ApiState, forget: bool) -> Result<Vec<ShownRefusal>, Problem> {
     let found = api.ask(|reply| Query::Refusals { forget, reply }).await?;
+    if forget {
+        api.monitor.forget_refusals().await;
+    }
     let mut bytes = 0;
     let fits = |item: &ShownRefusal| {
         bytes += serde_json::to_vec(item).expect("it has no maps").len();

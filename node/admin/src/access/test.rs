@@ -1,12 +1,18 @@
 //! Decisions on request: may this client publish to that topic, and which rule says so?
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use holdfast_node_access::explain_at;
 use holdfast_node_access::first_match::FirstMatchRule;
-use holdfast_node_access::{Action, Credential, CredentialId, Names, RoleDocument, RuleDocument};
+use holdfast_node_access::{
+    Action, Admission, Credential, CredentialId, Grant, Names, Policy, Principal, RoleDocument, RuleDocument,
+    SecurityContext,
+};
 use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::AccessKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -66,10 +72,18 @@ pub(super) struct Decision {
     /// In place of `rule`. The role is empty if the user itself has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     first_match: Option<FirstMatchRule>,
+    /// Whether the password file has the user, so that `access.acl_file` decides.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    by_file: bool,
 }
 
 async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decision>, Problem> {
     let question = checked_body(question)?;
+    if let Some(allowed) =
+        api.ask(|reply| Query::Policy { reply }).await?.and_then(|policy| decide_by_file(&policy, &question))
+    {
+        return Ok(Json(Decision { allowed, role: None, rule: None, first_match: None, by_file: true }));
+    }
     let Credential { roles: names, rules, .. } = match question.roles.clone() {
         Some(roles) => Credential { roles, ..Credential::default() },
         None if question.role.is_some() => Credential::default(),
@@ -104,7 +118,7 @@ async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decis
     let decision = decision.map_err(|fault| Problem::bad_request(fault.to_string()))?;
     let (allowed, by) = (decision.allowed, decision.by);
     let (role, rule) = by.map_or((None, None), |(role, rule)| (Some(role), rule));
-    Ok(Json(Decision { allowed, role, rule, first_match: decision.first_match }))
+    Ok(Json(Decision { allowed, role, rule, first_match: decision.first_match, by_file: false }))
 }
 
 /// The credential that a client would authenticate by.
@@ -116,4 +130,16 @@ async fn credential_of(api: &ApiState, user: Option<&str>, client_id: &str) -> R
         }
     }
     Err(Problem::new(StatusCode::NOT_FOUND, "the client has no credential; name its roles in `roles`"))
+}
+
+/// `None`: the question names roles, or no user of the password file.
+fn decide_by_file(policy: &Arc<Policy>, question: &Question) -> Option<bool> {
+    let user = question.user.as_deref().filter(|_| question.roles.is_none() && question.role.is_none())?;
+    let Admission::Verify(Some(hash)) = policy.admit(Some(user)) else { return None };
+    let context =
+        SecurityContext::new(policy, Principal::of_file(user, question.client_id.as_str().into(), hash));
+    Some(context.is_ok_and(|context| match question.action {
+        ActionName::Publish => context.decide(Action::Publish, &question.topic),
+        ActionName::Subscribe => context.may_subscribe(&question.topic, false) != Grant::Refused,
+    }))
 }

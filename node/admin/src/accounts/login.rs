@@ -22,7 +22,7 @@ use crate::http::problem::Problem;
 use crate::openapi::{Describe, Operation};
 
 /// Time after which a login ends.
-const LOGIN_TIME: Duration = Duration::from_secs(12 * 60 * 60);
+pub(super) const LOGIN_TIME: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -65,21 +65,24 @@ struct LoginBody {
 
 /// Who sends the request.
 #[derive(Debug, Serialize, ToSchema)]
-struct Identity {
+pub(super) struct Identity {
     /// Empty: there is no administrator, and nobody has to authenticate.
     name: String,
     role: AdminRole,
     /// Whether payloads of retained messages may be read. `admin` includes it.
     payloads: bool,
+    /// What the provider of single sign-on calls the person.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) display_name: Option<String>,
 }
 
 impl Identity {
-    fn new(name: &str, rights: Rights) -> Self {
-        Self { name: name.to_owned(), role: rights.role, payloads: rights.payloads }
+    pub(super) fn new(name: &str, rights: Rights) -> Self {
+        Self { name: name.to_owned(), role: rights.role, payloads: rights.payloads, display_name: None }
     }
 }
 
-type SetCookie = [(HeaderName, String); 1];
+pub(super) type SetCookie = [(HeaderName, String); 1];
 
 /// The removal of a login's row. `None`: the requester had no login.
 struct LoggedOut(Option<AccessAnswer>);
@@ -103,8 +106,18 @@ impl Describe for (SetCookie, Json<Identity>) {
     }
 }
 
-async fn show(Extension(requester): Extension<Requester>) -> Json<Identity> {
-    Json(Identity::new(&requester.author.name, requester.rights))
+async fn show(
+    State(api): Shared,
+    Extension(requester): Extension<Requester>,
+) -> Result<Json<Identity>, Problem> {
+    let mut identity = Identity::new(&requester.author.name, requester.rights);
+    if let Proof::Login(digest) = requester.proof {
+        identity.display_name = api
+            .document::<LoginDocument>(AccessKind::Login, &digest.to_hex())
+            .await?
+            .and_then(|login| login.sso?.display_name);
+    }
+    Ok(Json(identity))
 }
 
 async fn login(
@@ -126,6 +139,7 @@ async fn login(
     let cookie = generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))?;
     let stored = LoginDocument {
         administrator: name.clone(),
+        sso: None,
         password: SecretDigest::of(&found.password).to_hex(),
         expires: now_ms() + u64::try_from(LOGIN_TIME.as_millis()).unwrap_or(u64::MAX),
     };
@@ -133,7 +147,7 @@ async fn login(
     api.change(None, vec![change]).await?;
     tracing::info!(administrator = name, address = %peer.address, "logged in");
     let rights = Rights { role: found.role, payloads: found.payloads };
-    Ok((set_cookie(&cookie, LOGIN_TIME, peer), Json(Identity::new(&name, rights))))
+    Ok((set_cookie(COOKIE, &cookie, LOGIN_TIME, peer), Json(Identity::new(&name, rights))))
 }
 
 /// Ends the login on every node.
@@ -142,7 +156,7 @@ async fn logout(
     Extension(peer): Extension<Peer>,
     Extension(requester): Extension<Requester>,
 ) -> Result<(SetCookie, LoggedOut), Problem> {
-    let end = set_cookie("", Duration::ZERO, peer);
+    let end = set_cookie(COOKIE, "", Duration::ZERO, peer);
     let Proof::Login(digest) = requester.proof else {
         return Ok((end, LoggedOut(None)));
     };
@@ -151,9 +165,9 @@ async fn logout(
 }
 
 /// Scripts cannot read the cookie, and browsers send it only with requests of the node's own pages.
-fn set_cookie(value: &str, age: Duration, peer: Peer) -> SetCookie {
+pub(super) fn set_cookie(name: &str, value: &str, age: Duration, peer: Peer) -> SetCookie {
     let secure = if peer.is_secure { "; Secure" } else { "" };
     let age = age.as_secs();
-    let text = format!("{COOKIE}={value}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
+    let text = format!("{name}={value}; Path=/; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
     [(header::SET_COOKIE, text)]
 }

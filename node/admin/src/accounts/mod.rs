@@ -2,6 +2,8 @@
 
 use crate::auth::routes::Routes;
 
+mod sso;
+mod oidc;
 mod administrators;
 mod tokens;
 mod login;
@@ -10,6 +12,7 @@ pub(crate) mod first_admin;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
+    sso::add(routes);
     administrators::add(routes);
     audit::add(routes);
     login::add(routes);

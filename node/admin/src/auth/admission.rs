@@ -19,8 +19,9 @@ use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 
-/// Path that also answers holders of tokens while the node is cut off, because operators need it then.
-const OVERVIEW: &str = "/api/v1/cluster";
+/// The routes that a node answers also when it is cut off, so that an operator sees why. They name no client and no topic then.
+const OVERVIEW: [&str; 5] =
+    ["/api/v1/cluster", "/api/v1/health", "/api/v1/rates", "/api/v1/stream", "/api/v1/cluster/events"];
 
 /// Routes whose handlers apply topic roles. A token with topic roles may use no others.
 const WITH_TOPIC_ACCESS: [&str; 5] = [
@@ -88,7 +89,7 @@ impl Guard {
     async fn admit(&self, shown: Option<Shown>, peer: Peer) -> Result<Requester, Problem> {
         let may_be_open = self.least == METRICS && self.api.access.open_metrics;
         let requester = self.api.requester(shown, peer, may_be_open).await?;
-        if self.least != METRICS && self.path != OVERVIEW && requester.may_be_withdrawn() {
+        if self.least != METRICS && !OVERVIEW.contains(&self.path) && requester.may_be_withdrawn() {
             self.api.check_lease().await?;
         }
         if requester.topic_roles().is_some() && !WITH_TOPIC_ACCESS.contains(&self.path) {

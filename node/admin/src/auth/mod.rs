@@ -6,3 +6,4 @@ pub(crate) mod scrapers;
 pub(crate) mod changes;
 pub(crate) mod requester;
 pub(crate) mod topic_access;
+pub(crate) mod sso_identity;

@@ -82,6 +82,9 @@ pub(crate) struct LoginDocument {
     pub(crate) password: String,
     /// Time from which it is invalid, ms since 1970.
     pub(crate) expires: u64,
+    /// With it, `administrator` and `password` are empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sso: Option<super::sso_identity::SsoIdentity>,
 }
 
 /// A secret that a request shows.
@@ -121,13 +124,18 @@ impl Shown {
             let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
             scheme.eq_ignore_ascii_case("bearer").then(|| Self::Token(SecretDigest::of(token.trim())))
         });
-        let cookies = || headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let cookie = || {
-            let mut pairs = cookies().flat_map(|cookies| cookies.split(';'));
-            pairs.find_map(|pair| pair.trim().strip_prefix(COOKIE)?.strip_prefix('='))
-        };
-        token.or_else(|| Some(Self::Cookie(SecretDigest::of(cookie()?))))
+        token.or_else(|| Some(Self::Cookie(SecretDigest::of(cookie(headers, COOKIE)?))))
     }
+}
+
+/// The value of a cookie of a request.
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let mut pairs = headers
+        .get_all(header::COOKIE)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|cookies| cookies.split(';'));
+    pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 impl ApiState {
@@ -196,6 +204,10 @@ impl ApiState {
     async fn logged_in(&self, digest: SecretDigest) -> Result<Option<(String, Rights, Proof)>, Problem> {
         let login: Option<LoginDocument> = self.document(AccessKind::Login, &digest.to_hex()).await?;
         let Some(login) = login.filter(|login| login.expires > now_ms()) else { return Ok(None) };
+        if let Some(person) = login.sso {
+            let rights = self.node.get()?.config.http.oidc.as_ref().and_then(|oidc| person.rights(oidc));
+            return Ok(rights.map(|rights| (person.name(), rights, Proof::Login(digest))));
+        }
         let name = login.administrator;
         let administrator: Option<AdministratorDocument> =
             self.document(AccessKind::Administrator, &name).await?;

@@ -1,5 +1,7 @@
 //! The last events of one client, from all nodes.
 
+use std::net::SocketAddr;
+
 use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
@@ -8,10 +10,11 @@ use holdfast_node_api::answer::Time;
 use holdfast_node_api::findings::Level;
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
 use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, EVENTS_MAX};
+use holdfast_node_channel::query::Query;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::auth::requester::Requester;
+use crate::auth::requester::{Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, checked_id};
 use crate::context::nodes::NodeQuestion;
@@ -35,6 +38,16 @@ pub(crate) struct ClientEventList {
     items: Vec<ShownEvent>,
     /// Members that have not answered.
     missing_nodes: Vec<u64>,
+    /// A block that keeps the client out.
+    #[schema(required)]
+    block: Option<BlockName>,
+}
+
+/// The path of a block below `access/blocks`.
+#[derive(Serialize, ToSchema)]
+struct BlockName {
+    kind: &'static str,
+    value: String,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -59,7 +72,8 @@ async fn client_events(
     Extension(requester): Extension<Requester>,
     id: Id,
 ) -> Result<Json<ClientEventList>, Problem> {
-    let found = api.ask_nodes::<Vec<ClientLogEvent>>(&NodeQuestion::ClientEvents(checked_id(id)?)).await?;
+    let client_id = checked_id(id)?;
+    let found = api.ask_nodes::<Vec<ClientLogEvent>>(&NodeQuestion::ClientEvents(client_id.clone())).await?;
     let mut items = Vec::new();
     for (node, events) in found.answers {
         for mut event in events {
@@ -71,7 +85,24 @@ async fn client_events(
     // Within one millisecond the new connection follows the takeover, also on another node.
     items.sort_by_key(|event| (std::cmp::Reverse(event.time), event.kind == ClientLogKind::TakenOver));
     items.truncate(EVENTS_MAX);
-    Ok(Json(ClientEventList { items, missing_nodes: found.missing }))
+    let mut block = None;
+    if let Some(policy) =
+        api.ask(|reply| Query::Policy { reply }).await?.filter(|policy| !policy.blocks().is_empty())
+    {
+        let user = api
+            .recorded_sessions(vec![client_id.clone()], None)
+            .await
+            .unwrap_or_default()
+            .pop()
+            .and_then(|session| session.client.user);
+        let address =
+            items.iter().find_map(|event| Some(event.address.as_ref()?.parse::<SocketAddr>().ok()?.ip()));
+        block = policy
+            .blocks()
+            .name_for(&client_id, user.as_deref(), address, now_ms())
+            .map(|(kind, value)| BlockName { kind, value });
+    }
+    Ok(Json(ClientEventList { items, block, missing_nodes: found.missing }))
 }
 
 impl ShownEvent {
@@ -98,6 +129,10 @@ impl ShownEvent {
             (ClientLogKind::TakenOver, _) => {
                 (Level::Warn, format!("Closed by node {node}: another connection uses its client id."))
             }
+            (ClientLogKind::Refused, _) if event.dropped.is_some() => {
+                let cause = super::drops::in_words(event.dropped.as_deref().unwrap_or_default());
+                (Level::Warn, dropped(filter, event.providers.as_deref().unwrap_or(cause)))
+            }
             (ClientLogKind::Refused, _) if event.filter.is_some() => {
                 (Level::Bad, format!("Subscription to {filter} refused: {why}."))
             }
@@ -108,7 +143,15 @@ impl ShownEvent {
             (ClientLogKind::Subscribed, _) => (Level::Plain, format!("Subscribed to {filter}.")),
             (ClientLogKind::Unsubscribed, _) => (Level::Plain, format!("Unsubscribed from {filter}.")),
         };
-        Self { time: Time(event.time), kind, level, node, address: event.address, reason, detail }
+        Self {
+            time: Time(event.time),
+            kind,
+            level,
+            node,
+            address: event.address,
+            reason: event.dropped.or(reason),
+            detail,
+        }
     }
 }
 
@@ -123,4 +166,12 @@ fn in_words(code: ReasonCode) -> String {
         words.push(letter.to_ascii_lowercase());
     }
     words
+}
+
+fn dropped(topic: &str, why: &str) -> String {
+    if topic.is_empty() {
+        format!("Messages were dropped: {why}.")
+    } else {
+        format!("A message to {topic} was dropped: {why}.")
+    }
 }

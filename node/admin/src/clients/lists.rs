@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
-use holdfast_node_api::answer::{Client, ClientFilter, Retained, SessionState, Subscription};
+use holdfast_node_api::answer::{ClientFilter, Retained, SessionState, Subscription};
 use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_api::rights::{Least, VIEWER};
 use holdfast_node_channel::query::Query;
@@ -12,6 +12,7 @@ use holdfast_node_channel::query::subscription::SubscriptionSearch;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
+use super::listed::{ListedClient, listed};
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, OnlyPageQuery, Shared, Url, checked, checked_id, checked_page, page_query};
 use crate::http::problem::Problem;
@@ -71,6 +72,11 @@ struct ClientsQuery {
     /// `backlog`: the 1,000 sessions that are furthest behind, worst first, without other filters.
     #[param(inline)]
     order: Option<Order>,
+    /// Only client ids with this text anywhere.
+    contains: Option<String>,
+    /// Also count the messages that wait for each.
+    #[serde(default)]
+    waiting: bool,
 }
 
 /// Order of the list of sessions, unless it is that of the client ids.
@@ -81,22 +87,37 @@ enum Order {
     Backlog,
 }
 
-async fn clients(State(api): Shared, url: Url<ClientsQuery>) -> Result<Json<PageAnswer<Client>>, Problem> {
+async fn clients(
+    State(api): Shared,
+    url: Url<ClientsQuery>,
+) -> Result<Json<PageAnswer<ListedClient>>, Problem> {
     let url = checked(url)?;
     let page = page_query(url.limit, url.cursor.as_deref())?;
-    let ClientsQuery { state, prefix, user, address, node, order, .. } = url;
-    let filter = ClientFilter { prefix: prefix.unwrap_or_default(), state, user, address, node };
+    let ClientsQuery { state, prefix, user, address, node, order, contains, waiting, .. } = url;
+    let filter = ClientFilter {
+        prefix: prefix.unwrap_or_default(),
+        contains: contains.unwrap_or_default(),
+        state,
+        user,
+        address,
+        node,
+    };
     if let Some(Order::Backlog) = order {
         if filter != ClientFilter::default() {
             let detail = "the list of those that are furthest behind has no other filters";
             return Err(Problem::bad_request(detail.to_owned()));
         }
-        return paged(api.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?);
+        let found = api.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?;
+        let mut found = listed(&api, found.unwrap_or_default(), waiting).await?;
+        found.items.sort_by_key(|item| std::cmp::Reverse(item.waiting));
+        return Ok(Json(found.into()));
     }
     let query = |page, reply| Query::Clients { filter: filter.clone(), page, reply };
     let mut found = api.page(page, query).await?.unwrap_or_default();
+    // The leader of a group may have a version without this filter.
+    found.items.retain(|client| client.client_id.contains(&filter.contains));
     api.complete_clients(&mut found.items).await?;
-    Ok(Json(found.into()))
+    Ok(Json(listed(&api, found, waiting).await?.into()))
 }
 
 async fn client(State(api): Shared, id: Id) -> Result<Json<SessionStatus>, Problem> {

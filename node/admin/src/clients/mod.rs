@@ -2,7 +2,9 @@
 
 use crate::auth::routes::Routes;
 
+pub(crate) mod drops;
 mod lists;
+mod listed;
 mod mqtt;
 pub(crate) mod actions;
 mod rates;
@@ -10,6 +12,7 @@ mod events;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {
+    drops::add(routes);
     actions::add(routes);
     events::add(routes);
     lists::add(routes);

@@ -8,6 +8,7 @@ use axum::http::Method;
 use holdfast_node_api::answer::{Client, Time};
 use holdfast_node_api::format::{counted, duration, number, rate};
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind};
 use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
 use holdfast_node_channel::query::status::SessionCursor;
 use holdfast_node_channel::topic_rates::per_second;
@@ -132,6 +133,12 @@ async fn client_rates(State(api): Shared, id: Id) -> Result<Json<ClientProgress>
         missing_nodes: found.missing,
     };
     progress.sentence = sentence(client, &progress);
+    if let Some(topic) = api.forbidden_topic(client, now).await? {
+        progress.sentence = format!(
+            "Its messages to {topic} are dropped: it may not publish there. {}",
+            progress.sentence.trim_start_matches("It keeps up. ")
+        );
+    }
     Ok(Json(progress))
 }
 
@@ -144,7 +151,11 @@ impl From<ClientStep> for ShownStep {
 
 impl ApiState {
     /// Counts the messages after a cursor that match its subscriptions.
-    async fn count_waiting(&self, client: &Client, cursor: &SessionCursor) -> Result<MatchCount, Problem> {
+    pub(super) async fn count_waiting(
+        &self,
+        client: &Client,
+        cursor: &SessionCursor,
+    ) -> Result<MatchCount, Problem> {
         if client.backlog == 0 {
             return Ok(MatchCount::default());
         }
@@ -154,6 +165,25 @@ impl ApiState {
         });
         let ranges = ranges.collect();
         self.read(|reply| HistoryRequest::Count(ranges, reply)).await
+    }
+
+    /// The last forbidden topic to which its connection has published in five minutes.
+    async fn forbidden_topic(&self, client: &Client, now: u64) -> Result<Option<String>, Problem> {
+        let Some(node) = client.node else { return Ok(None) };
+        let found = self
+            .ask_members::<Vec<ClientLogEvent>>(
+                Some(node),
+                &NodeQuestion::ClientEvents(client.client_id.clone()),
+            )
+            .await?;
+        let mut recent = found
+            .answers
+            .into_iter()
+            .flat_map(|(_, events)| events)
+            .take_while(|event| event.kind() != ClientLogKind::Connected && event.time + 300_000 > now);
+        Ok(recent
+            .find(|event| event.dropped.is_some() && event.providers.is_some())
+            .and_then(|event| event.filter))
     }
 
     /// Messages of an interval that match each subscription; `None` where there are too many topics to look at.

@@ -8,7 +8,7 @@ use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::format::{counted, duration, number};
 use holdfast_node_base::metrics::{Activity, Count};
 
-use crate::monitor::{ClusterStep, MonitorState, Subject};
+use crate::monitor::{ClientLoss, ClusterStep, MonitorState, Subject};
 
 const MINUTE: u64 = 60_000;
 const DAY: u64 = 24 * 60 * MINUTE;
@@ -28,6 +28,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     let mut slow: Vec<&Client> = state.sample.slow.iter().collect();
     slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
     let mut findings = Vec::from_iter(missing_copies(cluster));
+    findings.extend(mass_disconnect(state));
     findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
     findings.extend(integrations(cluster, state));
     findings.extend(minutes.first().into_iter().flat_map(refusals));
@@ -45,6 +46,7 @@ fn warning(code: &str, subject: &str, detail: String, advice: &str) -> Finding {
         subject: subject.to_owned(),
         detail,
         advice: advice.to_owned(),
+        cause: None,
     }
 }
 
@@ -52,6 +54,24 @@ fn sum(steps: &[ClusterStep]) -> Activity {
     let mut sum = Activity::default();
     steps.iter().for_each(|step| sum.add(&step.activity));
     sum
+}
+
+fn mass_disconnect(state: &MonitorState) -> Option<Finding> {
+    let ClientLoss { before, left, .. } = state.events.connections.loss?;
+    let detail = match left {
+        0 => format!("All {} clients were disconnected, and none is back.", number(before)),
+        _ => format!(
+            "{} of {} clients were disconnected, and are not back.",
+            number(before - left),
+            number(before)
+        ),
+    };
+    Some(warning(
+        "mass_disconnect",
+        "",
+        detail,
+        "The refusals say whether they are locked out, and the events what happened before.",
+    ))
 }
 
 fn missing_copies(cluster: &Cluster) -> Option<Finding> {

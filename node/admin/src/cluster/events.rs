@@ -1,17 +1,19 @@
 //! The events of the cluster in words.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
+use axum::{Extension, Json};
 use holdfast_node_api::answer::{Cluster, NodeState, Time};
 use holdfast_node_api::findings::Level;
-use holdfast_node_api::rights::VIEWER;
+use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_base::logged_message::parse_time;
-use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::{AuditEntry, Query};
+use holdfast_node_state::access::AccessKind;
+use holdfast_node_state::access::CREDENTIALS_IN_USE;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::auth::requester::now_ms;
+use crate::auth::requester::{Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked, page_query};
 use crate::context::nodes::NodeQuestion;
@@ -19,6 +21,9 @@ use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::monitor::{ClusterEvent, EVENTS_MAX, Subject};
 use crate::openapi::Operation;
+
+/// Audit records that are searched for changes of access.
+const CHANGES_MAX: usize = 200;
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -53,7 +58,7 @@ pub(crate) struct ClusterEventList {
 #[schema(as = ClusterEvent)]
 struct ShownEvent {
     #[schema(
-        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed)$"
+        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed)$"
     )]
     kind: &'static str,
     level: Level,
@@ -77,17 +82,34 @@ struct ShownEvent {
 
 async fn cluster_events(
     State(api): Shared,
+    Extension(requester): Extension<Requester>,
     url: Url<EventsQuery>,
 ) -> Result<Json<ClusterEventList>, Problem> {
     let EventsQuery { since, limit } = checked(url)?;
     let (since, page) = (checked_since(since.as_deref())?, page_query(limit.or(Some(EVENTS_MAX)), None)?);
     let missing_nodes = api.fetch_reports().await?;
+    // A node that is cut off cannot tell whether a login is still valid.
+    let shows_names = api.check_lease().await.is_ok();
+    let audit = if shows_names {
+        api.page(page_query(Some(CHANGES_MAX), None)?, |page, reply| Query::Audit { page, reply }).await?
+    } else {
+        None
+    };
     let events = &api.monitor.state().events;
-    let mut found: Vec<&ClusterEvent> = events.since(since).collect();
+    let mut found: Vec<&ClusterEvent> = events
+        .since(since)
+        .filter(|event| shows_names || !matches!(event.subject, Subject::SlowConsumer(_)))
+        .collect();
     found.sort_by_key(|event| std::cmp::Reverse((event.from, &event.subject)));
     let items = found.into_iter().take(page.limit);
     let items = items.map(|event| ShownEvent::of(event, events.ongoing(&event.subject) == Some(event)));
-    Ok(Json(ClusterEventList { items: items.collect(), missing_nodes }))
+    let changes = audit.unwrap_or_default().items.into_iter().filter(|entry| entry.time.0 > since);
+    let mut items: Vec<_> = items
+        .chain(changes.filter_map(|entry| ShownEvent::of_change(&entry, ADMIN.is_met_by(requester.rights))))
+        .collect();
+    items.sort_by_key(|event| std::cmp::Reverse(event.from));
+    items.truncate(page.limit);
+    Ok(Json(ClusterEventList { items, missing_nodes }))
 }
 
 /// The value of `?since=` in ms since 1970; 0 without one.
@@ -121,6 +143,51 @@ impl ApiState {
 }
 
 impl ShownEvent {
+    /// A change that can lock clients out. Only who may read the audit records sees its names.
+    fn of_change(entry: &AuditEntry, shows_names: bool) -> Option<Self> {
+        let what = entry.changes.iter().find_map(|change| {
+            let noun = match change.kind() {
+                AccessKind::Provider => "provider",
+                AccessKind::CertificateRule => "certificate rule",
+                AccessKind::Block => "block",
+                AccessKind::Role if change.before.is_some() => "role",
+                AccessKind::Credential if change.before.is_some() => {
+                    return Some("a user was changed or removed".to_owned());
+                }
+                AccessKind::Setting if change.name == CREDENTIALS_IN_USE && change.before.is_none() => {
+                    return Some("the first user was added".to_owned());
+                }
+                _ => return None,
+            };
+            let verb = match (change.before, change.after) {
+                (None, _) => "added",
+                (_, None) => "removed",
+                _ => "changed",
+            };
+            Some(if shows_names {
+                format!("the {noun} {} was {verb}", change.name)
+            } else {
+                format!("a {noun} was {verb}")
+            })
+        })?;
+        let by = if shows_names && !entry.author.name.is_empty() {
+            format!(" by {}", entry.author.name)
+        } else {
+            String::new()
+        };
+        Some(Self {
+            kind: "access_changed",
+            level: Level::Plain,
+            from: entry.time,
+            to: Some(entry.time),
+            node: None,
+            previous_node: None,
+            partition: None,
+            client_id: None,
+            detail: format!("Access: {what}{by}."),
+        })
+    }
+
     fn of(event: &ClusterEvent, is_ongoing: bool) -> Self {
         let is = if is_ongoing { "is" } else { "was" };
         let new = |kind, level, node: Option<&u64>, detail| Self {
@@ -147,6 +214,9 @@ impl ShownEvent {
             }
             Subject::NodeDraining(node) => {
                 of_node("node_draining", Level::Plain, node, &format!("{is} drained"))
+            }
+            Subject::MassDisconnect => {
+                new("mass_disconnect", Level::Warn, None, "Most clients were disconnected.".to_owned())
             }
             Subject::NodeRemoved(node) => of_node("node_removed", Level::Plain, node, "was removed"),
             Subject::DiskFull(node) => {

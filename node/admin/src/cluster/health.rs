@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
+use holdfast_node_api::answer::NO_LEASE;
 use holdfast_node_api::answer::{Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, Time};
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::listed;
@@ -17,6 +18,8 @@ use crate::context::input::Shared;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
+
+const OTHERS_SERVE: &str = " The others serve everything.";
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -44,6 +47,12 @@ impl ApiState {
         let state = self.monitor.state();
         let mut attention = needs_attention(&cluster, &state);
         attention.extend(policy.iter().flat_map(|policy| ambiguous_roles(policy)));
+        // This node cannot tell whether a login is still valid, so it names only nodes.
+        if reasons.iter().any(|reason| reason.code == NO_LEASE) {
+            attention.retain(|finding| {
+                !matches!(&*finding.code, "client_behind" | "integration_failing" | "role_ambiguous")
+            });
+        }
         let mut health = assess(&cluster, &reasons, attention);
         health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
         Ok(health)
@@ -51,7 +60,7 @@ impl ApiState {
 }
 
 /// Health of a cluster. `reasons`: why the node that answers is not ready. `attention`: findings that do not concern the
-/// service as a whole, so that they change neither level nor sentence.
+/// service as a whole.
 fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Health {
     let mut findings = Vec::new();
     let mut add = |code: &str, level, subject: String, detail: String| {
@@ -61,6 +70,7 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
             subject,
             detail,
             advice: advice(code).to_owned(),
+            cause: None,
         });
     };
     let own = cluster.node_id;
@@ -69,7 +79,7 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
         add("not_serving", Level::Bad, own.to_string(), detail);
     }
     let leaderless = leaderless_groups(cluster);
-    let others = if leaderless.is_empty() { " The others serve everything." } else { "" };
+    let others = if leaderless.is_empty() { OTHERS_SERVE } else { "" };
     for (subject, detail) in leaderless {
         add("no_leader", Level::Bad, subject, detail);
     }
@@ -83,6 +93,10 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
     }
     for node in &cluster.nodes {
         let (code, level, detail) = match node.state {
+            NodeState::Dead if node.id == own => continue,
+            NodeState::Alive if node.placement.unreachable => {
+                ("node_down", Level::Warn, format!("Node {} does not answer.", node.id))
+            }
             NodeState::Dead => ("node_down", Level::Warn, format!("Node {} is down.{others}", node.id)),
             NodeState::Joining => ("node_joining", Level::Plain, format!("Node {} is joining.", node.id)),
             NodeState::Draining => ("node_draining", Level::Plain, format!("Node {} is drained.", node.id)),
@@ -100,16 +114,84 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
         let detail = "Messages are acknowledged before they are on disk (storage.fsync).";
         add("unsafe_fsync", Level::Warn, String::new(), detail.to_owned());
     }
-    findings.sort_by_key(|finding| finding.level);
-    let level = findings.first().map_or(Level::Good, |worst| worst.level);
-    let sentence = match findings.first() {
-        Some(worst) => worst.detail.clone(),
-        None if attention.is_empty() => "All is well.".to_owned(),
-        None => "Every partition has a leader, and every node serves.".to_owned(),
-    };
     findings.extend(attention);
-    findings.sort_by_key(|finding| finding.level);
-    Health { level, sentence, detail: reserve(cluster), findings, last_finding: None }
+    summarize(cluster, findings)
+}
+
+/// Puts causes before their effects. The worst finding is the headline.
+fn summarize(cluster: &Cluster, mut findings: Vec<Finding>) -> Health {
+    let outage = lost_majority(cluster);
+    let detail = outage.as_ref().map_or_else(|| reserve(cluster), |outage| outage.advice.clone());
+    let has_node_down = findings.iter().any(|finding| finding.code == "node_down");
+    for finding in &mut findings {
+        match finding.code.as_str() {
+            "not_serving"
+            | "no_leader"
+            | "node_down"
+            | "copies_missing"
+            | "mass_disconnect"
+            | "replacement_blocked"
+                if outage.is_some() =>
+            {
+                finding.cause = Some("no_majority".to_owned());
+                finding.advice.clear();
+                finding.detail = finding.detail.replace(OTHERS_SERVE, "");
+            }
+            "copies_missing" if has_node_down => finding.cause = Some("node_down".to_owned()),
+            _ => {}
+        }
+    }
+    findings.splice(..0, outage);
+    findings.sort_by_key(|finding| (finding.cause.is_some(), finding.level));
+    let (level, sentence) = findings
+        .first()
+        .map_or((Level::Good, "All is well.".to_owned()), |worst| (worst.level, worst.detail.clone()));
+    Health { level, sentence, detail, findings, last_finding: None }
+}
+
+/// The nodes whose silence leaves a group without a majority.
+fn lost_majority(cluster: &Cluster) -> Option<Finding> {
+    let silent =
+        cluster.nodes.iter().filter(|node| node.placement.unreachable && node.state != NodeState::Removed);
+    let silent: BTreeSet<u64> = silent.map(|node| node.id).collect();
+    let groups = cluster.session_groups.iter().chain(&cluster.meta_group).map(|group| &group.replicas);
+    let (mut named, mut needed, mut sets) = (BTreeSet::new(), 0, BTreeSet::new());
+    for replicas in groups.chain(cluster.partitions.iter().map(|partition| &partition.replicas)) {
+        let voters: BTreeSet<u64> = replicas
+            .iter()
+            .filter(|replica| replica.state != ReplicaState::Learner)
+            .map(|replica| replica.node)
+            .collect();
+        let gone = &voters & &silent;
+        if let lacking @ 1.. = gone.len().saturating_sub(voters.len().saturating_sub(1) / 2) {
+            needed = needed.max(lacking);
+            named.extend(gone.iter().copied());
+            sets.insert(gone);
+        }
+    }
+    let names: Vec<String> = named.iter().map(u64::to_string).collect();
+    let which = match needed {
+        _ if sets.len() > 1 || needed == names.len() => "them".to_owned(),
+        1 => "one of them".to_owned(),
+        count => format!("{count} of them"),
+    };
+    let detail = match &names[..] {
+        [] => return None,
+        [name] => format!("Node {name} does not answer. Start it."),
+        _ => format!("Nodes {} do not answer. Start {which}.", listed(&names)),
+    };
+    let advice = format!(
+        "Clients and messages wait for a majority. If the others run, check the network of node {}.",
+        cluster.node_id
+    );
+    Some(Finding {
+        code: "no_majority".to_owned(),
+        level: Level::Bad,
+        subject: String::new(),
+        detail,
+        advice,
+        cause: None,
+    })
 }
 
 /// Subject and sentence for the partitions without a leader, and for the session groups without one.
@@ -162,7 +244,10 @@ fn reserve(cluster: &Cluster) -> String {
         return "This is a single node: its disk has the only copy of the data.".to_owned();
     }
     // A full node may lack so many messages that it cannot take the place of another.
-    let serving: BTreeSet<u64> = alive(cluster).filter(|node| !node.disk_full).map(|node| node.id).collect();
+    let serving: BTreeSet<u64> = alive(cluster)
+        .filter(|node| !node.disk_full && !node.placement.unreachable)
+        .map(|node| node.id)
+        .collect();
     let spare = |replicas: &Vec<Replica>| {
         let replicas = replicas.iter();
         let voters: Vec<u64> =
@@ -275,8 +360,9 @@ mod tests {
     }
 
     #[test]
-    fn a_finding_about_a_client_does_not_make_the_headline() {
+    fn any_finding_can_make_the_headline() {
         let slow = Finding {
+            cause: None,
             code: "client_behind".into(),
             level: Level::Warn,
             subject: "slow".into(),
@@ -284,7 +370,7 @@ mod tests {
             advice: String::new(),
         };
         let health = assess(&cluster(&[]), &[], vec![slow.clone()]);
-        assert_eq!((health.level, health.findings.len()), (Level::Good, 1));
+        assert_eq!((health.level, health.findings.len()), (Level::Warn, 1));
         assert_ne!(health.sentence, "All is well.");
         let reason = Reason { code: "no_lease".into(), detail: "this node is drained".into() };
         let health = assess(&cluster(&[]), &[reason], vec![slow]);

@@ -51,7 +51,14 @@ fn unrouted_filters(count: u64) -> Option<Finding> {
 }
 
 fn finding(code: &str, level: Level, detail: String, advice: &str) -> Finding {
-    Finding { code: code.to_owned(), level, subject: String::new(), detail, advice: advice.to_owned() }
+    Finding {
+        code: code.to_owned(),
+        level,
+        subject: String::new(),
+        detail,
+        advice: advice.to_owned(),
+        cause: None,
+    }
 }
 
 fn moves(moves: &Moves) -> Option<Finding> {

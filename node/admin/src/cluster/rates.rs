@@ -1,4 +1,4 @@
-//! Rates of the whole cluster in the last hour, and a stream of what changes.
+//! Rates of the whole cluster, and a stream of what changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use axum::response::Response;
 use holdfast_node_api::answer::{Cluster, NodeLoad, SessionCounts, Time};
 use holdfast_node_api::findings::Health;
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::logged_message::parse_time;
 use holdfast_node_base::metrics::Count;
 use holdfast_node_channel::topic_rates::per_second;
 use serde::{Deserialize, Serialize};
@@ -18,13 +19,15 @@ use tokio::time::{MissedTickBehavior, interval};
 use utoipa::{IntoParams, ToSchema};
 
 use super::events::checked_since;
+use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
+use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::http::readers::STREAMS_MAX;
 use crate::http::sse::{Events, Gone};
-use crate::monitor::{ClusterStep, STEP};
+use crate::monitor::{ClusterStep, HistoryQuestion, MINUTE, STEP, Series, most_complete};
 use crate::openapi::Operation;
 
 /// Interval between two looks for changes.
@@ -39,6 +42,11 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::GET, "/api/v1/rates", VIEWER)
             .named("rates", "What the whole cluster did in the last hour, in steps of ten seconds.")
             .answers(200, "The steps. One is missing if nobody knows when something happened."),
+    );
+    routes.add(
+        history,
+        Operation::new(Method::GET, "/api/v1/rates/history", VIEWER)
+            .named("ratesHistory", "Rates and series of the last seven days, in about 360 steps at most."),
     );
     routes.add(
         stream,
@@ -106,10 +114,14 @@ struct Step {
     refused_by_reason: BTreeMap<String, f64>,
     /// Members whose counts the step lacks.
     missing_nodes: Vec<u64>,
+    /// The series that were asked for, by their names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    series: BTreeMap<String, f64>,
 }
 
 impl From<ClusterStep> for Step {
     fn from(step: ClusterStep) -> Self {
+        let per_second = |count| per_second(count) / f64::from(step.steps.max(1));
         let rate = |count| per_second(step.activity.count(count));
         let rates = |counts: &BTreeMap<String, u64>| {
             counts.iter().map(|(reason, count)| (reason.clone(), per_second(*count))).collect()
@@ -129,6 +141,7 @@ impl From<ClusterStep> for Step {
             dropped_by_reason: rates(&step.activity.dropped),
             refused_by_reason: rates(&step.activity.refused),
             missing_nodes: step.missing.into_iter().collect(),
+            series: step.series,
         }
     }
 }
@@ -137,9 +150,64 @@ async fn rates(State(api): Shared, url: Url<RatesQuery>) -> Result<Json<Rates>, 
     Ok(Json(api.rates(checked_since(checked(url)?.since.as_deref())?)))
 }
 
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct HistoryQuery {
+    /// First time, such as -6h or 2026-12-31T12:00:00Z; by default seven days ago.
+    since: Option<String>,
+    /// Last time; by default now.
+    until: Option<String>,
+    /// Also the series whose names begin with this: `node/`, `integration/NAME/` or `shared/NAME/FILTER/`.
+    series: Option<String>,
+}
+
+async fn history(State(api): Shared, url: Url<HistoryQuery>) -> Result<Json<Rates>, Problem> {
+    let (HistoryQuery { since, until, series }, now) = (checked(url)?, now_ms());
+    let from = checked_since(since.as_deref())?.clamp(now.saturating_sub(7 * 24 * 60 * MINUTE), now);
+    let until = until
+        .map_or(Some(now), |until| parse_time(&until, now))
+        .ok_or_else(|| Problem::bad_request("`until` is a time as -10m or 2026-12-31T12:00:00Z".to_owned()))?
+        .min(now);
+    let step = if from + 61 * MINUTE > now {
+        STEP
+    } else {
+        (until.saturating_sub(from) / MINUTE).div_ceil(360).max(1) * MINUTE
+    };
+    let question =
+        HistoryQuestion { from: from / step * step, until: until.div_ceil(step) * step, step, series };
+    let (steps, missing_nodes) = if step == STEP {
+        (
+            api.monitor
+                .state()
+                .rates
+                .since(from)
+                .into_iter()
+                .filter_map(|step| question.select(step))
+                .collect(),
+            Vec::new(),
+        )
+    } else {
+        let found = api.ask_nodes::<Vec<ClusterStep>>(&NodeQuestion::History(question)).await?;
+        (most_complete(found.answers.into_iter().flat_map(|(_, steps)| steps).collect()), found.missing)
+    };
+    Ok(Json(Rates {
+        step_seconds: step / 1_000,
+        steps: steps.into_iter().map(Step::from).collect(),
+        missing_nodes,
+    }))
+}
+
 impl ApiState {
     fn rates(&self, since: u64) -> Rates {
-        let steps: Vec<Step> = self.monitor.state().rates.since(since).into_iter().map(Step::from).collect();
+        let steps: Vec<Step> = self
+            .monitor
+            .state()
+            .rates
+            .since(since)
+            .into_iter()
+            .map(|step| ClusterStep { series: Series::new(), ..step }.into())
+            .collect();
         let missing_nodes = steps.last().map(|last| last.missing_nodes.clone()).unwrap_or_default();
         Rates { step_seconds: STEP / 1_000, steps, missing_nodes }
     }

@@ -72,6 +72,8 @@ struct ShownSetting {
     /// Different values are usual: addresses, files, numbers of nodes.
     per_node: bool,
     values: Vec<NodeValue>,
+    /// Its meaning, as the manual gives it.
+    description: String,
 }
 
 /// The value of a setting on one node.
@@ -123,6 +125,7 @@ fn item(name: &str, settings: &BTreeMap<u64, &Setting>, nodes: &[u64]) -> ShownS
         default: key.map(|key| key.default).filter(|default| !default.is_empty()),
         differs: values.windows(2).any(|pair| pair[0].value != pair[1].value),
         per_node: key.is_some_and(Key::is_per_node),
+        description: key.and_then(|key| description(key.name)).unwrap_or_default(),
         values,
     }
 }
@@ -203,4 +206,21 @@ fn read_certificates(path: &Path) -> std::io::Result<String> {
         text += &format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"));
     }
     Ok(text)
+}
+
+/// The last cell of the row for a key in the manual, without its markup.
+fn description(key: &str) -> Option<String> {
+    const MANUAL: &str = concat!(
+        include_str!("../../../../docs/configuration.md"),
+        include_str!("../../../../docs/administrators.md")
+    );
+    let row = MANUAL.split_once(&format!("\n| `{key}` |"))?.1.lines().next()?;
+    let mut parts = row.trim_end_matches([' ', '|']).rsplit(" | ").next()?.split("](");
+    let first = parts.next()?;
+    Some(
+        parts
+            .fold(first.to_owned(), |text, part| text + part.split_once(')').map_or(part, |(_, rest)| rest))
+            .replace(['`', '['], "")
+            .replace("**", ""),
+    )
 }

@@ -46,6 +46,12 @@ pub(crate) enum NodeQuestion {
     IntegrationFiles,
     /// The number of its connections that a change of access would close.
     ClosedBy(PlannedChange),
+    /// The clients whose messages were dropped for this cause.
+    Drops(String),
+    /// Client ids of publishers whose sessions have ended.
+    Publishers(std::collections::BTreeSet<u64>),
+    /// Stored rates.
+    History(crate::monitor::HistoryQuestion),
 }
 
 /// A request that would change access.

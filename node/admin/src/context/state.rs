@@ -4,11 +4,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use holdfast_node_access::hosts::Hosts;
+use holdfast_node_access::{Provider, ProviderAnswer, Shown};
 use holdfast_node_api::secret::SecretDigest;
 use holdfast_node_base::metrics::Metrics;
 use holdfast_node_channel::history::{HistoryReply, HistoryRequest};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::backup::BackupReader;
+use holdfast_node_channel::query::status::StatusQuery;
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::topic_rates::TopicBatch;
 use tokio::sync::oneshot;
 
@@ -71,6 +74,9 @@ pub struct HttpAccess {
     pub first_password: Option<String>,
     /// Hashes the passwords of administrators.
     pub passwords: PasswordHasher,
+    /// Asks a provider about a client at a time. It blocks.
+    #[doc(hidden)]
+    pub try_provider: Option<fn(Provider, Shown<'_>, u64) -> ProviderAnswer>,
 }
 
 impl ApiState {
@@ -95,6 +101,11 @@ impl ApiState {
     /// Adds messages to the rates of their topics.
     pub(crate) fn count_topics(&self, batch: TopicBatch) {
         (self.broker.read)(HistoryRequest::Counted(batch));
+    }
+
+    /// The values that the threads of this node share.
+    pub(crate) async fn shared(&self) -> Result<Arc<SharedState>, Problem> {
+        self.ask(|reply| Query::Status(StatusQuery::Shared { reply })).await
     }
 
     /// Sends a query to the broker and waits for the answer.

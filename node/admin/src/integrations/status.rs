@@ -69,6 +69,8 @@ pub(super) struct IntegrationStatus {
     lag: IntegrationLag,
     /// Delivered messages a second.
     rate: u64,
+    /// The same over the last ten seconds, with its fraction.
+    mean_rate: f64,
     #[schema(required)]
     next_attempt: Option<Time>,
     /// The oldest unfinished message.
@@ -174,6 +176,7 @@ fn merge(stored: &StoredIntegration, answers: &Answers, requester: &Requester) -
         epoch: progress.and_then(|progress| progress.epoch),
         lag: progress.map(|progress| progress.lag).unwrap_or_default(),
         rate: progress.map_or(0, |progress| progress.rate),
+        mean_rate: progress.map_or(0.0, |progress| progress.mean_rate),
         next_attempt: waiting.and_then(|waiting| waiting.next_attempt).map(Time),
         oldest: progress.and_then(|progress| progress.oldest),
         messages: MessageCounts {

@@ -31,6 +31,7 @@ use crate::auth::requester::{Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::auth::topic_access::TopicAccess;
 use crate::context::input::{Shared, Url, checked, page_query};
+use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
@@ -154,9 +155,12 @@ pub(crate) struct Message {
     #[schema(maximum = 2)]
     qos: u8,
     retain: bool,
-    /// Client id of the publisher, if its session exists.
+    /// Client id of the publisher, if it is known.
     #[schema(required)]
     client_id: Option<String>,
+    /// Why there is no client id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    publisher_note: Option<&'static str>,
     /// Bytes of the payload.
     payload_bytes: usize,
     /// The payload, or its beginning.
@@ -387,7 +391,7 @@ impl ApiState {
         })
     }
 
-    /// Client ids of the publishers, by their hashes. Those without a session have none.
+    /// Client ids of the publishers, by their hashes. Nodes remember the last ones whose sessions have ended.
     pub(crate) async fn publisher_names(
         &self,
         hashes: BTreeSet<u64>,
@@ -395,7 +399,14 @@ impl ApiState {
         if hashes.is_empty() {
             return Ok(HashMap::new());
         }
-        self.ask(|reply| Query::Publishers { hashes, reply }).await
+        let mut names = self.ask(|reply| Query::Publishers { hashes: hashes.clone(), reply }).await?;
+        let ended: BTreeSet<u64> =
+            hashes.into_iter().filter(|hash| *hash != 0 && !names.contains_key(hash)).collect();
+        if !ended.is_empty() {
+            let found = self.ask_nodes::<Vec<(u64, String)>>(&NodeQuestion::Publishers(ended)).await?;
+            names.extend(found.answers.into_iter().flat_map(|(_, names)| names));
+        }
+        Ok(names)
     }
 }
 
@@ -427,6 +438,11 @@ impl Message {
         record: &Record<'_>,
         names: &HashMap<u64, String>,
     ) -> Self {
+        let client_id = names
+            .get(&record.publisher)
+            .map(String::as_str)
+            .or(record.extension.client_id())
+            .map(str::to_owned);
         Self {
             partition: position.map(|position| position.partition),
             offset: position.map(|position| position.offset),
@@ -435,7 +451,12 @@ impl Message {
             topic: record.topic.to_owned(),
             qos: record.qos.get(),
             retain: record.retain,
-            client_id: names.get(&record.publisher).cloned(),
+            publisher_note: client_id.is_none().then_some(if record.epoch == 0 {
+                "the API or the broker"
+            } else {
+                "its session has ended"
+            }),
+            client_id,
             payload_bytes: record.payload.len(),
             payload: Payload(Bytes::copy_from_slice(record.payload)),
             expires: record.expiry.map(|seconds| Time(time + u64::from(seconds) * 1_000)),

@@ -72,6 +72,8 @@ pub(crate) struct Trace {
     qos: Option<u8>,
     /// Up to the first one that fails.
     steps: Vec<Step>,
+    /// Which message it is about, and which ones cannot be traced.
+    scope: String,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -253,6 +255,15 @@ async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<
         return Ok(Json(trace));
     };
     let time = Time(found.stamp);
+    let away = if session.client.node.is_none() {
+        format!(", and {client_id} misses it while it is not connected")
+    } else {
+        String::new()
+    };
+    trace.scope = format!(
+        "This traces the last stored message to {topic}{}, of {time}. QoS 0 is not stored: it has no trace{away}.",
+        if at.is_some() { " up to that time" } else { "" }
+    );
     (trace.position, trace.time) = (Some(found.position().to_string()), Some(time));
     let (publisher, qos) = (found.record().publisher, found.record().qos.get());
     (trace.client_id, trace.qos) =

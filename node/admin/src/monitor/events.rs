@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_node_api::answer::NodeState;
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
+use holdfast_node_state::meta::DATABASES_LEVEL;
 use serde::{Deserialize, Serialize};
+
+use super::connections::ConnectionCounts;
 
 /// Events that are kept.
 pub(crate) const EVENTS_MAX: usize = 1_000;
@@ -15,14 +18,24 @@ const GAP_MAX: u64 = 3_000;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Subject {
-    NodeStarted { node: u64, time: u64, version: String },
+    NodeStarted {
+        node: u64,
+        time: u64,
+        version: String,
+    },
     NodeDown(u64),
     NodeJoining(u64),
     NodeDraining(u64),
     NodeRemoved(u64),
     DiskFull(u64),
     SlowConsumer(String),
-    LeaderChanged { partition: u16, term: u64, leader: u64 },
+    LeaderChanged {
+        partition: u16,
+        term: u64,
+        leader: u64,
+    },
+    /// Most clients have lost their connections. Nodes know it from feature level 10.
+    MassDisconnect,
 }
 
 /// One event. Times are ms since 1970.
@@ -45,6 +58,7 @@ pub(crate) struct ClusterEvents {
     sampled: Option<u64>,
     /// The members, and the time at which each has reported last.
     heard: BTreeMap<u64, Option<u64>>,
+    pub(crate) connections: ConnectionCounts,
 }
 
 impl ClusterEvents {
@@ -62,6 +76,11 @@ impl ClusterEvents {
         if !sample.is_serving {
             self.heard.clear();
             return;
+        }
+        if self.connections.sample(now, cluster.nodes.iter().filter_map(|node| node.load.clients).sum())
+            && cluster.feature_level >= DATABASES_LEVEL
+        {
+            self.observe(Subject::MassDisconnect, now, now);
         }
         let own = cluster.nodes.iter().find(|node| node.id == cluster.node_id);
         if let Some((own, since)) = own.and_then(|own| Some((own, own.load.since?)))

@@ -1,10 +1,13 @@
-//! The recent past of the cluster, in the memory of each node: rates, events, and the rates of some clients.
+//! The recent past of the cluster, on each node: rates, events, and the rates of some clients.
 //!
 //! Each node samples itself, and fetches the rates and events that the others know. Merging is commutative, so all nodes
 //! come to the same state, and the past of a node outlives it.
 
+mod archive;
+mod journal;
 mod clients;
 mod events;
+mod connections;
 mod rates;
 pub(crate) mod stall;
 
@@ -17,12 +20,16 @@ use holdfast_node_api::answer::{Client, Cluster};
 use holdfast_node_api::findings::Health;
 use holdfast_node_channel::query::AccessDocument;
 use holdfast_node_channel::query::status::NodeSample;
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_config::Config;
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 
+pub(crate) use archive::{HistoryQuestion, MINUTE};
 pub(crate) use clients::{ClientRates, ClientStep};
+pub(crate) use connections::ClientLoss;
 pub(crate) use events::{ClusterEvent, ClusterEvents, EVENTS_MAX, Subject};
-pub(crate) use rates::{ClusterRates, ClusterStep, NodeStep, STEP};
+pub(crate) use rates::{ClusterRates, ClusterStep, NodeStep, STEP, Series, most_complete};
 
 /// Time in ms by which an exchange reaches back behind the last one, because news may come late.
 const OVERLAP: u64 = 60_000;
@@ -34,6 +41,7 @@ const REPORT_AGE_MAX: u64 = 2 * STEP;
 #[derive(Debug, Default)]
 pub struct Monitor {
     state: Mutex<MonitorState>,
+    archive: Arc<tokio::sync::Mutex<archive::Archive>>,
     /// Files with the certificates of this node.
     pub(crate) certificates: Vec<PathBuf>,
     /// Kind of each listener, by its name.
@@ -55,6 +63,7 @@ impl Monitor {
         let link = config.cluster.tls.iter().flat_map(|tls| [&tls.cert, &tls.ca]);
         Self {
             state: Mutex::default(),
+            archive: Arc::new(archive::Archive::new(config.data_dir.join("monitor")).into()),
             certificates: tls.flat_map(|tls| &tls.pairs).map(|(cert, _)| cert).chain(link).cloned().collect(),
             transports: listeners.iter().map(|one| (one.name.clone(), one.kind.name())).collect(),
             is_https: config.http.tls.is_some(),
@@ -66,6 +75,49 @@ impl Monitor {
     /// The state. Only the admin thread uses it.
     pub(crate) fn state(&self) -> MutexGuard<'_, MonitorState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads what earlier processes have saved.
+    pub(crate) async fn restore(&self, shared: Arc<SharedState>, now: u64) {
+        let mut archive = Arc::clone(&self.archive).lock_owned().await;
+        let records = spawn_blocking(move || archive.restore(shared, now)).await.unwrap_or_default();
+        let state = &mut *self.state();
+        for step in records.steps {
+            state.rates.complete = state.rates.complete.max(step.time.min(now));
+            state.rates.add(step);
+        }
+        records.events.into_iter().for_each(|event| state.events.add(event));
+        state.is_restored = true;
+    }
+
+    /// Writes what is new to the disk. While an earlier write waits for it, only the last one waits too.
+    pub(crate) async fn save(&self, is_last: bool) {
+        let archive = Arc::clone(&self.archive);
+        let Some(mut archive) =
+            (if is_last { Some(archive.lock_owned().await) } else { archive.try_lock_owned().ok() })
+        else {
+            return;
+        };
+        let (records, now) = {
+            let state = self.state();
+            (
+                archive.select(&state.rates, &state.events, state.sample.cluster.node_id, is_last),
+                state.sample.time,
+            )
+        };
+        let _ = spawn_blocking(move || archive.save(records, now)).await;
+    }
+
+    pub(crate) async fn forget_refusals(&self) {
+        let mut archive = Arc::clone(&self.archive).lock_owned().await;
+        let _ = spawn_blocking(move || archive.forget_refusals()).await;
+    }
+
+    /// The rates of the cluster by the minute, as far as this node has them.
+    pub(crate) async fn history(&self, question: HistoryQuestion) -> Vec<ClusterStep> {
+        let archive = Arc::clone(&self.archive).lock_owned().await;
+        let recent = self.state().rates.since(question.from);
+        spawn_blocking(move || archive.history(&question, recent)).await.unwrap_or_default()
     }
 }
 
@@ -109,6 +161,10 @@ pub(crate) struct MonitorState {
     pub(crate) scrapers: Option<Scrapers>,
     /// Time of the last report of each node.
     pub(crate) reported: BTreeMap<u64, u64>,
+    /// Whether it has what earlier processes have saved.
+    pub(crate) is_restored: bool,
+    /// Group time, and the processor seconds of this node until then.
+    pub(crate) cpu: Option<(u64, f64)>,
 }
 
 /// The part of a node's state that another one may lack.
@@ -134,7 +190,8 @@ impl MonitorState {
         };
         let is_wanted = |node| node == own || !reported.contains_key(&own) || !reports_itself(node);
         MonitorReport {
-            time: self.sample.time,
+            // The asker must not take its older steps for known before it has them.
+            time: if self.is_restored { self.sample.time } else { 0 },
             steps: self.rates.of_nodes(since).filter(|step| is_wanted(step.node)).cloned().collect(),
             events: self.events.since(since).cloned().collect(),
             slow: self.slow.get(&own).cloned().unwrap_or_default(),

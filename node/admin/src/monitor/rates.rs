@@ -17,7 +17,7 @@ pub(super) const KEPT: u64 = 3_600_000;
 #[serde(default)]
 pub(crate) struct NodeStep {
     /// End of the step, ms since 1970.
-    time: u64,
+    pub(super) time: u64,
     pub(super) node: u64,
     activity: Activity,
     /// Clients of the node at the end of the step.
@@ -25,10 +25,12 @@ pub(crate) struct NodeStep {
     /// Sessions and members of the cluster at that time.
     sessions: u64,
     members: Vec<u64>,
+    series: Series,
 }
 
 /// One step of all nodes.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct ClusterStep {
     /// End of the step, ms since 1970.
     pub(crate) time: u64,
@@ -37,6 +39,42 @@ pub(crate) struct ClusterStep {
     pub(crate) sessions: u64,
     /// Members whose counts are not known.
     pub(crate) missing: BTreeSet<u64>,
+    /// Steps of ten seconds that it sums up.
+    pub(crate) steps: u32,
+    pub(crate) series: Series,
+}
+
+/// Figures of nodes, integrations and shared subscriptions, by names such as `node/1/cpu`.
+pub(crate) type Series = BTreeMap<String, f64>;
+
+/// Sums up steps that are in the order of time into longer ones. Clients and series are means.
+pub(super) fn coarsen(steps: impl IntoIterator<Item = ClusterStep>, length: u64) -> Vec<ClusterStep> {
+    let mut sums: Vec<ClusterStep> = Vec::new();
+    for step in steps {
+        let time = step.time.div_ceil(length) * length;
+        let Some(sum) = sums.last_mut().filter(|sum| sum.time == time) else {
+            sums.push(ClusterStep { time, ..step });
+            continue;
+        };
+        sum.steps += step.steps;
+        let weight = f64::from(step.steps) / f64::from(sum.steps.max(1));
+        let mean = |old: f64, new: f64| ((old + (new - old) * weight) * 1e3).round() / 1e3;
+        sum.activity.add(&step.activity);
+        (sum.clients, sum.sessions) =
+            (mean(sum.clients as f64, step.clients as f64).round() as u64, step.sessions);
+        sum.missing.extend(step.missing);
+        for (name, value) in step.series {
+            sum.series.entry(name).and_modify(|old| *old = mean(*old, value)).or_insert(value);
+        }
+    }
+    sums
+}
+
+/// Of the steps with one time the most complete one, in the order of time.
+pub(crate) fn most_complete(mut steps: Vec<ClusterStep>) -> Vec<ClusterStep> {
+    steps.sort_by_key(|step| (step.time, std::cmp::Reverse(step.steps), step.missing.len()));
+    steps.dedup_by_key(|step| step.time);
+    steps
 }
 
 /// The steps of all nodes.
@@ -50,6 +88,8 @@ pub(crate) struct ClusterRates {
     before: Activity,
     /// Steps up to this time are shown: the other nodes were asked for them.
     pub(crate) complete: u64,
+    /// The figures for the next step of this node.
+    pub(crate) series: Series,
 }
 
 impl ClusterRates {
@@ -70,6 +110,7 @@ impl ClusterRates {
                 clients: own.and_then(|node| node.load.clients).unwrap_or(0),
                 sessions: cluster.sessions.connected + cluster.sessions.disconnected,
                 members: members.map(|node| node.id).collect(),
+                series: self.series.clone(),
             });
         }
         self.steps = self.steps.split_off(&(time.saturating_sub(KEPT), 0));
@@ -90,10 +131,11 @@ impl ClusterRates {
         let steps: Vec<&NodeStep> =
             self.of_nodes(since).take_while(|step| step.time <= self.complete).collect();
         let sum = |nodes: &[&NodeStep]| {
-            let mut sum = ClusterStep { time: nodes[0].time, ..ClusterStep::default() };
+            let mut sum = ClusterStep { time: nodes[0].time, steps: 1, ..ClusterStep::default() };
             for step in nodes {
                 sum.activity.add(&step.activity);
                 sum.clients += step.clients;
+                sum.series.extend(step.series.clone());
                 sum.sessions = sum.sessions.max(step.sessions);
                 sum.missing.extend(&step.members);
             }

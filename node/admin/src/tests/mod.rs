@@ -196,6 +196,13 @@ fn answer_status(query: StatusQuery) {
     match query {
         StatusQuery::Sample { .. } | StatusQuery::SlowConsumers(_) | StatusQuery::Share { .. } => {}
         StatusQuery::Subscriptions { .. } | StatusQuery::LogBounds { .. } => {}
+        StatusQuery::Shared { reply } => {
+            drop(reply.send(Arc::new(holdfast_node_channel::shared_state::SharedState::new(
+                holdfast_node_base::routing::Routing::new(1, 1),
+                1,
+                true,
+            ))))
+        }
         StatusQuery::ClientLog { reply } => drop(reply.send(Arc::default())),
         StatusQuery::Sessions { client_ids, reply, .. } => {
             let session = |id: &String| SessionStatus {
@@ -534,7 +541,9 @@ fn status_says_what_is_wrong_and_shows_a_table() {
     let expected = "\
 Partition 1 has no leader: its messages wait.
 This is a single node: its disk has the only copy of the data.
+  A majority of the nodes with a replica must run and reach each other.
 Messages are acknowledged before they are on disk (storage.fsync).
+  A loss of power may lose acknowledged messages.
 
 cluster c1, seen by node 1, feature level 1, storage.fsync = unsafe-none
 

@@ -244,6 +244,7 @@ pub struct Reason {
 
 /// One session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = ClientSession)]
 pub struct Client {
     /// Client Identifier.
     pub client_id: String,
@@ -289,6 +290,9 @@ pub struct ClientFilter {
     pub address: Option<String>,
     /// Only clients that are connected to this node.
     pub node: Option<u64>,
+    /// Text anywhere in the client id.
+    #[serde(default)]
+    pub contains: String,
 }
 
 /// Whether a session has a connection.

@@ -48,4 +48,7 @@ pub struct NodePlacement {
     /// Whether it is dead, and its replicas move to other nodes.
     #[schema(required)]
     pub replaced: bool,
+    /// Whether the node that answers has no connection to it.
+    #[serde(default)]
+    pub unreachable: bool,
 }

@@ -32,6 +32,8 @@ pub use health::{
     set_memory_low, set_retained_index_bytes, set_stall,
 };
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
+#[doc(hidden)]
+pub use process::{cpu_seconds, resident_bytes};
 pub use table::{METRICS, Metric, Sort};
 pub use totals::{COUNTS, Count, Counts, NodeTotals};
 

@@ -25,7 +25,8 @@ pub(super) fn render(text: &mut String) {
     }
 }
 
-fn cpu_seconds() -> Option<f64> {
+/// Processor time of this process.
+pub fn cpu_seconds() -> Option<f64> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // The name in the second field may contain blanks and brackets. It ends at the last bracket.
     let mut fields = stat[stat.rfind(')')? + 1..].split_whitespace().skip(11);
@@ -34,7 +35,8 @@ fn cpu_seconds() -> Option<f64> {
     Some((user + system) / TICKS_PER_SECOND)
 }
 
-fn resident_bytes() -> Option<f64> {
+/// Resident memory of this process.
+pub fn resident_bytes() -> Option<f64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: f64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;

@@ -72,6 +72,12 @@ pub enum StatusQuery {
         /// Channel for the reply, with the next offset in the partition; `None` if there is no such subscription.
         reply: oneshot::Sender<Option<(DeliveryState, u64)>>,
     },
+    /// The values that the threads of this node share.
+    #[doc(hidden)]
+    Shared {
+        /// Channel for the reply.
+        reply: oneshot::Sender<Arc<crate::shared_state::SharedState>>,
+    },
 }
 
 /// One step of a search among the connections of each worker.

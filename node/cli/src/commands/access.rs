@@ -111,7 +111,23 @@ pub fn show_access(api: &ApiClient, path: &str) -> Result<String, AccessCommandE
 /// # Errors
 /// [`AccessCommandError`] if the node refuses it or does not answer.
 pub fn list_access(api: &ApiClient, path: &str, fields: &[&str]) -> Result<String, AccessCommandError> {
-    Ok(columns(fields, all_rows(api, path, |item| fields.iter().map(|field| cell(&item[*field])).collect())?))
+    Ok(table(&api.pages(&format!("/api/v1/access/{path}"), usize::MAX)?, fields))
+}
+
+/// Some fields of the items of a page.
+#[doc(hidden)]
+pub fn table(page: &Value, fields: &[&str]) -> String {
+    let items = page["items"].as_array().into_iter().flatten();
+    let more = if page["next_cursor"].is_null() { "" } else { "there may be more: raise --limit\n" };
+    columns(fields, items.map(|item| fields.iter().map(|field| cell(&item[*field])).collect()).collect())
+        + more
+}
+
+/// A path with those parameters that have a value.
+pub(super) fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
+    let pairs: Vec<_> =
+        parameters.iter().filter_map(|(name, value)| Some(format!("{name}={}", encode((*value)?)))).collect();
+    format!("/api/v1/{path}{}{}", if pairs.is_empty() { "" } else { "?" }, pairs.join("&"))
 }
 
 /// Something of each row under `/api/v1/access/PATH`.
@@ -132,7 +148,7 @@ pub(super) fn all_rows<T>(
     Ok(rows)
 }
 
-fn cell(value: &Value) -> String {
+pub(super) fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.clone(),
@@ -190,6 +206,9 @@ pub fn test_access(api: &ApiClient, question: &Value) -> Result<String, AccessCo
     let answer = api.send(Method::POST, "/api/v1/access/test", Some(question))?;
     let mut text = if answer["allowed"] == true { "allowed" } else { "refused" }.to_owned();
     match (&answer["role"], answer.get("first_match").unwrap_or(&answer["rule"])) {
+        _ if answer["by_file"] == true => {
+            text.push_str(": the password file has the user, so access.acl_file decides")
+        }
         (Value::Null, _) => text.push_str(": no rule matches"),
         (role, Value::Null) if role == "" => text.push_str(" by a pattern of the user"),
         (role, rule) if role == "" => {

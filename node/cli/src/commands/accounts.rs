@@ -102,12 +102,6 @@ struct Account {
     expires: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct Accounts {
-    items: Vec<Account>,
-    next_cursor: Option<String>,
-}
-
 impl AdminCommand {
     /// Runs the command. `read_password` reads standard input. Returns the output.
     ///
@@ -123,6 +117,9 @@ impl AdminCommand {
                 let (password, output) = password(password_stdin, read_password)?;
                 let body = json!({ "role": role, "payloads": payloads, "password": password });
                 api.create(&path("admins", &name), &body)?;
+                api.set_result(
+                    json!({ "name": name, "role": role, "password": (!password_stdin).then_some(password) }),
+                );
                 Ok(output)
             }
             Self::Password { name, password_stdin } => {
@@ -131,6 +128,9 @@ impl AdminCommand {
                 let (password, output) = password(password_stdin, read_password)?;
                 let body = json!({ "role": role, "payloads": payloads, "password": password });
                 api.send(Method::PUT, &path, Some(&body))?;
+                api.set_result(
+                    json!({ "name": name, "role": role, "password": (!password_stdin).then_some(password) }),
+                );
                 Ok(output)
             }
             Self::List => {
@@ -191,7 +191,10 @@ impl TokenCommand {
                 let answer = api.send(Method::POST, "/api/v1/tokens", Some(&body))?;
                 let token = answer["token"].as_str().unwrap_or_default();
                 match file {
-                    Some(file) => file.finish(token).map(|()| String::new()),
+                    Some(file) => {
+                        api.set_result(json!({ "id": answer["id"] }));
+                        file.finish(token).map(|()| String::new())
+                    }
                     None => Ok(token.to_owned()),
                 }
             }
@@ -242,13 +245,7 @@ fn password(
 
 /// All administrators or tokens.
 fn accounts(api: &ApiClient, kind: &str) -> Result<Vec<Account>, CallError> {
-    let (mut found, mut path) = (Vec::new(), format!("/api/v1/{kind}"));
-    loop {
-        let page: Accounts = api.get(&path)?;
-        found.extend(page.items);
-        let Some(cursor) = page.next_cursor else { return Ok(found) };
-        path = format!("/api/v1/{kind}?cursor={cursor}");
-    }
+    api.decode(&api.pages(&format!("/api/v1/{kind}"), usize::MAX)?["items"].to_string())
 }
 
 /// Path of an administrator or a token. Characters that cannot be part of a name are escaped.

@@ -68,7 +68,7 @@ pub enum IntegrationCommand {
         /// Name of the integration
         name: String,
         /// now, earliest, -1h, 2026-12-31T12:00:00Z, or PARTITION:OFFSET,...
-        #[arg(allow_hyphen_values = true)]
+        #[arg(allow_hyphen_values = true, value_parser = crate::times::past)]
         to: String,
     },
     /// Gives up one unfinished message; `status` names the oldest
@@ -84,7 +84,7 @@ pub enum IntegrationCommand {
         /// Name of the integration
         name: String,
         /// First time: -1h, 2026-12-31T12:00:00Z, `first`, or the position of the dead letter before
-        #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true)]
+        #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true, value_parser = crate::times::past)]
         from: String,
     },
     /// Sends dead letters again
@@ -92,10 +92,10 @@ pub enum IntegrationCommand {
         /// Name of the integration
         name: String,
         /// Time or position of the first [default: the oldest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
         from: Option<String>,
         /// Time or position of the last [default: the newest]
-        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
         to: Option<String>,
     },
     /// Removes an integration; messages that it has not sent are not sent any more
@@ -174,7 +174,7 @@ fn seek_target(text: &str) -> Value {
     text.split(',').map(entry).collect::<Result<Map<_, _>, _>>().map_or_else(|_| text.into(), Value::Object)
 }
 
-fn read_settings(path: &Path) -> Result<Value, CallError> {
+pub(super) fn read_settings(path: &Path) -> Result<Value, CallError> {
     let parsed = text::read(path).and_then(|text| {
         if text.trim_start().starts_with('{') {
             return Ok(serde_json::from_str(&text)?);
@@ -221,11 +221,19 @@ fn list_text(page: &Value) -> String {
         "/kind",
         "/status/state",
         "/status/node",
-        "/status/rate",
+        "/status/mean_rate",
         "/status/lag/messages",
         "/status/reason",
     ];
-    let row = |item: &Value| fields.map(|field| cell(item.pointer(field).unwrap_or(&Value::Null))).into();
+    let row = |item: &Value| {
+        fields
+            .map(|field| {
+                cell(
+                    item.pointer(field).or(item.pointer(&field.replace("mean_", ""))).unwrap_or(&Value::Null),
+                )
+            })
+            .into()
+    };
     columns(
         &["name", "kind", "state", "node", "messages/s", "lag", "reason"],
         items(&page["items"]).map(row).collect(),
@@ -237,7 +245,7 @@ fn status_text(status: &Value) -> String {
         .into_iter()
         .filter(|name| !status[name].is_null());
     let mut lines: Vec<_> = present.map(|name| (name, cell(&status[name]))).collect();
-    lines.push(("rate", format!("{} messages/s", cell(&status["rate"]))));
+    lines.push(("rate", format!("{} messages/s", cell(status.get("mean_rate").unwrap_or(&status["rate"])))));
     lines.push(("lag", counts(&status["lag"], &["messages", "bytes", "seconds"])));
     lines.push((
         "messages",
@@ -288,9 +296,11 @@ fn preview_text(answer: &Value) -> String {
 fn list_dead_letters(api: &ApiClient, name: &str, from: &str) -> Result<String, CallError> {
     let filter = encode(&format!("$dead_letter/{name}"));
     let page: Value = api.get(&format!("/api/v1/messages?limit=50&filter={filter}&from={}", encode(from)))?;
+    let mut letters = Vec::new();
     let rows = items(&page["items"]).map(|item| {
         // The list has no properties.
         let whole: Value = api.get(&format!("/api/v1/messages/{}/{}", item["partition"], item["offset"]))?;
+        letters.push(whole.clone());
         let property = |name: &str| {
             let found =
                 items(&whole["properties"]["user_properties"]).filter(|one| one["name"] == name).last();
@@ -299,6 +309,7 @@ fn list_dead_letters(api: &ApiClient, name: &str, from: &str) -> Result<String, 
         Ok(vec![cell(&item["time"]), cell(&item["position"]), property("topic"), property("error")])
     });
     let mut text = columns(&["time", "position", "topic", "error"], rows.collect::<Result<_, CallError>>()?);
+    api.set_result(json!({ "items": letters, "next_cursor": page["next_cursor"] }));
     if !page["next_cursor"].is_null() {
         let next = items(&page["items"]).last().map_or(&page["looked_until"], |last| &last["position"]);
         text += &format!("there may be more: --from {}\n", cell(next));

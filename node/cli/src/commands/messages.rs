@@ -1,5 +1,8 @@
 //! `holdfast messages`, `trace`, `clients`, `topics` and `publish`.
 
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -7,7 +10,7 @@ use holdfast_node_api::format::printable;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use super::access::encode;
+use super::access::{encode, table, with_query};
 use super::status::columns;
 use crate::client::{ApiClient, CallError};
 
@@ -18,10 +21,10 @@ pub struct MessagesArgs {
     #[arg(value_name = "FILTER", default_value = "#")]
     pub filter: String,
     /// First time: -1h, 2026-12-31T12:00:00Z, `first`, or the position of the message before
-    #[arg(long, value_name = "TIME", default_value = "-1h", allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", default_value = "-1h", allow_hyphen_values = true, value_parser = crate::times::past)]
     pub from: String,
     /// Last time
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
     pub until: Option<String>,
     /// Only payloads with this text
     #[arg(long, value_name = "TEXT")]
@@ -44,7 +47,7 @@ pub struct TraceArgs {
     #[arg(value_name = "TOPIC")]
     pub topic: String,
     /// The last message up to this time: -1h or 2026-12-31T12:00:00Z [default: now]
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
     pub at: Option<String>,
 }
 
@@ -60,13 +63,25 @@ pub struct ClientsArgs {
     /// Clients, at most
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub limit: u16,
+    /// Only client ids with this text anywhere
+    #[arg(long, value_name = "TEXT", conflicts_with = "behind")]
+    pub contains: Option<String>,
+    /// Only clients of this user
+    #[arg(long, value_name = "NAME", conflicts_with = "behind")]
+    pub user: Option<String>,
+    /// Only clients that are connected to this node
+    #[arg(long, value_name = "NODE", conflicts_with = "behind")]
+    pub node: Option<u64>,
+    /// Only clients in this state
+    #[arg(long, value_parser = ["connected", "disconnected"], conflicts_with = "behind")]
+    pub state: Option<String>,
 }
 
 /// Arguments of `holdfast topics`.
 #[derive(Clone, Debug, Args)]
 pub struct TopicsArgs {
     /// The levels below this topic [default: the first levels]
-    #[arg(value_name = "TOPIC", default_value = "")]
+    #[arg(value_name = "TOPIC", default_value = "", hide_default_value = true)]
     pub under: String,
     /// Order of the levels
     #[arg(long, value_name = "ORDER", default_value = "messages", value_parser = ["name", "messages", "bytes"])]
@@ -83,7 +98,7 @@ pub struct PublishArgs {
     #[arg(value_name = "TOPIC")]
     pub topic: String,
     /// The payload [default: empty]
-    #[arg(value_name = "PAYLOAD", default_value = "")]
+    #[arg(value_name = "PAYLOAD", default_value = "", hide_default_value = true)]
     pub payload: String,
     /// Highest QoS with which subscribers get it
     #[arg(long, value_name = "QOS", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
@@ -91,6 +106,24 @@ pub struct PublishArgs {
     /// Keep it as the last message of the topic; an empty payload removes that
     #[arg(long)]
     pub retain: bool,
+    /// Read the payload from this file; - is standard input
+    #[arg(long, short, value_name = "FILE", conflicts_with = "payload")]
+    pub file: Option<PathBuf>,
+    /// A User Property; can be repeated
+    #[arg(long = "property", value_name = "NAME=VALUE", value_parser = property)]
+    pub properties: Vec<(String, String)>,
+    /// Content Type
+    #[arg(long, value_name = "TYPE")]
+    pub content_type: Option<String>,
+    /// Response Topic
+    #[arg(long, value_name = "TOPIC")]
+    pub response_topic: Option<String>,
+    /// Correlation Data
+    #[arg(long, value_name = "TEXT")]
+    pub correlation_data: Option<String>,
+    /// Message Expiry Interval, such as 5m
+    #[arg(long, value_name = "TIME", value_parser = crate::times::seconds)]
+    pub expiry: Option<u64>,
 }
 
 impl MessagesArgs {
@@ -99,23 +132,20 @@ impl MessagesArgs {
     /// # Errors
     /// [`CallError`] if the node does not answer. The command prints it and ends. The same for the other commands.
     pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        let mut path = format!(
-            "/api/v1/messages?limit={}&filter={}&from={}",
-            self.limit,
-            encode(&self.filter),
-            encode(&self.from)
-        );
-        let others = [("until", &self.until), ("contains", &self.contains), ("client_id", &self.client_id)];
-        for (name, value) in others {
-            path += &value.as_ref().map_or_else(String::new, |value| format!("&{name}={}", encode(value)));
-        }
-        let limit = usize::from(self.limit);
-        let (mut items, page) = read_pages(api, &path, limit)?;
-        let continues = items.len() > limit || !page["next_cursor"].is_null();
-        items.truncate(limit);
+        let parameters = [
+            ("filter", Some(&*self.filter)),
+            ("from", Some(&*self.from)),
+            ("until", self.until.as_deref()),
+            ("contains", self.contains.as_deref()),
+            ("client_id", self.client_id.as_deref()),
+        ];
+        let page = api.pages(&with_query("messages", &parameters), self.limit.into())?;
+        let (items, continues) = (items(&page), !page["next_cursor"].is_null());
         let rows = items.iter().map(|item| {
             let cell = |name: &str| item[name].as_str().unwrap_or("-").to_owned();
-            vec![cell("time"), cell("topic"), cell("client_id"), payload(item, "payload")]
+            let publisher =
+                item["publisher_note"].as_str().map_or_else(|| cell("client_id"), |why| format!("({why})"));
+            vec![cell("time"), cell("topic"), publisher, payload(item, "payload")]
         });
         let mut text = columns(&["time", "topic", "publisher", "payload"], rows.collect());
         match items.last().and_then(|last| last["position"].as_str()) {
@@ -154,19 +184,8 @@ impl TraceArgs {
             };
             format!("{mark:<3}  {}\n", printable(step["detail"].as_str().unwrap_or_default()))
         });
-        Ok(lines.collect())
+        Ok(lines.collect::<String>() + &printable(trace["scope"].as_str().unwrap_or_default()))
     }
-}
-
-/// Reads pages of a list until they have `limit` items, because a page may end early. Returns their items and the last page.
-fn read_pages(api: &ApiClient, path: &str, limit: usize) -> Result<(Vec<Value>, Value), CallError> {
-    let mut page: Value = api.get(path)?;
-    let mut found = items(&page).to_vec();
-    while let Some(cursor) = page["next_cursor"].as_str().filter(|_| found.len() < limit) {
-        page = api.get(&format!("{path}&cursor={cursor}"))?;
-        found.extend_from_slice(items(&page));
-    }
-    Ok((found, page))
 }
 
 impl ClientsArgs {
@@ -175,24 +194,47 @@ impl ClientsArgs {
     /// # Errors
     /// As [`MessagesArgs::run`].
     pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        let which = match &self.prefix {
-            Some(prefix) => format!("&prefix={}", encode(prefix)),
-            None if self.behind => "&order=backlog".to_owned(),
-            None => String::new(),
+        let node = self.node.map(|node| node.to_string());
+        let filters = [
+            ("waiting", Some("true")),
+            ("prefix", self.prefix.as_deref()),
+            ("order", self.behind.then_some("backlog")),
+            ("contains", self.contains.as_deref()),
+            ("user", self.user.as_deref()),
+            ("node", node.as_deref()),
+            ("state", self.state.as_deref()),
+        ];
+        let ask = |filters| api.pages(&with_query("clients", filters), self.limit.into());
+        let mut page = match ask(&filters) {
+            // An earlier version does not count.
+            Err(CallError::Refused { detail, .. }) if detail.contains("unknown field `waiting`") => {
+                ask(&filters[1..])?
+            }
+            other => other?,
         };
-        let limit = usize::from(self.limit);
-        let (items, _) = read_pages(api, &format!("/api/v1/clients?limit={limit}{which}"), limit)?;
-        let names =
-            ["client_id", "state", "node", "address", "since", "subscriptions", "inflight", "backlog"];
-        let rows = items.iter().take(limit).map(|item| {
-            let cell = |name: &&str| match &item[*name] {
-                Value::Null => "-".to_owned(),
-                Value::String(text) => text.clone(),
-                other => other.to_string(),
-            };
-            names.iter().map(cell).collect()
-        });
-        Ok(columns(&names, rows.collect()))
+        for item in page["items"].as_array_mut().into_iter().flatten() {
+            if item["waiting_is_estimate"] == true {
+                item["waiting"] = format!("<={}", item["waiting"]).into();
+            }
+            if item["blocked"] == true {
+                item["state"] = "blocked".into();
+            }
+        }
+        page["next_cursor"].take();
+        Ok(table(
+            &page,
+            &[
+                "client_id",
+                "state",
+                "node",
+                "address",
+                "since",
+                "subscriptions",
+                "inflight",
+                "backlog",
+                "waiting",
+            ],
+        ))
     }
 }
 
@@ -235,8 +277,25 @@ impl PublishArgs {
     /// # Errors
     /// As [`MessagesArgs::run`].
     pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
-        let Self { topic, payload, qos, retain } = self;
-        let message = json!({ "topic": topic, "payload": payload, "qos": qos, "retain": retain });
+        let payload = match &self.file {
+            Some(path) => {
+                read_payload(path).map_err(|source| CallError::File { path: path.clone(), source })?
+            }
+            None => self.payload.clone().into_bytes(),
+        };
+        let properties: Vec<_> =
+            self.properties.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
+        let message = json!({
+            "topic": self.topic,
+            "payload_base64": STANDARD.encode(payload),
+            "qos": self.qos,
+            "retain": self.retain,
+            "user_properties": properties,
+            "content_type": self.content_type,
+            "response_topic": self.response_topic,
+            "correlation_data": self.correlation_data.as_ref().map(|data| STANDARD.encode(data)),
+            "expiry_seconds": self.expiry,
+        });
         api.send(Method::POST, "/api/v1/publish", Some(&message))?;
         Ok(String::new())
     }
@@ -247,7 +306,7 @@ fn items(page: &Value) -> &[Value] {
 }
 
 /// A payload as text, if it is text. Control characters could change the terminal.
-fn payload(item: &Value, name: &str) -> String {
+pub(super) fn payload(item: &Value, name: &str) -> String {
     let bytes = STANDARD.decode(item[name].as_str().unwrap_or_default()).unwrap_or_default();
     match String::from_utf8(bytes) {
         Ok(text) => text.chars().map(shown).collect(),
@@ -257,4 +316,20 @@ fn payload(item: &Value, name: &str) -> String {
 
 fn shown(char: char) -> String {
     if matches!(char, '"' | '\'') { char.to_string() } else { char.escape_debug().to_string() }
+}
+
+fn property(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE")
+}
+
+fn read_payload(path: &Path) -> io::Result<Vec<u8>> {
+    /// As Base64 it fits a request to the API.
+    const BYTES_MAX: u64 = 1 << 20;
+    let source: Box<dyn Read> =
+        if path == "-" { Box::new(io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
+    let mut bytes = Vec::new();
+    if source.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
+        return Err(io::Error::other("it has more than 1 MiB; publish it with an MQTT client"));
+    }
+    Ok(bytes)
 }

@@ -1,5 +1,9 @@
 //! Commands that call the admin API of a running node, and return the text to print.
 
+#[doc(hidden)]
+pub mod resources;
+#[doc(hidden)]
+pub mod subscribe;
 pub mod status;
 pub mod nodes;
 pub mod accounts;

@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use holdfast_node_api::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
-use holdfast_node_api::findings::Health;
+use holdfast_node_api::findings::{Health, Level};
 use holdfast_node_api::format::printable;
 use holdfast_node_base::offsets::messages_between;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::client::{ApiClient, CallError};
 
@@ -19,15 +20,62 @@ const READY_MAX: Duration = Duration::from_secs(5);
 /// # Errors
 /// [`CallError`] if the node does not answer. The command prints it and ends.
 pub fn status(node: &ApiClient) -> Result<String, CallError> {
-    let health: Health = node.get("/api/v1/health")?;
-    Ok(words(&health) + "\n" + &table(&node.get("/api/v1/cluster")?))
+    let health = health(node)?;
+    let text = words(&health) + "\n" + &table(&node.get("/api/v1/cluster")?);
+    let cluster = node.set_result(Value::Null);
+    node.set_result(json!({ "health": health, "cluster": cluster }));
+    Ok(text)
+}
+
+/// The findings, and their exit code as monitoring plugins have it.
+///
+/// # Errors
+/// As [`status`].
+#[doc(hidden)]
+pub fn check(node: &ApiClient) -> Result<(String, u8), CallError> {
+    let health = health(node)?;
+    Ok((
+        words(&health),
+        match health.level {
+            Level::Bad => 2,
+            Level::Warn => 1,
+            Level::Plain | Level::Good => 0,
+        },
+    ))
+}
+
+/// A node that waits for its founding answers only the probe, which names the missing nodes.
+fn health(node: &ApiClient) -> Result<Health, CallError> {
+    node.get("/api/v1/health").map_err(|error| match &error {
+        CallError::Refused { status, .. } if status.starts_with("503") => ready(node)
+            .err()
+            .filter(|_| node.set_result(Value::Null)["reasons"][0]["code"] == "founding")
+            .unwrap_or(error),
+        _ => error,
+    })
 }
 
 /// The most important fact, what may still fail, and what else needs attention.
 fn words(health: &Health) -> String {
-    let others = health.findings.iter().filter(|finding| finding.detail != health.sentence);
-    let others = others.map(|finding| format!("{}\n", finding.detail));
-    format!("{}\n{}\n{}", health.sentence, health.detail, others.collect::<String>())
+    let mut text = format!("{}\n{}\n", health.sentence, health.detail);
+    let (mut effects, causes): (Vec<_>, Vec<_>) =
+        health.findings.iter().partition(|finding| finding.cause.is_some());
+    for cause in causes {
+        if cause.detail != health.sentence {
+            let _ = writeln!(text, "{}", printable(&cause.detail));
+        }
+        let own = effects
+            .extract_if(.., |effect| effect.cause.as_ref() == Some(&cause.code))
+            .map(|effect| &effect.detail);
+        for line in [&cause.advice]
+            .into_iter()
+            .filter(|advice| !advice.is_empty() && **advice != health.detail)
+            .chain(own)
+        {
+            let _ = writeln!(text, "  {}", printable(line));
+        }
+    }
+    text
 }
 
 /// Whether `node` serves MQTT.
@@ -36,6 +84,7 @@ fn words(health: &Health) -> String {
 /// [`CallError`] with the reasons if it does not, or if it does not answer.
 pub fn ready(node: &ApiClient) -> Result<String, CallError> {
     let (status, text) = node.answer("GET /readyz", READY_MAX)?;
+    node.set_result(serde_json::from_str(&text).unwrap_or_default());
     if status == 200 {
         return Ok("ready".to_owned());
     }

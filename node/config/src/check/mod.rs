@@ -11,6 +11,7 @@ use holdfast_node_base::topic::RoutingRules;
 use crate::layers::Layers;
 use crate::memory::{StorageMemory, default_memory, memory_limit};
 use crate::mistake::{Mistakes, Origin};
+use crate::oidc::{Oidc, is_protected};
 use crate::value::Value;
 use crate::{
     Config, Fsync, Http, Listener, Listeners, LogFormat, Mqtt, Retention, Sources, Storage, description,
@@ -84,8 +85,44 @@ fn http(layers: &Layers, mistakes: &mut Mistakes) -> Option<Http> {
         hosts: layers.list("http.hosts")?,
         tls: tls.then(|| listeners::own_tls(layers, "tls", "http.tls", mistakes)),
         plain_login: layers.switch("http.plain_login")?,
+        oidc: oidc(layers, mistakes),
         ca: layers.text("tls.ca").map(PathBuf::from),
     })
+}
+
+fn oidc(layers: &Layers, mistakes: &mut Mistakes) -> Option<Oidc> {
+    layers.text("oidc.issuer").or(layers.text("oidc.client_id"))?;
+    let (text, list) =
+        (|key| layers.text(key).unwrap_or_default().to_owned(), |key| layers.list(key).unwrap_or_default());
+    let path = |key| layers.text(key).map(PathBuf::from);
+    let oidc = Oidc {
+        issuer: text("oidc.issuer"),
+        client_id: text("oidc.client_id"),
+        client_secret_file: path("oidc.client_secret_file"),
+        redirect_url: text("oidc.redirect_url"),
+        ca: path("oidc.ca"),
+        scopes: list("oidc.scopes"),
+        groups_claim: text("oidc.groups_claim"),
+        admin_groups: list("oidc.admin_groups"),
+        operator_groups: list("oidc.operator_groups"),
+        viewer_groups: list("oidc.viewer_groups"),
+        payloads_groups: list("oidc.payloads_groups"),
+    };
+    let url = "single sign-on needs it as a URL with https://, or with http:// on this machine";
+    let has_groups = [&oidc.admin_groups, &oidc.operator_groups, &oidc.viewer_groups]
+        .iter()
+        .any(|groups| !groups.is_empty());
+    for (key, is_good, text) in [
+        ("oidc.issuer", is_protected(&oidc.issuer), url),
+        ("oidc.redirect_url", is_protected(&oidc.redirect_url), url),
+        ("oidc.client_id", !oidc.client_id.is_empty(), "single sign-on needs it"),
+        ("oidc.admin_groups", has_groups, "nobody could log in: name a group for at least one role"),
+    ] {
+        if !is_good {
+            mistakes.add(layers.origin(key), key, text);
+        }
+    }
+    Some(oidc)
 }
 
 fn events(layers: &Layers, mistakes: &mut Mistakes) -> EventKinds {

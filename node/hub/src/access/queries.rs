@@ -72,6 +72,7 @@ fn needs_level_9(change: &AccessChange) -> bool {
 fn needs_level_10(change: &AccessChange) -> bool {
     let Some(document) = &change.document else { return false };
     match change.kind() {
+        AccessKind::Login => document.contains("\"sso\":"),
         AccessKind::Provider => serde_json::from_str::<serde_json::Value>(document)
             .is_ok_and(|provider| provider.get("postgres").is_some()),
         AccessKind::Integration => {

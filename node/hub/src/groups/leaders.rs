@@ -93,7 +93,7 @@ impl Leaders {
     }
 
     /// Shared values of the threads of this node.
-    pub(crate) fn shared(&self) -> &SharedState {
+    pub(crate) fn shared(&self) -> &Arc<SharedState> {
         &self.shared
     }
 

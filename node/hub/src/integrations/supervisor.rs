@@ -86,6 +86,8 @@ pub(super) struct Supervisor {
     /// Delivered messages at the last sample, and their rate a second before it.
     delivered: u64,
     rate: u64,
+    /// The last ten such rates, the newest first.
+    rates: std::collections::VecDeque<f64>,
     pub(super) sizes: LogSizes,
 }
 
@@ -100,6 +102,7 @@ impl Supervisor {
             status: Arc::new(StatusRecorder::new(name)),
             delivered: 0,
             rate: 0,
+            rates: Default::default(),
             sizes: LogSizes::new(),
         }
     }
@@ -256,6 +259,10 @@ impl Supervisor {
             epoch: core.map(|core| core.epoch),
             lag: Backlog::of(&self.client_id, &self.sizes, groups).lag(samples, now.group),
             rate: self.rate,
+            mean_rate: (self.rates.iter().sum::<f64>() * 100.0 / self.rates.len().max(1) as f64)
+                .round()
+                .abs()
+                / 100.0,
             oldest: oldest
                 .map(|flight| MessagePosition { partition: flight.partition, offset: flight.offset }),
         })
@@ -288,7 +295,9 @@ impl Supervisor {
     pub(super) fn sample(&mut self, now: Now, passed: Duration, groups: &Groups, samples: &EndSamples) {
         let delivered = self.status.lock().messages.get(&MessageResult::Delivered).copied().unwrap_or(0);
         let new = delivered - std::mem::replace(&mut self.delivered, delivered);
-        self.rate = (new as f64 / passed.as_secs_f64()).round() as u64;
+        self.rates.truncate(9);
+        self.rates.push_front(new as f64 / passed.as_secs_f64());
+        self.rate = self.rates[0].round() as u64;
         match self.progress(now, groups, samples) {
             Some(Progress { state, lag, .. }) => {
                 self.status.metrics.set(Some(state), lag.messages, lag.seconds)

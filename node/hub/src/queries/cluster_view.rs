@@ -153,7 +153,7 @@ impl ClusterView<'_> {
         } else if !self.groups.has_meta() {
             "this node still copies data from the others".to_owned()
         } else {
-            format!("no boot epoch was granted yet (asked {requested_ago} ms ago)")
+            format!("it waits for a majority of the nodes (asked {requested_ago} ms ago)")
         })
     }
 
@@ -274,10 +274,13 @@ impl ClusterView<'_> {
     /// A node as the API shows it. A removed node is shown while it has a replica.
     fn node(&self, id: u64, row: &Row, ReplicaCounts { replicas, votes }: ReplicaCounts) -> Option<Node> {
         let node = NodeId::new(id);
+        let unreachable = node != self.groups.node && !self.peers.is_up(node);
         let state = match row.member_state() {
             MemberState::Removed if replicas == 0 => return None,
             MemberState::Removed => NodeState::Removed,
             MemberState::Draining => NodeState::Draining,
+            // Without a leader nobody ends its lease.
+            MemberState::Full if unreachable && self.groups.leaders.leader(META).is_none() => NodeState::Dead,
             MemberState::Full if self.lease.cluster.is_alive(id) => NodeState::Alive,
             MemberState::Full if row.boot == 0 => NodeState::Joining,
             MemberState::Full => NodeState::Dead,
@@ -303,6 +306,7 @@ impl ClusterView<'_> {
             },
             maintenance_until: table.maintenance_until(id, self.now.group).map(Time),
             replaced: self.groups.meta().is_replaced(id),
+            unreachable,
         };
         let load = figures.map_or_else(NodeLoad::default, |figures| NodeLoad {
             clients: Some(figures.clients),

@@ -30,6 +30,7 @@ pub(crate) fn answer_status(hub: &mut Hub, query: StatusQuery) {
     let shared = hub.groups.leaders.shared();
     match query {
         StatusQuery::Sample { reply } => drop(reply.send(hub.view().sample())),
+        StatusQuery::Shared { reply } => drop(reply.send(Arc::clone(shared))),
         StatusQuery::ClientLog { reply } => drop(reply.send(Arc::clone(&shared.client_log))),
         StatusQuery::Sessions { client_ids, cursor, reply } => {
             let topic = cursor.topic.clone();

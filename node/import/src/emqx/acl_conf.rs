@@ -92,16 +92,19 @@ fn condition(term: &Term<'_>, has_profile: &dyn Fn(&str) -> bool) -> Result<Clie
             Err("an address needs quotes")
         }
     };
+    if let [Atom(field), name] = parts(term)
+        && let [Atom("re"), Text(pattern)] = parts(name)
+    {
+        match *field {
+            "user" | "username" => return Ok(ClientCondition::UserPattern(translate(pattern)?)),
+            "client" | "clientid" => return Ok(ClientCondition::ClientIdPattern(translate(pattern)?)),
+            _ => {}
+        }
+    }
     Ok(match parts(term) {
         _ if *term == Atom("all") => ClientCondition::All(Vec::new()),
         [Atom("user" | "username"), Text(name)] => ClientCondition::User(name.clone()),
         [Atom("client" | "clientid"), Text(name)] => ClientCondition::ClientId(name.clone()),
-        [Atom("user" | "username"), name] if let [Atom("re"), Text(pattern)] = parts(name) => {
-            ClientCondition::UserPattern(translate(pattern)?)
-        }
-        [Atom("client" | "clientid"), name] if let [Atom("re"), Text(pattern)] = parts(name) => {
-            ClientCondition::ClientIdPattern(translate(pattern)?)
-        }
         [Atom("ipaddr"), one] => address(one)?,
         [Atom("ipaddrs"), List(all)] => {
             ClientCondition::Any(all.iter().map(address).collect::<Result<_, _>>()?)

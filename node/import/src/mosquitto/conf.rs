@@ -174,10 +174,10 @@ impl Conf {
                 }
                 self.is_per_listener = is_on;
             }
-            name if name.contains("_opt_")
-                && let Some(plugin) = &context.plugin =>
-            {
-                return plugin.options.borrow_mut().0.push(Rc::clone(directive));
+            name if name.contains("_opt_") => {
+                if let Some(plugin) = &context.plugin {
+                    return plugin.options.borrow_mut().0.push(Rc::clone(directive));
+                }
             }
             _ => {}
         }

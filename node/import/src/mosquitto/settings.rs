@@ -33,8 +33,8 @@ pub(super) fn plain_name(name: &str) -> String {
 
 fn locate(value: &Value, directory: &Path) -> Value {
     match value {
-        Value::String(text) if let Some(path) = text.strip_prefix(DIRECTORY) => {
-            directory.join(path).display().to_string().into()
+        Value::String(text) if text.starts_with(DIRECTORY) => {
+            directory.join(&text[DIRECTORY.len_utf8()..]).display().to_string().into()
         }
         Value::Array(items) => Value::Array(items.iter().map(|item| locate(item, directory)).collect()),
         other => other.clone(),

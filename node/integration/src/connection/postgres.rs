@@ -32,8 +32,7 @@ pub struct DatabaseLogin<'a> {
     pub password: Option<&'a [u8]>,
     /// `None`: plain text.
     pub tls: Option<Arc<ClientConfig>>,
-    /// The `application_name`.
-    pub application: &'a str,
+
     /// Limit of each step and statement.
     pub timeout: Duration,
 }
@@ -68,7 +67,7 @@ impl DatabaseLogin<'_> {
         config
             .user(&self.url.user)
             .dbname(&self.url.database)
-            .application_name(self.application)
+            .application_name("holdfast")
             .ssl_mode(SslMode::Disable);
         if let Some(password) = self.password {
             config.password(password);
@@ -100,7 +99,7 @@ async fn start_tls(
 }
 
 impl DatabaseConnection {
-    /// Begins a transaction. The server ends it if this node freezes between two statements.
+    /// Begins a transaction; `mode` continues its BEGIN. The server ends it if this node freezes between two statements.
     pub async fn begin(&self, mode: &str) -> Result<(), Failure> {
         let ms = self.timeout.as_millis();
         self.execute(&format!(
@@ -157,6 +156,8 @@ fn is_of_value(error: &DbError) -> bool {
     let is_in_statement =
         error.position().is_some() || error.where_().is_some_and(|context| !context.starts_with("COPY"));
     matches!(code.get(..2), Some("22" | "23" | "44" | "54" | "P0"))
+        // A trigger may raise any code.
+        || error.routine() == Some("exec_stmt_raise") && !may_pass(code)
         // Row-level security.
         || error.routine() == Some("ExecWithCheckOptions")
         // Types such as tsvector, ltree, xml and geometry report bad input like this.
@@ -166,8 +167,8 @@ fn is_of_value(error: &DbError) -> bool {
 fn failure(server: &Server, error: &Error) -> Failure {
     if let Some(error) = error.as_db_error() {
         let code = error.code().code();
-        let may_pass = matches!(code.get(..2), Some("08" | "25" | "40" | "53" | "55" | "57" | "58"));
-        let kind = if may_pass { FailureKind::Unavailable } else { FailureKind::Misconfigured };
+
+        let kind = if may_pass(code) { FailureKind::Unavailable } else { FailureKind::Misconfigured };
         return Failure::new(kind, format!("{server} answered: {} (SQLSTATE {code})", message(error)));
     }
     match error.source().map(|cause| (cause, cause.downcast_ref())) {
@@ -179,4 +180,8 @@ fn failure(server: &Server, error: &Error) -> Failure {
 
 fn message(error: &DbError) -> String {
     error.message().chars().take(MESSAGE_MAX).collect()
+}
+
+fn may_pass(code: &str) -> bool {
+    matches!(code.get(..2), Some("08" | "25" | "40" | "53" | "55" | "57" | "58"))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::failure::Failure;
 
@@ -39,7 +40,8 @@ struct BulkAnswer {
 #[derive(Deserialize)]
 struct ItemResult {
     status: Option<u16>,
-    error: Option<Value>,
+    /// It may repeat half a surrogate pair, which is no text.
+    error: Option<Box<RawValue>>,
 }
 
 impl BulkFormat {
@@ -82,8 +84,10 @@ impl BulkFormat {
         if status.is_success() || status == StatusCode::CONFLICT && self.creates_by_id {
             return Ok(());
         }
-        let texts: Vec<_> =
-            ["type", "reason"].iter().filter_map(|name| error.as_ref()?[name].as_str()).collect();
-        Err(FailedItem { status, error: texts.join(": ") })
+        let raw = error.as_deref().map_or("", RawValue::get);
+        let texts = |error: Value| {
+            Vec::from_iter(["type", "reason"].iter().filter_map(|name| error[name].as_str())).join(": ")
+        };
+        Err(FailedItem { status, error: serde_json::from_str(raw).map_or_else(|_| raw.to_owned(), texts) })
     }
 }

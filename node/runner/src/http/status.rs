@@ -39,7 +39,8 @@ fn kind_of(status: u16, url_varies: bool) -> FailureKind {
 fn is_bad_row(body: &[u8]) -> bool {
     let text = String::from_utf8_lossy(body);
     let code = text.strip_prefix("Code: ").and_then(|rest| rest.split([',', '.']).next()?.parse().ok());
-    text.contains("Exception") && matches!(code, Some(6 | 25..=27 | 38 | 41 | 72 | 117 | 130 | 131 | 469))
+    text.contains("Exception")
+        && matches!(code, Some(6 | 25..=27 | 38 | 41 | 69 | 72 | 117 | 130 | 131 | 467 | 469 | 691))
 }
 
 /// The class for the status of one item of a bulk request. `index_varies`: its message has chosen the index.

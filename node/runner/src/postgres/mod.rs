@@ -4,7 +4,6 @@ pub(crate) mod positions;
 pub(crate) mod table;
 
 use holdfast_node_access::DatabaseUrl;
-use holdfast_node_base::routing::hash;
 use holdfast_node_integration::batch::{Batch, Message, TargetContext, check_may_send};
 use holdfast_node_integration::connection::postgres::{DatabaseConnection, DatabaseLogin};
 use holdfast_node_integration::connection::secret::SecretValue;
@@ -56,6 +55,10 @@ impl PostgresTarget {
             .then_some(PositionTables { names: &self.format.tables, context: &self.context })
     }
 
+    pub(crate) fn timeout(&self) -> std::time::Duration {
+        self.settings.timeout.0
+    }
+
     /// Connects to the first server that takes writes, and checks the table. `steps` are those of the last server tried.
     pub(crate) async fn connect(&self, steps: &mut Steps) -> Result<(DatabaseConnection, Table), Failure> {
         let read = || {
@@ -65,17 +68,12 @@ impl PostgresTarget {
             ))
         };
         let (password, tls) = steps.run("login", TIMEOUT_MAX, async { read() }).await?;
-        let TargetContext { cluster, integration, epoch, .. } = &self.context;
-        // A runner finds its predecessors by this name. A test has the epoch 0, and another name.
-        let application = format!(
-            "holdfast {integration:.32} {:x}",
-            hash(format!("{cluster} {integration} {}", *epoch == 0).as_bytes())
-        );
+
         let login = DatabaseLogin {
             url: &self.url,
             password: password.as_ref().map(SecretValue::expose),
             tls,
-            application: &application,
+
             timeout: self.settings.timeout.0,
         };
         let mut result = Err(Failure::misconfigured("the URL has no host"));

@@ -4,6 +4,7 @@
 //! runner nor a server that has lost commits takes a row.
 
 use foldhash::HashSet;
+use holdfast_node_base::routing::hash;
 use holdfast_node_integration::batch::TargetContext;
 use holdfast_node_integration::connection::postgres::DatabaseConnection;
 use holdfast_node_integration::failure::{Failure, FailureKind};
@@ -14,7 +15,7 @@ use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 /// A runner that freezes inside a COPY keeps its locks, and no timeout of the server ends that.
 const END_PREDECESSORS: &str = "\
     SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-    WHERE application_name = current_setting('application_name') AND application_name LIKE 'holdfast %' \
+    WHERE application_name = $4 \
         AND usename = session_user AND datname = current_database() AND pid <> pg_backend_pid() AND xact_start IS NOT NULL";
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
@@ -43,8 +44,21 @@ impl PositionTables<'_> {
         let offsets = self.begin_claim(connection, generations).await?;
         connection.execute("COMMIT").await?;
         // The user may lack this right, and needs it only to get past the locks of a frozen runner.
-        let _ = connection.execute(END_PREDECESSORS).await;
+        let _ =
+            self.query::<bool>(connection, END_PREDECESSORS, &[(&self.transaction_name(), Type::TEXT)]).await;
         Ok(offsets)
+    }
+
+    /// Begins a transaction under a name by which a successor finds it. A pooler would pass the name of a connection on to others.
+    pub(crate) async fn begin(self, connection: &DatabaseConnection) -> Result<(), Failure> {
+        connection.begin(&format!("; SET LOCAL application_name = '{}'", self.transaction_name())).await
+    }
+
+    fn transaction_name(self) -> String {
+        format!(
+            "holdfast {:x}",
+            hash(format!("{} {}", self.context.cluster, self.context.integration).as_bytes())
+        )
     }
 
     async fn begin_claim(

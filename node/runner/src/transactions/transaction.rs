@@ -1,6 +1,6 @@
 //! The rows of one transaction. It leaves out the messages that the database has, and finds those that it refuses.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use foldhash::HashSet;
 use holdfast_node_base::logged_message::LoggedMessage;
@@ -68,7 +68,7 @@ pub(super) struct RowWriter<'a> {
 
 impl<'a> RowWriter<'a> {
     pub(super) fn new(target: &'a PostgresTarget) -> Self {
-        Self { target, rows_max: usize::MAX }
+        Self { target, rows_max: 256 }
     }
 
     /// Begins a transaction, and writes rows and positions for the first messages of a batch.
@@ -79,7 +79,10 @@ impl<'a> RowWriter<'a> {
         confirmed: &Confirmed,
     ) -> Result<Prepared, Failure> {
         let connection = &claim.connection;
-        connection.begin("").await?;
+        match self.target.positions() {
+            Some(tables) => tables.begin(connection).await?,
+            None => connection.begin("").await?,
+        }
         let is_stored = |queued: &Queued| {
             !queued.is_retained
                 && claim
@@ -134,7 +137,10 @@ impl<'a> RowWriter<'a> {
         prepared: &mut Prepared,
     ) -> Result<(), Failure> {
         let (mut savepoints, mut failures, mut before) = (0, 0, "SAVEPOINT part");
-        while !wanted.is_empty() && savepoints < SAVEPOINTS_MAX && failures < FAILURES_MAX {
+        // A slow table gets short transactions, far from the timeout.
+        let end = Instant::now() + self.target.timeout() / 4;
+        let mut is_quick = true;
+        while !wanted.is_empty() && is_quick && savepoints < SAVEPOINTS_MAX && failures < FAILURES_MAX {
             let (part, rest) = wanted.split_at(self.rows_max.min(wanted.len()));
             let messages: Vec<_> = part.iter().map(|at| for_target(&batch[*at].message)).collect();
             let rows: Vec<_> =
@@ -143,8 +149,12 @@ impl<'a> RowWriter<'a> {
                 claim.connection.execute(before).await?;
             }
             let written = claim.table.write(&claim.connection, &self.target.format, &rows).await;
-            self.rows_max =
-                if written.is_ok() { self.rows_max.saturating_mul(2) } else { part.len().div_ceil(2) };
+            is_quick = Instant::now() < end;
+            self.rows_max = if written.is_ok() && is_quick {
+                self.rows_max.max(2 * part.len())
+            } else {
+                part.len().div_ceil(2)
+            };
             match written {
                 Ok(refusals) => {
                     prepared.refusals.extend(refusals.into_iter().map(|(at, failure)| (part[at], failure)));

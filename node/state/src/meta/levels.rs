@@ -13,7 +13,7 @@
 /// | 7 | rules of listeners, mount points, ordered rules, more settings of providers, integrations on topics such as `$aws/#`, birth certificates |
 /// | 8 | sweeps: session groups close boots and end sessions in steps |
 /// | 9 | imports: `first_match`, credentials with rules, with hashes of other brokers or without a password; integrations with `created_at`, a proxy, a raw secret or new settings of Kafka |
-/// | 10 | databases: integrations and providers for them, `when`, `ndjson`, `${time}`, defaults with a type |
+/// | 10 | databases: integrations and providers for them, `when`, `ndjson`, `${time}`, defaults with a type; logins by single sign-on, mass disconnects as events |
 pub const LEVEL: u32 = 10;
 
 /// Feature level that databases need as targets and as providers, and the formats and conditions for them.

@@ -32,7 +32,10 @@ fn all(node: &Node, query: &str, limit: usize) -> Vec<Value> {
 
 /// The same without the names of the publishers, whose sessions may end meanwhile.
 fn nameless(mut items: Vec<Value>) -> Vec<Value> {
-    items.iter_mut().for_each(|item| drop(item["client_id"].take()));
+    for item in &mut items {
+        item["client_id"] = Value::Null;
+        item["publisher_note"] = Value::Null;
+    }
     items
 }
 
@@ -92,7 +95,7 @@ fn every_node_has_the_same_history_also_after_one_has_died() {
 }
 
 #[test]
-fn the_publisher_is_named_while_its_session_exists() {
+fn the_publisher_is_named_also_after_its_session_has_ended() {
     let home = Home::new();
     let node = home.start();
     let (mut stays, _) = node.durable(5, "stays");
@@ -100,7 +103,10 @@ fn the_publisher_is_named_while_its_session_exists() {
     node.clean(5, "goes").store("t", b"2");
     eventually("the session has ended", || request(&node, "GET", "/api/v1/clients/goes", "").0 == 404);
     let found = all(&node, "filter=t", 10);
-    assert_eq!((&found[0]["client_id"], &found[1]["client_id"]), (&Value::from("stays"), &Value::Null));
+    assert_eq!(
+        (&found[0]["client_id"], &found[1]["client_id"]),
+        (&Value::from("stays"), &Value::from("goes"))
+    );
 }
 
 #[test]

@@ -22,7 +22,7 @@ export default function Account() {
       <div class="narrow">${identity.value.name ? html`<${Login} ...${identity.value} />` : html`<${NoLogin} />`}</div>
       <section class="stack">
         <h2>Keys</h2>
-        <${Check} label="Use single keys" initial=${hasSingleKeys()} onChange=${({ target }) => setSingleKeys(target.checked)} />
+        <${Check} label="Use shortcuts of one key" initial=${hasSingleKeys()} onChange=${({ target }) => setSingleKeys(target.checked)} />
         <${KeyList} />
       </section>
     </div>
@@ -49,7 +49,7 @@ function Login({ name, role }) {
         ['Reads payloads', may('payloads') ? 'yes' : 'no'],
       ]} />
     </div>
-    <section>
+    <section hidden=${name.startsWith('sso:')}>
       <h2>Password</h2>
       <${Form} action="Change the password" onSubmit=${changePassword}>
         <${Field} label="Current password" name="current" type="password" autocomplete="current-password" required />

@@ -23,7 +23,7 @@ export default function Admins() {
         columns=${RIGHTS_COLUMNS}
         Editor=${AdminEditor}
         empty=${empty}
-        sentence="These people log in to the console. They are no MQTT users."
+        sentence="These people log in to the console. The accounts of devices are under Access."
       >
         <section><h2>Roles</h2><${Facts} facts=${Object.entries(ROLES)} /></section>
       <//>

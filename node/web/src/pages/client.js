@@ -13,6 +13,7 @@ import { Title } from 'ui/title.js';
 import { BlockForm } from './access/blocks.js';
 import { ClientCharts } from './client/charts.js';
 import { ClientEvents, ClientFacts } from './client/facts.js';
+import { Published } from './client/published.js';
 import { Subscriptions } from './client/subscriptions.js';
 import { Trace } from './client/trace.js';
 
@@ -39,12 +40,15 @@ function Client({ id, query }) {
   const events = useLoad(() => get(path`clients/${id}/events`), [], tick);
   const main = (client) => html`
     <${ClientCharts} client=${client} rates=${rates.data} events=${events.data?.items ?? []} />
+    <${Published} id=${id} />
     <${Trace} id=${id} query=${query} />
     <${Subscriptions} id=${id} rates=${rates.data} tick=${tick} />
   `;
   return html`
     <a class="crumb" href="#/clients">Clients</a>
-    <${Heading} id=${id} client=${session.data} onChanged=${poll}>${exists && html`<${Sentence} ...${rates} />`}<//>
+    <${Heading} id=${id} client=${session.data} block=${events.data?.block} onChanged=${poll}>
+      ${exists && html`<${Sentence} ...${rates} />`}
+    <//>
     <div class="columns">
       <div>
         ${session.error?.status === 404
@@ -63,24 +67,27 @@ function Sentence({ data, error }) {
   return html`${facts}<b>${conclusion}</b>`;
 }
 
-function Heading({ id, client, onChanged, children }) {
+function Heading({ id, client, block, onChanged, children }) {
   const [asked, setAsked] = useState(null);
   const isConnected = client?.state === 'connected';
   const ask = (action, kind) =>
     html`<button class=${kind} ...${needs('operator')} onClick=${() => setAsked(action)}>${action}</button>`;
   const disconnect = () => send('DELETE', path`clients/${id}`).then(onChanged);
+  const unblock = () => send('DELETE', path`access/blocks/${block.kind}/${block.value}`).then(onChanged);
+  const blocked = block && `the ${block.kind.replace('_', ' ')} ${block.value}`;
   const remove = () => send('DELETE', path`clients/${id}?forget=true`).then(() => location.assign('#/clients'));
   return html`
     <div class="title">
       <${Title}>${id}<//>
-      ${client && html`<${Badge} level=${isConnected ? 'good' : 'plain'}>${isConnected ? 'connected' : 'away'}<//>`}
+      ${block && html`<${Badge} level="bad">Blocked<//>`}
+      ${client && !block && html`<${Badge} level=${isConnected ? 'good' : 'plain'}>${isConnected ? 'connected' : 'away'}<//>`}
       <div class="end actions">
         <a class="button" href=${link('messages', '', { client_id: id, from: '-1h' })}>Show its messages</a>
-        ${ask('Block')}
+        ${ask(block ? 'Unblock' : 'Block')}
         ${client && ask(isConnected ? 'Disconnect' : 'Remove', 'bad')}
       </div>
     </div>
-    <p class="sentence">${children}${'\xa0'}</p>
+    <p class="sentence">${block ? `It cannot connect: ${blocked} is blocked. Its attempts are among its events.` : children}${'\xa0'}</p>
     ${asked === 'Block' &&
       html`<${BlockForm}
         kind="client_id"
@@ -88,6 +95,10 @@ function Heading({ id, client, onChanged, children }) {
         onCancel=${() => setAsked(null)}
         onSaved=${() => location.assign('#/access/blocks')}
       />`}
+    ${asked === 'Unblock' &&
+      html`<${Confirm} kind="spaced" action="Unblock it" onConfirm=${unblock} onClose=${setAsked}>
+        All clients with ${blocked} may connect again.
+      <//>`}
     ${asked === 'Disconnect' &&
       html`<${Confirm} kind="spaced" action="Disconnect it" onConfirm=${disconnect} onClose=${setAsked}>
         ${client?.will_topic ? 'Its will is published.' : 'It has no will.'} The session ${client?.session_expiry_seconds === 0

@@ -15,7 +15,7 @@ import { State } from 'ui/states.js';
 import { List, NoMatch } from 'ui/table.js';
 import { Title } from 'ui/title.js';
 
-const FILTERS = ['prefix', 'state', 'user', 'address', 'node'];
+const FILTERS = ['contains', 'prefix', 'state', 'user', 'address', 'node'];
 const VIEWS = [
   ['', 'All'],
   ['connected', 'Connected'],
@@ -37,10 +37,12 @@ const COLUMNS = [
       html`<${Dot} level=${isConnected(client) ? 'good' : 'off'} /><${ClientLink} id=${client.client_id} class="ink" data-row />`,
   },
   {
-    title: 'For',
+    title: 'Connected for',
     width: 140,
     cell: (client) =>
-      isConnected(client)
+      client.blocked
+        ? html`<span class="bad">blocked</span>`
+        : isConnected(client)
         ? html`<${Age} at=${client.since} />`
         : html`<span class="soft">away <${Age} at=${client.since} /></span>`,
   },
@@ -56,18 +58,20 @@ const COLUMNS = [
   },
   { title: 'In flight', width: 102, kind: 'right optional', cell: (client) => html`<${Amount} value=${client.inflight} />` },
   {
-    title: 'Behind',
+    title: 'Waiting for it',
     width: 140,
     kind: 'right',
     // The bar begins at a hundred messages, and is full at a million.
-    cell: ({ backlog }) =>
-      html`<${Bar} share=${(Math.log10(backlog) - 2) / 4} width=${56} color="warn" /><${Amount} value=${backlog} />`,
+    cell: ({ waiting, waiting_is_estimate: isEstimate }) =>
+      isEstimate
+        ? html`<span class="soft" title="Not counted. Its page counts them.">up to ${number(waiting)}</span>`
+        : html`<${Bar} share=${(Math.log10(waiting) - 2) / 4} width=${56} color="warn" /><${Amount} value=${waiting} />`,
   },
 ];
 
 export default function Clients({ query }) {
   const filter = Object.fromEntries([...FILTERS, 'order'].map((name) => [name, query[name]]));
-  const list = useList('clients', filter);
+  const list = useList('clients', { ...filter, waiting: true });
   const [selected, setSelected] = useState([]);
   // An action must not reach clients that a new filter hides.
   useLayoutEffect(() => setSelected([]), Object.values(filter));
@@ -106,7 +110,7 @@ function Filters({ query }) {
   const unfiltered = Object.fromEntries(FILTERS.map((name) => [name, '']));
   const show = (view) => setQuery(view === 'backlog' ? { ...unfiltered, order: view } : { ...UNORDERED, state: view });
   return html`<div class="toolbar">
-    <${Filter} name="prefix" label="Client id begins with" class="long" data-key="f" clears=${UNORDERED} />
+    <${Filter} name="contains" label="Client id contains" class="long" data-key="f" clears=${UNORDERED} />
     <${Choice} label="State" options=${VIEWS} value=${query.order ?? query.state ?? ''} onChange=${show} />
     <div class="end actions">
       <${FilterMenu} name="user" label="User" prompt="Name of the user" clears=${UNORDERED} />
@@ -121,7 +125,7 @@ function NoClients({ query }) {
   if (query.order) return html`<${State} title="No client is behind" text="Every session has got its messages." />`;
   if (!used.length) return html`<${TrySubscribe} title="No client has connected yet" />`;
   const all = used.map((name) => `${name} "${query[name]}"`).join(' and ');
-  const title = used.join() === 'prefix' ? `No client id begins with "${query.prefix}"` : `No client has ${all}`;
+  const title = used.join() === 'contains' ? `No client id contains "${query.contains}"` : `No client has ${all}`;
   return html`<${NoMatch} title=${title} names=${FILTERS} />`;
 }
 

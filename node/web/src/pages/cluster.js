@@ -105,7 +105,7 @@ function Nodes({ view }) {
       kind: 'optional',
       cell: ({ version }) => html`<span class=${version === newest ? '' : 'warn'}>${version}</span>`,
     },
-    { title: 'Clients', width: 84, kind: 'right', cell: ({ clients }) => number(clients) },
+    { title: 'Clients', width: 84, kind: 'essential right', cell: ({ clients }) => number(clients) },
     { title: 'Disk', width: 132, kind: 'optional', cell: disk },
     replicaColumn(view),
     { width: view.nodes.some((node) => actionsOf(node).length > 1) ? 150 : 80, kind: 'right', cell: buttons },

@@ -22,13 +22,13 @@ const COLUMNS = [
   {
     title: 'State',
     width: 136,
-    kind: 'essential',
+    kind: 'essential essential',
     cell: ({ status }) => html`<${Dot} level=${stateOf(status).level} />${stateOf(status).label}`,
   },
   { title: 'Kind', width: 110, kind: 'soft', cell: ({ kind }) => KINDS[kind]?.label ?? kind },
   { title: 'Topics', kind: 'mono', cell: ({ topics }) => topics.join(', ') },
   { title: 'Runs on', width: 90, kind: 'optional', cell: ({ status }) => html`<${NodeName} id=${status.node} />` },
-  { title: 'Messages/s', width: 100, kind: 'right optional', cell: ({ status }) => html`<${Amount} value=${status.rate} />` },
+  { title: 'Messages/s', width: 100, kind: 'right optional', cell: ({ status }) => html`<${Amount} value=${status.mean_rate} />` },
   {
     title: 'Dead letters',
     width: 110,

@@ -28,6 +28,7 @@ export default function Messages({ query }) {
     <div class="title">
       <${Title}>Messages<//>
       <p class="soft">${query.from ? `From the log, which ${keeps}` : `As they come; the log ${keeps}`}</p>
+      <a class="end" href="#/topics?retained=true">Retained messages</a>
     </div>
     <${Allowed} least="payloads"><${Browser} query=${query} density=${density} /><//>
   `;
@@ -108,8 +109,8 @@ function columns(onSelect) {
   return [
     { title: 'Time', width: 98, kind: 'soft', cell: ({ time }) => html`<${Time} at=${time}>${timeOfDay(time, 12)}<//>` },
     { title: 'Topic', kind: 'mono essential topic', cell: topic },
-    { title: 'Payload', kind: 'mono', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
-    { title: 'QoS', width: 40, kind: 'right soft', cell: ({ qos }) => qos },
+    { title: 'Payload', kind: 'essential mono', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
+    { title: 'QoS', width: 40, kind: 'secondary right soft', cell: ({ qos }) => qos },
   ];
 }
 

@@ -2,43 +2,52 @@
 import { get } from 'lib/api.js';
 import { count, duration, number, percent } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { clock, cluster, health, latest, outage, rates } from 'lib/live.js';
+import { clock, cluster, health, latest, outage } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
 import { Dot, Meter, NodeName, Time, nodeColor } from 'ui/marks.js';
 import { Loading } from 'ui/states.js';
-import { Chart, Timeline, axis, place, series, spanStyle } from 'ui/timeline.js';
+import { Chart, Ranges, Timeline, axis, place, range, series, spanStyle, useSteps } from 'ui/timeline.js';
 import { Title } from 'ui/title.js';
 
 const EVENTS_MAX = 4;
 /** The page for a kind of finding, unless it is the cluster. */
-const FINDING_PAGES = { refusals: 'access', messages_dropped: 'topics', unsafe_fsync: 'settings', certificate_ends: 'settings' };
+const FINDING_PAGES = { refusals: 'access', mass_disconnect: 'access', unsafe_fsync: 'settings', certificate_ends: 'settings' };
 
 const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
 
-export default function Overview() {
+export default function Overview({ query }) {
   const state = health.value;
   const { level, sentence, detail } = state ?? {};
-  const points = (field) => series(rates.value, field);
+  const steps = useSteps();
+  const points = (field) => series(steps, field);
+  const reasons = new Set(steps.flatMap((step) => Object.keys(step.dropped_by_reason)));
   return html`
     <div class="headline entry">
       <${Dot} level=${(!outage.value && level) || 'off'} />
       <div role="status"><${Title} name="Overview">${sentence ?? 'Overview'}<//><p class="soft">${detail ?? '\xa0'}</p></div>
     </div>
     <div class="columns">
-      <${Timeline}>
-        <${Chart} label="Published" unit="messages/s" points=${points('published')} />
-        <${Chart} label="Delivered" unit="messages/s" points=${points('delivered')} />
-        <${Chart}
-          label="Connected clients"
-          unit=${(at) => `of ${number(rates.value[at].sessions)}`}
-          points=${points('clients')}
-        />
-        <${Chart} label="Time to acknowledge, p99" unit="ms" scale=${latency} points=${points('acknowledge_p99_ms')} />
-        <${Chart} label="Dropped" unit="messages/s" color="warn" points=${points('dropped')} />
-        <${Chart} label="Refused connections" unit="/s" color="bad" points=${points('refused')} />
-        <${Events} />
-      <//>
+      <div>
+        <${Ranges} />
+        <${Timeline} zooms>
+          <${Chart} label="Published" unit="messages/s" points=${points('published')} />
+          <${Chart} label="Delivered" unit="messages/s" points=${points('delivered')} />
+          <${Chart}
+            label="Connected clients"
+            unit=${(at) => `of ${number(steps[at].sessions)}`}
+            points=${points('clients')}
+          />
+          <${Chart} label="Time to acknowledge, p99" unit="ms" scale=${latency} points=${points('acknowledge_p99_ms')} />
+          <${Chart} label="Dropped" unit="messages/s" color="warn" points=${points('dropped')} />
+          <${Chart} label="Refused connections" unit="/s" color="bad" points=${points('refused')} />
+          <${Events} />
+        <//>
+        <p class="reasons small">
+          ${[...reasons].map((reason) => html`<a href=${link('drops', reason, query)}>Dropped: ${reason.replaceAll('_', ' ')}</a>`)}
+          <a class="end" href=${link('load', '', query)}>Processor and memory of the nodes</a>
+        </p>
+      </div>
       <div class="summary">
         ${state && html`<${Findings} ...${state} />`}
         ${cluster.value ? html`<${Nodes} ...${cluster.value} />` : html`<${Loading} height=${61} />`}
@@ -62,10 +71,12 @@ function merge(items) {
 }
 
 function Events() {
-  const { data, error } = useLoad(() => get('cluster/events', { since: '-1h' }), [health.value?.sentence], latest.value);
-  const all = merge(data?.items ?? []).filter(({ to }) => to > axis.value.from);
-  // Where there are too many, the warnings stay.
-  const kept = all.toSorted((a, b) => /warn|bad/.test(a.level) - /warn|bad/.test(b.level)).slice(-EVENTS_MAX);
+  const { since } = range();
+  const { data, error } = useLoad(() => get('cluster/events', { since }), [since, health.value?.sentence], latest.value);
+  const all = merge(data?.items ?? []).filter(({ from, to }) => to > axis.value.from && !(from > Date.parse(range().until)));
+  // Where there are too many, the warnings stay, and then the changes of access.
+  const weight = ({ level, kind }) => 2 * /warn|bad/.test(level) + (kind === 'access_changed');
+  const kept = all.toSorted((a, b) => weight(a) - weight(b)).slice(-EVENTS_MAX);
   function lane({ from, to, level, detail }, index) {
     const [before, after] = [place(from), 1 - place(to)];
     const room = Math.max(before, after, 0.4);
@@ -87,17 +98,21 @@ function Events() {
 
 function Findings({ findings, last_finding: last }) {
   function entry({ code, level, subject, detail, advice }) {
-    const own = { client_behind: 'clients', integration_failing: 'integrations' }[code];
+    const own = { client_behind: 'clients', messages_dropped: 'drops', integration_failing: 'integrations' }[code];
     const href = own ? link(own, subject) : link(FINDING_PAGES[code] ?? 'cluster');
+    const effects = findings.filter(({ cause }) => cause === code).map((effect) => html`<small>${effect.detail}</small>`);
     return html`<li class="entry">
       <${Dot} level=${level} />
-      <div><a class="ink" href=${href}><b>${detail.replace(/\.( The others .*)?$/, '')}</b></a><small>${advice}</small></div>
+      <div>
+        <a class="ink" href=${href}><b>${detail.replace(/\.( The others .*)?$/, '')}</b></a><small>${advice}</small>
+        ${effects[0] && html`<details class="small"><summary>${count(effects.length, 'effect')}</summary>${effects}</details>`}
+      </div>
     </li>`;
   }
   return html`<section>
     <h2>Needs attention</h2>
     <ul class="lines">
-      ${findings.slice(0, 5).map(entry)}
+      ${findings.filter(({ cause }) => !cause).slice(0, 5).map(entry)}
       ${!findings.length && html`<li class="soft">Nothing. ${last && html`Last entry: <${Time} at=${last} />.`}</li>`}
     </ul>
   </section>`;

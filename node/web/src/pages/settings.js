@@ -52,7 +52,10 @@ export default function Settings({ query: { key: text = '', show = '' } }) {
     const columns = [
       {
         title: 'Setting',
-        cell: (one) => html`<code>${one.key}</code> ${differs(one) && html`<${Badge} level="warn">differs<//>`}`,
+        cell: (one) => html`<code>${one.key}</code> ${differs(one) && html`<${Badge} level="warn">differs<//>`}
+          <small>${one.description}</small>`,
+        kind: 'described',
+        width: 440,
       },
       ...nodes.map((id, at) => ({
         title: html`<${NodeName} id=${id} />`,

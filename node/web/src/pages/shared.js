@@ -11,6 +11,7 @@ import { Close, needs } from 'ui/controls.js';
 import { ClientLink } from 'ui/details.js';
 import { Amount, Dot, NodeName } from 'ui/marks.js';
 import { PositionForm } from 'ui/position.js';
+import { SeriesCharts } from 'ui/series.js';
 import { TrySubscribe } from 'ui/shell.js';
 import { Notice } from 'ui/states.js';
 import { List, Table } from 'ui/table.js';
@@ -29,10 +30,14 @@ const COLUMNS = [
     cell: (one) => html`<a class="ink" href=${linkHere({ name: fullFilter(one) })} data-row><b>${one.share}</b></a>`,
   },
   { title: 'Topic filter', kind: 'mono', cell: (one) => one.filter },
-  { title: 'Dispatched by', width: 110, cell: (one) => html`<${NodeName} id=${one.node} />` },
+  { title: 'Served by', width: 110, cell: (one) => html`<${NodeName} id=${one.node} />` },
   { title: 'Members', width: 84, kind: 'right', cell: (one) => html`<${Amount} value=${one.member_count} />` },
   UNACKNOWLEDGED,
   { title: 'Behind', width: 100, kind: 'right', cell: (one) => html`<${Amount} value=${one.behind} />` },
+];
+const CHARTS = [
+  { name: 'behind', label: 'Behind in the log', unit: 'messages', color: 'warn' },
+  { name: 'unacknowledged', label: 'Unacknowledged', unit: 'messages' },
 ];
 const MEMBER_COLUMNS = [
   {
@@ -67,6 +72,10 @@ export default function Shared({ query }) {
           isSelected=${(one) => one === selected}
           empty=${html`<${TrySubscribe} title="There is no shared subscription yet" filter="$share/workers/kelp/#" />`}
         />
+        ${selected &&
+          html`<section key=${query.name}>
+            <${SeriesCharts} prefix="shared/${selected.share}/${selected.filter}/" charts=${() => CHARTS} />
+          </section>`}
       </div>
       ${selected && html`<${Members} key=${query.name} name=${query.name} share=${selected} onReset=${list.reload} />`}
     </div>

@@ -43,7 +43,7 @@ export default function Topics({ item: topic, query }) {
         html`<${Choice} label="Order" options=${ORDERS} value=${query.order ?? ''} onChange=${(order) => setQuery({ order })} />`}
       <div class="end soft">
         <${Check}
-          label="only retained"
+          label="List retained messages"
           checked=${Boolean(query.retained)}
           onChange=${({ target }) => setQuery({ retained: target.checked })}
         />

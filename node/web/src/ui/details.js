@@ -27,8 +27,8 @@ export function Steps({ steps }) {
 export const ClientLink = ({ id, ...rest }) => html`<a href=${link('clients', id)} ...${rest}>${id}</a>`;
 
 /** The publisher of a message. The log knows its name only while its session exists. */
-export const Publisher = ({ id }) =>
-  id ? html`<${ClientLink} id=${id} />` : html`<span class="soft">a client that is gone, or the API</span>`;
+export const Publisher = ({ id, note }) =>
+  id ? html`<${ClientLink} id=${id} />` : html`<span class="soft">${note ?? 'not known'}</span>`;
 
 /** The time that has passed since a moment. */
 export function Age({ at, suffix = '' }) {

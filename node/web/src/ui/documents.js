@@ -37,7 +37,7 @@ export function Documents({ target, noun, sentence, columns, empty, Editor, chil
       cell: (one) => html`<a class="ink" href=${address({ name: one.name })} data-row><b>${one.name}</b></a>`,
     },
     ...columns,
-    { title: 'Changed', width: 116, kind: 'right soft', cell: (one) => html`<${Time} at=${one.changed} />` },
+    { title: 'Changed', width: 116, kind: 'right soft secondary', cell: (one) => html`<${Time} at=${one.changed} />` },
   ];
   return html`<div class="columns editor">
     <div>

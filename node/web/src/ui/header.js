@@ -11,7 +11,7 @@ const Help = lazy('ui/help');
 
 /** Label, keys, and the pages of each entry. The entry opens the first one. */
 const ENTRIES = [
-  ['Overview', 'g o', ['overview']],
+  ['Overview', 'g o', ['overview', 'drops', 'load']],
   ['Clients', 'g c', ['clients', 'subscriptions', 'shared', 'connect']],
   ['Messages', 'g m', ['messages']],
   ['Topics', 'g t', ['topics']],
@@ -54,7 +54,7 @@ export function Header({ page }) {
       <nav aria-label="Pages">${ENTRIES.map(entry)}</nav>
       <${Search} />
       <a class="row" href="#/overview"><${Dot} level=${level} />${STATES[level]}</a>
-      <a class="cut" href="#/account">${identity.value.name || 'Account'}</a>
+      <a class="cut" href="#/account">${identity.value.display_name || identity.value.name || 'Account'}</a>
     </div>
     <button hidden data-key="?" onClick=${() => setHelp(true)} />
     ${hasHelp && html`<${Help} onClose=${() => setHelp(false)} />`}

@@ -3,6 +3,7 @@ import { batch } from '@preact/signals';
 import { identity, needsLogin, send } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { Dialog, Field, Form } from './forms.js';
+import { SingleSignOn } from './sso.js';
 
 async function logIn(values) {
   const user = await send('POST', 'login', values).catch((error) => Promise.reject(new Error(error.message)));
@@ -21,8 +22,9 @@ export default function Login() {
     <${Form} action="Log in" onSubmit=${logIn}>
       <h1>${title}</h1>
       <p class="soft">
-        ${name ? 'Log in again. What you have typed stays.' : 'Use your account for the console, not an MQTT user.'}
+        ${name ? 'Log in again. What you have typed stays.' : 'Use the account of an administrator.'}
       </p>
+      <${SingleSignOn} />
       <${Field} label="Name" name="name" initial=${name} autocomplete="username" required />
       <${Field}
         label="Password"

@@ -9,8 +9,10 @@ import { Loaded } from './states.js';
 const limit = 5;
 
 async function clients(prefix) {
-  const { items } = await get('clients', { prefix, limit });
-  return items.map(({ client_id: name }) => ({ kind: 'client', name, href: link('clients', name) }));
+  // A search inside the ids may end before the last session. That by their beginning is complete.
+  const pages = await Promise.all([{ prefix }, { contains: prefix }].map((filter) => get('clients', { ...filter, limit })));
+  const names = new Set(pages.flatMap(({ items }) => items.map((client) => client.client_id)));
+  return [...names].slice(0, limit).map((name) => ({ kind: 'client', name, href: link('clients', name) }));
 }
 
 async function users(prefix) {
@@ -34,8 +36,8 @@ export default function Hits({ text, onClose }) {
       <small class="end">${kind}</small>
     </a>`;
   function content(all) {
-    const current = all.filter(({ name }) => name.startsWith(text));
-    return current.length ? current.map(hit) : html`<p class="soft cut">Nothing begins with "${text}".</p>`;
+    const current = all.filter(({ name }) => name.includes(text));
+    return current.length ? current.map(hit) : html`<p class="soft cut">Nothing was found for "${text}".</p>`;
   }
   return html`<div class="popup" tabindex="-1">
     <${Loaded} from=${hits} rows=${2}>${content}<//>

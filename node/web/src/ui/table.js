@@ -15,7 +15,8 @@ const AHEAD_PX = 1200;
  * @property {any} [title] Without it the column holds actions.
  * @property {(item: any) => any} cell An element with `data-row` in it opens the row.
  * @property {number} [width] In px. Columns without it share the rest.
- * @property {string} [kind] Classes: `right`, `mono`, `soft`; `optional` goes on a tablet, `essential` stays on a phone.
+ * @property {string} [kind] Classes: `right`, `mono`, `soft`; `optional` goes on a tablet, `essential` stays on a phone,
+ *   and `secondary` goes there although it is the last.
  * @property {any} [footer]
  */
 

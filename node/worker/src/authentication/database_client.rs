@@ -102,13 +102,8 @@ async fn open(database: &Database) -> Result<DatabaseConnection, Failure> {
         key: None,
     };
     let tls = database.url.has_tls.then(|| files.config().map(Arc::new)).transpose()?;
-    let login = DatabaseLogin {
-        url: &database.url,
-        password: database.password.as_deref(),
-        tls,
-        application: "holdfast",
-        timeout: STEP_MAX,
-    };
+    let login =
+        DatabaseLogin { url: &database.url, password: database.password.as_deref(), tls, timeout: STEP_MAX };
     let mut result = Err(Failure::misconfigured("the URL has no host"));
     for server in login.servers() {
         let steps = &mut Steps::default();

@@ -1,5 +1,6 @@
 //! Authentication of clients: the providers that are asked for one client, and the threads that verify secrets.
 
+mod trial;
 mod attempt;
 mod pool;
 mod service;
@@ -12,6 +13,8 @@ pub use attempt::Attempt;
 pub use pool::PasswordPool;
 pub use service::{ServiceClient, ServiceThread};
 pub use step::{AttemptStep, Login, Recalled};
+#[doc(hidden)]
+pub use trial::try_provider;
 
 use std::sync::Arc;
 

@@ -163,18 +163,12 @@ impl ServiceThread {
         let Some(policy) = self.shared.policy() else { return };
         for provider in policy.providers().iter() {
             let Method::Token(tokens) = provider.method() else { continue };
-            let Some(set) = tokens.key_set().filter(|set| set.begin_read()) else { continue };
+            if !tokens.key_set().is_some_and(|set| set.begin_read()) {
+                continue;
+            }
             let (http, provider) = (Rc::clone(http), Arc::clone(provider));
-            let url = set.url().clone();
             tokio::task::spawn_local(async move {
-                let Method::Token(tokens) = provider.method() else { return };
-                let Some(set) = tokens.key_set() else { return };
-                let read = match http.client.get(&url, tokens.connection()).await {
-                    Ok(answer) if answer.status() == StatusCode::OK => set.replace(answer.body()),
-                    Ok(answer) => Err(format!("the answer is {}", answer.status())),
-                    Err(error) => Err(error.to_string()),
-                };
-                if let Err(error) = read {
+                if let Err(error) = http.read_keys(&provider).await {
                     tracing::warn!(provider = %provider.name(), error, "cannot read the key set; the old keys stay in force");
                 }
             });
@@ -197,7 +191,7 @@ fn question_bytes(question: &ServiceQuestion) -> usize {
 
 /// Sends requests.
 #[derive(Default)]
-struct Http {
+pub(super) struct Http {
     /// By name and edition of the provider.
     health: RefCell<HashMap<(Arc<str>, u64), Health>>,
     client: HttpClient,
@@ -206,7 +200,7 @@ struct Http {
 
 impl Http {
     /// Asks the service of a provider about a client.
-    async fn ask(&self, question: ServiceQuestion, deadline: Instant) -> ProviderAnswer {
+    pub(super) async fn ask(&self, question: ServiceQuestion, deadline: Instant) -> ProviderAnswer {
         let ServiceQuestion { provider, client_id, user, body } = question;
 
         if !self.may_ask(&provider) {
@@ -244,6 +238,17 @@ impl Http {
         match sent {
             Ok(answer) => service.answer(answer.status(), answer.body(), &client_id, user.as_deref()),
             Err(error) => ProviderAnswer::Unavailable(error.to_string().into()),
+        }
+    }
+
+    /// Reads the key set of a provider, if it has one.
+    pub(super) async fn read_keys(&self, provider: &Provider) -> Result<(), String> {
+        let Method::Token(tokens) = provider.method() else { return Ok(()) };
+        let Some(set) = tokens.key_set() else { return Ok(()) };
+        match self.client.get(set.url(), tokens.connection()).await {
+            Ok(answer) if answer.status() == StatusCode::OK => set.replace(answer.body()),
+            Ok(answer) => Err(format!("the answer is {}", answer.status())),
+            Err(error) => Err(error.to_string()),
         }
     }
 

@@ -76,6 +76,13 @@ impl SessionClient {
         Self { integration, reads_copies, ..self }
     }
 
+    /// The rule that keeps it from publishing to a topic.
+    pub(crate) fn publish_refusal(&self, topic: &str) -> String {
+        self.access
+            .as_ref()
+            .map_or_else(|| "the topic is reserved".to_owned(), |access| access.publish_refusal(topic))
+    }
+
     /// Its feed, if it is an integration without a socket.
     #[inline]
     pub fn feed(&mut self) -> Option<&mut Feed> {

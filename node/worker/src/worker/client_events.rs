@@ -159,6 +159,7 @@ pub(super) fn request_answered(
 #[cold]
 pub(super) fn message_dropped(conns: &mut Connections, slot: u32, why: Dropped, topic: &str) {
     conns.env.counters.dropped(why);
+    super::drop_samples::note(conns, slot, why, topic, false);
     if !is_reserved(topic) {
         add_drops(conns, slot, why, 1);
     }

@@ -19,7 +19,11 @@ fn add(conns: &mut Connections, key: ConnectionKey, kind: ClientLogKind, event: 
     let Some(client_id) = conn.session().map(|session| Arc::clone(&session.client_id)).or(claimed) else {
         return;
     };
-    let event = ClientLogEvent { time: conns.env.now.wall, kind: kind.into(), ..event };
+    let publisher = conn
+        .session()
+        .map(|session| session.publisher)
+        .filter(|_| matches!(kind, ClientLogKind::Connected | ClientLogKind::Closed));
+    let event = ClientLogEvent { time: conns.env.now.wall, publisher, kind: kind.into(), ..event };
     conns.env.context.shared.client_log.add(&client_id, event);
 }
 

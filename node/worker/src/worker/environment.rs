@@ -87,6 +87,8 @@ pub(super) struct Environment {
     pub(super) counters: WorkerCounters,
     pub(super) out: Outgoing,
     pub(super) topic_counts: TopicCounts,
+    /// An interval, and the connections and causes whose drops were noted in it.
+    pub(super) noted_drops: (u32, std::collections::BTreeSet<(ConnectionKey, u8)>),
     pub(super) demand: LocalDemand,
     pub(super) events: EventQueue,
     pub(super) settle_times: SettleTimes,
@@ -107,6 +109,7 @@ impl Environment {
             counters,
             out,
             topic_counts: TopicCounts::default(),
+            noted_drops: Default::default(),
             demand: LocalDemand::default(),
             events: EventQueue::default(),
             settle_times: SettleTimes::default(),

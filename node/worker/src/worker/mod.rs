@@ -35,6 +35,7 @@ mod subscriptions;
 mod subscription_index;
 mod filter_counts;
 mod client_events;
+mod drop_samples;
 mod refusals;
 mod client_log;
 mod status;

@@ -22,6 +22,7 @@ pub(super) fn report_forbidden(
 ) -> Result<(), Close> {
     let closes = conns.open_session(key).version < Version::V5 && conns.env.settings.close_refused_3x;
     conns.env.counters.dropped(Dropped::NotAuthorized);
+    super::drop_samples::note(conns, key.slot, Dropped::NotAuthorized, topic, true);
     client_events::authorization_failed(conns, key, "publish", topic);
     if closes {
         let reason =

@@ -374,7 +374,11 @@ impl Publisher {
         let entry = batch.entries.last_mut().expect("pushed when empty");
         let before = entry.bytes();
         let bytes = match entry.push(flags, encode) {
-            Some(next) => batch.entries.push_mut(next).bytes(),
+            Some(next) => {
+                let bytes = next.bytes();
+                batch.entries.push(next);
+                bytes
+            }
             None => entry.bytes() - before,
         };
         let unsettled =

@@ -72,7 +72,8 @@ fn fits(filter: &ClientFilter, record: &SessionRecord) -> bool {
     let ClientFilter { state, user: wanted, address, node, .. } = filter;
     let owner = record.core.owner;
     let is_at = |address: &String| owner.is_some() && record.core.peer.starts_with(address.as_str());
-    state.is_none_or(|state| (state == SessionState::Connected) == owner.is_some())
+    record.core.client_id.contains(&filter.contains)
+        && state.is_none_or(|state| (state == SessionState::Connected) == owner.is_some())
         && node.is_none_or(|node| owner.is_some_and(|owner| owner.node == node))
         && address.as_ref().is_none_or(is_at)
         && wanted.as_ref().is_none_or(|wanted| user(record).as_ref() == Some(wanted))

@@ -31,7 +31,7 @@ const author = (record) => html`<b>${record.author || 'somebody local'}</b>`;
 
 const COLUMNS = [
   { title: 'Time', width: 130, kind: 'soft', cell: ({ time }) => html`<${Time} at=${time} />` },
-  { title: 'Who', width: 150, cell: author },
+  { title: 'Who', width: 150, kind: 'essential', cell: author },
   { title: 'From', width: 170, kind: 'mono soft', cell: ({ address }) => address },
   { title: 'What', cell: describe },
 ];

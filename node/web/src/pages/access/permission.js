@@ -40,7 +40,7 @@ async function decide(question) {
   });
   const ordered = decision.first_match && readFirstMatch(decision.first_match);
   if (ordered) decision.rule = { [ordered.effect]: ordered.action, topic: ordered.topic };
-  const isUnmatched = !decision.allowed && !decision.rule;
+  const isUnmatched = !decision.allowed && !decision.rule && !decision.by_file;
   const roles = role ? [role] : isUnmatched && user ? await rolesOf(user) : [];
   return { ...decision, question, nearest: nearest(roles, question), names: role ? [] : roles.map(({ name }) => name) };
 }
@@ -76,12 +76,14 @@ export function PermissionTest({ user = '', clientId = '', role, changed }) {
   </section>`;
 }
 
-function Decision({ allowed, role, rule, nearest: near, names, question: { action, topic, role: unsaved } }) {
+function Decision({ allowed, by_file: byFile, role, rule, nearest: near, names, question: { action, topic, role: unsaved } }) {
   const owner = unsaved ? 'this role' : 'the user';
   const named = (name) => html`role <a href=${roleLink(name)}>${name}</a>`;
   const quote = (one) => html`${readRule(one).action} <code>${one.topic}</code>`;
   const text =
-    allowed || rule
+    byFile
+      ? 'The password file has this user, so access.acl_file decides.'
+      : allowed || rule
       ? html`
           A ${rule ? 'rule' : 'pattern'} of ${role ? named(role) : owner} ${allowed ? 'allows' : 'denies'} it${rule
             ? [': ', quote(rule)]

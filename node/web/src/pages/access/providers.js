@@ -1,32 +1,23 @@
 /** Authentication providers: who says whether a client is known? */
 import { useState } from 'preact/hooks';
 import { html } from 'lib/html.js';
-import { parseList, parseObject } from 'lib/parse.js';
+import { parseList } from 'lib/parse.js';
 import { DocumentEditor, Documents } from 'ui/documents.js';
 import { Check, Field } from 'ui/forms.js';
 import { Dot } from 'ui/marks.js';
+import { SettingFields } from 'ui/setting-fields.js';
 import { Notice, State } from 'ui/states.js';
 import { PermissionTest } from './permission.js';
+import { KINDS } from './provider-kinds.js';
+import { ProviderTest } from './provider-test.js';
 
-/** The kinds of providers, each with settings to begin with. */
-const KINDS = {
-  basic: { label: 'Stored passwords', example: { credentials: ['user'] } },
-  scram: { label: 'SCRAM', example: { mechanisms: ['SCRAM-SHA-256', 'SCRAM-SHA-512'] } },
-  certificate: { label: 'Client certificates', example: {} },
-  jwt: {
-    label: 'JSON Web Tokens',
-    hasRoles: true,
-    example: { jwks_url: 'https://id.example/keys', claims: { aud: 'holdfast' } },
-  },
-  http: { label: 'HTTP service', hasRoles: true, example: { url: 'https://auth.example/mqtt' } },
-};
 const ON_ERROR = { refuse: 'refuse the client', skip: 'ask the next one' };
 
 const kindOf = (provider) => Object.keys(KINDS).find((kind) => provider[kind]) ?? 'basic';
 
 const COLUMNS = [
   { title: 'Position', width: 76, cell: (one) => one.position ?? 0 },
-  { title: 'Kind', cell: (one) => KINDS[kindOf(one)].label },
+  { title: 'Kind', kind: 'essential', width: 140, cell: (one) => KINDS[kindOf(one)].label },
   { title: 'If it is down', kind: 'soft', cell: (one) => ON_ERROR[one.on_error ?? 'refuse'] },
   {
     title: 'State',
@@ -50,12 +41,18 @@ export const Providers = () =>
 function ProviderEditor(props) {
   const { stored } = props;
   const [kind, setKind] = useState(kindOf(stored));
+  const [settings, setSettings] = useState(stored[kind] ?? {});
+  const { fields, note, hasRoles } = KINDS[kind];
+  function choose(chosen) {
+    setKind(chosen);
+    setSettings(stored[chosen] ?? {});
+  }
   const read = (values) => ({
     position: Number(values.position),
     enabled: Boolean(values.enabled),
     on_error: values.on_error,
     roles: parseList(values.roles ?? ''),
-    [kind]: parseObject(values.settings, 'Settings'),
+    [kind]: settings,
   });
   return html`<${DocumentEditor} ...${props} read=${read} removal="The clients that it has admitted are disconnected.">
     <div class="fields">
@@ -63,19 +60,14 @@ function ProviderEditor(props) {
         label="Kind"
         options=${Object.entries(KINDS).map(([name, { label }]) => [name, label])}
         value=${kind}
-        onInput=${({ target }) => setKind(target.value)}
+        onInput=${({ target }) => choose(target.value)}
       />
       <${Field} label="Position" name="position" type="number" initial=${stored.position ?? 0} />
       <${Field} label="If it is down" name="on_error" options=${Object.entries(ON_ERROR)} initial=${stored.on_error} />
     </div>
-    <${Field}
-      key=${kind}
-      label="Settings"
-      name="settings"
-      rows="8"
-      initial=${JSON.stringify(stored[kind] ?? KINDS[kind].example, null, 2)}
-    />
-    ${KINDS[kind].hasRoles &&
+    <p class="small soft">${note}</p>
+    <${SettingFields} key=${kind} fields=${fields} settings=${settings} onChange=${setSettings} />
+    ${hasRoles &&
       html`<${Field}
         label="Roles of its clients"
         name="roles"
@@ -83,10 +75,13 @@ function ProviderEditor(props) {
         hint="With commas between them."
       />`}
     <${Check} label="Enabled" name="enabled" initial=${stored.enabled ?? true} />
-    <${Notice} level="warn" title="Clients notice it.">
+    <${Notice} level="warn" title="Saving can disconnect clients.">
       ${stored.name
         ? 'A change disconnects those that this provider has admitted.'
         : 'Once there is a provider, stored users get in only by one for stored passwords or SCRAM.'}
     <//>
-  <//>`;
+  <//>
+  ${hasRoles
+    ? html`<${ProviderTest} key=${kind} name=${stored.name ?? 'new'} provider=${{ [kind]: settings }} />`
+    : kind === 'basic' && html`<section><a href="#/test">Try a password with the test client</a></section>`}`;
 }

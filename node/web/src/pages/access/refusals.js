@@ -55,6 +55,7 @@ const isAboutPassword = ({ user, cause }) => user && /password|secret/.test(caus
 function remedy(refusal) {
   const { user, cause } = refusal;
   const [key] = /\b(mqtt|listeners?|limits|storage|retention|tls|access)\.[a-z*][\w.]*|allow_anonymous/.exec(cause?.reason) ?? [];
+  if (cause?.result === 'dropped' && /\brole/.test(cause.reason)) return html`<a href="#/access/roles">Open roles</a>`;
   if (key) return html`<a href=${link('settings', '', { key: key.replace(/\.\*.*/, '') })}>Open settings</a>`;
   if (['tls', 'websocket', 'mqtt', 'limits', 'session'].includes(cause?.provider)) return null;
   if (isAboutPassword(refusal)) return html`<a href=${link('access', 'users', { user })}>Open user</a>`;
@@ -85,7 +86,7 @@ export function Refusals() {
     { title: 'Why', kind: 'wraps essential', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
     { title: 'Times', width: 68, kind: 'right', cell: (one) => number(one.times) },
     { title: 'Last', width: 88, kind: 'right soft', cell: (one) => html`<${Age} at=${one.last} />` },
-    { width: 112, kind: 'right', cell: remedy },
+    { width: 112, kind: 'right secondary', cell: remedy },
   ];
   const content = ({ groups, missing_nodes: missing }) => html`
     <${MissingNodes} nodes=${missing} />
@@ -99,7 +100,7 @@ export function Refusals() {
         />`
       : html`<${State}
           title="No client was refused"
-          text="A client that cannot connect, or is closed for a limit, shows here with the reason."
+          text="A client that cannot connect, is closed for a limit, or publishes where it may not, shows here with the reason."
         />`}
     ${groups.length > shown &&
       html`<button class="link" onClick=${() => setShown(shown + GROUPS_SHOWN)}>${number(groups.length - shown)} more</button>`}

@@ -12,12 +12,14 @@ import { State } from 'ui/states.js';
 import { PermissionTest } from './permission.js';
 import { Rules, allRules, readRule } from './rules.js';
 
+function allowed(role, wanted) {
+  const rules = allRules(role).filter(({ effect, action }) => effect === 'allow' && (action === 'both' || wanted.test(action)));
+  return [...new Set(rules.map(({ topic }) => topic))].join(', ');
+}
+
 const COLUMNS = [
-  {
-    title: 'Allows',
-    kind: 'mono',
-    cell: (role) => [...new Set(allRules(role).flatMap(({ effect, topic }) => (effect === 'allow' ? [topic] : [])))].join(', '),
-  },
+  { title: 'May read', kind: 'mono essential', cell: (role) => allowed(role, /\bsubscribe|receive/) },
+  { title: 'May write', kind: 'mono essential', cell: (role) => allowed(role, /publish/) },
   {
     title: 'Denies',
     width: 70,

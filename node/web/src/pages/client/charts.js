@@ -13,7 +13,7 @@ function periods(client, events) {
     node: kind === 'connected' ? node : null,
     reason,
   }));
-  // A node forgets its events when it stops. The session knows the last change.
+  // The events may have gaps. The session knows the last change.
   if (starts.at(-1)?.node !== client.node) starts.push({ from: Date.parse(client.since), node: client.node });
   return starts.map((start, at) => ({ ...start, to: starts[at + 1]?.from ?? now() }));
 }
@@ -42,12 +42,16 @@ export function ClientCharts({ client, rates, events }) {
       <div><small>Connection</small></div>
       <div class="plot">${periods(client, events).map(Period)}</div>
     </div>
-    <${Chart}
-      label="${isCounted ? 'Waiting for it' : 'Behind in the log'}${from}"
-      unit="messages"
-      color="warn"
-      points=${series(steps, isCounted ? 'waiting' : 'behind')}
-    />
-    <${Chart} label="Delivered to it${from}" unit="messages/s" height=${76} points=${series(steps, 'delivered')} />
+    ${client.subscriptions > 0 &&
+    past.length > 0 &&
+    html`
+      <${Chart}
+        label="${isCounted ? 'Waiting for it' : 'Behind in the log'}${from}"
+        unit="messages"
+        color="warn"
+        points=${series(steps, isCounted ? 'waiting' : 'behind')}
+      />
+      <${Chart} label="Delivered to it${from}" unit="messages/s" height=${76} points=${series(steps, 'delivered')} />
+    `}
   <//>`;
 }

@@ -21,7 +21,12 @@ export function Subscriptions({ id, rates, tick }) {
     { title: 'Topic filter', kind: 'mono', cell: fullFilter },
     { title: 'QoS', width: 80, cell: (one) => one.qos },
     { title: 'Arrives', width: 100, kind: 'right', cell: (one) => arrives(figures(one)) },
-    { title: 'Waiting', width: 120, kind: 'right', cell: (one) => html`<${Amount} value=${figures(one).waiting} />` },
+    {
+      title: 'Waiting',
+      width: 120,
+      kind: 'right essential',
+      cell: (one) => html`<${Amount} value=${figures(one).waiting} />`,
+    },
     may('operator') && {
       width: 96,
       kind: 'right',

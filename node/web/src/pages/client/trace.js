@@ -57,9 +57,9 @@ export function Trace({ id, query: { topic, at } }) {
         data-key="f"
         required
       />
-      <input ...${LITERAL} name="at" aria-label="Time" placeholder="Time, or the last" defaultValue=${at} />
+      <input ...${LITERAL} name="at" aria-label="Time" placeholder="Time (optional)" defaultValue=${at} />
       <button class="primary">Trace</button>
     </form>
-    ${topic && html`<${Loaded} from=${trace}>${(answer) => html`<${Steps} steps=${steps(answer)} />`}<//>`}
+    ${topic && html`<${Loaded} from=${trace}>${(answer) => html`<${Steps} steps=${steps(answer)} /><small>${answer.scope}</small>`}<//>`}
   </section>`;
 }

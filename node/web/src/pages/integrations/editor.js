@@ -7,6 +7,7 @@ import { parseObject } from 'lib/parse.js';
 import { link } from 'lib/router.js';
 import { Choice } from 'ui/controls.js';
 import { DocumentForm, Field } from 'ui/forms.js';
+import { SettingFields, withoutHidden } from 'ui/setting-fields.js';
 import { Allowed, Loaded } from 'ui/states.js';
 import { Title } from 'ui/title.js';
 import { KINDS } from './kinds.js';
@@ -28,14 +29,21 @@ export function Editor({ name }) {
 function Settings({ stored }) {
   const [kind, setKind] = useState(stored.kind ?? 'http');
   const frame = useRef();
-  const { fields, further, example } = KINDS[kind];
-  const isFurther = ([name]) => !FIXED.includes(name) && !fields.some((field) => field.name === name);
-  const initial = stored.name ? Object.fromEntries(Object.entries(stored).filter(isFurther)) : further;
+  const [draft, setDraft] = useState(stored.name ? stored : KINDS[kind].initial);
+  const { fields, example } = KINDS[kind];
+  const hasField = (name) => fields.some((field) => field.path.split('.')[0] === name);
+  const only = (settings, isWanted) => Object.fromEntries(Object.entries(settings).filter(([name]) => isWanted(name)));
+  const initial = only(draft, (name) => !FIXED.includes(name) && !hasField(name));
+  function choose(chosen) {
+    setKind(chosen);
+    setDraft({ ...KINDS[chosen].initial, ...(chosen !== 'mqtt' && { topics: draft.topics }) });
+  }
 
   function read() {
     const values = Object.fromEntries(new FormData(frame.current.querySelector('form')));
-    const value = ({ name, isList }) => [name, isList ? values[name].split(/\s*\n/).filter(Boolean) : values[name]];
-    const own = Object.fromEntries(fields.filter(({ name }) => values[name]).map(value));
+    const own = only(withoutHidden(fields, draft), hasField);
+    if (!own.auth?.kind) delete own.auth;
+    if (!own.sasl?.mechanism) delete own.sasl;
     return {
       name: stored.name ?? (values.name || 'new'),
       settings: { ...parseObject(values.further, 'Further settings'), ...own, kind },
@@ -43,13 +51,6 @@ function Settings({ stored }) {
   }
   const request = () => ({ target: path`integrations/${read().name}`, body: read().settings });
   const show = (name) => location.assign(link('integrations', name));
-  const field = ({ isList, ...props }) =>
-    html`<${Field}
-      key=${props.name}
-      class="mono"
-      initial=${isList ? stored[props.name]?.join('\n') : stored[props.name]}
-      ...${props}
-    />`;
 
   return html`<div class="columns halves" ref=${frame}>
     <${DocumentForm}
@@ -59,23 +60,23 @@ function Settings({ stored }) {
       onCancel=${() => show(stored.name)}
     >
       ${!stored.name &&
-        html`<div class="fields">
+        html`<div class="stack">
           <${Field} label="Name" name="name" required />
           <${Choice}
             label="Kind"
             options=${Object.entries(KINDS).map(([name, { label }]) => [name, label])}
             value=${kind}
-            onChange=${setKind}
+            onChange=${choose}
           />
         </div>`}
-      ${fields.map(field)}
+      <${SettingFields} key="fields ${kind}" fields=${fields} settings=${draft} onChange=${setDraft} />
       <${Field}
         key=${kind}
         label="Further settings"
         name="further"
-        rows="12"
+        rows="5"
         initial=${JSON.stringify(initial, null, 2)}
-        hint=${`As JSON, for example ${example}. "***" keeps a stored secret.`}
+        hint=${`As JSON, for example ${example}.`}
       />
     <//>
     <${Trials} read=${read} />

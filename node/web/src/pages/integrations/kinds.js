@@ -1,40 +1,113 @@
 /** The kinds and the states of integrations. */
 
-const TOPICS = {
-  name: 'topics',
-  label: 'Topic filters',
-  isList: true,
-  rows: 2,
-  placeholder: 'kelp/#',
-  hint: 'One on each line.',
-};
+const half = true;
+const required = true;
+const IN_SECRETS = 'A file in access.secrets_dir.';
+const WHEN = { path: 'when', label: 'Only messages for which', placeholder: 'payload.c > 30', hint: 'Optional: a condition in CEL.' };
+const TOPICS = [{ path: 'topics', label: 'Topic filters', as: 'lines', rows: 2, placeholder: 'kelp/#', hint: 'One on each line.' }, WHEN];
+const pairs = (path, label, ...example) => ({ path, label, as: 'pairs', options: [example] });
+const url = (placeholder) => ({ path: 'url', label: 'URL', placeholder, required });
 
-/** For each kind the settings that have fields of their own, further ones to begin with, and an example of more. */
+const secret = (path, label, when) => [
+  { path: `${path}_file`, label: `${label} file`, half, when, hint: IN_SECRETS },
+  { path, label: `Or the ${label.toLowerCase()}`, half, when, type: 'password', hint: 'Stored encrypted; needs access.key_file.' },
+];
+
+const LOGINS = { '': 'None', basic: 'User and password', bearer: 'Token', oauth2: 'OAuth2 client credentials' };
+const by = (kind) => (settings) => settings.auth?.kind === kind;
+const login = (...kinds) => [
+  { path: 'auth.kind', label: 'Login', options: ['', ...kinds].map((kind) => [kind, LOGINS[kind]]) },
+  { path: 'auth.user', label: 'User', required, when: by('basic') },
+  ...secret('auth.password', 'Password', by('basic')),
+  ...secret('auth.token', 'Token', by('bearer')),
+  { path: 'auth.token_url', label: 'Token URL', required, when: by('oauth2') },
+  { path: 'auth.client_id', label: 'OAuth2 client id', half, required, when: by('oauth2') },
+  { path: 'auth.scope', label: 'Scope', half, when: by('oauth2') },
+  ...secret('auth.client_secret', 'Client secret', by('oauth2')),
+];
+
+const hasTls = (settings) => settings.tls;
+const tls = (label = 'Own certificates for TLS') => [
+  { path: 'tls', label, as: 'table' },
+  { path: 'tls.ca_file', label: 'Authority file', when: hasTls, hint: `${IN_SECRETS} Empty: the authorities of the system.` },
+  { path: 'tls.cert_file', label: 'Client certificate file', half, when: hasTls },
+  { path: 'tls.key_file', label: 'Client key file', half, when: hasTls },
+];
+
+const hasSasl = (settings) => settings.sasl?.mechanism;
+const hasBucket = ({ api, bucket }) => (api ? api === 2 : bucket);
+
+/** For each kind its fields, the settings to begin with, and an example of further ones. */
 export const KINDS = {
   http: {
     label: 'HTTP',
-    fields: [TOPICS, { name: 'url', label: 'URL', placeholder: 'https://erp.example/hooks/${topic.2}', required: true }],
-    further: { format: 'json', batch: { messages_max: 1 } },
-    example: '"auth": {"kind": "bearer", "token_file": "erp"}',
+    fields: [
+      ...TOPICS,
+      url('https://erp.example/hooks/${topic.2}'),
+      ...login('basic', 'bearer', 'oauth2'),
+      pairs('headers', 'Headers', 'X-Api-Key', '${secret:FILE}'),
+      ...tls(),
+    ],
+    initial: { format: 'json' },
+    example: '"format": "ndjson"',
+  },
+  postgres: {
+    label: 'PostgreSQL',
+    fields: [
+      ...TOPICS,
+      url('postgres://holdfast@db.example/plant'),
+      ...secret('password', 'Password'),
+      ...tls('Use TLS'),
+      { path: 'table', label: 'Table', placeholder: 'readings', required },
+      pairs('columns', 'Columns', 'celsius', '${payload.c}'),
+    ],
+    initial: { columns: { time: '${timestamp}', topic: '${topic}', payload: '${payload}' } },
+    example: '"key": ["topic"], which keeps only the newest row of each topic',
+  },
+  influx: {
+    label: 'InfluxDB',
+    fields: [
+      ...TOPICS,
+      url('http://influx.example:8086'),
+      { path: 'api', label: 'Version of InfluxDB', as: 'number', half, options: [['', '1, or 2 with a bucket'], '2', '3'] },
+      { path: 'database', label: 'Database', half, required, when: (settings) => !hasBucket(settings) },
+      { path: 'bucket', label: 'Bucket', half, required, when: hasBucket },
+      { path: 'org', label: 'Organization', when: hasBucket },
+      ...login('basic', 'bearer'),
+      ...tls(),
+      { path: 'measurement', label: 'Measurement', placeholder: 'temperature', required },
+      pairs('tags', 'Tags', 'device', '${topic.2}'),
+      pairs('fields', 'Fields', 'celsius', '${payload.c}'),
+    ],
+    initial: { api: 2, tags: { topic: '${topic}' }, fields: { value: '${payload}' } },
+    example: '"time": "${payload.at}"',
   },
   kafka: {
     label: 'Kafka',
     fields: [
-      TOPICS,
-      { name: 'servers', label: 'Servers', isList: true, rows: 2, placeholder: 'k1.example:9092', required: true },
-      { name: 'topic', label: 'Kafka topic', placeholder: 'iot.${topic.1}', required: true },
+      ...TOPICS,
+      { path: 'servers', label: 'Servers', as: 'lines', rows: 2, placeholder: 'k1.example:9092', required },
+      { path: 'topic', label: 'Kafka topic', placeholder: 'iot.${topic.1}', required },
+      { path: 'sasl.mechanism', label: 'Login', options: [['', 'None'], 'PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] },
+      { path: 'sasl.user', label: 'User', required, when: hasSasl },
+      ...secret('sasl.password', 'Password', hasSasl),
+      pairs('headers', 'Headers', 'device', '${client_id}'),
+      ...tls('Use TLS'),
     ],
-    further: { key: '${topic}', compression: 'none' },
-    example: '"sasl": {"mechanism": "SCRAM-SHA-512", "user": "hf", "password_file": "kafka"}',
+    initial: { key: '${topic}' },
+    example: '"compression": "lz4"',
   },
   mqtt: {
     label: 'MQTT bridge',
     fields: [
-      { name: 'server', label: 'Server', placeholder: 'mqtts://hub.example:8883', required: true },
-      { name: 'client_id', label: 'Client id there', required: true },
+      { path: 'server', label: 'Server', placeholder: 'mqtts://hub.example:8883', required },
+      { path: 'client_id', label: 'Client id at that server', required },
+      ...login('basic'),
+      ...tls(),
+      WHEN,
     ],
-    further: { out: [{ filter: 'kelp/#', qos_max: 1 }], in: [] },
-    example: '"auth": {"kind": "basic", "user": "site7", "password_file": "hub"}',
+    initial: { out: [{ filter: 'kelp/#', qos_max: 1 }], in: [] },
+    example: '"in": [{"filter": "commands/#"}]',
   },
 };
 

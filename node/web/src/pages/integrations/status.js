@@ -11,6 +11,7 @@ import { Age, Facts } from 'ui/details.js';
 import { ActionError, Confirm, useAction } from 'ui/forms.js';
 import { Amount, Badge, NodeName, Time } from 'ui/marks.js';
 import { PositionForm } from 'ui/position.js';
+import { SeriesCharts } from 'ui/series.js';
 import { Allowed, Loaded, Notice } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
@@ -19,6 +20,10 @@ import { KINDS, stateOf } from './kinds.js';
 import { Trials } from './trials.js';
 
 const RESULTS = { delivered: 'Delivered', dead_letter: 'Dead letters', skipped: 'Skipped', expired: 'Expired', lost: 'Lost' };
+const CHARTS = [
+  { name: 'rate', label: 'Delivered', unit: 'messages/s' },
+  { name: 'lag', label: 'Behind in the log', unit: 'messages', color: 'warn' },
+];
 const ERROR_COLUMNS = [
   { title: 'Error', cell: ({ error, body }) => html`${capital(error)} <code class="soft">${body}</code>` },
   { title: 'Times', width: 70, kind: 'right', cell: (one) => number(one.count) },
@@ -26,7 +31,7 @@ const ERROR_COLUMNS = [
   { title: 'Last', width: 96, kind: 'right soft', cell: ({ last }) => html`<${Age} at=${last} />` },
 ];
 
-function sentence({ state, reason, lag, rate, next_attempt: next }) {
+function sentence({ state, reason, lag, mean_rate: rate, next_attempt: next }) {
   const behind = lag.messages ? `It is ${count(lag.messages, 'message')} behind in the log.` : 'Nothing waits for it.';
   if (state === 'running') return `It delivers ${count(rate, 'message')} a second. ${behind}`;
   if (state === 'paused') return `It sends nothing until it is resumed. ${behind}`;
@@ -46,7 +51,7 @@ export function Integration({ name }) {
   const editable =
     settings?.source === 'file' ? { disabled: true, title: 'A file defines it. Change it there.' } : needs('admin');
   const gap = ({ partition, from, to, time }) =>
-    html`<${Notice} level="bad" title="A gap.">
+    html`<${Notice} level="bad" title="Messages were lost.">
       Retention deleted offsets ${number(from)} to ${number(
         to,
       )} of partition ${partition} before they were sent, <${Time} at=${time} />.
@@ -59,6 +64,7 @@ export function Integration({ name }) {
       html`<${Question} key=${asked.action} ...${asked} target=${target} command=${command} onClose=${() => setAsked(null)} />`}
     <div class="columns">
       <div>
+        <${SeriesCharts} key=${name} prefix="integration/${name}/" charts=${() => CHARTS} />
         <section>
           <h2>Last errors</h2>
           ${status.errors.length

@@ -43,10 +43,10 @@ export function MessageDetail({ listed, onClose }) {
   </div>`;
 }
 
-function facts({ client_id: publisher, properties = {}, expires, partition, offset }) {
+function facts({ client_id: publisher, publisher_note: note, properties = {}, expires, partition, offset }) {
   const code = (text) => text && html`<code>${text}</code>`;
   return [
-    ['Published by', html`<${Publisher} id=${publisher} />`],
+    ['Published by', html`<${Publisher} id=${publisher} note=${note} />`],
     ['Content type', properties.content_type],
     ['Response topic', code(properties.response_topic)],
     ['Correlation', code(preview(fromBase64(properties.correlation_data ?? '')))],

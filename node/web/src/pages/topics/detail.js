@@ -62,7 +62,7 @@ function Content({ topic, onClear }) {
     </div>`;
   const facts = [
     ['Retained', retained.error?.message ?? (kept === null ? 'no' : kept)],
-    ['Published by', last && html`<${Publisher} id=${last.client_id} />`],
+    ['Published by', last && html`<${Publisher} id=${last.client_id} note=${last.publisher_note} />`],
     ['Kept in', last && `partition ${last.partition}`],
   ];
   return html`

@@ -122,7 +122,7 @@ function value(row) {
 }
 
 const FIGURES = [
-  { title: 'Last value', kind: 'optional', cell: value },
+  { title: 'Last value', kind: 'essential optional', cell: value },
   { title: 'Last', width: 84, kind: 'soft', cell: (row) => isTopic(row) && html`<${Age} at=${row.time} />` },
   {
     title: 'Messages/s',
@@ -137,7 +137,7 @@ const FIGURES = [
   {
     title: 'Subscribers',
     width: 94,
-    kind: 'right',
+    kind: 'secondary right',
     cell: ({ subscribers }) => (subscribers === 0 ? html`<span class="warn">none</span>` : number(subscribers)),
   },
 ];

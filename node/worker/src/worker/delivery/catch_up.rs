@@ -269,6 +269,7 @@ fn log_read(
     if missed > 0 {
         count_lost(conns, key.slot, partition, next..answer.truncated);
         add_drops(conns, key.slot, Dropped::RetentionGap, missed);
+        crate::worker::drop_samples::note(conns, key.slot, Dropped::RetentionGap, "", false);
         if !durable {
             // The hard limit of retention applies. The client notices the gap, because its session ends.
             return Err(refusals::overtaken_by_retention(conns, key));

@@ -1,0 +1,262 @@
+//! The authorization code flow of OpenID Connect Core 1.0, 3.1, with PKCE. Its functions block.
+//!
+//! State, nonce and code verifier all derive from one secret in a cookie of the browser. So any node can finish a login.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_node_api::secret::SecretDigest;
+use holdfast_node_base::{pem, text};
+use holdfast_node_config::oidc::{Oidc, is_protected};
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use oauth2::basic::{
+    BasicClient, BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,
+    BasicTokenType,
+};
+use oauth2::{
+    AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, HttpRequest, HttpResponse,
+    PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RequestTokenError, Scope, StandardRevocableToken,
+    StandardTokenResponse, TokenResponse, TokenUrl,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use ureq::Agent;
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+
+use crate::auth::sso_identity::SsoIdentity;
+
+const REQUEST_MAX: Duration = Duration::from_secs(5);
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+/// Length of `sub` (Core, 2), and of a name to show.
+const NAME_MAX: usize = 255;
+
+/// OpenID Connect Discovery 1.0, 3.
+#[derive(Deserialize)]
+struct Metadata {
+    issuer: String,
+    authorization_endpoint: AuthUrl,
+    token_endpoint: TokenUrl,
+    jwks_uri: String,
+    userinfo_endpoint: Option<String>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct IdToken {
+    id_token: String,
+}
+
+impl oauth2::ExtraTokenFields for IdToken {}
+
+type Tokens = StandardTokenResponse<IdToken, BasicTokenType>;
+type TokenClient = oauth2::Client<
+    BasicErrorResponse,
+    Tokens,
+    BasicTokenIntrospectionResponse,
+    StandardRevocableToken,
+    BasicRevocationErrorResponse,
+>;
+
+/// The value for one purpose. It does not disclose the secret, or the other values.
+pub(super) fn derived(secret: &str, purpose: &str) -> SecretDigest {
+    SecretDigest::of(&format!("{purpose} {secret}"))
+}
+
+/// A provider that answers. Errors are sentences for the person who logs in.
+pub(super) struct IdentityProvider {
+    settings: Oidc,
+    redirect_url: RedirectUrl,
+    agent: Agent,
+    metadata: Metadata,
+}
+
+impl IdentityProvider {
+    pub(super) fn discover(settings: Oidc) -> Result<Self, String> {
+        let agent = agent(&settings)?;
+        let metadata: Metadata = get(
+            &agent,
+            &format!("{}/.well-known/openid-configuration", settings.issuer.trim_end_matches('/')),
+            None,
+        )?;
+        if metadata.issuer != settings.issuer {
+            return Err(format!("the provider calls itself {:?}; check oidc.issuer", metadata.issuer));
+        }
+        if ![&*metadata.authorization_endpoint, &*metadata.token_endpoint, &metadata.jwks_uri]
+            .into_iter()
+            .chain(&metadata.userinfo_endpoint)
+            .all(|url| is_protected(url))
+        {
+            return Err("the provider names an address without TLS".to_owned());
+        }
+        let redirect_url = RedirectUrl::new(settings.redirect_url.clone())
+            .map_err(|error| format!("oidc.redirect_url: {error}"))?;
+        Ok(Self { settings, redirect_url, agent, metadata })
+    }
+
+    /// The page of the provider at which a login begins.
+    pub(super) fn login_url(self, secret: &str) -> String {
+        let client = BasicClient::new(ClientId::new(self.settings.client_id))
+            .set_auth_uri(self.metadata.authorization_endpoint)
+            .set_redirect_uri(self.redirect_url);
+        let request = client
+            .authorize_url(|| CsrfToken::new(derived(secret, "state").to_hex()))
+            .add_scope(Scope::new("openid".to_owned()))
+            .add_scopes(self.settings.scopes.into_iter().filter(|scope| scope != "openid").map(Scope::new))
+            .add_extra_param("nonce", derived(secret, "nonce").to_hex())
+            .set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&verifier(secret)));
+        request.url().0.into()
+    }
+
+    /// The person to whom the provider has given a code.
+    pub(super) fn identify(self, secret: &str, code: String) -> Result<SsoIdentity, String> {
+        let (tokens, settings) = (self.exchange(secret, code)?, &self.settings);
+        let mut claims = self.verify(&tokens.extra_fields().id_token, secret)?;
+        let subject = claims["sub"]
+            .as_str()
+            .filter(|sub| (1..=NAME_MAX).contains(&sub.len()))
+            .ok_or("the ID token has no valid `sub`")?
+            .to_owned();
+        if let (Value::Null, Some(url)) =
+            (claim(&claims, &settings.groups_claim), &self.metadata.userinfo_endpoint)
+        {
+            claims = get(&self.agent, url, Some(tokens.access_token().secret()))?;
+            // Core, 5.3.2.
+            if claims["sub"] != subject {
+                return Err("the user info is about somebody else".to_owned());
+            }
+        }
+        let named = [
+            &settings.admin_groups,
+            &settings.operator_groups,
+            &settings.viewer_groups,
+            &settings.payloads_groups,
+        ];
+        let groups = named
+            .into_iter()
+            .flatten()
+            .filter(|group| {
+                one_or_many(claim(&claims, &settings.groups_claim)).iter().any(|own| own == *group)
+            })
+            .cloned()
+            .collect();
+        let display_name = ["preferred_username", "email", "name"]
+            .iter()
+            .find_map(|name| claims[name].as_str().filter(|text| text.len() <= NAME_MAX))
+            .map(str::to_owned);
+        Ok(SsoIdentity { issuer: self.metadata.issuer, subject, display_name, groups })
+    }
+
+    fn exchange(&self, secret: &str, code: String) -> Result<Tokens, String> {
+        let mut client = TokenClient::new(ClientId::new(self.settings.client_id.clone()))
+            .set_token_uri(self.metadata.token_endpoint.clone())
+            .set_redirect_uri(self.redirect_url.clone());
+        if let Some(path) = &self.settings.client_secret_file {
+            let own =
+                text::read(path).map_err(|error| format!("cannot read oidc.client_secret_file: {error}"))?;
+            client = client.set_client_secret(ClientSecret::new(own.trim().to_owned()));
+        }
+        if self
+            .metadata
+            .token_endpoint_auth_methods_supported
+            .as_ref()
+            .is_some_and(|methods| methods.iter().all(|method| method != "client_secret_basic"))
+        {
+            client = client.set_auth_type(AuthType::RequestBody);
+        }
+        let send = |request: HttpRequest| -> Result<HttpResponse, ureq::Error> {
+            let (head, body) = self.agent.run(request)?.into_parts();
+            Ok(HttpResponse::from_parts(head, body.into_with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?))
+        };
+        client
+            .exchange_code(AuthorizationCode::new(code))
+            .set_pkce_verifier(verifier(secret))
+            .request(&send)
+            .map_err(|error| match error {
+                RequestTokenError::ServerResponse(answer) => {
+                    format!("the provider refuses the code: {answer}")
+                }
+                RequestTokenError::Request(error) => format!("the provider does not answer: {error}"),
+                _ => "the provider gives no ID token".to_owned(),
+            })
+    }
+
+    /// The claims of an ID token. Core, 3.1.3.7.
+    fn verify(&self, token: &str, secret: &str) -> Result<Value, String> {
+        let invalid = |error| format!("the ID token is invalid: {error}");
+        let (header, client_id) =
+            (jsonwebtoken::decode_header(token).map_err(invalid)?, &self.settings.client_id);
+        if matches!(header.alg, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) {
+            return Err("the ID token must be signed with a public key".to_owned());
+        }
+        let set: Value = get(&self.agent, &self.metadata.jwks_uri, None)?;
+        let mut keys = one_or_many(&set["keys"])
+            .iter()
+            .filter(|key| key["use"] != "enc" && header.kid.as_ref().is_none_or(|id| key["kid"] == *id));
+        let key = keys
+            .find_map(|key| DecodingKey::from_jwk(&Jwk::deserialize(key).ok()?).ok())
+            .ok_or("the provider has no key for its ID token")?;
+        let mut validation = Validation::new(header.alg);
+        validation.set_issuer(&[&self.settings.issuer]);
+        validation.set_audience(&[client_id]);
+        validation.set_required_spec_claims(&["iss", "aud", "exp"]);
+        validation.validate_nbf = true;
+        let claims: Value = jsonwebtoken::decode(token, &key, &validation).map_err(invalid)?.claims;
+        if claims.get("azp").map_or(one_or_many(&claims["aud"]).len() > 1, |party| party != client_id) {
+            return Err("the ID token is for another client".to_owned());
+        }
+        if !claims["nonce"].as_str().is_some_and(|nonce| derived(secret, "nonce").is(nonce)) {
+            return Err("the ID token has the nonce of another login".to_owned());
+        }
+        Ok(claims)
+    }
+}
+
+fn verifier(secret: &str) -> PkceCodeVerifier {
+    PkceCodeVerifier::new(derived(secret, "verifier").to_hex())
+}
+
+/// The name of a claim may be a URL with dots, or a path.
+fn claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
+    claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |value, part| &value[part]))
+}
+
+fn one_or_many(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+fn agent(settings: &Oidc) -> Result<Agent, String> {
+    let roots = match &settings.ca {
+        Some(path) => std::fs::read(path)
+            .and_then(|bytes| pem::certificates(&bytes))
+            .map_err(|error| format!("cannot use oidc.ca: {error}"))?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    let roots: Vec<_> = roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect();
+    let tls = TlsConfig::builder()
+        .root_certs(RootCerts::new_with_certs(&roots))
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .build();
+    Ok(Agent::config_builder()
+        .timeout_global(Some(REQUEST_MAX))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .proxy(None)
+        .tls_config(tls)
+        .build()
+        .into())
+}
+
+fn get<T: DeserializeOwned>(agent: &Agent, url: &str, token: Option<&str>) -> Result<T, String> {
+    let silent = |error| format!("the provider does not answer at {url}: {error}");
+    let request = token
+        .into_iter()
+        .fold(agent.get(url), |request, token| request.header("authorization", format!("Bearer {token}")));
+    let (head, body) = request.header("accept", "application/json").call().map_err(silent)?.into_parts();
+    let bytes = body.into_with_config().limit(ANSWER_BYTES_MAX).read_to_vec().map_err(silent)?;
+    serde_json::from_slice(&bytes)
+        .ok()
+        .filter(|_| head.status.is_success())
+        .ok_or_else(|| format!("{url} answers with {}, and not as OpenID Connect says", head.status))
+}

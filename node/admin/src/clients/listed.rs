@@ -1,0 +1,67 @@
+//! What a list of clients shows beside their sessions: blocks, and the messages that wait.
+
+use std::time::{Duration, Instant};
+
+use holdfast_node_api::answer::Client;
+use holdfast_node_api::page::Page;
+use holdfast_node_channel::query::Query;
+use holdfast_node_channel::query::status::SessionCursor;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::auth::requester::now_ms;
+use crate::context::state::ApiState;
+use crate::http::problem::Problem;
+
+/// After this time a page begins no further count.
+const COUNT_MAX: Duration = Duration::from_millis(500);
+
+/// A session in a list.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Client)]
+pub(super) struct ListedClient {
+    #[serde(flatten)]
+    client: Client,
+    /// Whether a block names its client id or user.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    blocked: bool,
+    /// On request: the messages that wait for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) waiting: Option<u64>,
+    /// They were not counted, and `waiting` is only an upper bound.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    waiting_is_estimate: bool,
+}
+
+pub(super) async fn listed(
+    api: &ApiState,
+    page: Page<Client>,
+    counts: bool,
+) -> Result<Page<ListedClient>, Problem> {
+    let (policy, began, mut items) =
+        (api.ask(|reply| Query::Policy { reply }).await?, Instant::now(), Vec::new());
+    for client in page.items {
+        let counted = match client.backlog {
+            0 => Some(0),
+            _ if counts && began.elapsed() < COUNT_MAX => count(api, &client).await,
+            _ => None,
+        };
+        let blocked = policy.as_ref().is_some_and(|policy| {
+            policy.blocks().name_for(&client.client_id, client.user.as_deref(), None, now_ms()).is_some()
+        });
+        items.push(ListedClient {
+            waiting: counts.then(|| counted.unwrap_or(client.backlog)),
+            waiting_is_estimate: counts && counted.is_none(),
+            blocked,
+            client,
+        });
+    }
+    Ok(Page { items, next: page.next })
+}
+
+async fn count(api: &ApiState, client: &Client) -> Option<u64> {
+    let session = api.session(&client.client_id, None).await.ok()?;
+    let count = api.count_waiting(&session.client, &session.cursor).await.ok()?;
+    (!count.is_partial && client.subscriptions <= SessionCursor::SUBSCRIPTIONS_MAX as u64)
+        .then_some(count.total)
+}

@@ -1,0 +1,429 @@
+//! Commands that each show or change one resource of the API.
+
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use ureq::http::Method;
+
+use super::access::{cell, encode, pending, table, with_query};
+use super::integrations::read_settings;
+use super::messages::payload;
+use super::status::columns;
+use crate::client::{ApiArgs, ApiClient, CallError};
+use crate::times::past;
+
+/// The length of a list.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    /// Rows, at most
+    #[arg(long, value_name = "N", default_value = "100")]
+    limit: NonZeroUsize,
+}
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub enum ResourceCommand {
+    /// Shows or disconnects one client
+    Client {
+        /// The command.
+        #[command(subcommand)]
+        command: ClientCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Shared subscriptions
+    Shared {
+        /// The command.
+        #[command(subcommand)]
+        command: SharedCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Authentication providers
+    Provider {
+        /// The command.
+        #[command(subcommand)]
+        command: DocumentCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Rules that say which client certificates are admitted
+    CertRule {
+        /// The command.
+        #[command(subcommand)]
+        command: DocumentCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Rate limits, and the limit of sessions
+    Limits {
+        /// The command.
+        #[command(subcommand)]
+        command: LimitsCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists subscriptions
+    Subscriptions {
+        /// Only those of this client
+        #[arg(long, value_name = "ID", conflicts_with = "topic")]
+        client_id: Option<String>,
+        /// Only those that match this topic
+        #[arg(long)]
+        topic: Option<String>,
+        /// How many
+        #[command(flatten)]
+        list: ListArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists retained messages
+    Retained {
+        /// Only topics that this filter matches
+        filter: Option<String>,
+        /// How many
+        #[command(flatten)]
+        list: ListArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists refused clients and forbidden messages, the last one first
+    Refusals {
+        /// Empty the list instead
+        #[arg(long)]
+        clear: bool,
+        /// How many
+        #[command(flatten)]
+        list: ListArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists what administrators have done, the last action first
+    Audit {
+        /// How many
+        #[command(flatten)]
+        list: ListArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Lists the events of the cluster, the last one first
+    Events {
+        /// First time: 2h or 2026-12-31T12:00:00Z
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
+        since: Option<String>,
+        /// How many
+        #[command(flatten)]
+        list: ListArgs,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Shows the rates of the cluster over time
+    Rates {
+        /// First time: 2h or 2026-12-31T12:00:00Z
+        #[arg(long, value_name = "TIME", default_value = "5m", allow_hyphen_values = true, value_parser = past)]
+        since: String,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+}
+
+/// Commands for one client.
+#[derive(Debug, Subcommand)]
+pub enum ClientCommand {
+    /// Shows its session, and whether it keeps up
+    Show {
+        /// Client Identifier
+        client_id: String,
+    },
+    /// Lists its last events, also if it has no session
+    Events {
+        /// Client Identifier
+        client_id: String,
+    },
+    /// Closes its connection
+    Disconnect {
+        /// Client Identifier
+        client_id: String,
+        /// Also remove its session, with its subscriptions and waiting messages
+        #[arg(long)]
+        forget: bool,
+    },
+    /// Adds a subscription to its session
+    Subscribe {
+        /// Client Identifier
+        client_id: String,
+        /// A Topic Filter
+        filter: String,
+        /// Highest QoS
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
+        qos: u8,
+    },
+    /// Removes a subscription from its session
+    Unsubscribe {
+        /// Client Identifier
+        client_id: String,
+        /// The Topic Filter
+        filter: String,
+    },
+}
+
+/// Commands for shared subscriptions.
+#[derive(Debug, Subcommand)]
+pub enum SharedCommand {
+    /// Lists them with their members and lag
+    List(ListArgs),
+    /// Lets one continue at another place in the log
+    Reset {
+        /// Its name: $share/GROUP/FILTER
+        share: String,
+        /// now, first, a time such as 2h, or the position of a message
+        #[arg(allow_hyphen_values = true, value_parser = past)]
+        to: String,
+    },
+}
+
+/// Commands for named documents.
+#[derive(Debug, Subcommand)]
+pub enum DocumentCommand {
+    /// Lists them
+    List,
+    /// Prints one as JSON
+    Show {
+        /// Its name
+        name: String,
+    },
+    /// Creates or replaces one; the clients that the old one has admitted are disconnected
+    Set {
+        /// Its name
+        name: String,
+        /// A file of TOML or JSON
+        file: PathBuf,
+    },
+    /// Removes one, and disconnects its clients
+    Remove {
+        /// Its name
+        name: String,
+    },
+}
+
+/// Commands for limits.
+#[derive(Debug, Subcommand)]
+pub enum LimitsCommand {
+    /// Prints those in force as JSON
+    Show,
+    /// Changes those that a file names; null returns to the settings of each node
+    Set {
+        /// A file of TOML or JSON
+        file: PathBuf,
+    },
+}
+
+impl ResourceCommand {
+    /// The node whose API is used.
+    pub fn api(&self) -> &ApiArgs {
+        match self {
+            Self::Client { api, .. }
+            | Self::Shared { api, .. }
+            | Self::Provider { api, .. }
+            | Self::CertRule { api, .. }
+            | Self::Limits { api, .. }
+            | Self::Subscriptions { api, .. }
+            | Self::Retained { api, .. }
+            | Self::Refusals { api, .. }
+            | Self::Audit { api, .. }
+            | Self::Events { api, .. }
+            | Self::Rates { api, .. } => api,
+        }
+    }
+
+    /// Runs the command. Returns the output.
+    ///
+    /// # Errors
+    /// [`CallError`] if the node refuses it or does not answer.
+    pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
+        let pages = |path, parameters: &[_], list: &ListArgs| {
+            api.pages(&with_query(path, parameters), list.limit.get())
+        };
+        Ok(match self {
+            Self::Client { command, .. } => command.run(api)?,
+            Self::Shared { command: SharedCommand::List(list), .. } => table(
+                &pages("shared_subscriptions", &[], list)?,
+                &["share", "filter", "node", "member_count", "unacknowledged", "behind"],
+            ),
+            Self::Shared { command: SharedCommand::Reset { share, to }, .. } => {
+                api.send(
+                    Method::POST,
+                    &format!("/api/v1/shared_subscriptions/{}/reset", encode(share)),
+                    Some(&json!({ "to": to })),
+                )?;
+                format!("{share} continues at {to}")
+            }
+            Self::Provider { command, .. } => {
+                command.run(api, "providers", &["name", "kind", "position", "roles", "changed"])?
+            }
+            Self::CertRule { command, .. } => {
+                command.run(api, "certificates", &["name", "position", "roles", "changed"])?
+            }
+            Self::Limits { command: LimitsCommand::Show, .. } => {
+                format!("{:#}", api.get::<Value>("/api/v1/access/limits")?)
+            }
+            Self::Limits { command: LimitsCommand::Set { file }, .. } => pending(
+                &api.send(Method::PATCH, "/api/v1/access/limits", Some(&read_settings(file)?))?,
+                "the limits are changed",
+            ),
+            Self::Subscriptions { client_id, topic, list, .. } => {
+                let path = client_id.as_ref().map_or_else(
+                    || "subscriptions".to_owned(),
+                    |id| format!("clients/{}/subscriptions", encode(id)),
+                );
+                table(
+                    &api.pages(&with_query(&path, &[("topic", topic.as_deref())]), list.limit.get())?,
+                    &["client_id", "filter", "share", "qos"],
+                )
+            }
+            Self::Retained { filter, list, .. } => table(
+                &with_column(pages("retained", &[("filter", filter.as_deref())], list)?, "payload", |item| {
+                    payload(item, "payload")
+                }),
+                &["topic", "qos", "published", "payload"],
+            ),
+            Self::Refusals { clear: true, .. } => api.call(Method::DELETE, "/api/v1/access/refusals")?,
+            Self::Refusals { list, .. } => table(
+                &with_pairs(pages("access/refusals", &[], list)?, "reasons", ["provider", "reason"]),
+                &["last", "count", "client_id", "user", "address", "node", "reasons"],
+            ),
+            Self::Audit { list, .. } => table(
+                &with_pairs(pages("audit", &[], list)?, "changes", ["kind", "name"]),
+                &["time", "author", "address", "changes"],
+            ),
+            Self::Events { since, list, .. } => table(
+                &pages("cluster/events", &[("since", since.as_deref())], list)?,
+                &["from", "to", "detail"],
+            ),
+            Self::Rates { since, .. } => {
+                rates(&api.get(&with_query("rates/history", &[("since", Some(since))]))?)
+            }
+        })
+    }
+}
+
+impl ClientCommand {
+    fn run(&self, api: &ApiClient) -> Result<String, CallError> {
+        let (Self::Show { client_id }
+        | Self::Events { client_id }
+        | Self::Disconnect { client_id, .. }
+        | Self::Subscribe { client_id, .. }
+        | Self::Unsubscribe { client_id, .. }) = self;
+        let path = format!("/api/v1/clients/{}", encode(client_id));
+        let change = |method, rest: String, body: Option<Value>, done: &str| {
+            api.send(method, &(path.clone() + &rest), body.as_ref()).map(|_| format!("{client_id} {done}"))
+        };
+        match self {
+            Self::Show { .. } => {
+                let (mut client, rates): (serde_json::Map<String, Value>, Value) =
+                    (api.get(&path)?, api.get(&format!("{path}/rates"))?);
+                client.extend(
+                    ["sentence", "waiting", "waiting_is_more"]
+                        .map(|name| (name.to_owned(), rates[name].clone())),
+                );
+                api.set_result(client.clone().into());
+                if let Some(Value::Object(connection)) = client.remove("connection") {
+                    client.extend(connection);
+                }
+                Ok(columns(
+                    &["field", "value"],
+                    client.iter().map(|(name, value)| vec![name.clone(), cell(value)]).collect(),
+                ))
+            }
+            Self::Events { .. } => Ok(table(&api.get(&format!("{path}/events"))?, &["time", "detail"])),
+            Self::Disconnect { forget, .. } => change(
+                Method::DELETE,
+                format!("?forget={forget}"),
+                None,
+                if *forget { "is removed" } else { "is disconnected" },
+            ),
+            Self::Subscribe { filter, qos, .. } => change(
+                Method::POST,
+                "/subscriptions".to_owned(),
+                Some(json!({ "filter": filter, "qos": qos })),
+                "is subscribed",
+            ),
+            Self::Unsubscribe { filter, .. } => change(
+                Method::DELETE,
+                format!("/subscriptions?filter={}", encode(filter)),
+                None,
+                "is unsubscribed",
+            ),
+        }
+    }
+}
+
+impl DocumentCommand {
+    fn run(&self, api: &ApiClient, kind: &str, fields: &[&str]) -> Result<String, CallError> {
+        let path = |name: &str| format!("/api/v1/access/{kind}/{}", encode(name));
+        // The only table of a provider is its method.
+        let method = |item: &Value| {
+            item.as_object()
+                .into_iter()
+                .flatten()
+                .filter(|(_, value)| value.is_object())
+                .map(|(name, _)| name.as_str())
+                .collect()
+        };
+        Ok(match self {
+            Self::List => table(
+                &with_column(api.pages(&format!("/api/v1/access/{kind}"), usize::MAX)?, "kind", method),
+                fields,
+            ),
+            Self::Show { name } => format!("{:#}", api.get::<Value>(&path(name))?),
+            Self::Set { name, file } => {
+                let mut document = read_settings(file)?;
+                // The file may be what `show` has printed.
+                if let Some(fields) = document.as_object_mut() {
+                    fields.retain(|field, _| !matches!(field.as_str(), "name" | "version" | "changed"));
+                }
+                pending(&api.put(&path(name), &document)?, &format!("{name} is saved"))
+            }
+            Self::Remove { name } => {
+                pending(&api.send(Method::DELETE, &path(name), None)?, &format!("{name} is removed"))
+            }
+        })
+    }
+}
+
+fn with_column(mut page: Value, name: &str, text: impl Fn(&Value) -> String) -> Value {
+    for item in page["items"].as_array_mut().into_iter().flatten().filter(|item| item.is_object()) {
+        item[name] = text(item).into();
+    }
+    page
+}
+
+/// Shows two fields of each object in a list.
+fn with_pairs(page: Value, name: &str, [first, second]: [&str; 2]) -> Value {
+    let pair = |part: &Value| format!("{}: {}", cell(&part[first]), cell(&part[second]));
+    with_column(page, name, |item| {
+        item[name].as_array().into_iter().flatten().map(pair).collect::<Vec<_>>().join("; ")
+    })
+}
+
+fn rates(answer: &Value) -> String {
+    let rows = answer["steps"].as_array().into_iter().flatten().map(|step| {
+        let rates = ["published", "delivered", "dropped", "refused"]
+            .map(|name| format!("{:.1}", step[name].as_f64().unwrap_or_default()));
+        [cell(&step["time"]), cell(&step["clients"])].into_iter().chain(rates).collect()
+    });
+    columns(&["time", "clients", "published/s", "delivered/s", "dropped/s", "refused/s"], rows.collect())
+}

@@ -1,0 +1,87 @@
+//! The flags of `holdfast start`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use holdfast_node_config::Sources;
+
+/// Flags of `start`. Each overrides the same setting in the environment and in the settings file.
+#[derive(Debug, Default, Args)]
+pub struct StartArgs {
+    /// TOML file with settings
+    #[arg(long, value_name = "FILE", env = "HOLDFAST_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// Number of this node [default: chosen at founding]
+    #[arg(long, value_name = "N")]
+    pub node_id: Option<String>,
+    /// Data directory [default: holdfast-data]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<String>,
+    /// Cluster addresses of the founding nodes [default: none, a single node]
+    #[arg(long, value_name = "HOST:PORT,...")]
+    pub seeds: Option<String>,
+    /// MQTT over TCP [default: 127.0.0.1:1883]
+    #[arg(long, value_name = "ADDR,...")]
+    pub mqtt: Option<String>,
+    /// MQTT over TLS [default: off]
+    #[arg(long, value_name = "ADDR,...")]
+    pub mqtts: Option<String>,
+    /// MQTT over WebSocket [default: off]
+    #[arg(long, value_name = "ADDR,...")]
+    pub ws: Option<String>,
+    /// MQTT over secure WebSocket [default: off]
+    #[arg(long, value_name = "ADDR,...")]
+    pub wss: Option<String>,
+    /// Certificate files for TLS, in PEM format [default: none]
+    #[arg(long, value_name = "FILE,...")]
+    pub tls_cert: Option<String>,
+    /// Private keys of the certificates, in the same order [default: none]
+    #[arg(long, value_name = "FILE,...")]
+    pub tls_key: Option<String>,
+    /// Admin API, metrics and health [default: 127.0.0.1:8083]
+    #[arg(long, value_name = "ADDR")]
+    pub http: Option<String>,
+    /// Connections between the nodes, UDP [default: 127.0.0.1:7883]
+    #[arg(long, value_name = "ADDR")]
+    pub cluster: Option<String>,
+    /// Nodes to which the cluster will grow; sizes it at founding [default: the seeds]
+    #[arg(long, value_name = "N")]
+    pub nodes_expected: Option<String>,
+    /// Partitions of the message log, fixed at founding; more above 8 nodes [default: 16]
+    #[arg(long, value_name = "N")]
+    pub partitions: Option<String>,
+    /// Replicas of all data, at most one per node, fixed at founding [default: 3]
+    #[arg(long, value_name = "N")]
+    pub replicas: Option<String>,
+    /// Accept clients without credentials, also from other machines [default: only from this machine]
+    #[arg(long)]
+    pub allow_anonymous: bool,
+}
+
+impl StartArgs {
+    /// Flags, environment and file as sources of a `Config`.
+    pub fn sources(&self) -> Sources {
+        let given = [
+            ("--node-id", &self.node_id),
+            ("--data-dir", &self.data_dir),
+            ("--seeds", &self.seeds),
+            ("--mqtt", &self.mqtt),
+            ("--mqtts", &self.mqtts),
+            ("--ws", &self.ws),
+            ("--wss", &self.wss),
+            ("--tls-cert", &self.tls_cert),
+            ("--tls-key", &self.tls_key),
+            ("--http", &self.http),
+            ("--cluster", &self.cluster),
+            ("--nodes-expected", &self.nodes_expected),
+            ("--partitions", &self.partitions),
+            ("--replicas", &self.replicas),
+        ];
+        let mut flags: Vec<(&'static str, String)> =
+            given.into_iter().filter_map(|(flag, text)| Some((flag, text.clone()?))).collect();
+        if self.allow_anonymous {
+            flags.push(("--allow-anonymous", "true".into()));
+        }
+        Sources { flags, environment: Vec::new(), file: self.config.clone() }.with_environment()
+    }
+}

@@ -1,0 +1,117 @@
+"""Setting up integrations and providers in the console, and its time range."""
+
+import re
+
+import pytest
+from access_api import attempt, enter, put, store
+from broker import call, until
+from database_servers import PASSWORD, Postgres
+from http_target import HttpTarget
+from integration_api import TIME_LIMIT
+from playwright.sync_api import expect
+from tab import Tab, chromium
+from target_node import TargetNode
+
+pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
+
+
+@pytest.fixture(scope="module")
+def started(tmp_path_factory):
+    with TargetNode(tmp_path_factory.mktemp("forms"), {"db": PASSWORD, "token": "t0k"}) as node, chromium() as browser:
+        yield node, browser
+
+
+@pytest.fixture
+def node(started):
+    return started[0]
+
+
+@pytest.fixture
+def tab(started, node):
+    tab = Tab(started[1], f"http://{node.http}/", user=None)
+    yield tab
+    faults = list(tab.faults)
+    tab.context.close()
+    assert not faults
+
+
+def test_a_database_is_tested_and_saved_as_target_and_as_provider(tab, node):
+    with Postgres(node.secrets) as db:
+        tab.open("integrations?edit=1").click("PostgreSQL")
+        tab.field("Use TLS").check()
+        tab.fill({"Name": "db", "Topic filters": "t/#", "URL": db.url, "Password file": "db", "Table": "t",
+                  "Authority file": "ca.pem", "Columns 4: name": "qos", "Columns 4: value": "${qos}"})
+        tab.click("Test the connection")
+        tab.sees("CREATE TABLE")
+        assert not tab.violations()
+        db.sql(re.search("CREATE TABLE.*;", tab.main.inner_text())[0])
+        tab.click("Save")
+        tab.sees("Last errors")
+        node.publish_all([("t/a", b"7")])
+        until(lambda: db.rows("SELECT payload, qos FROM t") == [("7", 1)])
+        node.api("DELETE", "db")
+
+        db.sql("CREATE EXTENSION pgcrypto", "postgres")
+        tab.open("access/providers?new=1").field("Kind").select_option("postgres")
+        tab.fill({"Name": "db", "URL": db.url, "Password file": "db", "User": "ann",
+                  "Query": "SELECT crypt(${user}, gen_salt('bf', 4)) AS password_hash, 'device' AS roles"})
+        for password, answer in [("wrong", "does not fit"), ("ann", "As the user ann, with the roles device")]:
+            tab.fill({"Password or token": password})
+            tab.click("Test")
+            tab.sees(answer)
+        assert not tab.violations()
+        tab.click("Save")
+        expect(tab.row("PostgreSQL")).to_be_visible()
+        assert [attempt(node, "a", ("ann", password))[1] for password in ("ann", "wrong")] == [0, 0x87]
+        call(node, "DELETE", "access/providers/db")
+
+
+@pytest.mark.parametrize(("kind", "fields", "header"), [
+    ("HTTP", {"Headers 1: name": "X-Key", "Headers 1: value": "${secret:token}"}, ("X-Key", "t0k")),
+    ("InfluxDB", {"Bucket": "b", "Measurement": "m"}, ("Authorization", "Token t0k"))])
+def test_login_and_headers_have_fields_and_saving_again_changes_nothing(tab, node, kind, fields, header):
+    def saved():
+        tab.click("Save")
+        tab.sees("Last errors")
+        return node.api("GET", kind)[1] | {"version": 0, "changed": 0}
+
+    with HttpTarget() as target:
+        tab.open("integrations?edit=1").click(kind)
+        tab.field("Login").select_option("basic")
+        tab.fill({"User": "left behind"})
+        tab.field("Login").select_option("bearer")
+        tab.fill({"Name": kind, "Topic filters": "x", "URL": target.url, "Token file": "token", **fields})
+        tab.click("Send a test message")
+        tab.sees("It works")
+        assert target.requests[0].headers[header[0]] == header[1]
+        first = saved()
+        tab.open(f"integrations/{kind}?edit=1", "Further settings")
+        assert saved() == first and first["auth"] == {"kind": "bearer", "token_file": "token"}
+
+
+def test_a_link_keeps_range_and_zoom_and_ticks_are_on_their_minutes(tab):
+    tab.open("overview").page.get_by_role("link", name="6 h").click()
+    tab.sees("Last 6 h")
+    box, mouse = tab.page.locator(".plot").first.bounding_box(), tab.page.mouse
+    for share, act in [(0.5, mouse.down), (0.75, mouse.up)]:
+        mouse.move(box["x"] + share * box["width"], box["y"] + 20, steps=3)
+        act()
+    expect(tab.page).to_have_url(re.compile("since=.*until="))
+    tab.page.reload()
+    tab.sees(re.compile(r"1 h (29|30|31) min"))
+    tab.open("overview?since=2020-01-01T10:00:30Z&until=2020-01-01T10:05:30Z", ", 5 min")
+    expect(tab.page.locator(".axis span").first).to_have_attribute("style", re.compile("left: 10%"))
+
+
+def test_a_client_is_found_by_a_part_of_its_id_and_unblocked(tab, node):
+    client = enter(node, "pump-07", durable=True)
+    store(client, "plant/7/state")
+    put(node, "blocks/client_id/pump-07", {})
+    attempt(node, "pump-07")
+    tab.open("overview").fill({"Find a client, user or topic": "07"})
+    tab.page.locator(".popup a").click()
+    for text in ("Blocked", "it is blocked", "plant/7/state"):
+        tab.sees(text)
+    tab.click("Unblock", "Unblock it")
+    expect(tab.button("Block")).to_be_visible()
+    assert attempt(node, "pump-07")[1] == 0

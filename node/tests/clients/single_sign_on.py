@@ -1,0 +1,113 @@
+"""Single sign-on in Chromium against node-oidc-provider, and against a scripted provider whose tokens are wrong."""
+
+import base64
+import contextlib
+import http.client
+import json
+import pathlib
+import subprocess
+import time
+import urllib.parse
+
+import pytest
+from access_api import administer
+from broker import Broker, call, until
+from database_servers import free_port
+from http_target import Answer, HttpTarget
+from integration_api import TIME_LIMIT
+from matrix import TOOLS
+from matrix import node as nodejs
+from playwright.sync_api import expect
+from tab import Tab, chromium
+
+pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
+
+
+@contextlib.contextmanager
+def with_sso(folder, issuer):
+    address = f"127.0.0.1:{free_port()}"
+    (folder / "secret").write_text("open sesame\r\n")
+    node = Broker(folder, config=(
+        f'[oidc]\nissuer = "{issuer}"\nclient_id = "holdfast"\nclient_secret_file = "{folder}/secret"\n'
+        f'redirect_url = "http://{address}/"\nscopes = ["profile", "groups"]\nadmin_groups = ["it"]\nviewer_groups = ["shift"]'))
+    node.http = address
+    node.start()
+    try:
+        yield node, administer(node)
+    finally:
+        node.stop()
+
+
+def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_path):
+    def sign_on(name):
+        tab = Tab(browser, base, user=None)
+        # The pages of the provider ask for a font.
+        tab.context.route("https://**", lambda route: route.abort())
+        tab.page.goto(base + "#/settings")
+        tab.click("Log in with single sign-on")
+        if name:
+            tab.page.locator("[name=login]").fill(name)
+            tab.page.locator("[name=password]").fill("any")
+            tab.click("Sign-in", "Continue")
+        return tab
+
+    port, script = free_port(), pathlib.Path(__file__).parents[1] / "console/identity_provider.mjs"
+    with with_sso(tmp_path, f"http://localhost:{port}") as (node, operator), chromium() as browser:
+        base = f"http://{node.http}/"
+        with subprocess.Popen([nodejs(), script, TOOLS / "oidc", str(port), base], stdout=subprocess.PIPE) as provider:
+            try:
+                assert b"listening\n" in provider.stdout
+                tab = sign_on("shift")
+                tab.sees("Groups whose members get the role viewer")
+                expect(sign_on("guests").page.get_by_role("alert")).to_contain_text("no group")
+            finally:
+                provider.kill()
+        identity = f"sso:http://localhost:{port}#shift"
+        # The local administrator has the same name.
+        assert tab.context.request.get(base + "api/v1/login").json() == {
+            "name": identity, "display_name": "ann", "role": "viewer", "payloads": False}
+        assert {(cookie["httpOnly"], cookie["sameSite"]) for cookie in tab.context.cookies(base)} == {(True, "Strict")}
+        assert call(node, "GET", "audit", headers=operator)[1]["items"][0]["author"] == identity
+        local = sign_on(None)
+        expect(local.page.get_by_role("alert")).to_contain_text("does not answer")
+        local.fill({"Name": "ann", "Password": "kelp and seaweed"})
+        local.click("Log in")
+        local.sees("oidc.issuer")
+        node.config = node.config.replace("shift", "other")
+        node.restart()
+        until(lambda: tab.context.request.get(base + "api/v1/login").status == 401)
+
+
+def test_state_nonce_audience_issuer_expiry_and_signature_are_checked(tmp_path):
+    def openssl(line):
+        return subprocess.run(["openssl", *line.split()], cwd=tmp_path, check=True, capture_output=True).stdout
+
+    def encoded(data):
+        return base64.urlsafe_b64encode(data if isinstance(data, bytes) else json.dumps(data).encode()).decode().rstrip("=")
+
+    def log_in(key="key", alg="EdDSA", state=None, **changes):
+        with contextlib.closing(http.client.HTTPConnection(node.http)) as connection:
+            connection.request("POST", "/api/v1/login/sso")
+            begun = connection.getresponse()
+            query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(json.load(begun)["url"]).query))
+        claims = {"iss": issuer, "aud": "holdfast", "sub": "7", "exp": int(time.time()) + 600, "nonce": query["nonce"],
+                  "groups": ["it"]} | changes
+        signed = encoded({"alg": alg}) + "." + encoded({name: value for name, value in claims.items() if value})
+        (tmp_path / "signed").write_text(signed)
+        answer["id_token"] = signed + "." + encoded(openssl(f"pkeyutl -sign -rawin -inkey {key} -in signed"))
+        return call(node, "POST", "login/sso/finish", {"code": "c", "state": state or query["state"]},
+                    {"Cookie": begun.headers["Set-Cookie"].split(";")[0]})[0]
+
+    for name in ("key", "other"):
+        openssl(f"genpkey -algorithm ed25519 -out {name}")
+    with HttpTarget(lambda _: Answer(200, json.dumps(answer).encode(), {"Content-Type": "application/json"})) as provider:
+        issuer = provider.url
+        answer = dict.fromkeys(["issuer", "authorization_endpoint", "token_endpoint", "jwks_uri"], issuer) | {
+            "keys": [{"kty": "OKP", "crv": "Ed25519", "x": encoded(openssl("pkey -in key -pubout -outform DER")[-32:])}],
+            "access_token": "a", "token_type": "Bearer"}
+        with with_sso(tmp_path, issuer) as (node, _):
+            assert log_in() == 200 and log_in(groups=["IT"]) == log_in(groups=None) == 403
+            for change in [{"state": "0" * 64}, {"nonce": "0" * 64}, {"aud": "other"}, {"aud": ["holdfast", "other"]},
+                           {"azp": "other"}, {"iss": issuer + "/x"}, {"exp": 1}, {"key": "other"}, {"alg": "none"},
+                           {"alg": "HS256"}, *({name: None} for name in ("nonce", "aud", "iss", "exp", "sub"))]:
+                assert log_in(**change) == 401, change

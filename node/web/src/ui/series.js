@@ -1,0 +1,22 @@
+/** Charts of the stored series whose names begin with a prefix. */
+import { html } from 'lib/html.js';
+import { Chart, Ranges, Timeline, useSteps } from './timeline.js';
+
+/** @typedef {{name: string, label: string, unit: string, color?: string, factor?: number}} SeriesChart */
+
+/** @param {{prefix: string, charts: (names: string[]) => SeriesChart[]}} props The names are those behind the prefix. */
+export function SeriesCharts({ prefix, charts }) {
+  /** @type {{time: string, series?: Record<string, number>}[]} */
+  const steps = useSteps(prefix);
+  const names = new Set(steps.flatMap((step) => Object.keys(step.series ?? {}).map((name) => name.slice(prefix.length))));
+  /** @param {SeriesChart} chart */
+  function row({ name, factor = 1, ...rest }) {
+    const all = steps.map(({ time, series }) => [Date.parse(time), Number(series?.[prefix + name]) * factor]);
+    return html`<${Chart} key=${name} points=${all.filter(([, value]) => value >= 0)} ...${rest} />`;
+  }
+  const rows = charts([...names].sort((one, other) => one.localeCompare(other, 'en', { numeric: true }))).map(row);
+  return html`<div class="spaced">
+    <${Ranges} />
+    ${names.size ? html`<${Timeline} zooms>${rows}<//>` : html`<p class="soft">There are no figures for this time yet.</p>`}
+  </div>`;
+}
