@@ -373,14 +373,9 @@ impl Publisher {
         }
         let entry = batch.entries.last_mut().expect("pushed when empty");
         let before = entry.bytes();
-        let bytes = match entry.push(flags, encode) {
-            Some(next) => {
-                let bytes = next.bytes();
-                batch.entries.push(next);
-                bytes
-            }
-            None => entry.bytes() - before,
-        };
+        let next = entry.push(flags, encode);
+        let bytes = next.as_ref().map_or_else(|| entry.bytes() - before, PackedRecords::bytes);
+        batch.entries.extend(next);
         let unsettled =
             UnsettledRecord { waiter, bytes: u32::try_from(bytes).expect("a record fits a packet") };
         match waiter {
