@@ -20,3 +20,6 @@ mod umask;
 pub use deprecated::*;
 pub use exports::*;
 pub use {holdfast_cluster as cluster, holdfast_codec as codec, holdfast_log as log};
+
+#[doc(hidden)]
+pub use holdfast_node_base::strategy;

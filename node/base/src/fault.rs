@@ -75,11 +75,27 @@ pub enum Fault {
     RenewWhileStalled,
     /// The delivery watermark passes unacknowledged messages that no window has.
     ReportPassesFlight,
+    /// A record does not wait for the dependencies on logs.
+    SkipDependency,
+    /// The delivery watermark passes records that wait for their turn.
+    WatermarkPassesWaiting,
+    /// Stored records do not wait for earlier ones of their topic.
+    ReorderRetained,
+    /// A window lacks the offsets that were delivered ahead of its cursor.
+    ForgetAhead,
+    /// A backlog is read one partition after the other.
+    LagsTakeTurns,
+    /// QoS 0 messages get no number.
+    Qos0Unnumbered,
+    /// A will does not wait for the messages of its connection.
+    WillWithoutDependencies,
+    /// A key moves to another member while the former one has unacknowledged messages of it.
+    MoveHeldBucket,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 35] = [
+    pub const ALL: [(&str, Fault); 43] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -115,6 +131,14 @@ impl Fault {
         ("lead-while-stalled", Fault::LeadWhileStalled),
         ("renew-while-stalled", Fault::RenewWhileStalled),
         ("report-passes-flight", Fault::ReportPassesFlight),
+        ("skip-dependency", Fault::SkipDependency),
+        ("watermark-passes-waiting", Fault::WatermarkPassesWaiting),
+        ("reorder-retained", Fault::ReorderRetained),
+        ("forget-ahead", Fault::ForgetAhead),
+        ("lags-take-turns", Fault::LagsTakeTurns),
+        ("qos0-unnumbered", Fault::Qos0Unnumbered),
+        ("will-without-dependencies", Fault::WillWithoutDependencies),
+        ("move-held-bucket", Fault::MoveHeldBucket),
     ];
 
     /// The fault with this name.

@@ -6,6 +6,7 @@ pub mod clock;
 pub mod fault;
 pub mod networks;
 pub mod offsets;
+pub mod strategy;
 pub mod units;
 pub mod limits;
 pub mod events;

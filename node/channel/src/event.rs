@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_codec::ReasonCode;
 use holdfast_log::{Entry, GroupId};
 use holdfast_node_access::{FoundCredential, ProviderAnswer};
+use holdfast_node_base::message::{Path, PathPoint};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::Owner;
@@ -137,6 +138,14 @@ pub enum Event {
     Replay(Box<ReplayPage>),
     /// QoS 0 messages from another worker or another node.
     Qos0(Qos0Batch),
+    /// The workers have got so many bytes of this one's [`crate::Request::RouteQos0`].
+    #[doc(hidden)]
+    Qos0Routed(usize),
+    /// The worker has got all that it will get on these paths up to these points.
+    #[doc(hidden)]
+    PathsReached(Arc<[(Path, PathPoint)]>),
+    /// QoS 0 messages of former leaders are no longer waited for, so they have to be dropped.
+    RoutersReplaced,
     /// New values of the `$SYS` topics.
     SysTopics(Arc<[Value]>),
     /// Term in which the worker dispatches those shared subscriptions of a session group that hash to it; 0: no longer.

@@ -42,6 +42,7 @@ impl<T: Serialize> EventMessage<'_, T> {
         let user = self.user.filter(|_| self.epoch.is_some());
         let names = ExtensionFields { client_id: self.client_id, user, ..ExtensionFields::default() };
         write(Record {
+            order: Default::default(),
             qos: Qos::AtLeastOnce,
             retain: false,
             slot: Routing::slot(&topic),

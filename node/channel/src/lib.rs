@@ -37,8 +37,8 @@ pub use gather::{Gather, ReadConnections, ReadSubscriptions, SubscriptionFilter}
 pub use log_access::LogAccess;
 pub use mailbox::{Mailbox, Wake};
 pub use request::{
-    DeliveryProgress, DrainId, FeedReader, FilterChange, FlushResult, PublishBatch, Qos0Batch, Refused,
-    Released, ReplyTo, Request, RetainedPosition, RetainedScan, ShareFlush,
+    BatchOrder, DeliveryProgress, DrainId, FeedReader, FilterChange, FlushResult, PublishBatch, Qos0Batch,
+    Refused, Released, ReplyTo, Request, RetainedPosition, RetainedScan, ShareFlush,
 };
 pub use retained_hit::{IndexHit, RecordLocation, RetainedHit};
 pub use secret_check::{Secret, SecretCheck, SecretResult, TokenCheck};

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use holdfast_log::{FinishedFlush, FinishedWrite, GroupId, StoreError};
 use holdfast_node_access::FileAccess;
 use holdfast_node_base::message::PackedRecords;
+use holdfast_node_base::message::{Path, PathMasks, PathPoint};
 use holdfast_node_base::routing::{Cover, Partition};
+use holdfast_node_state::session::op::Detach;
 use holdfast_node_state::session::op::{Attach, Kind, ShareWindow};
 use holdfast_node_state::session::record::{Owner, Positions, Window};
 
@@ -60,6 +62,16 @@ pub enum Request {
         /// The operation.
         op: Box<Kind>,
     },
+    /// The end of a connection whose will has to follow its messages on these paths. It is not answered.
+    #[doc(hidden)]
+    OrderedDetach(Box<Detach>, PathMasks),
+    /// Records of the worker with this number wait for these points. Answered by `PathsReached`.
+    #[doc(hidden)]
+    AwaitPaths(u32, Vec<(Path, PathPoint)>),
+    /// QoS 0 messages of the worker with this number, which this node routes. The hub adds their dependencies, and gives them to
+    /// all workers and nodes. Answered by `Qos0Routed`.
+    #[doc(hidden)]
+    RouteQos0(u32, Qos0Batch),
     /// A CONNECT at a node or listener that has no room for another client. It is accepted if the client is connected to this node
     /// already, because that connection ends then.
     Reconnect(Box<Attach>),
@@ -152,7 +164,12 @@ impl Request {
     /// Whether the request belongs to a connection. Such requests are ignored after the node has stopped serving.
     pub fn needs_boot(&self) -> bool {
         match self {
-            Self::Qos0(_) | Self::Interest(_) | Self::Query(_) | Self::Flushed(_) | Self::Stop => false,
+            Self::RouteQos0(..)
+            | Self::Qos0(_)
+            | Self::Interest(_)
+            | Self::Query(_)
+            | Self::Flushed(_)
+            | Self::Stop => false,
             Self::AccessFiles(_) | Self::AccessInForce { .. } | Self::LeaseEnded(_) | Self::Written(..) => {
                 false
             }
@@ -164,6 +181,8 @@ impl Request {
             | Self::FindRetained(..)
             | Self::SessionOp { .. }
             | Self::Reconnect(_)
+            | Self::OrderedDetach(..)
+            | Self::AwaitPaths(..)
             | Self::UnansweredSessionOp { .. }
             | Self::Barrier(..)
             | Self::AwaitFeeds { .. }
@@ -233,6 +252,9 @@ pub struct PublishBatch {
     pub is_urgent: bool,
     /// Records that fit one entry. They are acknowledged cumulatively, in order.
     pub records: PackedRecords,
+    /// The paths that its records depend on.
+    #[doc(hidden)]
+    pub paths: PathMasks,
 }
 
 /// A scan of the retained messages that a filter matches.
@@ -329,4 +351,18 @@ pub struct Qos0Batch {
     /// this term dispatches the messages to its shared subscriptions. Empty on the way to the leader, and on a single
     /// node.
     pub terms: Arc<[u64]>,
+    /// What orders them behind the earlier messages of their connections.
+    #[doc(hidden)]
+    pub order: BatchOrder,
+}
+
+/// The dependencies of a [`Qos0Batch`].
+#[derive(Clone, Debug, Default)]
+pub struct BatchOrder {
+    /// From a worker to its hub: the paths that the records depend on.
+    pub paths: PathMasks,
+    /// The same way: whether a record follows an unsettled one, so that the hub has to propose that first.
+    pub follows_unsettled: bool,
+    /// From that hub on: the encoded list.
+    pub dependencies: Bytes,
 }

@@ -229,6 +229,10 @@ pub struct ShareAssign {
     /// The message of the log. `None`: the member reads it by partition and offset.
     #[prost(message, optional, tag = "10")]
     pub excerpt: Option<Excerpt>,
+    /// As [`Assign::is_keyed`].
+    #[prost(bool, tag = "11")]
+    #[doc(hidden)]
+    pub is_keyed: bool,
 }
 
 /// The end of a QoS 2 message is recorded.
@@ -262,6 +266,9 @@ pub struct Assign {
     pub id: u32,
     /// The message.
     pub body: AssignedMessage,
+    /// Whether the member has to keep the order of the assignments across partitions and QoS.
+    #[doc(hidden)]
+    pub is_keyed: bool,
 }
 
 /// Location of an assigned message.

@@ -113,6 +113,9 @@ pub struct SharedState {
     /// Whether sessions and wills may have the forms of feature level 7.
     #[doc(hidden)]
     pub allows_level_7: AtomicBool,
+    /// Whether records may have numbers: feature level 11.
+    #[doc(hidden)]
+    pub allows_order: AtomicBool,
     /// QoS 0 messages that wait behind full output buffers.
     #[doc(hidden)]
     pub queued_qos0: ByteCount,
@@ -159,6 +162,7 @@ impl SharedState {
             memory: MemoryPressure::default(),
             retained_usages: RetainedUsages::default(),
             allows_level_7: AtomicBool::new(false),
+            allows_order: AtomicBool::new(false),
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),
             large_waiting: ByteCount::default(),

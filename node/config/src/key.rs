@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use holdfast_node_base::strategy::SharedStrategy;
+
 use crate::value::Kind;
 
 /// One setting.
@@ -194,6 +196,8 @@ pub const KEYS: &[Key] = &[
     // Linux allows at most 32767 seconds.
     key("mqtt.tcp_keep_alive", seconds(0, 9 * 60 * 60), "5m"),
     // One second less than the value that means "never".
+    key("mqtt.shared_strategy", Kind::Choice(&SharedStrategy::NAMES), "round_robin"),
+    key("mqtt.shared_strategies", Kind::List, ""),
     key("mqtt.session_expiry_max", seconds(0, u32::MAX as u64 - 1), "90d"),
     key("mqtt.inflight_max", count(1, 65_535), "65535"),
     // Client ids of 23 bytes must be accepted [MQTT-3.1.3-5].

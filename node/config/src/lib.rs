@@ -14,6 +14,7 @@ use holdfast_node_base::events::EventKinds;
 use holdfast_node_base::fault::{Fault, Pretence};
 use holdfast_node_base::limits::Limits;
 use holdfast_node_base::networks::Networks;
+use holdfast_node_base::strategy::SharedStrategies;
 use holdfast_node_base::topic::RoutingRules;
 
 mod check;
@@ -80,6 +81,9 @@ pub struct Config {
     pub session_groups: u32,
     /// `routing_rules`: used when the cluster is founded.
     pub routing_rules: RoutingRules,
+    /// `mqtt.shared_strategy` and `mqtt.shared_strategies`.
+    #[doc(hidden)]
+    pub shared_strategies: SharedStrategies,
     /// `replicas`: limited by the number of nodes.
     pub replicas: u32,
     /// Whether clients without a user name may connect: `allow_anonymous`, or as long as no access control is

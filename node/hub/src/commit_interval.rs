@@ -53,10 +53,14 @@ impl CommitInterval {
         request: &Request,
         now: impl FnOnce() -> Duration,
     ) -> Vec<PublishBatch> {
-        let is_independent = matches!(
-            request,
-            Request::Publish(_) | Request::Qos0(_) | Request::ShareMessage { .. } | Request::Written(..)
-        );
+        let is_independent = match request {
+            Request::Qos0(batch) | Request::RouteQos0(_, batch) => !batch.order.follows_unsettled,
+            Request::Publish(_)
+            | Request::AwaitPaths(..)
+            | Request::ShareMessage { .. }
+            | Request::Written(..) => true,
+            _ => false,
+        };
         if is_independent || self.is_empty() { Vec::new() } else { self.release(now()) }
     }
 
@@ -87,7 +91,15 @@ mod tests {
     fn batch(is_urgent: bool, bytes: usize) -> PublishBatch {
         let mut records = PackedRecords::with_capacity(bytes);
         assert!(records.push(EntryFlags::from_byte(0), |out| out.extend(vec![0; bytes])).is_none());
-        PublishBatch { worker: 0, boot: 1, partition: Partition::new(0), refusals: 0, is_urgent, records }
+        PublishBatch {
+            worker: 0,
+            boot: 1,
+            partition: Partition::new(0),
+            refusals: 0,
+            is_urgent,
+            records,
+            paths: Default::default(),
+        }
     }
 
     /// An interval from 0 to 4 ms, which a message after a pause has begun.

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::access::quotas::QuotaView;
 use crate::delivery::barriers::{self, Waiter};
+use crate::delivery::feeds::{path_progress, rounds};
 use crate::groups::error::HubError;
 use crate::membership::leadership;
 use crate::membership::lease::LEASE_ENDED;
@@ -56,7 +57,10 @@ impl Hub {
             return Ok(());
         }
         match request {
-            Request::Qos0(batch) => self.feeds.forward_qos0(batch, &self.groups, &mut self.peers),
+            Request::Qos0(batch) => rounds::add_to_round(self, batch, None),
+            Request::RouteQos0(worker, batch) => rounds::add_to_round(self, batch, Some(worker)),
+            Request::OrderedDetach(detach, paths) => rounds::propose_detach(self, *detach, paths),
+            Request::AwaitPaths(worker, points) => path_progress::await_paths(self, worker, points),
             Request::Interest(changes) => self.feeds.change_filters(changes, self.groups.route),
             Request::Publish(batch) => self.workers.interval.hold(batch),
             Request::SessionOp { from, group, op } => self.propose_for_session(from, group, *op),
@@ -273,6 +277,9 @@ impl Hub {
         for request in serving.dispatchers.requests() {
             self.send_share_message(node, ShareMessageKind::RequestMembers(request));
         }
+        if let Some(serving) = &mut self.serving {
+            serving.proposals.paths.repeat_round(node);
+        }
     }
 
     fn peer_disconnected(&mut self, node: NodeId) {
@@ -358,13 +365,7 @@ impl Hub {
             PeerMessageKind::Qos0Batches(batches) => {
                 crate::delivery::feeds::receive_qos0(self, from, batches)
             }
-            PeerMessageKind::Feed(message) => crate::delivery::feeds::receive(
-                &self.groups,
-                &mut self.workers,
-                &mut self.feeds,
-                from,
-                message,
-            ),
+            PeerMessageKind::Feed(message) => crate::delivery::feeds::receive(self, from, message),
             PeerMessageKind::Takeover(batch) => takeover::receive(self, from, batch),
             PeerMessageKind::Disconnect(owner) => takeover::close_for_operator(self, owner),
             PeerMessageKind::ConfirmChange(ConfirmChange { request, group, version }) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_log::Entry;
+use holdfast_node_base::message::{Path, PathPoint};
 use holdfast_node_base::routing::{Partition, dispatcher};
 use holdfast_node_channel::history::Watch;
 use holdfast_node_channel::{
@@ -97,8 +98,12 @@ impl WorkerQueues {
         };
         let urgent = requests.extract_if(.., is_urgent).collect();
         self.backlog.push_back(std::mem::replace(requests, urgent).into_iter());
-        while room > 0
-            && let Some(first) = self.backlog.front_mut()
+        // The messages of a worker's turn may depend on each other, so they stay together.
+        let has_messages = |request: &Request| {
+            matches!(request, Request::Publish(_) | Request::Qos0(_) | Request::RouteQos0(..))
+        };
+        while let Some(first) = self.backlog.front_mut()
+            && (room > 0 || first.as_slice().first().is_some_and(has_messages))
         {
             match first.next() {
                 Some(request) => {
@@ -154,6 +159,18 @@ impl WorkerQueues {
         }
     }
 
+    /// Queues points of paths for the workers that get the feeds.
+    pub(crate) fn send_reached(&mut self, points: &Arc<[(Path, PathPoint)]>) {
+        for queue in self.queues.iter_mut().filter(|queue| queue.receives_entries) {
+            queue.events.push(Event::PathsReached(Arc::clone(points)));
+        }
+    }
+
+    /// Tells a worker that all workers have got so many bytes of its QoS 0 messages.
+    pub(crate) fn qos0_routed(&mut self, worker: u32, bytes: usize) {
+        self.queues[worker as usize].settled.push(Event::Qos0Routed(bytes));
+    }
+
     /// Begins to send the feeds to a worker. `next` are the next offsets of the partitions.
     pub(crate) fn start_entries(&mut self, worker: u32, next: impl IntoIterator<Item = u64>) {
         let queue = &mut self.queues[worker as usize];
@@ -201,7 +218,7 @@ impl WorkerQueues {
     /// their connections.
     pub(crate) fn boot_changed(&mut self, boot: Option<u64>) {
         for queue in &mut self.queues {
-            queue.settled.clear();
+            queue.settled.retain(|event| matches!(event, Event::Qos0Routed(_)));
             queue.refusals.clear();
             // Its next connection begins at the next offsets of that time.
             queue.receives_entries = false;

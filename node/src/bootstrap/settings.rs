@@ -32,6 +32,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         topic_alias_maximum: mqtt.topic_alias_max,
         topic_alias_out_max: mqtt.topic_alias_max,
         keep_alive_max: mqtt.keep_alive_max,
+        shared_strategies: config.shared_strategies.clone(),
         session_expiry_max: u32::try_from(mqtt.session_expiry_max.as_secs()).unwrap_or(u32::MAX),
         inflight_max: mqtt.inflight_max,
         out_bytes_max: mqtt.outgoing_bytes_max,

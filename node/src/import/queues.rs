@@ -35,6 +35,7 @@ impl<'a> Queues<'a> {
     pub(super) fn record(&self, number: u64) -> Record<'a> {
         let message = &self.database.messages[&number];
         Record {
+            order: Default::default(),
             qos: message.qos,
             retain: message.retain,
             slot: 0,

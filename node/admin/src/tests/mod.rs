@@ -297,6 +297,7 @@ fn read(request: HistoryRequest) {
 
 fn logged_record<'a>(publisher: u64, topic: &'a str, properties: &'a [u8]) -> Record<'a> {
     Record {
+        order: Default::default(),
         extension: Default::default(),
         qos: Qos::AtLeastOnce,
         retain: false,

@@ -4,8 +4,13 @@
 //! |---|---|
 //! | 1 | [`EntryFlags`] |
 //! | rest | the records, end to end |
+//! | n + 4 | [`Dependencies`] and their length, if flagged |
 
+use super::order::Dependencies;
 use super::{Record, take_u32};
+
+/// The flag of a payload that ends with dependencies.
+pub(super) const DEPENDENCIES: u8 = 2;
 
 /// First byte of the payload. It shows whether the records have to be read when the entry is applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -38,7 +43,34 @@ impl EntryFlags {
 
 /// The records of an entry's payload, in offset order.
 pub fn records(payload: &[u8]) -> Records<'_> {
-    Records::bare(payload.get(1..).unwrap_or_default())
+    Records::bare(split(payload).unwrap_or_default().0)
+}
+
+/// The dependencies of an entry's payload.
+pub fn dependencies(payload: &[u8]) -> Dependencies<'_> {
+    split(payload).unwrap_or_default().1
+}
+
+/// Completes a payload that has all its records.
+pub fn append_dependencies(payload: &mut Vec<u8>, Dependencies(bytes): Dependencies<'_>) {
+    if !bytes.is_empty() {
+        payload[0] |= DEPENDENCIES;
+        payload.reserve_exact(bytes.len() + 4);
+        payload.extend_from_slice(bytes);
+        payload.extend_from_slice(&u32::try_from(bytes.len()).expect("few paths").to_le_bytes());
+    }
+}
+
+/// The bytes of the records, and the dependencies. `None`: the payload is damaged.
+pub(super) fn split(payload: &[u8]) -> Option<(&[u8], Dependencies<'_>)> {
+    let (flags, rest) = payload.split_first()?;
+    if flags & DEPENDENCIES == 0 {
+        return Some((rest, Dependencies::default()));
+    }
+    let (rest, length) = rest.split_last_chunk()?;
+    let (records, dependencies) =
+        rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?);
+    Some((records, Dependencies(dependencies)))
 }
 
 /// Builds the payload of an entry from its flags and the encoded records.
@@ -57,6 +89,12 @@ impl<'a> Records<'a> {
     /// Iterates over records without flags before them.
     pub fn bare(bytes: &'a [u8]) -> Self {
         Self { rest: bytes, last_topic: "" }
+    }
+
+    /// The bytes of the records that are left.
+    #[doc(hidden)]
+    pub fn rest(&self) -> &'a [u8] {
+        self.rest
     }
 
     /// Skips `count` records without decoding them.

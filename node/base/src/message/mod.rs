@@ -5,12 +5,13 @@
 //! | bytes | field |
 //! |---|---|
 //! | 4 | length of what follows |
-//! | 1 | flags: QoS in bits 0..=1, then retain, expiry, token, properties, unused, extension |
+//! | 1 | flags: QoS in bits 0..=1, then retain, expiry, token, properties, order, extension |
 //! | 2 | slot of the topic name |
 //! | 8 | publisher: keyed hash of its client id |
 //! | 4 | owner epoch of the publisher, low half |
 //! | 4 | message expiry interval in seconds, if flagged |
 //! | 24 | token: incarnation, token, lowest open token, if flagged |
+//! | 8 | [`Order`], if flagged |
 //! | 4 + n | [`Extension`], if flagged |
 //! | 2 + n | topic name |
 //! | 4 + n | properties to forward, as on the wire, if flagged |
@@ -21,21 +22,24 @@ mod excerpt;
 mod packed;
 mod entry;
 mod extension;
+mod order;
 
 #[cfg(test)]
 mod tests;
 
 use holdfast_codec::Qos;
 
-pub use entry::{EntryFlags, Records, assemble, records};
+pub use entry::{EntryFlags, Records, append_dependencies, assemble, dependencies, records};
 pub use excerpt::Excerpt;
 pub use extension::{Extension, ExtensionFields};
+pub use order::{Awaits, Dependencies, Dependency, Order, Path, PathMasks, PathPoint, Via};
 pub use packed::{ENTRY_BYTES_MAX, PackedRecords};
 
 const RETAIN: u8 = 0b0000_0100;
 const EXPIRY: u8 = 0b0000_1000;
 const TOKEN: u8 = 0b0001_0000;
 const PROPERTIES: u8 = 0b0010_0000;
+const ORDER: u8 = 0b0100_0000;
 const EXTENSION: u8 = 0b1000_0000;
 
 /// Identifies a QoS 2 publish or a will, so that its partition stores it only once.
@@ -78,6 +82,9 @@ pub struct Record<'a> {
     pub expiry: Option<u32>,
     /// Present if the message must be stored only once.
     pub token: Option<Token>,
+    /// Its place among the messages of its connection. From feature level 11 on.
+    #[doc(hidden)]
+    pub order: Order,
     /// Data for integrations. Only the topics that they read have it.
     pub extension: Extension<'a>,
     /// Topic Name.
@@ -109,6 +116,7 @@ impl<'a> Record<'a> {
             | if self.retain { RETAIN } else { 0 }
             | if self.expiry.is_some() { EXPIRY } else { 0 }
             | if self.token.is_some() { TOKEN } else { 0 }
+            | if self.order.is_numbered() { ORDER } else { 0 }
             | if self.properties.is_empty() { 0 } else { PROPERTIES }
             | if self.extension.0.is_empty() { 0 } else { EXTENSION };
         let mut head = [0u8; 19];
@@ -124,6 +132,9 @@ impl<'a> Record<'a> {
             out.extend_from_slice(&token.incarnation.to_le_bytes());
             out.extend_from_slice(&token.token.to_le_bytes());
             out.extend_from_slice(&token.lowest_open.to_le_bytes());
+        }
+        if self.order.is_numbered() {
+            out.extend_from_slice(&self.order.0.to_le_bytes());
         }
         if !self.extension.0.is_empty() {
             let len = u32::try_from(self.extension.0.len()).expect("a block has three names");
@@ -177,6 +188,13 @@ impl<'a> Record<'a> {
         } else {
             None
         };
+        let order = if flags & ORDER != 0 {
+            let (raw, rest) = body.split_first_chunk()?;
+            body = rest;
+            Order(u64::from_le_bytes(*raw))
+        } else {
+            Order::default()
+        };
         let extension = if flags & EXTENSION != 0 {
             let (len, rest) = take_u32(body)?;
             let (block, rest) = rest.split_at_checked(len as usize)?;
@@ -206,6 +224,7 @@ impl<'a> Record<'a> {
             epoch: u32::from_le_bytes([head[11], head[12], head[13], head[14]]),
             expiry,
             token,
+            order,
             extension,
             topic,
             properties,

@@ -9,6 +9,7 @@ impl<'a> Record<'a> {
     #[doc(hidden)]
     pub fn sample(topic: &'a str, payload: &'a [u8]) -> Self {
         Self {
+            order: Default::default(),
             qos: Qos::AtLeastOnce,
             retain: false,
             slot: 0,

@@ -44,3 +44,8 @@ pub fn set_busy_ratio(thread: &'static str, ratio: f64) {
 pub fn count_window_commits(commits: u64) {
     counter!("holdfast_window_commits_total").increment(commits);
 }
+
+/// Counts waits for an earlier message of a connection that were given up.
+pub fn count_order_timeouts(waits: u64) {
+    counter!("holdfast_order_timeouts_total").increment(waits);
+}

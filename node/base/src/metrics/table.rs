@@ -192,6 +192,10 @@ pub const METRICS: &[Metric] = &[
         "Share of the last five seconds in which a thread (hub, writer, link) was busy, from 0 to 1.",
     ),
     total(
+        "holdfast_order_timeouts_total",
+        "Waits for an earlier message of a connection that were given up, so that it may come late.",
+    ),
+    total(
         "holdfast_window_commits_total",
         "Commits of the position and the unfinished messages of a connected durable session.",
     ),

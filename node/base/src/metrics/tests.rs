@@ -180,5 +180,6 @@ fn set_health() {
     set_memory_low(false);
     set_busy_ratio("hub", 0.5);
     count_window_commits(0);
+    count_order_timeouts(0);
     set_retained_index_bytes(0);
 }

@@ -287,6 +287,7 @@ impl PublishedMessage {
     /// The record for the log. The hub sets its slot.
     pub fn record(&self, publisher: u64) -> Record<'_> {
         Record {
+            order: Default::default(),
             qos: Qos::from_u8(self.qos).unwrap_or_default(),
             retain: self.retain,
             slot: 0,

@@ -46,6 +46,7 @@ impl Value {
     /// The message with the value.
     pub fn record(&self) -> Record<'_> {
         Record {
+            order: Default::default(),
             qos: Qos::AtMostOnce,
             retain: true,
             slot: 0,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_node_base::events::{EventKind, EventKinds};
 use holdfast_node_base::fault::{Fault, Pretence};
+use holdfast_node_base::strategy::{SharedStrategies, SharedStrategy};
 use holdfast_node_base::topic::RoutingRules;
 
 use crate::layers::Layers;
@@ -32,6 +33,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
     check_hosts(layers, mistakes);
     let events = events(layers, mistakes);
     let routing_rules = routing_rules(layers, mistakes);
+    let shared_strategies = shared_strategies(layers, mistakes);
     let http = http(layers, mistakes);
     access::check(layers, "access", mistakes);
     let integrations = integrations::finish(layers, mistakes);
@@ -57,6 +59,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         partitions: narrow(layers.number("partitions")?),
         session_groups: narrow(layers.number("session_groups")?),
         routing_rules,
+        shared_strategies,
         replicas: narrow(layers.number("replicas")?),
         allow_anonymous: access::is_anonymous_allowed(layers),
         access: access::finish(layers)?,
@@ -139,6 +142,28 @@ fn routing_rules(layers: &Layers, mistakes: &mut Mistakes) -> RoutingRules {
         mistakes.add(layers.origin("routing_rules"), "routing_rules", error.to_string());
         RoutingRules::default()
     })
+}
+
+fn shared_strategies(layers: &Layers, mistakes: &mut Mistakes) -> SharedStrategies {
+    const KEY: &str = "mqtt.shared_strategies";
+    let default = layers.text("mqtt.shared_strategy").and_then(SharedStrategy::named).unwrap_or_default();
+    let mut all = SharedStrategies { default, ..SharedStrategies::default() };
+    for text in layers.list(KEY).unwrap_or_default() {
+        let (name, strategy) = text.rsplit_once('=').unwrap_or_default();
+        let name = name.trim();
+        let mistake = match SharedStrategy::named(strategy.trim()) {
+            None => format!("{text:?} is not NAME=STRATEGY with one of {}", SharedStrategy::NAMES.join(", ")),
+            Some(_) if name.is_empty() || name.contains(['/', '+', '#']) => {
+                format!("{name:?} is no share name; that of $share/workers/jobs is workers")
+            }
+            Some(strategy) if all.by_name.insert(name.to_owned(), strategy).is_some() => {
+                format!("{name:?} is named twice")
+            }
+            Some(_) => continue,
+        };
+        mistakes.add(layers.origin(KEY), KEY, mistake);
+    }
+    all
 }
 
 fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {

@@ -17,6 +17,7 @@ use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{AccessChanged, CountClosed, Event, Tally};
 use holdfast_node_state::access::PASSWORDLESS_IN_USE;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
+use holdfast_node_state::meta::ORDER_LEVEL;
 use holdfast_node_state::meta::{INTEGRATIONS_LEVEL, MOUNTS_LEVEL, Meta};
 use tokio::sync::oneshot::Sender;
 
@@ -188,6 +189,7 @@ impl AccessControl {
     /// Tells the workers what the feature level of the cluster allows.
     pub(crate) fn follow_level(&self, meta: &Meta) {
         self.shared.allows_level_7.store(meta.allows_level(MOUNTS_LEVEL), Ordering::Release);
+        self.shared.allows_order.store(meta.allows_level(ORDER_LEVEL), Ordering::Release);
         if meta.level() >= INTEGRATIONS_LEVEL {
             self.shared.demand().set_events_known();
         }

@@ -32,16 +32,6 @@ fn awaits(node: NodeId, entry: &Entry, groups: &Groups, feeds: &mut PartitionFee
         || entry.proposer.node == node
         || entry.payload.len() > MATCHED_BYTES_MAX
         || is_stateful
-        || has_all_partitions(node, groups)
+        || groups.has_all_partitions(node)
         || feeds.may_want(node, partition, entry)
-}
-
-/// The members of shared subscriptions on such a node take their messages from its replicas, and have no filter there.
-fn has_all_partitions(node: NodeId, groups: &Groups) -> bool {
-    let (meta, table) = (groups.meta(), groups.meta().placement());
-    if meta.founding().is_none_or(|founding| meta.count() <= founding.replicas as usize) {
-        return true;
-    }
-    let mut rows = groups.route.all_partitions().filter_map(|partition| table.row(partition.group()));
-    rows.all(|row| row.nodes().any(|target| target == node))
 }

@@ -10,13 +10,16 @@ use std::time::Duration;
 
 use holdfast_cluster::link::Lane;
 use holdfast_log::{GroupId, NodeId};
+use holdfast_node_base::message::{Path, PathPoint};
 use holdfast_node_base::metrics::{Direction, Dropped};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::BatchOrder;
 use holdfast_node_channel::shared_state::{LeaderView, SharedState};
 use holdfast_node_channel::{Event, Qos0Batch};
 
 use crate::groups::leaders::Leaders;
 use crate::groups::table::Groups;
+use crate::peers::feed_message::PathMark;
 use crate::peers::link::Peers;
 use crate::peers::peer_message::{self, GroupTerm, PeerMessageKind};
 use crate::worker_queues::WorkerQueues;
@@ -35,6 +38,10 @@ const DEFERRED_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Qos0Exchange {
     /// Batches for each node that are sent with the next frame, and their bytes.
     forwards: BTreeMap<NodeId, (Vec<peer_message::Qos0Batch>, usize)>,
+    /// Ends of rounds that follow them. They are kept while a lane is full.
+    marks: BTreeMap<NodeId, BTreeMap<Path, PathPoint>>,
+    /// Number of batches that were ever deferred.
+    deferred_count: u64,
     /// Batches that wait for the feed of their partition, in order.
     deferred: BTreeMap<Partition, VecDeque<DeferredBatch>>,
     deferred_bytes: usize,
@@ -53,12 +60,24 @@ struct DeferredBatch {
     /// Offset that the feed has to reach.
     after: u64,
     since: Duration,
+    /// Its place among all deferred batches, from 1.
+    number: u64,
 }
 
 impl Qos0Exchange {
     pub(crate) fn new(shared: Arc<SharedState>) -> Self {
         let (forwards, deferred, led, own_terms, received_terms) = Default::default();
-        Self { forwards, deferred, deferred_bytes: 0, led, own_terms, received_terms, shared }
+        Self {
+            forwards,
+            deferred,
+            deferred_bytes: 0,
+            deferred_count: 0,
+            marks: BTreeMap::new(),
+            led,
+            own_terms,
+            received_terms,
+            shared,
+        }
     }
 
     /// Notes that the leader table has changed.
@@ -76,7 +95,7 @@ impl Qos0Exchange {
 
     /// Sends a batch of a worker to the leader of its partition.
     pub(crate) fn forward_to_leader(&mut self, batch: Qos0Batch, leaders: &Leaders, peers: &mut Peers) {
-        let Qos0Batch { partition, lead, count, bytes, .. } = batch;
+        let Qos0Batch { partition, lead, count, bytes, order, .. } = batch;
         if leaders.lead(partition.group()) != lead {
             return count_dropped(&self.shared, Dropped::LeaderMoved, count);
         }
@@ -84,7 +103,11 @@ impl Qos0Exchange {
             return count_dropped(&self.shared, Dropped::NoLeader, count);
         };
         let batch = peer_message::Qos0Batch::new(partition, lead, count, bytes);
-        self.forward(leader, peer_message::Qos0Batch { to_leader: true, ..batch }, peers);
+        self.forward(
+            leader,
+            peer_message::Qos0Batch { to_leader: true, dependencies: order.dependencies, ..batch },
+            peers,
+        );
     }
 
     /// A batch of another node in the form for workers. One for this node as leader gets the group time `now`; it is
@@ -96,7 +119,17 @@ impl Qos0Exchange {
         now: u64,
         groups: &Groups,
     ) -> Option<Qos0Batch> {
-        let peer_message::Qos0Batch { term, count, records: bytes, to_leader, stamp, terms, .. } = batch;
+        let peer_message::Qos0Batch {
+            term,
+            count,
+            records: bytes,
+            to_leader,
+            stamp,
+            terms,
+            dependencies,
+            ..
+        } = batch;
+        let order = BatchOrder { dependencies, ..BatchOrder::default() };
         if !to_leader {
             if self.received_terms.0.as_ref() != Some(&terms) {
                 // No dispatcher has the term 0.
@@ -107,7 +140,7 @@ impl Qos0Exchange {
                 self.received_terms = (Some(terms), all);
             }
             let (lead, terms) = (LeaderView::remote(term), Arc::clone(&self.received_terms.1));
-            return Some(Qos0Batch { partition, lead, count, bytes, stamp, terms });
+            return Some(Qos0Batch { partition, lead, count, bytes, stamp, terms, order });
         }
         let (lead, changes) = (LeaderView::local(term), Some(self.shared.terms_changed()));
         if groups.leaders.lead(partition.group()) != lead {
@@ -117,7 +150,15 @@ impl Qos0Exchange {
         if self.own_terms.0 != changes {
             self.own_terms = (changes, self.shared.terms());
         }
-        Some(Qos0Batch { partition, lead, count, bytes, stamp: now, terms: Arc::clone(&self.own_terms.1) })
+        Some(Qos0Batch {
+            partition,
+            lead,
+            count,
+            bytes,
+            stamp: now,
+            terms: Arc::clone(&self.own_terms.1),
+            order,
+        })
     }
 
     /// Queues a batch for the workers of this node that have subscriptions.
@@ -137,6 +178,28 @@ impl Qos0Exchange {
         self.deferred.get(&partition).is_some_and(|queue| !queue.is_empty())
     }
 
+    /// Number of batches that were ever deferred.
+    pub(crate) fn deferred_count(&self) -> u64 {
+        self.deferred_count
+    }
+
+    /// Whether none of the first `count` of them waits any more.
+    pub(crate) fn has_released(&self, count: u64) -> bool {
+        self.deferred.values().filter_map(VecDeque::front).all(|first| first.number > count)
+    }
+
+    /// Queues the end of a round for another node.
+    pub(crate) fn mark(&mut self, node: NodeId, path: Path, point: PathPoint) {
+        self.marks.entry(node).or_default().insert(path, point);
+    }
+
+    /// The same for the nodes that get a frame anyway, so that they need not ask.
+    pub(crate) fn mark_forwards(&mut self, path: Path, point: PathPoint) {
+        for node in self.forwards.keys() {
+            self.marks.entry(*node).or_default().insert(path, point);
+        }
+    }
+
     /// Whether there is room for a batch that would wait for a local replica.
     pub(crate) fn may_wait_for_replica(&self) -> bool {
         self.deferred_bytes < REPLICA_BYTES_MAX
@@ -148,10 +211,12 @@ impl Qos0Exchange {
             return count_dropped(&self.shared, Dropped::QueueFull, batch.count);
         }
         self.deferred_bytes += batch.bytes.len();
+        self.deferred_count += 1;
         self.deferred.entry(batch.partition).or_default().push_back(DeferredBatch {
             batch,
             after,
             since: now,
+            number: self.deferred_count,
         });
     }
 
@@ -207,15 +272,21 @@ impl Qos0Exchange {
 
     /// Sends the batches for other nodes.
     pub(crate) fn flush(&mut self, peers: &mut Peers) {
+        for node in self.marks.keys() {
+            self.forwards.entry(*node).or_default();
+        }
         while let Some((node, (batches, _))) = self.forwards.pop_first() {
             let count = batches.iter().map(|batch| batch.count).sum();
-            match peers.send_on(
-                node,
-                Lane::Qos0,
-                PeerMessageKind::Qos0Batches(peer_message::Qos0Batches { batches }),
-            ) {
-                Ok(()) => peers.traffic.forwarded(Direction::Out, count),
-                Err(_) => count_dropped(&self.shared, Dropped::QueueFull, count),
+            let points = self.marks.remove(&node).unwrap_or_default();
+            let marks = points.iter().map(|(path, point)| PathMark::new(*path, *point, 0)).collect();
+            let frame = PeerMessageKind::Qos0Batches(peer_message::Qos0Batches { batches, marks });
+            if peers.send_on(node, Lane::Qos0, frame).is_ok() {
+                peers.traffic.forwarded(Direction::Out, count);
+                continue;
+            }
+            count_dropped(&self.shared, Dropped::QueueFull, count);
+            if peers.is_up(node) && !points.is_empty() {
+                self.marks.insert(node, points);
             }
         }
     }
@@ -242,8 +313,15 @@ mod tests {
         let (mut qos0, partition, lead) =
             (Qos0Exchange::new(shared), Partition::new(0), LeaderView::remote(1));
         for (count, after) in [(1, 5), (2, 0), (3, 9), (4, 9)] {
-            let batch =
-                Qos0Batch { partition, lead, count, bytes: "x".into(), stamp: 0, terms: Arc::default() };
+            let batch = Qos0Batch {
+                order: Default::default(),
+                partition,
+                lead,
+                count,
+                bytes: "x".into(),
+                stamp: 0,
+                terms: Arc::default(),
+            };
             qos0.defer(batch, after, DEFERRED_MAX * count);
         }
         let mut released = |next| {

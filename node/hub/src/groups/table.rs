@@ -10,7 +10,8 @@ use holdfast_log::{
 };
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::{
-    GroupKind, Latencies, count_lost_entries, count_producer_fences, count_window_commits,
+    GroupKind, Latencies, count_lost_entries, count_order_timeouts, count_producer_fences,
+    count_window_commits,
 };
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::sys_topics::Stored;
@@ -71,6 +72,7 @@ impl Groups {
         count_lost_entries(0);
         count_producer_fences(0);
         count_window_commits(0);
+        count_order_timeouts(0);
         Self {
             node: leaders.node(),
             route,
@@ -106,6 +108,17 @@ impl Groups {
     /// Whether this node may serve clients and operators from its own replica of `group`. Otherwise it asks the leader.
     pub(crate) fn is_local(&self, group: GroupId) -> bool {
         self.leaders.shared().is_local(group)
+    }
+
+    /// Whether a node is to have every partition. The members of shared subscriptions there
+    /// take their messages from its replicas, and have no filter there.
+    pub(crate) fn has_all_partitions(&self, node: NodeId) -> bool {
+        let (meta, table) = (self.meta(), self.meta().placement());
+        if meta.founding().is_none_or(|founding| meta.count() <= founding.replicas as usize) {
+            return true;
+        }
+        let mut rows = self.route.all_partitions().filter_map(|partition| table.row(partition.group()));
+        rows.all(|row| row.nodes().any(|target| target == node))
     }
 
     /// Index up to which this node has applied `group`; 0 without a replica.

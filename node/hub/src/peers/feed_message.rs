@@ -1,12 +1,13 @@
 //! Messages between a node with subscribers and the leaders of partitions: interest in one direction, feeds in the other.
 
 use holdfast_node_base::message::Excerpt;
+use holdfast_node_base::message::{Path, PathPoint, Via};
 
 /// A message about interest or feeds.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct FeedMessage {
     /// `None` is a kind of a later version, which is ignored.
-    #[prost(oneof = "FeedMessageKind", tags = "1, 2, 3")]
+    #[prost(oneof = "FeedMessageKind", tags = "1, 2, 3, 4, 5")]
     pub(crate) kind: Option<FeedMessageKind>,
 }
 
@@ -22,6 +23,12 @@ pub(crate) enum FeedMessageKind {
     /// Records for the receiver.
     #[prost(message, tag = "3")]
     Batches(FeedBatches),
+    /// The sender waits for these points of paths through the receiver.
+    #[prost(message, tag = "4")]
+    Await(PathMarks),
+    /// The answer about logs. That about a router travels with its QoS 0 messages.
+    #[prost(message, tag = "5")]
+    Applied(PathMarks),
 }
 
 /// Changes of a node's interest, in order.
@@ -98,4 +105,41 @@ pub(crate) struct FeedBatch {
     /// The records, in the order of their offsets.
     #[prost(message, repeated, tag = "6")]
     pub(crate) excerpts: Vec<Excerpt>,
+}
+
+/// Points of several paths.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct PathMarks {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) marks: Vec<PathMark>,
+}
+
+/// A [`Path`] and a [`PathPoint`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct PathMark {
+    #[prost(uint64, tag = "1")]
+    sender: u64,
+    #[prost(uint64, tag = "2")]
+    via: u64,
+    #[prost(uint64, tag = "3")]
+    boot: u64,
+    #[prost(uint64, tag = "4")]
+    sequence: u64,
+    /// Of an answer about a log: the offset at which the receiver's feed has passed the point.
+    #[prost(uint64, tag = "5")]
+    pub(crate) after: u64,
+}
+
+impl PathMark {
+    pub(crate) fn new(path: Path, PathPoint { boot, sequence }: PathPoint, after: u64) -> Self {
+        Self { sender: path.sender, via: path.via.code(), boot, sequence, after }
+    }
+
+    pub(crate) fn path(self) -> Option<Path> {
+        Some(Path { sender: self.sender, via: Via::from_code(self.via)? })
+    }
+
+    pub(crate) fn point(self) -> PathPoint {
+        PathPoint { boot: self.boot, sequence: self.sequence }
+    }
 }

@@ -220,6 +220,9 @@ pub(crate) struct Qos0Batches {
     /// In the order in which they were published, within each partition.
     #[prost(message, repeated, tag = "1")]
     pub(crate) batches: Vec<Qos0Batch>,
+    /// Rounds that are complete with these batches: of the sender for its router, or of any node through the sender.
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) marks: Vec<super::feed_message::PathMark>,
 }
 
 /// QoS 0 messages of one partition.
@@ -249,6 +252,9 @@ pub(crate) struct Qos0Batch {
     /// Offset that the receiver's feed of the partition has to reach before they are delivered.
     #[prost(uint64, tag = "8")]
     pub(crate) after: u64,
+    /// Encoded as in an entry.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub(crate) dependencies: Bytes,
 }
 
 /// The term of a session group.

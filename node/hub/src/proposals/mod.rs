@@ -4,5 +4,6 @@ pub(crate) mod results;
 pub(crate) mod publishes;
 pub(crate) mod confirmations;
 pub(crate) mod queue;
+pub(crate) mod sent_paths;
 mod commit_times;
 pub(crate) mod on_commit;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_cluster::{PendingProposal, Proposals};
 use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Refusal, Sequence, Stamp};
+use holdfast_node_base::message::{Dependencies, Dependency, Order, PathMasks, Via, append_dependencies};
 use holdfast_node_base::message::{ENTRY_BYTES_MAX, PackedRecords, Record};
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::query::PublishedMessage;
@@ -18,6 +19,7 @@ use prost::Message;
 
 use super::commit_times::CommitTimes;
 use super::on_commit::{OnApplied, OnCommit, RecordRun, runs};
+use super::sent_paths::SentPaths;
 use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
@@ -40,6 +42,7 @@ fn operations(tag: &OnCommit) -> usize {
 pub(crate) struct ProposalQueue {
     pending: Proposals<OnCommit>,
     times: CommitTimes,
+    pub(crate) paths: SentPaths,
     partitions: Vec<Vec<EntryBuilder>>,
     /// Partitions with an entry that is packed in this turn.
     touched: Vec<Partition>,
@@ -60,6 +63,10 @@ pub(crate) struct ProposalQueue {
 struct EntryBuilder {
     records: PackedRecords,
     parts: Vec<RecordRun>,
+    /// The paths that the records of workers depend on.
+    paths: PathMasks,
+    /// The dependencies of wills, whose connections may have been on other nodes.
+    dependencies: Vec<Dependency>,
 }
 
 impl ProposalQueue {
@@ -69,6 +76,7 @@ impl ProposalQueue {
             pending: Proposals::new(node, BootEpoch::new(boot)).with_window(operations, SENT_OPS_MAX),
             partitions: route.all_partitions().map(|_| Vec::new()).collect(),
             times: CommitTimes::new(),
+            paths: SentPaths::new(node, boot),
             touched: Vec::new(),
             ops: BTreeMap::new(),
             deferred: BTreeMap::new(),
@@ -152,6 +160,13 @@ impl ProposalQueue {
         self.push_record(partition, record, RecordRun::Outbox { group, number });
     }
 
+    /// Adds dependencies for the record that was last added to a partition.
+    pub(crate) fn add_dependencies(&mut self, partition: Partition, dependencies: Dependencies<'_>) {
+        if let Some(entry) = self.partitions[partition.index()].last_mut() {
+            entry.dependencies.extend(dependencies);
+        }
+    }
+
     /// Adds a message of an operator to the next entry of its partition.
     pub(crate) fn push_published(
         &mut self,
@@ -165,7 +180,8 @@ impl ProposalQueue {
 
     /// Adds a record that no client has sent. The reply follows when it is committed.
     pub(crate) fn push_own_record(&mut self, record: &Record<'_>, reply: PublishReply, groups: &Groups) {
-        let record = Record { slot: groups.route.topic_slot(record.topic), ..*record };
+        let record =
+            Record { slot: groups.route.topic_slot(record.topic), order: Order::default(), ..*record };
         let partition = groups.route.partition_of_slot(record.slot);
         self.push_record(partition, &record, RecordRun::Published(reply));
     }
@@ -175,20 +191,35 @@ impl ProposalQueue {
     }
 
     /// Adds publishes of a worker to the next entries of their partition.
-    pub(crate) fn push_publishes(&mut self, PublishBatch { worker, partition, records, .. }: PublishBatch) {
+    pub(crate) fn push_publishes(
+        &mut self,
+        PublishBatch { worker, partition, records, paths, .. }: PublishBatch,
+    ) {
         let run = RecordRun::Worker { worker, count: records.count() };
-        self.add_records(partition, records, Some(run));
+        self.add_records(partition, records, Some(run)).paths.include(paths);
     }
 
-    fn add_records(&mut self, partition: Partition, records: PackedRecords, run: Option<RecordRun>) {
+    fn add_records(
+        &mut self,
+        partition: Partition,
+        records: PackedRecords,
+        run: Option<RecordRun>,
+    ) -> &mut EntryBuilder {
         let entries = &mut self.partitions[partition.index()];
         if entries.is_empty() {
             self.touched.push(partition);
         }
         if !entries.last_mut().is_some_and(|last| last.records.try_append(&records)) {
-            entries.push(EntryBuilder { records, parts: Vec::new() });
+            entries.push(EntryBuilder {
+                records,
+                parts: Vec::new(),
+                paths: PathMasks::default(),
+                dependencies: Vec::new(),
+            });
         }
-        entries.last_mut().expect("pushed when empty").parts.extend(run);
+        let entry = entries.last_mut().expect("pushed when empty");
+        entry.parts.extend(run);
+        entry
     }
 
     /// Refuses the new records of a batch. Records that the log already holds are settled: their client would send them
@@ -266,6 +297,31 @@ impl ProposalQueue {
         }
     }
 
+    /// Gives the entries that were packed so far their sequences, and their dependencies, which include each other.
+    pub(crate) fn number_entries(&mut self, now: Now) {
+        for partition in &self.touched {
+            let open = self.pending(partition.group()) + self.partitions[partition.index()].len();
+            self.paths.proposed(*partition, self.completed_entries(partition.group()) + open as u64);
+        }
+        for partition in self.touched.drain(..) {
+            let entries = std::mem::take(&mut self.partitions[partition.index()]);
+            for EntryBuilder { records, parts, paths, mut dependencies } in entries {
+                if !paths.is_empty() {
+                    let all = self.paths.dependencies(paths, now.monotonic);
+                    dependencies.extend(all.filter(|one| one.path.via != Via::Log(partition.get())));
+                }
+                let (count, mut payload) = (records.count(), records.into_payload());
+                append_dependencies(&mut payload, Dependencies(&Dependency::encode_all(dependencies)));
+                self.pending.push(
+                    partition.group(),
+                    Body::Records { count, bytes: payload.into() },
+                    OnCommit::Publishes(parts),
+                );
+            }
+            self.times.begin(partition.group(), &self.pending, now.monotonic);
+        }
+    }
+
     /// Sends the entries of this turn, and older ones that have to be sent again, to their leaders. Returns whether
     /// there were new ones.
     ///
@@ -280,13 +336,7 @@ impl ProposalQueue {
         peers: &mut Peers,
     ) -> Result<bool, Refusal> {
         let new = !self.touched.is_empty() || !self.ops.is_empty();
-        for partition in std::mem::take(&mut self.touched) {
-            for EntryBuilder { records, parts } in std::mem::take(&mut self.partitions[partition.index()]) {
-                let body = Body::Records { count: records.count(), bytes: records.into_payload().into() };
-                self.pending.push(partition.group(), body, OnCommit::Publishes(parts));
-            }
-            self.times.begin(partition.group(), &self.pending, now.monotonic);
-        }
+        self.number_entries(now);
         for (group, (ops, tags)) in std::mem::take(&mut self.ops) {
             let (mut tags, received) = (tags.into_iter(), self.pending.completed(group).get());
             for ops in chunks(ops) {
@@ -310,6 +360,9 @@ impl ProposalQueue {
     ) -> (Option<OnCommit>, Vec<RecordRun>) {
         let tag = self.pending.committed(entry, now.monotonic);
         self.times.record(entry.entry().group, &self.pending, now.monotonic);
+        if tag.is_some() {
+            self.paths.committed(entry.entry().group, entry.entry().proposer.sequence.get(), now.monotonic);
+        }
         match tag {
             Some(OnCommit::WithSettled(tag, runs)) => (Some(*tag), runs),
             tag => (tag, Vec::new()),
@@ -325,6 +378,7 @@ impl ProposalQueue {
     ) -> Option<PendingProposal<OnCommit>> {
         let proposal = self.pending.take_committed(group, through, now.monotonic);
         self.times.record(group, &self.pending, now.monotonic);
+        self.paths.committed(group, self.completed_entries(group), now.monotonic);
         proposal
     }
 

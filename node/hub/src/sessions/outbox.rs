@@ -10,10 +10,12 @@ use holdfast_node_access::Subject;
 use holdfast_node_api::answer::Time;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::{Awaits, Dependencies, Order, low_epoch};
 use holdfast_node_base::message::{Extension, ExtensionFields, Record, Token};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::event_message::EventMessage;
+use holdfast_node_state::meta::ORDER_LEVEL;
 use holdfast_node_state::partition::{CommandKind, Forget};
 use holdfast_node_state::session::event::{Connected, ConnectionEvent, TAKEN_OVER};
 use holdfast_node_state::session::op::{Kind, OutboxDone, ShareLeave};
@@ -125,11 +127,16 @@ impl OutboxProgress {
                     let mut block = Vec::new();
                     let record = Record {
                         retain: will.retain && has_room_to_retain(will, groups),
+                        order: will_order(will, groups),
                         extension: will_names(&entry.client_id, will, groups, &mut block),
                         ..record
                     };
                     let partition = groups.route.partition_of_slot(record.slot);
                     proposals.push_from_outbox(partition, &record, (group, number));
+                    proposals.add_dependencies(
+                        partition,
+                        Dependencies(will.order.as_ref().map_or(&[], |order| &order.dependencies)),
+                    );
                     if Fault::WillTwice.is_in(groups.fault) {
                         let repeated = Record { token: None, ..record };
                         proposals.push_from_outbox(partition, &repeated, (group, number));
@@ -206,13 +213,23 @@ fn will_record(will: &Will, publisher: u64, token: Token, route: Routing) -> Rec
         retain: will.retain,
         slot: route.topic_slot(&will.topic),
         publisher,
-        epoch: 0,
+        epoch: will.order.as_ref().map_or(0, |order| low_epoch(order.epoch)),
+        order: Order::default(),
         expiry: will.expiry,
         token: Some(token),
         extension: Default::default(),
         topic: &will.topic,
         properties: &will.properties,
         payload: &will.payload,
+    }
+}
+
+/// Also a will without dependencies has a number, so that it does not overtake the backlog of a subscriber.
+fn will_order(will: &Will, groups: &Groups) -> Order {
+    match will.order {
+        Some(_) => Order::new(Order::LAST, Awaits::Proposed),
+        None if groups.meta().allows_level(ORDER_LEVEL) => Order::new(Order::LAST, Awaits::Nothing),
+        None => Order::default(),
     }
 }
 

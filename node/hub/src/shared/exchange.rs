@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::link::{Frame, Lane, SendError};
 use holdfast_log::{GroupId, NodeId};
+use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::{
     Assign, AssignedMessage, ConnectionKey, Event, MembersRequest, ShareAssign, ShareMessage,
@@ -63,7 +64,8 @@ impl ShareExchange {
         if !peers.is_up(to) {
             return;
         }
-        if let ShareMessageKind::Assign(ShareAssign { qos0_record: Some(_), .. }) = &message {
+        if let ShareMessageKind::Assign(ShareAssign { qos0_record: Some(_), is_keyed: false, .. }) = &message
+        {
             let messages = vec![ShareMessage { kind: Some(message) }];
             let frame = Frame::App(PeerMessageKind::ShareMessages(ShareMessages { messages }).into_bytes());
             // A QoS 0 message that finds no room is dropped, and the link counts it.
@@ -131,8 +133,8 @@ impl ShareExchange {
 }
 
 fn record_bytes(message: &ShareMessageKind) -> usize {
-    let ShareMessageKind::Assign(ShareAssign { excerpt: Some(excerpt), .. }) = message else { return 0 };
-    excerpt.payload.len()
+    let ShareMessageKind::Assign(ShareAssign { excerpt, qos0_record, .. }) = message else { return 0 };
+    excerpt.as_ref().map_or(0, |excerpt| excerpt.payload.len()) + qos0_record.as_ref().map_or(0, Vec::len)
 }
 
 impl Outgoing {
@@ -140,6 +142,9 @@ impl Outgoing {
         if let ShareMessageKind::Assign(assign) = &mut message
             && self.record_bytes >= RECORD_BYTES_MAX
         {
+            if assign.qos0_record.is_some() {
+                return Dropped::QueueFull.add(1);
+            }
             assign.excerpt = None;
         }
         self.record_bytes += record_bytes(&message);
@@ -204,6 +209,7 @@ fn assigned(assign: ShareAssign, route: Routing) -> Option<Box<Assign>> {
         term: assign.term,
         options: assign.options,
         id: assign.id,
+        is_keyed: assign.is_keyed,
         body,
     }))
 }

@@ -14,7 +14,11 @@
 /// | 8 | sweeps: session groups close boots and end sessions in steps |
 /// | 9 | imports: `first_match`, credentials with rules, with hashes of other brokers or without a password; integrations with `created_at`, a proxy, a raw secret or new settings of Kafka |
 /// | 10 | databases: integrations and providers for them, `when`, `ndjson`, `${time}`, defaults with a type; logins by single sign-on, mass disconnects as events |
-pub const LEVEL: u32 = 10;
+/// | 11 | order across topics: numbers of records, dependencies of entries and wills, offsets ahead of a cursor |
+pub const LEVEL: u32 = 11;
+
+/// Feature level from which on the messages of a connection keep their order across topics.
+pub const ORDER_LEVEL: u32 = 11;
 
 /// Feature level that databases need as targets and as providers, and the formats and conditions for them.
 pub const DATABASES_LEVEL: u32 = 10;

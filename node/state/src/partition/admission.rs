@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use holdfast_log::Body;
 use holdfast_node_base::message::{EntryFlags, Record, assemble, records};
+use holdfast_node_base::message::{append_dependencies, dependencies};
 use prost::Message as _;
 
 use super::{Command, CommandKind, PartitionState, Settle};
@@ -118,5 +119,7 @@ pub fn keep_records(payload: &Bytes, mut keep: impl FnMut(&Record<'_>) -> bool) 
             record.encode(&mut kept);
         }
     }
-    Admitted::Records { count, payload: assemble(flags, &kept).into() }
+    let mut kept = assemble(flags, &kept);
+    append_dependencies(&mut kept, dependencies(payload));
+    Admitted::Records { count, payload: kept.into() }
 }

@@ -32,7 +32,7 @@ impl<'a> RetainedRow<'a> {
             Vec::with_capacity(64 + record.topic.len() + record.properties.len() + record.payload.len());
         row.extend_from_slice(&offset.to_le_bytes());
         row.extend_from_slice(&stamp.to_le_bytes());
-        Record { token: None, ..*record }.encode(&mut row);
+        Record { token: None, order: Default::default(), ..*record }.encode(&mut row);
         row
     }
 
@@ -64,7 +64,15 @@ impl Retained {
         let needs_header = decoded.expiry.is_some() || decoded.extension.owner().is_some();
         let mut header = Vec::new();
         if needs_header && !is_cached {
-            Record { token: None, topic: "-", properties: &[], payload: &[], ..*decoded }.encode(&mut header);
+            Record {
+                token: None,
+                order: Default::default(),
+                topic: "-",
+                properties: &[],
+                payload: &[],
+                ..*decoded
+            }
+            .encode(&mut header);
         }
         let record = if is_cached { row.record } else { &header }.into();
         let bytes = u32::try_from(row.record.len()).expect("a record fits a packet");

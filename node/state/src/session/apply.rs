@@ -216,8 +216,10 @@ impl Sessions {
             // The former owner has no position for a subscription whose UNSUBSCRIBE came too late to count.
             let kept = record.window.next.iter().filter(|one| window.next.get(one.partition).is_none());
             let next = window.next.iter().chain(kept).collect();
+            let kept = record.window.ahead.iter().filter(|one| window.next.get(one.partition).is_none());
+            let ahead = window.ahead.iter().chain(kept).cloned().collect();
             // New identifiers start after the block that the CONNECT reserved.
-            let window = Window { next, reserved: record.window.reserved, ..window.clone() };
+            let window = Window { next, ahead, reserved: record.window.reserved, ..window.clone() };
             self.set_window(&op.client_id, window, changes);
         }
         self.owner_released(&op.client_id, op.epoch, changes);
@@ -229,6 +231,8 @@ impl Sessions {
             let core = &mut this.session(&op.client_id).core;
             if op.discard_will {
                 core.will = None;
+            } else if let Some(will) = &mut core.will {
+                will.order.clone_from(&op.will_order);
             }
             // A session of expiry 0 cannot be made durable at its end [MQTT-3.1.2-23, 3.14.2.2.2].
             if let Some(expiry) = op.expiry
@@ -343,7 +347,8 @@ impl Sessions {
         let record = self.sessions.get(id).expect("the caller looked it up");
         if record.window.follows_tail {
             let (next, reserved) = (self.positions(record), record.window.reserved);
-            self.set_window(id, Window { next, reserved, ..Window::default() }, changes);
+            let ahead = record.window.ahead.clone();
+            self.set_window(id, Window { next, ahead, reserved, ..Window::default() }, changes);
         }
     }
 

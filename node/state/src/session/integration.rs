@@ -94,10 +94,12 @@ fn change_record(record: &mut SessionRecord, op: &Configure) {
     let window = &mut record.window;
     for to in record.core.target.iter_mut().flat_map(|target| std::mem::take(&mut target.rewind)) {
         next.insert(to.partition, to.next);
+        window.ahead.retain(|ahead| ahead.partition != to.partition);
         window.flights.retain(|flight| flight.partition != to.partition || flight.retained.is_some());
     }
     for change in op.cursor_changes.iter().filter(|change| change.after >= record.core.configured) {
         next.extend(change.seek.iter().map(|to| (to.partition, to.next)));
+        window.ahead.retain(|ahead| position(&change.seek, ahead.partition).is_none());
         if let Some(target) = &mut record.core.target {
             target.written.retain(|range| position(&change.seek, range.partition).is_none());
         }

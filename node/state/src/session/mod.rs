@@ -25,6 +25,7 @@ pub mod event;
 pub mod op;
 mod watermarks;
 pub mod record;
+pub mod order;
 mod positions;
 pub mod key;
 

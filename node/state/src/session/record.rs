@@ -7,6 +7,8 @@ use holdfast_codec::{RetainHandling, SubscribeOptions};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::hash;
 
+use super::order::{Ahead, WillOrder};
+
 pub use super::positions::{Position, Positions, position};
 
 /// Session Expiry Interval that means "never". MQTT 5.0, 3.1.2.11.2.
@@ -77,6 +79,9 @@ pub struct Will {
     /// The address of its client, if rules may ask for it. From feature level 9 on.
     #[prost(message, optional, boxed, tag = "12")]
     pub address: Option<Box<String>>,
+    /// Set when the connection ends.
+    #[prost(message, optional, boxed, tag = "13")]
+    pub order: Option<Box<WillOrder>>,
 }
 
 impl Will {
@@ -218,6 +223,9 @@ pub struct Window {
     /// In an operation: all replays with lower numbers are done.
     #[prost(uint64, tag = "6")]
     pub replays_from: u64,
+    /// Offsets above `next` that were delivered.
+    #[prost(message, repeated, tag = "7")]
+    pub ahead: Vec<Ahead>,
 }
 
 /// Adds a replay to a list that is sorted by number. Returns the one with the same number, which it replaces.

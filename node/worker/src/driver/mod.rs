@@ -78,6 +78,10 @@ impl Channels {
 
     /// Sends the batches of a turn.
     pub fn send(&self, outgoing: &mut Outgoing) {
+        // First, so that no later message overtakes their QoS 0 through the hub.
+        for (peer, events) in self.peers.iter().zip(&mut outgoing.peers) {
+            peer.send(events);
+        }
         if outgoing.requests.iter().all(Request::can_wait) {
             self.hub.send_lazily(&mut outgoing.requests);
         } else {
@@ -91,9 +95,6 @@ impl Channels {
             self.read_history(request);
         }
         self.verifiers.send(&mut outgoing.secret_checks, &mut outgoing.service_calls);
-        for (peer, events) in self.peers.iter().zip(&mut outgoing.peers) {
-            peer.send(events);
-        }
     }
 
     /// Asks for a page of the log that is replayed to a session.

@@ -4,6 +4,8 @@
 //! time from one acknowledgement to that of the message sent after it: it doubles while that time hardly grows, and halves
 //! when the client falls behind.
 
+use std::num::NonZeroU64;
+
 use holdfast_node_integration::settings::WINDOW_BYTES_MAX;
 
 /// Size with which a window begins, and below which it does not shrink. Unit: messages.
@@ -27,10 +29,10 @@ pub struct DeliveryWindow {
     was_full: bool,
     /// Number of the flight whose end is that of the round trip.
     until: u64,
-    /// Monotonic time at which it began, ms; `None`: the client has acknowledged nothing yet.
-    since: Option<u64>,
+    /// Monotonic time at which it began, ms plus 1; `None`: the client has acknowledged nothing yet.
+    since: Option<NonZeroU64>,
     /// The shortest one, ms.
-    shortest: u64,
+    shortest: u16,
 }
 
 impl Default for DeliveryWindow {
@@ -49,7 +51,7 @@ impl DeliveryWindow {
             was_full: false,
             until: 0,
             since: None,
-            shortest: u64::MAX,
+            shortest: u16::MAX,
         }
     }
 
@@ -89,19 +91,19 @@ impl DeliveryWindow {
     pub fn finished(&mut self, number: u64, next: u64, now: u64) {
         if number >= self.until {
             if let Some(since) = self.since {
-                self.end_round(now.saturating_sub(since));
+                self.end_round(now.saturating_sub(since.get() - 1));
             }
-            (self.until, self.since) = (next, Some(now));
+            (self.until, self.since) = (next, NonZeroU64::new(now + 1));
         }
     }
 
     /// Adapts the size after a round trip that took `time`, ms.
     fn end_round(&mut self, time: u64) {
-        self.shortest = self.shortest.min(time);
+        self.shortest = self.shortest.min(time.try_into().unwrap_or(u16::MAX));
         if !std::mem::take(&mut self.was_full) || self.is_fixed {
             return;
         }
-        let longer = time - self.shortest;
+        let longer = time - u64::from(self.shortest);
         if longer <= QUICK {
             self.size = self.size.saturating_mul(2).min(self.max);
         } else if longer > SLOW {
@@ -117,7 +119,7 @@ mod tests {
     /// A client that handles so many messages a second, with a network of so many ms, and always more to get. The size after
     /// so many round trips.
     fn size_after(window: &mut DeliveryWindow, rate: u64, network: u64, rounds: u64) -> u16 {
-        let (mut number, mut now) = (window.until, window.since.unwrap_or_default());
+        let (mut number, mut now) = (window.until, window.since.map_or(0, |since| since.get() - 1));
         for _ in 0..rounds {
             assert!(!window.has_room(usize::from(window.size()), 0));
             now += network + u64::from(window.size()) * 1_000 / rate;

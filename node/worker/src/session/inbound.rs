@@ -15,6 +15,8 @@ use holdfast_node_base::message::{EntryFlags, Record, Token};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_state::session::record::{Core, Intent};
 
+use super::paths::ConnectionPaths;
+
 /// Ten commit intervals of the default length: a client that is slower loses a tenth of its rate at most.
 const URGENT_GAP_MS: u16 = 40;
 
@@ -40,6 +42,7 @@ pub struct Inbound {
     /// Whether a retained message has come since all publishes were settled.
     has_retained: bool,
     next_token: u64,
+    pub(crate) paths: ConnectionPaths,
 }
 
 #[derive(Debug, Default)]
@@ -243,6 +246,12 @@ impl Inbound {
     pub fn unsettled(&self) -> usize {
         let deferred = self.deferred.iter().filter(|deferred| deferred.number.is_some()).count();
         self.queue.iter().filter(|queued| queued.done.is_none()).count() - deferred
+    }
+
+    /// Whether a publish may be unsettled. This is cheaper than counting.
+    #[inline]
+    pub(crate) fn has_unacknowledged(&self) -> bool {
+        !self.queue.is_empty()
     }
 
     /// Whether fewer than `maximum` are certainly outstanding. This is cheaper than counting.

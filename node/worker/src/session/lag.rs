@@ -18,6 +18,24 @@ pub struct Lag {
     pub(crate) held_to: u64,
     /// Whether it began with a resume or a gap, and not with a message. Then few records may match, and an index is cheaper than the tail.
     pub(crate) prefers_index: bool,
+    /// What comes next for the reader.
+    pub(crate) head: Head,
+    /// Records below `next` that wait in memory for their turn.
+    pub(crate) loaded: u32,
+    /// Whether the other partitions no longer wait for its read.
+    pub(crate) is_overdue: bool,
+}
+
+/// What comes next in a partition, from early to late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Head {
+    Unknown,
+    /// An entry with this stamp.
+    Stamp(u64),
+    /// Messages that wait for the retained ones of a new subscription.
+    Held,
+    /// Nothing that the worker has got.
+    End,
 }
 
 impl Lag {
@@ -40,6 +58,14 @@ impl Lag {
             fed_from: 0,
             held_to: 0,
             prefers_index: false,
+            head: Head::Unknown,
+            loaded: 0,
+            is_overdue: false,
         }
+    }
+
+    /// Whether its next entry is known, and may be read.
+    pub(crate) fn is_readable(&self) -> bool {
+        !self.reading && matches!(self.head, Head::Stamp(_))
     }
 }

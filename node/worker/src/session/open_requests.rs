@@ -22,6 +22,9 @@ pub struct RestoringSession {
     pub subscriptions: Vec<Subscription>,
     /// Next offset in each partition where the record has one.
     pub positions: Positions,
+    /// Offsets above them that it has got.
+    #[doc(hidden)]
+    pub ahead: Vec<holdfast_node_state::session::order::Ahead>,
 }
 
 impl OpenRequests {

@@ -48,6 +48,8 @@ pub struct Outbound {
     pub(crate) last_replay: u64,
     /// Whether live messages no longer wait for the retained ones, because those took too long.
     pub(crate) is_overtaken: bool,
+    /// Whether QoS 0 messages wait for earlier stored ones.
+    pub(crate) holds_qos0: bool,
     /// Messages of shared subscriptions that wait for room.
     pub assigned: VecDeque<Box<Assign>>,
     /// Commits of all this.
@@ -228,6 +230,11 @@ impl Outbound {
         matches!(self.flights.last(), Some(Flight { step: Step::Committing(_), .. }))
     }
 
+    /// Whether the PUBLISH of a flight has still to be written.
+    pub(crate) fn has_unwritten_flight(&self) -> bool {
+        !self.resend.is_empty() || self.last_flight_waits()
+    }
+
     /// The flight with this Packet Identifier. Its PUBLISH is not sent again from now on.
     pub fn stop_resend(&mut self, packet_id: u16) -> Option<&mut Flight> {
         let number = self.flights.number(packet_id)?;
@@ -370,10 +377,11 @@ impl Outbound {
 
     /// Whether messages wait for room: behind the tail, retained, assigned, or to be sent again.
     pub fn has_waiting(&self) -> bool {
-        !(self.lags.is_empty()
-            && self.retained_replays.is_empty()
-            && self.assigned.is_empty()
-            && self.resend.is_empty())
+        self.holds_qos0
+            || !(self.lags.is_empty()
+                && self.retained_replays.is_empty()
+                && self.assigned.is_empty()
+                && self.resend.is_empty())
     }
 
     fn has_sent_all(&self) -> bool {
@@ -405,6 +413,7 @@ impl Outbound {
             Position { partition: u32::from(partition), next }
         });
         Window {
+            ahead: Vec::new(),
             follows_tail: !own && self.is_caught_up(),
             next: next.collect(),
             flights: self.flights().map(Flight::record).collect(),

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
+use holdfast_node_base::message::PathMasks;
 use holdfast_node_channel::{ConnectionKey, DrainId, Released, Request};
 use holdfast_node_state::session::op::{Detach, Kind, WindowOp};
 use holdfast_node_state::session::record::Window;
@@ -33,6 +34,21 @@ struct ClosingConnection {
     owner_waits: bool,
     /// Requests that are answered when the end is recorded.
     drains: Vec<DrainId>,
+    /// The paths that its will depends on.
+    paths: PathMasks,
+}
+
+/// The end of a connection, and the paths that its will depends on.
+#[derive(Debug)]
+pub(super) struct Ending {
+    pub(super) detach: Detach,
+    pub(super) paths: PathMasks,
+}
+
+impl From<Detach> for Ending {
+    fn from(detach: Detach) -> Self {
+        Self { detach, paths: PathMasks::default() }
+    }
 }
 
 /// A request to read a connection to its end, while packets of it wait.
@@ -60,9 +76,10 @@ impl ClosingConnections {
         &mut self,
         env: &mut Environment,
         key: ConnectionKey,
-        detach: Detach,
+        detach: impl Into<Ending>,
         unsettled: usize,
     ) {
+        let Ending { detach, paths } = detach.into();
         if unsettled > 0
             && let Some(window) = detach.window.clone()
         {
@@ -71,7 +88,7 @@ impl ClosingConnections {
             let group = env.context.route.session_group(&client_id);
             env.send_unanswered_op(group, Kind::Window(WindowOp { client_id, epoch, window }));
         }
-        let closing = ClosingConnection { unsettled, detach, owner_waits: false, drains: Vec::new() };
+        let closing = ClosingConnection { unsettled, detach, owner_waits: false, paths, drains: Vec::new() };
         if unsettled == 0 {
             finish(env, key, closing);
         } else {
@@ -134,10 +151,14 @@ impl ClosingConnections {
 }
 
 fn finish(env: &mut Environment, key: ConnectionKey, closing: ClosingConnection) {
-    let ClosingConnection { detach, owner_waits, drains, .. } = closing;
+    let ClosingConnection { detach, paths, owner_waits, drains, .. } = closing;
     let window = owner_waits.then(|| detach.window.clone());
     let group = env.context.route.session_group(&detach.client_id);
-    env.send_unanswered_op(group, Kind::Detach(detach));
+    if paths.is_empty() {
+        env.send_unanswered_op(group, Kind::Detach(detach));
+    } else {
+        env.out.requests.push(Request::OrderedDetach(Box::new(detach), paths));
+    }
     env.out.requests.extend(drains.into_iter().map(|by| Request::InputDrained { by, open: false }));
     if let Some(window) = window {
         send_released(env, key, window);

@@ -118,6 +118,7 @@ fn will(env: &mut Environment, connect: &Connect<'_>) -> Option<Will> {
         return None;
     }
     Some(Will {
+        order: Default::default(),
         address: None,
         topic: will.topic.to_owned(),
         payload: Bytes::copy_from_slice(will.payload),

@@ -15,9 +15,9 @@ use holdfast_node_state::session::record::{Positions, Window};
 
 use super::connections::Connections;
 use super::delivery::Delivery;
+use super::delivery::backlogs::complete_window;
 use super::delivery::broadcasts;
 use super::tags;
-use super::tail::Tails;
 use crate::session::Flight;
 
 /// Milliseconds between commits of windows that no packet waits for.
@@ -60,9 +60,19 @@ impl Cursors {
     /// The hub asks for the offsets of this moment. They are sent after a delay, behind the commits of windows.
     pub(super) fn report_requested(&mut self, conns: &Connections, delivery: &Delivery, boot: u64) {
         let read = &delivery.subscriptions.durable_reads;
-        let reached = |tail: Position| Position {
-            next: delivery.broadcasts.first_open(tail.partition).unwrap_or(tail.next),
-            ..tail
+        let passes_waiting = Fault::WatermarkPassesWaiting.is_in(conns.env.settings.fault);
+        let reached = |tail: Position| {
+            let waiting = delivery.order.first_waiting(tail.partition as u16).filter(|_| !passes_waiting);
+            Position {
+                next: delivery
+                    .broadcasts
+                    .first_open(tail.partition)
+                    .into_iter()
+                    .chain(waiting)
+                    .min()
+                    .unwrap_or(tail.next),
+                ..tail
+            }
         };
         self.reported = read.positions(conns.env.context.route, &delivery.tails).map(reached).collect();
         self.pass.iter_mut().for_each(|pass| pass.report_for = None);
@@ -75,7 +85,7 @@ impl Cursors {
             broadcasts::settle(conns, delivery, key.slot);
             let Some(session) = conns.session(key) else { continue };
             if session.outbound.commit.urgent && !session.outbound.commit.restoring {
-                commit_window(conns, &delivery.tails, key, true);
+                commit_window(conns, delivery, key, true);
                 // A session that is caught up returns to the tail with the next interval, or its cursor would stand.
                 let outbound = &mut conns.open_session(key).outbound;
                 outbound.commit.changed = outbound.is_caught_up();
@@ -139,7 +149,7 @@ impl Cursors {
             {
                 conns.window_changed(key.slot);
             } else {
-                commit_window(conns, &delivery.tails, key, false);
+                commit_window(conns, delivery, key, false);
                 self.open_commits += 1;
             }
         }
@@ -159,9 +169,9 @@ impl Cursors {
 }
 
 /// Commits the window of a session; see [`window`].
-fn commit_window(conns: &mut Connections, tails: &Tails, key: ConnectionKey, own: bool) {
+fn commit_window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey, own: bool) {
     count_window_commits(1);
-    let window = window(conns, tails, key, own);
+    let window = window(conns, delivery, key, own);
     let session = conns.open_session(key);
     let tag = tags::WINDOW | session.outbound.commit.start(&window);
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
@@ -169,7 +179,7 @@ fn commit_window(conns: &mut Connections, tails: &Tails, key: ConnectionKey, own
 }
 
 /// Cursor and window of a session as they are now. With `own` the session does not follow the watermark.
-fn window(conns: &mut Connections, tails: &Tails, key: ConnectionKey, own: bool) -> Window {
+fn window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey, own: bool) -> Window {
     let route = conns.env.context.route;
     let session = conns.open_session(key);
     let mut read = Vec::new();
@@ -185,17 +195,27 @@ fn window(conns: &mut Connections, tails: &Tails, key: ConnectionKey, own: bool)
     }
     read.sort_unstable();
     read.dedup();
-    session.outbound.record(read.into_iter(), |partition| tails.next(partition), own)
+    let mut window =
+        session.outbound.record(read.into_iter(), |partition| delivery.tails.next(partition), own);
+    complete_window(delivery, session, key.slot, &mut window);
+    if Fault::ForgetAhead.is_in(conns.env.settings.fault) {
+        window.ahead.clear();
+    }
+    window
 }
 
 /// The last window of a durable session whose connection ends, with positions of its own. `None` for other sessions,
 /// and while the subscriptions of a resumed session are not in place: its committed window is still right.
-pub(super) fn last_window(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<Window> {
+pub(super) fn last_window(
+    conns: &mut Connections,
+    delivery: &Delivery,
+    key: ConnectionKey,
+) -> Option<Window> {
     let session = conns.session(key).filter(|session| session.durable())?;
     if session.outbound.commit.restoring {
         return None;
     }
-    Some(window(conns, tails, key, true))
+    Some(window(conns, delivery, key, true))
 }
 
 #[cfg(test)]

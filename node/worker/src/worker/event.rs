@@ -13,6 +13,7 @@ use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
+use super::delivery::arrivals;
 use super::delivery::broadcasts;
 use super::ended_publishers::intents_stale;
 use super::publisher::SettleAction;
@@ -32,15 +33,32 @@ impl Worker {
         if let Some(change) = &mut self.walks.boot_change {
             return change.deferred.push(event);
         }
-        if !self.delivery.broadcasts.is_empty()
-            && let Some(key) = session_of(&event)
-        {
-            broadcasts::settle(&mut self.conns, &mut self.delivery, key.slot);
+        match event {
+            Event::BarrierPassed { .. } | Event::BarrierFailed { .. } => {
+                self.delivery.order.push_barrier(event)
+            }
+            event => self.dispatch(event),
         }
-        self.dispatch(event);
+        self.release_ordered();
+    }
+
+    /// Delivers the records whose turn has come, and answers the barriers behind them.
+    fn release_ordered(&mut self) {
+        if self.walks.boot_change.is_some() {
+            return;
+        }
+        arrivals::release(&mut self.conns, &mut self.delivery, &mut self.dispatcher);
+        while let Some(answer) = self.delivery.order.next_barrier() {
+            self.dispatch(answer);
+        }
     }
 
     fn dispatch(&mut self, event: Event) {
+        if !self.delivery.broadcasts.is_empty()
+            && let Some(key) = broadcasts::session_of(&event)
+        {
+            broadcasts::settle(&mut self.conns, &mut self.delivery, key.slot);
+        }
         let (conns, delivery) = (&mut self.conns, &mut self.delivery);
         let (env, tails, subscriptions) = (&mut conns.env, &delivery.tails, &mut delivery.subscriptions);
         match event {
@@ -72,6 +90,11 @@ impl Worker {
                 let (_, conns, mut qos0) = self.publishing();
                 qos0.receive(conns, &batch);
             }
+            Event::Qos0Routed(bytes) => self.qos0.routed(bytes),
+            Event::PathsReached(points) => {
+                points.iter().for_each(|(path, point)| delivery.order.reached(*path, *point))
+            }
+            Event::RoutersReplaced => self.qos0.barrier_passed(env),
             Event::SysTopics(values) => {
                 let (_, conns, mut qos0) = self.publishing();
                 qos0.deliver_sys_topics(conns, &values);
@@ -90,22 +113,7 @@ impl Worker {
             Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
             Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
             Event::Stop => walks::stop(self),
-            event @ (Event::DispatcherTerm(..)
-            | Event::ShareGroupReady(..)
-            | Event::MembersRequested(..)
-            | Event::ShareStarted(..)
-            | Event::ShareFed(..)
-            | Event::ShareMember(..)
-            | Event::ShareMemberGone(..)
-            | Event::ShareMemberLeft { .. }
-            | Event::ShareNodeLost { .. }
-            | Event::ShareRemoved(..)
-            | Event::ShareReset(..)
-            | Event::ShareWindowCommitted(..)
-            | Event::Assign(..)
-            | Event::ShareMessageDone { .. }
-            | Event::ShareJoined { .. }
-            | Event::ShareDoneRecorded { .. }) => self.share_event(event),
+            event => self.share_event(event),
         }
     }
 
@@ -145,7 +153,7 @@ impl Worker {
             Event::ShareDoneRecorded { connection, done } => {
                 delivery.share_done_recorded(conns, connection, done.into());
             }
-            _ => {}
+            event => unreachable!("{event:?} concerns no part of a worker"),
         }
     }
 
@@ -170,12 +178,12 @@ impl Worker {
     }
 
     fn receive_entry(&mut self, partition: Partition, entry: Arc<Entry>) {
-        self.delivery.receive_entry(&mut self.conns, &mut self.dispatcher, partition, entry);
+        arrivals::receive_entry(&mut self.conns, &mut self.delivery, &mut self.dispatcher, partition, entry);
         self.catch_up.entries_arrived(&mut self.conns);
     }
 
     fn receive_selected(&mut self, records: &SelectedRecords) {
-        self.delivery.receive_selected(&mut self.conns, &mut self.dispatcher, records);
+        arrivals::receive_selected(&mut self.conns, &mut self.delivery, &mut self.dispatcher, records);
         self.catch_up.entries_arrived(&mut self.conns);
     }
 
@@ -300,6 +308,9 @@ impl Worker {
     /// The hub has answered with the next offset of each partition; `None`: some partition has no leader.
     fn barrier_answered(&mut self, key: ConnectionKey, tag: u64, starts: Option<&Arc<[u64]>>) {
         let (conns, delivery) = (&mut self.conns, &mut self.delivery);
+        // Loaded records may be newer than the retained messages that follow.
+        delivery.backlogs.rewind(conns, key);
+        conns.schedule_catch_up(key.slot);
         let starts = starts.map(|starts| delivery.start_positions(starts));
         match (tag == tags::RESTORE, starts.as_ref()) {
             (true, Some(starts)) => delivery::finish_restore(conns, delivery, key, starts),
@@ -344,7 +355,7 @@ impl Worker {
     /// is told when this one has released it.
     fn close_by_hub(&mut self, key: ConnectionKey, taken_over: bool) {
         let reason = if taken_over { ReasonCode::SessionTakenOver } else { ReasonCode::AdministrativeAction };
-        let window = cursors::last_window(&mut self.conns, &self.delivery.tails, key);
+        let window = cursors::last_window(&mut self.conns, &self.delivery, key);
         self.close(key, Close::ByBroker(reason));
         self.closing.release(&mut self.conns.env, key, window);
     }
@@ -381,6 +392,9 @@ impl Worker {
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
         check_holds(&mut self.delivery, &mut self.conns);
+        self.delivery.order.tick(self.now.monotonic);
+        self.release_ordered();
+        delivery::backlogs::check(&mut self.conns, &mut self.delivery);
         self.delivery.shared_reads.release_late(&mut self.conns);
         self.conns.resume_limited();
         self.conns.resume_totals();
@@ -465,22 +479,5 @@ impl Worker {
         if let Some(due) = idle.into_iter().chain(expiry).min() {
             self.wheel.set(key, due);
         }
-    }
-}
-
-/// The connection whose subscriptions, positions or output an event may use.
-fn session_of(event: &Event) -> Option<ConnectionKey> {
-    match event {
-        Event::OpCommitted { connection, .. }
-        | Event::BarrierPassed { connection, .. }
-        | Event::BarrierFailed { connection, .. }
-        | Event::CloseConnection { connection, .. }
-        | Event::ShareJoined { connection, .. }
-        | Event::ChangeSubscription(connection, _) => Some(*connection),
-        Event::Retained(page) => Some(page.connection),
-        Event::Replay(page) => Some(page.connection),
-        Event::Read(answer) => answer.connection,
-        Event::Assign(assign) => Some(assign.connection),
-        _ => None,
     }
 }

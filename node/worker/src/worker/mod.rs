@@ -21,10 +21,12 @@ mod publish_checks;
 mod client_topics;
 mod qos2_inbound;
 mod qos0;
+mod numbering;
 mod requests;
 mod cursors;
 mod delivery;
 mod shared;
+mod order;
 mod authentication;
 mod admission;
 mod connect;
@@ -71,6 +73,7 @@ use std::sync::atomic::Ordering;
 use holdfast_codec::{Disconnect, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::PathMasks;
 use holdfast_node_base::metrics::{Connect, Count};
 use holdfast_node_channel::{ConnectionKey, Request};
 use holdfast_node_state::session::op::Detach;
@@ -181,7 +184,8 @@ impl Worker {
     pub fn must_pause_publishers(&self) -> bool {
         let env = &self.conns.env;
         let most = env.settings.outstanding_bytes_max;
-        self.publisher.unsettled_bytes > most || env.context.shared.is_any_above(most)
+        self.publisher.unsettled_bytes + self.qos0.unrouted_bytes() > most
+            || env.context.shared.is_any_above(most)
     }
 
     /// Whether the worker is stopping and has neither connections nor requests left.
@@ -235,6 +239,9 @@ impl Worker {
         self.closing.answer_drains(&mut self.conns);
         let (publisher, conns, mut qos0) = self.publishing();
         publisher.continue_deferred(conns, &mut qos0);
+        if !self.publisher.released.is_empty() {
+            self.send_messages();
+        }
         for key in self.publisher.released.drain(..) {
             self.closing.publish_settled(&mut self.conns.env, key);
         }
@@ -251,9 +258,21 @@ impl Worker {
         self.requests.barriers.send_due(&mut self.conns);
         let env = &mut self.conns.env;
         self.publisher.add_events(env);
-        self.publisher.send_batches(env);
-        self.dispatcher.end_turn(env, &self.delivery.tails);
-        self.qos0.flush(env, &self.dispatcher);
+        self.send_messages();
+        self.dispatcher.end_turn(&mut self.conns.env, &self.delivery.tails, &mut self.delivery.order);
+        self.delivery.order.ask_hub(&mut self.conns.env);
+    }
+
+    /// Gives the hub all messages so far in one piece, so that it knows what each depends on.
+    fn send_messages(&mut self) {
+        self.publisher.send_batches(&mut self.conns.env);
+        self.qos0.flush(&mut self.conns.env, &self.dispatcher);
+    }
+
+    /// Number of the waits for an earlier message that were given up.
+    #[doc(hidden)]
+    pub fn order_timeouts(&self) -> u64 {
+        self.delivery.order.timeouts()
     }
 
     /// Takes over [`Worker::now`], and closes all clients if the lease has ended by then. The driver reads the clock after a
@@ -262,6 +281,7 @@ impl Worker {
     fn follow_clock(&mut self) {
         let env = &mut self.conns.env;
         let before = std::mem::replace(&mut env.now, self.now);
+        self.publisher.numbering.update(env);
         if before.monotonic != self.now.monotonic
             && self.walks.boot_change.is_none()
             && env.context.shared.liveness.has_lease_ended(env.context.boot, self.now.monotonic)
@@ -292,6 +312,7 @@ impl Worker {
         self.cursors = Cursors::default();
         self.conns.env.context.boot = boot;
         self.publisher.clear();
+        self.delivery.order.clear();
         drop_ended(&mut self.publisher, &mut self.conns);
         self.conns.env.settle_times.clear();
         self.requests.clear();
@@ -397,8 +418,9 @@ impl Worker {
             Close::Blocked { discard_will } => (discard_will, None),
             Close::Lost | Close::ByBroker(_) => (false, None),
         };
+        let window = cursors::last_window(&mut self.conns, &self.delivery, key);
         self.delivery.forget_output(&mut self.conns, key.slot);
-        let window = cursors::last_window(&mut self.conns, &self.delivery.tails, key);
+        let paths = if discard_will { PathMasks::default() } else { self.paths_of_will(key) };
         let session = self.conns.open_session(key);
         let (client_id, epoch) = (session.client_id.to_string(), session.epoch);
         // With deferred ones, the publisher keeps the session and reports all its publishes as one.
@@ -406,12 +428,31 @@ impl Worker {
         let unanswered = session.requests.unanswered > 0;
         self.conns.env.update_demand();
         let event = client_events::of_detach(&mut self.conns, key, &client_id, close);
-        let detach = Detach { client_id, epoch, discard_will, expiry, window, event };
-        self.closing.begin(&mut self.conns.env, key, detach, unsettled);
+        let detach = Detach { client_id, epoch, discard_will, expiry, window, event, will_order: None };
+        self.closing.begin(&mut self.conns.env, key, closing::Ending { detach, paths }, unsettled);
         if unanswered {
             self.requests.remove_connection(key);
         }
         self.delivery.forget_subscriptions(&mut self.conns, key);
+    }
+
+    /// The paths that the will of a connection has to follow. The hub gets their messages before the end.
+    fn paths_of_will(&mut self, key: ConnectionKey) -> PathMasks {
+        if !self.publisher.numbering.is_allowed
+            || Fault::WillWithoutDependencies.is_in(self.conns.env.settings.fault)
+        {
+            return PathMasks::default();
+        }
+        let (second, inbound) = (self.conns.env.second(), &self.conns.open_session(key).inbound);
+        let paths = if inbound.deferred.is_empty() {
+            inbound.paths.of_will(inbound.has_unacknowledged(), second)
+        } else {
+            PathMasks { logs: u64::MAX, routes: u64::MAX }
+        };
+        if paths.routes != 0 {
+            self.send_messages();
+        }
+        paths
     }
 
     /// Removes a connection whose socket is closed.

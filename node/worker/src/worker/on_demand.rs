@@ -3,15 +3,19 @@
 //! Nobody waits for a copy or an event. They have a limit of their own, so they never pause a publisher.
 
 use holdfast_codec::{Publish, topic_name_valid};
+use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::{ExtensionFields, Record, Records};
 use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ConnectionKey;
 
 use super::connections::Connections;
 use super::environment::Environment;
 use super::publisher::{Publisher, Waiter};
+use super::qos0::Qos0Origin;
 use super::qos0::Qos0Path;
 use super::retained_limits;
+use crate::session::UsedPath;
 
 /// Bytes of copies and events of one worker that may be unsettled. Further ones are dropped and counted.
 const UNAWAITED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -27,10 +31,27 @@ impl Publisher {
         record: &Record<'_>,
     ) {
         let demand = conns.env.demand.of_topic(record.topic);
+        let (context, fault) = (&conns.env.context, conns.env.settings.fault);
+        let is_one_route = context.shared.is_single_node() && !demand.copies;
+        let partition = if is_one_route { Partition::new(0) } else { context.route.partition(record.topic) };
+        let path = if demand.copies {
+            UsedPath::CopiedRoute(partition.get())
+        } else {
+            UsedPath::Route(partition.get())
+        };
+        let (order, paths) = self.numbering.next(&mut conns.known_publisher(key).inbound, path);
         if demand.copies {
-            self.add_copy(conns, key, record, demand.names);
+            if order.is_numbered() {
+                self.depend_on(partition, conns.known_publisher(key).inbound.paths.masks(true));
+            }
+            self.add_copy(conns, key, &Record { order: order.of_copy(), ..*record }, demand.names);
         }
-        qos0.route(conns, record);
+        let origin = Qos0Origin { key, partition, paths };
+        if order.is_numbered() && !Fault::Qos0Unnumbered.is_in(fault) {
+            qos0.route(conns, &Record { order, ..*record }, origin);
+        } else {
+            qos0.route(conns, record, origin);
+        }
     }
 
     #[inline(never)]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_log::Entry;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::message::records;
 
 /// A position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,4 +60,32 @@ pub(super) struct Message<'a> {
     /// Seconds that are left of its Message Expiry Interval.
     pub(super) expiry: Option<u32>,
     pub(super) origin: Origin<'a>,
+}
+
+/// The records of an entry from an offset on, each with its offset and the bytes that begin with it.
+#[inline]
+pub(super) fn records_from(entry: &Entry, from: u64) -> impl Iterator<Item = (u64, Record<'_>, &[u8])> {
+    let (base, mut walk) = (entry.base.get(), records(&entry.payload));
+    walk.skip_records(from.saturating_sub(base));
+    (from.max(base)..).map_while(move |offset| {
+        let bytes = walk.rest();
+        Some((offset, walk.next()?, bytes))
+    })
+}
+
+impl Origin<'_> {
+    /// `None`: the message is not stored.
+    #[inline]
+    pub(super) fn position(self) -> Option<LogPosition> {
+        if let Self::Log(from) = self { Some(from.position) } else { None }
+    }
+
+    /// Group time at which the message was stored or routed, ms.
+    #[inline]
+    pub(super) fn stamp(self) -> u64 {
+        match self {
+            Self::Qos0 { stamp } => stamp,
+            Self::Log(from) => from.entry.stamp.get(),
+        }
+    }
 }

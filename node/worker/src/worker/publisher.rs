@@ -8,6 +8,7 @@ use holdfast_node_access::Action;
 use holdfast_node_base::message::{
     ENTRY_BYTES_MAX, EntryFlags, ExtensionFields, PackedRecords, Record, low_epoch,
 };
+use holdfast_node_base::message::{Order, PathMasks};
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_reserved;
@@ -19,10 +20,12 @@ use super::client_topics::resolve_topic;
 use super::close::Close;
 use super::connections::Connections;
 use super::environment::Environment;
+use super::numbering::Numbering;
 use super::publish_checks::{check_limits, report_forbidden};
 use super::qos0::Qos0Path;
 use super::{client_events, refusals, retained_limits};
 use crate::session::{Ack, DeferredPublish, ReadyAck};
+use crate::session::{Inbound, UsedPath};
 
 /// Publishes that are not acknowledged.
 pub(super) struct Publisher {
@@ -42,12 +45,15 @@ pub(super) struct Publisher {
     pub(super) unawaited_bytes: usize,
     /// Buffer for the extension block of a record.
     pub(super) block: Vec<u8>,
+    pub(super) numbering: Numbering,
 }
 
 /// Records of this turn for one partition, and earlier ones that are not settled.
 #[derive(Debug, Default)]
 struct PartitionBatch {
     entries: Vec<PackedRecords>,
+    /// The paths that they depend on.
+    paths: PathMasks,
     /// Number of refusals that the hub has reported.
     refusals: u64,
     /// That number when the first record of `entries` was added. The hub refuses them if it has risen since.
@@ -125,6 +131,7 @@ impl Publisher {
             unsettled_bytes: 0,
             unawaited_bytes: 0,
             block: Vec::new(),
+            numbering: Numbering::default(),
         }
     }
 
@@ -172,7 +179,8 @@ impl Publisher {
             return self.refuse_publish(conns, key, publish);
         }
         let (publisher, epoch) = (session.publisher, low_epoch(session.epoch));
-        let follows_logged = publish.qos == Qos::AtMostOnce && session.inbound.must_defer_qos0();
+        let follows_logged = publish.qos == Qos::AtMostOnce
+            && (session.inbound.must_defer() || session.inbound.must_defer_qos0());
         if publish.retain
             && let Some(limit) = retained_limits::count(conns, key, topic, publish)
         {
@@ -183,6 +191,7 @@ impl Publisher {
         }
         let properties = without_position(&publish.properties.forward);
         let record = Record {
+            order: Default::default(),
             qos: publish.qos,
             retain: publish.retain,
             slot: 0,
@@ -202,7 +211,7 @@ impl Publisher {
         if publish.qos > Qos::AtMostOnce || publish.retain {
             self.store_with_names(conns, key, record, publish)?;
         } else if follows_logged {
-            // An earlier retained message is still on its way through the log.
+            // An earlier message waits for its intent, or a retained one of QoS 0 for its commit.
             self.defer(conns, key, DeferredPublish::qos0(&record));
         } else {
             self.publish_qos0(conns, qos0, key, &record);
@@ -326,6 +335,7 @@ impl Publisher {
             return self.defer(conns, key, deferred);
         }
         self.is_urgent |= session.inbound.note_publish(now);
+        record.order = self.number_logged(&mut session.inbound, partition);
         let number = session.inbound.push(packet_id, ack);
         let waiter = Waiter::Client { key, number };
         self.add_record(partition, flags, waiter, |batch| record.encode(batch));
@@ -340,11 +350,26 @@ impl Publisher {
         deferred: &DeferredPublish,
     ) {
         let inbound = &mut conns.known_publisher(key).inbound;
+        let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
+        let record = Record { order: self.number_logged(inbound, partition), ..record };
         let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
         let waiter = Waiter::Client { key, number };
         self.is_urgent = true;
-        let record = &deferred.record;
-        self.add_record(partition, deferred.flags, waiter, |batch| batch.extend_from_slice(record));
+
+        self.add_record(partition, deferred.flags, waiter, |batch| record.encode(batch));
+    }
+
+    #[inline]
+    fn number_logged(&mut self, inbound: &mut Inbound, partition: Partition) -> Order {
+        let (order, paths) = self.numbering.next(inbound, UsedPath::Log(partition.get()));
+        self.depend_on(partition, paths);
+        order
+    }
+
+    /// Lets the records of this turn for a partition depend on some paths.
+    #[inline]
+    pub(super) fn depend_on(&mut self, partition: Partition, paths: PathMasks) {
+        self.batches[partition.index()].paths.include(paths);
     }
 
     /// Whether no record may be added to a partition, because records from before a refusal are not settled.
@@ -392,6 +417,7 @@ impl Publisher {
         for partition in self.filled.drain(..) {
             let batch = &mut self.batches[partition.index()];
             batch.last_bytes = batch.entries[0].bytes().min(ENTRY_BYTES_MAX);
+            let paths = std::mem::take(&mut batch.paths);
             for records in batch.entries.drain(..) {
                 env.settle_times.sent(partition, records.count(), env.now.monotonic);
                 env.out.requests.push(Request::Publish(PublishBatch {
@@ -401,6 +427,7 @@ impl Publisher {
                     refusals: batch.refusals_at_first,
                     is_urgent,
                     records,
+                    paths,
                 }));
             }
         }
@@ -468,7 +495,9 @@ impl Publisher {
 
     /// Sends the acknowledgements that wait for no earlier one.
     fn acknowledge(&mut self, conns: &mut Connections, key: ConnectionKey) -> Result<(), Close> {
+        let second = conns.env.second();
         let Some(session) = conns.session(key) else { return Ok(()) };
+        session.inbound.paths.settled(second);
         let version = session.version;
         let mut refused_before_v5 = false;
         let mut acks: SmallVec<[ReadyAck; 32]> = SmallVec::new();

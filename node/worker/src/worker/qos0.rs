@@ -3,7 +3,7 @@
 //! The leader of the topic's partition is the router, wherever publisher and subscribers are. If that is this node,
 //! records go to the sessions here and, once a turn, to the other workers and nodes with subscriptions. If it is
 //! another node, they go to it through the hub, and come back as those of any publisher. On a single node everything
-//! is routed here.
+//! is routed here. A record that needs dependencies gets them from the hub, which then gives it to all workers.
 //!
 //! Invariant: a session gets the messages of one publisher and topic in the order in which they were published, also
 //! while leaders change. A term has one leader, there is one path to and from it, and a worker that has seen records of
@@ -20,15 +20,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
+use holdfast_node_base::message::{Awaits, PathMasks};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::shared_state::LeaderView;
 use holdfast_node_channel::sys_topics::Value;
+use holdfast_node_channel::{BatchOrder, ConnectionKey};
 use holdfast_node_channel::{Event, Qos0Batch, Request};
 
 use super::connections::Connections;
 use super::delivery::Delivery;
+use super::delivery::arrivals;
 use super::environment::Environment;
+use super::order::Source;
 use super::origin::{Message, Origin};
 use super::shared::Dispatcher;
 
@@ -38,23 +42,57 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// Records that wait for the end of the turn, and the terms of earlier ones.
 #[derive(Debug)]
 pub(super) struct Qos0Router {
-    /// By partition; a single node has one buffer.
-    buffers: Vec<Qos0Buffer>,
-    /// Partitions with records in their buffer.
+    /// By partition; a single node has one.
+    buffers: Vec<Qos0Buffers>,
+    /// Partitions with records in their buffers.
     filled: Vec<Partition>,
+    /// Batches for the hub. Those of a turn leave together, because they may depend on each other.
+    sealed: Vec<Request>,
+    /// Bytes that were ever left to the hub for delivery here, and those of them that the workers have got.
+    hub_bytes: u64,
+    routed_bytes: u64,
     /// Number of term changes of session groups when they were read last; `None`: never.
     terms_seen: Option<u64>,
 }
 
 /// QoS 0 records of one partition.
 #[derive(Debug, Default)]
-struct Qos0Buffer {
+struct Qos0Buffers {
     /// Highest term of a record that was routed here, or of the leader at a barrier.
     last_term: u64,
     /// Leader that the buffered records are for.
     lead: LeaderView,
+    /// Records that this worker has delivered or another node routes, and those that are left to the hub.
+    direct: Qos0Buffer,
+    through_hub: Qos0Buffer,
+}
+
+#[derive(Debug, Default)]
+struct Qos0Buffer {
     count: u32,
     bytes: Vec<u8>,
+    order: BatchOrder,
+}
+
+impl Qos0Buffer {
+    /// Returns the bytes of the record.
+    #[inline]
+    fn push(&mut self, record: &Record<'_>, paths: PathMasks) -> usize {
+        let before = self.bytes.len();
+        self.count += 1;
+        record.encode(&mut self.bytes);
+        self.order.paths.include(paths);
+        self.order.follows_unsettled |= record.order.awaits() == Awaits::Proposed;
+        self.bytes.len() - before
+    }
+}
+
+/// The connection of a record, its partition, and the paths that it depends on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Qos0Origin {
+    pub(super) key: ConnectionKey,
+    pub(super) partition: Partition,
+    pub(super) paths: PathMasks,
 }
 
 /// The partition of a record, and its leader: the router of the record.
@@ -73,36 +111,60 @@ pub(super) struct Qos0Path<'a> {
 
 impl Qos0Path<'_> {
     /// Routes a record from a client: delivers it if this node is its router, else sends it to the router.
-    pub(super) fn route(&mut self, conns: &mut Connections, record: &Record<'_>) {
-        let shared = &conns.env.context.shared;
-        if shared.is_single_node() {
-            let to = Destination { partition: Partition::new(0), lead: LeaderView::SINGLE_NODE };
-            return self.deliver_and_share(conns, record, to);
-        }
-        let partition = conns.env.context.route.partition(record.topic);
-        let lead = shared.lead(partition);
-        let to = Destination { partition, lead };
-        if lead.is_local() {
-            self.deliver_and_share(conns, record, to);
-        } else if lead.is_remote() {
-            self.router.buffer(&mut conns.env, self.dispatcher, record, to);
+    pub(super) fn route(&mut self, conns: &mut Connections, record: &Record<'_>, origin: Qos0Origin) {
+        let (shared, Qos0Origin { key, partition, paths }) = (&conns.env.context.shared, origin);
+        // On a single node all workers have got a message before its publisher is answered.
+        let (to, direct_max) = if shared.is_single_node() {
+            (Destination { partition: Partition::new(0), lead: LeaderView::SINGLE_NODE }, Awaits::Committed)
         } else {
-            conns.env.counters.dropped(Dropped::NoLeader);
+            (Destination { partition, lead: shared.lead(partition) }, Awaits::Nothing)
+        };
+        if to.lead.is_remote() {
+            self.router.buffers(&mut conns.env, self.dispatcher, to).direct.push(record, paths);
+            return;
+        }
+        if !to.lead.is_local() {
+            return conns.env.counters.dropped(Dropped::NoLeader);
+        }
+        if to.lead != LeaderView::SINGLE_NODE {
+            self.router.read_terms(&mut conns.env, self.dispatcher);
+        }
+        let needs_hub = record.order.awaits() > direct_max
+            || record.order.is_numbered()
+                && *conns.known_publisher(key).inbound.paths.routed_through() > self.router.routed_bytes;
+        if needs_hub {
+            let bytes =
+                self.router.buffers(&mut conns.env, self.dispatcher, to).through_hub.push(record, paths);
+            self.router.hub_bytes += bytes as u64;
+            *conns.known_publisher(key).inbound.paths.routed_through() = self.router.hub_bytes;
+        } else {
+            self.deliver_and_share(conns, record, to);
         }
     }
 
     fn deliver_and_share(&mut self, conns: &mut Connections, record: &Record<'_>, to: Destination) {
-        if to.lead != LeaderView::SINGLE_NODE {
-            self.router.read_terms(&mut conns.env, self.dispatcher);
-        }
         if others_subscribe(&conns.env, to) {
-            self.router.buffer(&mut conns.env, self.dispatcher, record, to);
+            self.router
+                .buffers(&mut conns.env, self.dispatcher, to)
+                .direct
+                .push(record, PathMasks::default());
         }
         if !self.delivery.subscriptions.wants_qos0() {
             return;
         }
         let buffer = &mut self.router.buffers[to.partition.index()];
         buffer.last_term = buffer.last_term.max(to.lead.term());
+        if self.delivery.order.has_publisher(record.publisher) {
+            let (mut bytes, terms) = (Vec::new(), Arc::clone(self.dispatcher.router_terms()));
+            record.encode(&mut bytes);
+            let source = Source::Qos0 {
+                records: bytes.into(),
+                dependencies: Bytes::new(),
+                stamp: conns.env.now.wall,
+                terms,
+            };
+            return arrivals::receive_qos0(conns, self.delivery, self.dispatcher, &source);
+        }
         let origin = Origin::Qos0 { stamp: conns.env.now.wall };
         let times = if Fault::LiveTwice.is_in(conns.env.settings.fault) { 2 } else { 1 };
         for _ in 0..times {
@@ -119,17 +181,13 @@ impl Qos0Path<'_> {
             return env.counters.dropped_some(Dropped::LeaderMoved, batch.count);
         }
         buffer.last_term = batch.lead.term();
-        let own_terms = self.dispatcher.set_router_terms(Arc::clone(&batch.terms));
-        let (mut rest, mut topic) = (&batch.bytes[..], "");
-        // The bytes of another node may be anything.
-        while let Some((record, more)) = Record::decode_after(rest, topic) {
-            (rest, topic) = (more, record.topic);
-            if let Some(expiry) = conns.env.expiry_left(&record, batch.stamp) {
-                let origin = Origin::Qos0 { stamp: batch.stamp };
-                self.delivery.deliver(conns, self.dispatcher, Message { record: &record, expiry, origin });
-            }
-        }
-        self.dispatcher.set_router_terms(own_terms);
+        let Qos0Batch { bytes: records, stamp, terms, order, .. } = batch.clone();
+        arrivals::receive_qos0(
+            conns,
+            self.delivery,
+            self.dispatcher,
+            &Source::Qos0 { records, dependencies: order.dependencies, stamp, terms },
+        );
     }
 
     /// Delivers new values of the `$SYS` topics to the sessions of this worker, and to the members of the shared
@@ -151,8 +209,15 @@ impl Qos0Router {
         let context = &env.context;
         let count = if context.shared.is_single_node() { 1 } else { usize::from(context.route.partitions()) };
         let mut buffers = Vec::new();
-        buffers.resize_with(count, Qos0Buffer::default);
-        Self { buffers, filled: Vec::new(), terms_seen: None }
+        buffers.resize_with(count, Qos0Buffers::default);
+        Self {
+            buffers,
+            filled: Vec::new(),
+            terms_seen: None,
+            sealed: Vec::new(),
+            hub_bytes: 0,
+            routed_bytes: 0,
+        }
     }
 
     /// Drops the records of former leaders from now on. After a barrier the leader table has the confirmed terms.
@@ -169,51 +234,72 @@ impl Qos0Router {
     fn read_terms(&mut self, env: &mut Environment, dispatcher: &mut Dispatcher) {
         if self.terms_seen != Some(env.context.shared.terms_changed()) {
             // The buffered records were dispatched under the old terms.
-            self.flush(env, dispatcher);
+            self.seal_all(env, dispatcher);
             self.terms_seen = Some(env.context.shared.terms_changed());
             dispatcher.set_router_terms(env.context.shared.terms());
         }
     }
 
-    /// Buffers a record for the other workers and nodes.
-    fn buffer(
+    /// The buffers for the next record of a partition.
+    #[inline]
+    fn buffers(
         &mut self,
         env: &mut Environment,
         dispatcher: &Dispatcher,
-        record: &Record<'_>,
-        to: Destination,
-    ) {
-        let Destination { partition, lead } = to;
-        let buffer = &self.buffers[partition.index()];
-        if buffer.count > 0 && (buffer.lead != lead || buffer.bytes.len() >= BATCH_BYTES) {
-            self.send(env, dispatcher, partition);
-        }
-        let buffer = &mut self.buffers[partition.index()];
-        if buffer.count == 0 {
-            buffer.lead = lead;
+        Destination { partition, lead }: Destination,
+    ) -> &mut Qos0Buffers {
+        let buffers = &self.buffers[partition.index()];
+        let bytes = buffers.direct.bytes.len() + buffers.through_hub.bytes.len();
+        if bytes == 0 {
             self.filled.push(partition);
+        } else if buffers.lead != lead || bytes >= BATCH_BYTES {
+            self.seal(env, dispatcher, partition);
         }
-        buffer.count += 1;
-        record.encode(&mut buffer.bytes);
+        let buffers = &mut self.buffers[partition.index()];
+        buffers.lead = lead;
+        buffers
+    }
+
+    /// The workers have got so many of the bytes that were left to the hub.
+    pub(super) fn routed(&mut self, bytes: usize) {
+        self.routed_bytes += bytes as u64;
+    }
+
+    /// The bytes that they have not got.
+    pub(super) fn unrouted_bytes(&self) -> usize {
+        (self.hub_bytes - self.routed_bytes) as usize
     }
 
     /// End of turn: sends all buffered records.
     pub(super) fn flush(&mut self, env: &mut Environment, dispatcher: &Dispatcher) {
+        self.seal_all(env, dispatcher);
+        env.out.requests.append(&mut self.sealed);
+    }
+
+    fn seal_all(&mut self, env: &mut Environment, dispatcher: &Dispatcher) {
         while let Some(partition) = self.filled.pop() {
-            self.send(env, dispatcher, partition);
+            self.seal(env, dispatcher, partition);
         }
     }
 
-    fn send(&mut self, env: &mut Environment, dispatcher: &Dispatcher, partition: Partition) {
-        let buffer = &mut self.buffers[partition.index()];
-        let count = std::mem::take(&mut buffer.count);
-        if count == 0 {
-            return;
+    fn seal(&mut self, env: &mut Environment, dispatcher: &Dispatcher, partition: Partition) {
+        let Qos0Buffers { lead, ref mut direct, ref mut through_hub, .. } = self.buffers[partition.index()];
+        let [direct, through_hub] = [direct, through_hub].map(|buffer| {
+            (buffer.count > 0).then(|| {
+                let Qos0Buffer { count, bytes, order } = std::mem::take(buffer);
+                let terms =
+                    if lead.is_local() { Arc::clone(dispatcher.router_terms()) } else { Arc::default() };
+                Qos0Batch { partition, lead, count, bytes: bytes.into(), stamp: env.now.wall, terms, order }
+            })
+        });
+        if let Some(batch) = direct {
+            self.send(env, batch);
         }
-        let (lead, bytes) = (buffer.lead, Bytes::from(std::mem::take(&mut buffer.bytes)));
-        let routed_here = lead.is_local();
-        let terms = if routed_here { Arc::clone(dispatcher.router_terms()) } else { Arc::default() };
-        let batch = Qos0Batch { partition, lead, count, bytes, stamp: env.now.wall, terms };
+        self.sealed.extend(through_hub.map(|batch| Request::RouteQos0(env.context.worker, batch)));
+    }
+
+    fn send(&mut self, env: &mut Environment, batch: Qos0Batch) {
+        let (Qos0Batch { partition, lead, count, .. }, routed_here) = (&batch, batch.lead.is_local());
         let (context, shared) = (&env.context, &env.context.shared);
         for worker in 0..if routed_here { context.workers } else { 0 } {
             if worker != context.worker && shared.is_subscribed(worker) {
@@ -221,11 +307,11 @@ impl Qos0Router {
                 env.out.peers[worker as usize].push(Event::Qos0(batch.clone()));
             }
         }
-        if !routed_here || shared.has_remote_interest(partition, lead) {
+        if !routed_here || shared.has_remote_interest(*partition, *lead) {
             if shared.try_add_hub_bytes(batch.bytes.len()) {
-                env.out.requests.push(Request::Qos0(batch));
+                self.sealed.push(Request::Qos0(batch));
             } else {
-                env.counters.dropped_some(Dropped::QueueFull, count);
+                env.counters.dropped_some(Dropped::QueueFull, *count);
             }
         }
     }
@@ -249,8 +335,15 @@ mod tests {
         let mut dispatcher = Dispatcher::new(1);
         let mut receive = |term| {
             let (partition, lead) = (Partition::new(0), LeaderView::remote(term));
-            let batch =
-                Qos0Batch { partition, lead, count: 1, bytes: Bytes::new(), stamp: 0, terms: Arc::default() };
+            let batch = Qos0Batch {
+                order: Default::default(),
+                partition,
+                lead,
+                count: 1,
+                bytes: Bytes::new(),
+                stamp: 0,
+                terms: Arc::default(),
+            };
             let mut path =
                 Qos0Path { router: &mut router, delivery: &mut delivery, dispatcher: &mut dispatcher };
             path.receive(&mut conns, &batch);

@@ -3,6 +3,7 @@
 use holdfast_codec::Limits;
 use holdfast_node_base::events::EventKinds;
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::strategy::SharedStrategies;
 
 /// Settings of a worker.
 #[derive(Clone, Debug)]
@@ -25,6 +26,9 @@ pub struct Settings {
     pub keep_alive_max: u16,
     /// Largest Session Expiry Interval, seconds.
     pub session_expiry_max: u32,
+    /// How shared subscriptions choose their members.
+    #[doc(hidden)]
+    pub shared_strategies: SharedStrategies,
     /// Messages of QoS 1 and 2 in flight to a client at most.
     pub inflight_max: u16,
     /// Bytes that wait for a socket before QoS 0 messages to it are queued and others wait in the log.
@@ -76,6 +80,7 @@ impl Default for Settings {
             topic_alias_out_max: 0,
             keep_alive_max: 0,
             session_expiry_max: u32::MAX,
+            shared_strategies: SharedStrategies::default(),
             inflight_max: u16::MAX,
             out_bytes_max: 1 << 20,
             queued_qos0_bytes_max: 0,

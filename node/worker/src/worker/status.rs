@@ -82,7 +82,12 @@ pub(super) fn find_slow_consumers(conns: &mut Connections, tails: &Tails, search
 
 /// Messages after the cursor of a session, whether they match or not.
 fn behind(session: &Session, tails: &Tails) -> u64 {
-    session.outbound.lags.iter().map(|lag| messages_between(lag.next, tails.next(lag.partition))).sum()
+    session
+        .outbound
+        .lags
+        .iter()
+        .map(|lag| messages_between(lag.next, tails.next(lag.partition)) + u64::from(lag.loaded))
+        .sum()
 }
 
 fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<ConnectionStatus> {

@@ -34,6 +34,8 @@ pub(super) struct SubscriptionIndex {
     /// Place of the last topic in the cache. Messages often repeat it, and a comparison is cheaper than a hash.
     last: usize,
     found: Vec<u64>,
+    /// Number of changes of rights.
+    forgotten: u64,
 }
 
 struct Cached {
@@ -47,10 +49,12 @@ pub(super) struct Matches {
     pub(super) receivers: Rc<[Receiver]>,
     /// The sessions of a broadcast. `receivers` has only shared subscriptions then.
     pub(super) broadcast: Option<SlotSet>,
+    /// The [`SubscriptionIndex::version`] for which they hold.
+    pub(super) version: u64,
 }
 
 /// Slots among which some sessions are.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum SlotSet {
     Listed(Vec<u32>),
     Below(u32),
@@ -152,6 +156,13 @@ impl SubscriptionIndex {
     /// Forgets all receivers in the cache.
     pub(super) fn forget_receivers(&mut self) {
         self.cache.clear();
+        self.forgotten += 1;
+    }
+
+    /// Rises whenever the receivers of a topic may change.
+    #[inline]
+    pub(super) fn version(&self) -> u64 {
+        self.trie.version() + self.forgotten
     }
 
     /// Number of sessions and shared subscriptions that match a topic, among those for which `counts` holds. `budget` is the number
@@ -183,8 +194,11 @@ impl SubscriptionIndex {
     #[inline]
     fn cached(&self, at: usize, topic: &str) -> Option<Matches> {
         let cached = self.cache.get(at)?.as_ref()?;
-        (cached.version == self.trie.version() && is_same(&cached.topic, topic))
-            .then(|| Matches { receivers: Rc::clone(&cached.receivers), broadcast: None })
+        (cached.version == self.trie.version() && is_same(&cached.topic, topic)).then(|| Matches {
+            receivers: Rc::clone(&cached.receivers),
+            broadcast: None,
+            version: self.version(),
+        })
     }
 
     #[inline(never)]
@@ -211,7 +225,11 @@ impl SubscriptionIndex {
                 )
             };
             self.found.retain(|value| value & SHARE != 0);
-            return Matches { receivers: merge(&self.found, topic, conns).into(), broadcast: Some(slots) };
+            return Matches {
+                receivers: merge(&self.found, topic, conns).into(),
+                broadcast: Some(slots),
+                version: self.version(),
+            };
         }
         self.found.sort_unstable();
         let receivers: Rc<[Receiver]> = merge(&self.found, topic, conns).into();
@@ -219,7 +237,7 @@ impl SubscriptionIndex {
             self.cache.resize_with(CACHE_ENTRIES, || None);
         }
         self.cache[at] = Some(Cached { topic: topic.into(), version, receivers: Rc::clone(&receivers) });
-        Matches { receivers, broadcast: None }
+        Matches { receivers, broadcast: None, version: self.version() }
     }
 }
 

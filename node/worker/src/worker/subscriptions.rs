@@ -54,6 +54,12 @@ impl LocalSubscriptions {
         self.index.receivers(topic, conns)
     }
 
+    /// Rises whenever the receivers of a topic may change.
+    #[inline]
+    pub(super) fn version(&self) -> u64 {
+        self.index.version()
+    }
+
     /// As [`SubscriptionIndex::count`].
     pub(super) fn count(&mut self, topic: &str, first_watcher: u32, budget: &mut usize) -> Option<u64> {
         self.index.count(topic, first_watcher, budget)

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use holdfast_log::Entry;
 use holdfast_node_base::routing::Partition;
 
+use super::origin::LogPosition;
 use crate::session::Lag;
 
 /// Tails of all partitions.
@@ -82,6 +83,11 @@ impl Tails {
     /// The next offset of each partition.
     pub(super) fn all_next(&self) -> Vec<u64> {
         self.partitions.iter().map(|tail| tail.next).collect()
+    }
+
+    /// The next offsets of the partitions in which a reader lags.
+    pub(super) fn ends_of(&self, lags: &[Lag]) -> Vec<LogPosition> {
+        lags.iter().map(|lag| LogPosition::new(lag.partition, self.next(lag.partition))).collect()
     }
 
     /// Adds the next entry of a partition.

@@ -10,6 +10,8 @@
 //! A QoS 0 message waits for the records that its leader has fed before it, so it does not overtake a retained one.
 //! With a local replica it waits only for retained QoS 0 records, and is delivered without them if the replica lags too far.
 
+pub(crate) mod rounds;
+pub(crate) mod path_progress;
 mod sink;
 mod source;
 #[cfg(test)]
@@ -23,6 +25,7 @@ use std::time::Duration;
 use holdfast_cluster::link::Lane;
 use holdfast_log::{Entry, GroupId, NodeId, Offset};
 use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::Via;
 use holdfast_node_base::message::records;
 use holdfast_node_base::metrics::Direction;
 use holdfast_node_base::routing::{Cover, Partition, Routing};
@@ -61,6 +64,8 @@ pub(crate) struct PartitionFeeds {
     pub(crate) sinks: Vec<FeedSink>,
     sources: FeedSources,
     qos0: Qos0Exchange,
+    round: Vec<rounds::RoundBatch>,
+    paths: path_progress::PathProgress,
     /// Partitions whose leader or source may have to change.
     changed: BTreeSet<Partition>,
     /// Time at which all partitions count as changed.
@@ -80,6 +85,8 @@ impl PartitionFeeds {
             sinks: route.all_partitions().map(FeedSink::new).collect(),
             sources: FeedSources::default(),
             qos0: Qos0Exchange::new(shared),
+            round: Vec::new(),
+            paths: path_progress::PathProgress::default(),
             changed: BTreeSet::new(),
             check_at: Duration::ZERO,
         }
@@ -149,16 +156,6 @@ impl PartitionFeeds {
         self.sources.report_soon(partition, node);
     }
 
-    /// Forwards QoS 0 messages of a worker. Where this node leads, the worker has already served the workers here.
-    pub(crate) fn forward_qos0(&mut self, batch: Qos0Batch, groups: &Groups, peers: &mut Peers) {
-        groups.leaders.shared().remove_hub_bytes(batch.bytes.len());
-        if batch.lead.is_local() {
-            self.forward_to_interested(&batch, groups, peers);
-        } else {
-            self.qos0.forward_to_leader(batch, &groups.leaders, peers);
-        }
-    }
-
     fn forward_to_interested(&mut self, batch: &Qos0Batch, groups: &Groups, peers: &mut Peers) {
         let Qos0Batch { partition, lead, stamp, .. } = *batch;
         for selected in self.remote.select(partition, lead.term(), &batch.bytes) {
@@ -167,7 +164,13 @@ impl PartitionFeeds {
             let routed = peer_message::Qos0Batch::new(partition, lead, selected.count, selected.records);
             self.qos0.forward(
                 selected.node,
-                peer_message::Qos0Batch { stamp, terms, after, ..routed },
+                peer_message::Qos0Batch {
+                    stamp,
+                    terms,
+                    after,
+                    dependencies: batch.order.dependencies.clone(),
+                    ..routed
+                },
                 peers,
             );
         }
@@ -266,13 +269,8 @@ impl PartitionLogs for Groups {
 }
 
 /// Handles a message of a node, which may be this one.
-pub(crate) fn receive(
-    groups: &Groups,
-    workers: &mut WorkerQueues,
-    feeds: &mut PartitionFeeds,
-    from: NodeId,
-    message: FeedMessage,
-) {
+pub(crate) fn receive(hub: &mut Hub, from: NodeId, message: FeedMessage) {
+    let Hub { feeds, groups, workers, clock, .. } = hub;
     match message.kind {
         Some(FeedMessageKind::Update(update)) => {
             feeds.updates.push_back((from, update));
@@ -280,6 +278,10 @@ pub(crate) fn receive(
         }
         Some(FeedMessageKind::Acknowledged(version)) => feeds.local.acknowledged(from, version),
         Some(FeedMessageKind::Batches(frame)) => feeds.receive_batches(from, frame.batches, workers),
+        Some(FeedMessageKind::Await(frame)) => {
+            feeds.paths.receive_questions(from, &frame.marks, clock.monotonic())
+        }
+        Some(FeedMessageKind::Applied(frame)) => path_progress::receive_answers(hub, &frame.marks),
         None => {}
     }
 }
@@ -288,6 +290,7 @@ pub(crate) fn receive(
 pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos0Batches) {
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let now = clock.now();
+    let is_awaited = frame.batches.iter().any(|batch| !batch.dependencies.is_empty());
     for batch in frame.batches {
         peers.traffic.forwarded(Direction::In, batch.count);
         let Some(partition) = groups.route.numbered(batch.partition) else {
@@ -310,10 +313,17 @@ pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos
             feeds.qos0.deliver(&batch, workers);
         }
     }
+    for (path, point) in frame.marks.iter().filter_map(|mark| Some((mark.path()?, mark.point()))) {
+        if path.via == Via::Router(groups.node.get()) {
+            feeds.qos0.mark_forwards(path, point);
+        }
+        feeds.paths.round_ended(path, point, feeds.qos0.deferred_count(), is_awaited);
+    }
 }
 
 /// Sends QoS 0 messages and changes of interest. They wait for no commit.
 pub(crate) fn send_unlogged(hub: &mut Hub) {
+    rounds::finish(hub);
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let now = clock.monotonic();
     feeds.qos0.flush(peers);
@@ -359,6 +369,9 @@ pub(crate) fn send_batches(hub: &mut Hub) {
     if has_more || got_room || !feeds.changed.is_empty() {
         workers.wake_hub();
     }
+    path_progress::answer_nodes(hub, now);
+    path_progress::answer_workers(hub, now);
+    path_progress::ask_nodes(hub, now);
 }
 
 fn send(peers: &mut Peers, to: NodeId, lane: Lane, kind: FeedMessageKind) -> bool {

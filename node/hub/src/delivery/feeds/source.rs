@@ -345,7 +345,7 @@ fn select(
             record.encode(&mut last.payload);
         }
     }
-    let stamp = entry.stamp.get();
-    let finish = |ExcerptBuilder { base, payload, .. }| Excerpt { base, stamp, payload: payload.into() };
+
+    let finish = |ExcerptBuilder { base, payload, .. }| Excerpt::of_entry(entry, base, payload);
     selected.into_iter().map(|(node, builders)| (node, builders.into_iter().map(finish).collect())).collect()
 }

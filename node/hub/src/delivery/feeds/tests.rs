@@ -69,7 +69,12 @@ impl Scenario {
     fn publish(&mut self, topics: &[&str], bytes: usize) -> Arc<Entry> {
         let mut payload = vec![0];
         topics.iter().for_each(|topic| Record::sample(topic, &vec![7; bytes]).encode(&mut payload));
-        let excerpt = Excerpt { base: self.log.end(PARTITION), stamp: 0, payload: payload.into() };
+        let excerpt = Excerpt {
+            base: self.log.end(PARTITION),
+            stamp: 0,
+            payload: payload.into(),
+            proposer: Vec::new(),
+        };
         let entry = excerpt.into_entry(PARTITION.group()).unwrap();
         self.log.entries.push(Arc::clone(&entry));
         for (interest, sources) in &mut self.replicas {

@@ -1,10 +1,13 @@
 //! Operations of a session group's log: one [`Ops`] per entry, applied in order.
 
 mod subscription_change;
+mod share_window;
 
 pub use super::watermarks::Watermark;
+pub use share_window::{Assignment, ShareWindow};
 pub use subscription_change::{ChangeSubscription, SubscriptionChange, SubscriptionOutcome};
 
+use super::order::WillOrder;
 use super::record::{
     Intent, Owner, PendingRetained, Position, Subscription, TargetSession, WantedEvents, Will, Window,
 };
@@ -211,6 +214,9 @@ pub struct Detach {
     /// The event `disconnected`, if it is wanted.
     #[prost(message, optional, boxed, tag = "6")]
     pub event: Option<Box<DetachEvent>>,
+    /// For the will, if the connection has published lately.
+    #[prost(message, optional, boxed, tag = "7")]
+    pub will_order: Option<Box<WillOrder>>,
 }
 
 /// Values of the event `disconnected` that only the node of the connection knows.
@@ -443,43 +449,6 @@ pub struct RequestNumber {
     /// Number of the request in its connection; 0: from the start.
     #[prost(uint64, tag = "2")]
     pub number: u64,
-}
-
-/// A message of a shared subscription that is not finished.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Assignment {
-    /// Partition.
-    #[prost(uint32, tag = "1")]
-    pub partition: u32,
-    /// Offset.
-    #[prost(uint64, tag = "2")]
-    pub offset: u64,
-    /// Client id of the member that the message is bound to, at QoS 2. Empty: any member can get it.
-    #[prost(string, tag = "3")]
-    pub client_id: String,
-    /// Incarnation of that session.
-    #[prost(uint64, tag = "4")]
-    pub incarnation: u64,
-}
-
-/// Cursor and assignments of a shared subscription.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct ShareWindow {
-    /// `$share/name/filter`.
-    #[prost(string, tag = "1")]
-    pub share: String,
-    /// Next offset to dispatch, for each partition that the filter covers.
-    #[prost(message, repeated, tag = "2")]
-    pub next: Vec<Position>,
-    /// Unfinished messages, most of them below `next`.
-    #[prost(message, repeated, tag = "3")]
-    pub assignments: Vec<Assignment>,
-    /// Term in which the dispatcher's node leads the group. The window counts only in entries of that term.
-    #[prost(uint64, tag = "4")]
-    pub term: u64,
-    /// In an operation: `next` has only the positions that have changed.
-    #[prost(bool, tag = "5")]
-    pub changes_only: bool,
 }
 
 impl Kind {

@@ -28,6 +28,7 @@ fn offsets(x: u8) -> Vec<u64> {
 fn window(x: u8, y: u8) -> Window {
     let next = u64::from(y);
     let own = Window {
+        ahead: Vec::new(),
         follows_tail: false,
         next: positions(&offsets(y)),
         flights: (0..u32::from(x % 3)).map(|id| flight(id + 1, 0, u64::from(id))).collect(),
@@ -80,14 +81,7 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
                 .then(|| Box::new(WantedEvents { connected: true, disconnected: true, user: None })),
             ..Attach::default()
         }),
-        4..=5 => Kind::Detach(Detach {
-            client_id,
-            epoch,
-            discard_will: x % 4 == 3,
-            expiry: (y % 4 == 3).then_some(u32::from(x % 3)),
-            window: (y > 127).then(|| window(x, y)),
-            event: (x > 127).then(Box::default),
-        }),
+        4..=5 => Kind::Detach(detach(client_id, epoch, x, y)),
         6..=8 => Kind::Subscribe(Subscribe {
             client_id,
             epoch,
@@ -123,11 +117,23 @@ fn operation(machine: &Sessions, (what, who, x, y): Step) -> Option<Kind> {
         20 => Kind::ShareLeave(ShareLeave { share, client_id, at }),
         21 => {
             let assignments = vec![Assignment { partition: 0, offset: u64::from(y), client_id, incarnation }];
-            let (next, changes_only) = (positions(&[9]), x > 127);
-            Kind::ShareWindow(ShareWindow { share, next, assignments, term: 1, changes_only })
+            let (next, changes_only, ahead) = (positions(&[9]), x > 127, Vec::new());
+            Kind::ShareWindow(ShareWindow { share, next, assignments, term: 1, changes_only, ahead })
         }
         _ => return None,
     })
+}
+
+fn detach(client_id: String, epoch: u64, x: u8, y: u8) -> Detach {
+    Detach {
+        client_id,
+        epoch,
+        discard_will: x % 4 == 3,
+        expiry: (y % 4 == 3).then_some(u32::from(x % 3)),
+        window: (y > 127).then(|| window(x, y)),
+        event: (x > 127).then(Box::default),
+        will_order: (x > 99).then(Box::default),
+    }
 }
 
 fn run(world: &mut World, stamp: u64, step: Step) -> Option<Outcome> {

@@ -12,6 +12,7 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, ReadAnswer, ReadRequest};
 
 use super::catch_up::CatchUp;
+use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
 use crate::session::{Flight, Session};
 use crate::worker::connections::Connections;
@@ -74,8 +75,8 @@ impl CatchUp {
         }
     }
 
-    /// Sends assigned messages as far as there is room and they are here; in order within each partition. Returns false
-    /// if there is no room.
+    /// Sends assigned messages as far as there is room and they are here; in order within each partition, and with a key
+    /// across them. Returns false if there is no room.
     pub(super) fn send_assigned(
         &mut self,
         conns: &mut Connections,
@@ -86,6 +87,8 @@ impl CatchUp {
         let mut missing: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
         let mut at = 0;
         let mut room = true;
+        // Whether an earlier message of a subscription with a key is not here.
+        let mut is_key_blocked = false;
         while room {
             let Some(session) = conns.session_at(slot) else { break };
             let Some(mut assign) = session.outbound.assigned.remove(at) else { break };
@@ -104,11 +107,14 @@ impl CatchUp {
                 None => Availability::Here,
             };
             if let Availability::Here = available {
-                room = send_assignment(conns, delivery, slot, &assign) == Offer::Done;
-                if room {
-                    continue;
+                if !(assign.is_keyed && is_key_blocked) {
+                    room = send_assignment(conns, delivery, slot, &assign) == Offer::Done;
+                    if room {
+                        continue;
+                    }
                 }
             } else {
+                is_key_blocked |= assign.is_keyed;
                 let LogPosition { partition, offset } = position.expect("QoS 0 messages are here");
                 blocked.push(partition);
                 if let Availability::OnDisk = available {
@@ -229,6 +235,11 @@ fn send_assignment(conns: &mut Connections, delivery: &mut Delivery, slot: u32, 
         }
     };
     let Some(record) = found.next() else { return Offer::Done };
+    if assign.is_keyed
+        && conns.session_at(slot).is_some_and(|session| follows_unwritten(session, &receiver, &record))
+    {
+        return Offer::Full;
+    }
     // A client that loses the right leaves the shared subscription, and its dispatcher assigns the message again.
     receiver.authorized = conns.session_at(slot).and_then(|session| session.client.authorize(record.topic));
     // `a/#` also matches `a`, which a mount point or a pattern may exclude. Unfinished, it would fill the window of the member.

@@ -4,13 +4,17 @@
 //! broadcasts that it lacks. So it sees everything in the order in which the worker got it.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use holdfast_log::Entry;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::{ConnectionKey, Event};
 
+use super::Audience;
 use super::Delivery;
+use super::backlogs::{self, LagStart};
 use crate::worker::connections::Connections;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
 use crate::worker::subscription_index::{SlotSet, live_receiver};
@@ -28,7 +32,7 @@ pub(in crate::worker) struct Broadcasts(VecDeque<Broadcast>);
 #[derive(Debug)]
 struct Broadcast {
     number: u64,
-    content: Content,
+    content: Rc<Content>,
     /// Slots that no step has reached.
     slots: SlotSet,
 }
@@ -39,6 +43,7 @@ enum Content {
         record: Vec<u8>,
         expiry: Option<u32>,
         source: Source,
+        audience: Audience,
     },
     /// The feed has skipped the offsets from here on: the sessions that follow it read them from the log.
     Gap(LogPosition),
@@ -57,18 +62,24 @@ impl Broadcasts {
 
     /// The first offset of a partition that some session has neither got nor noted as its lag.
     pub(in crate::worker) fn first_open(&self, partition: u32) -> Option<u64> {
-        self.0.iter().find_map(|broadcast| match broadcast.content {
-            Content::Gap(at) | Content::Message { source: Source::Log(at, _), .. }
-                if u32::from(at.partition) == partition =>
-            {
-                Some(at.offset)
-            }
-            _ => None,
+        self.after(0)
+            .map(LagStart::position)
+            .filter(|at| u32::from(at.partition) == partition)
+            .map(|at| at.offset)
+            .min()
+    }
+
+    /// The stored records and gaps that follow the broadcast with this number.
+    pub(super) fn after(&self, number: u64) -> impl Iterator<Item = LagStart> {
+        self.0.iter().filter(move |one| one.number > number).filter_map(|one| match *one.content {
+            Content::Gap(at) => Some(LagStart::Gap(at)),
+            Content::Message { source: Source::Log(at, _), .. } => Some(LagStart::Record(at)),
+            Content::Message { .. } => None,
         })
     }
 
     fn is_over_limit(&self) -> bool {
-        let bytes = |one: &Broadcast| match (&one.content, &one.slots) {
+        let bytes = |one: &Broadcast| match (&*one.content, &one.slots) {
             (Content::Message { record, .. }, SlotSet::Listed(slots)) => record.len() + size_of_val(&**slots),
             (Content::Message { record, .. }, SlotSet::Below(_)) => record.len(),
             _ => 0,
@@ -83,6 +94,7 @@ pub(super) fn add_message(
     delivery: &mut Delivery,
     message: Message<'_>,
     slots: SlotSet,
+    audience: Audience,
 ) {
     let mut record = Vec::new();
     message.record.encode(&mut record);
@@ -91,7 +103,7 @@ pub(super) fn add_message(
         Origin::Log(LogRecord { position, entry }) => Source::Log(position, Arc::clone(entry)),
     };
 
-    add(conns, delivery, Content::Message { record, expiry: message.expiry, source }, slots);
+    add(conns, delivery, Content::Message { record, expiry: message.expiry, source, audience }, slots);
 }
 
 /// Begins to tell all sessions of a gap.
@@ -104,7 +116,11 @@ pub(super) fn add_gap(conns: &mut Connections, delivery: &mut Delivery, from: Lo
 
 fn add(conns: &mut Connections, delivery: &mut Delivery, content: Content, slots: SlotSet) {
     conns.index.newest.broadcast += 1;
-    delivery.broadcasts.0.push_back(Broadcast { number: conns.index.newest.broadcast, content, slots });
+    delivery.broadcasts.0.push_back(Broadcast {
+        number: conns.index.newest.broadcast,
+        content: Rc::new(content),
+        slots,
+    });
     while delivery.broadcasts.is_over_limit() {
         continue_oldest(conns, delivery, conns.env.step, 1);
     }
@@ -153,30 +169,33 @@ pub(in crate::worker) fn settle(conns: &mut Connections, delivery: &mut Delivery
 }
 
 fn settle_all(conns: &mut Connections, delivery: &mut Delivery, slots: &[u32], broadcasts: usize) -> usize {
-    let (open, mut lacked) = (std::mem::take(&mut delivery.broadcasts), 0);
+    let mut lacked = 0;
     let followed = slots
         .iter()
         .filter_map(|slot| Some(conns.at(*slot)?.peer.followed.broadcast))
         .min()
         .unwrap_or(u64::MAX);
-    for broadcast in open.0.iter().take(broadcasts).filter(|one| one.number > followed) {
+    let open = &delivery.broadcasts.0;
+    for at in open.partition_point(|one| one.number <= followed)..open.len().min(broadcasts) {
+        let broadcast = &delivery.broadcasts.0[at];
         let lacks = |slot: &u32| {
             let conn = conns.at(*slot).filter(|conn| conn.peer.followed.broadcast < broadcast.number);
             conn.map(|conn| conn.peer.followed.broadcast = broadcast.number).is_some()
         };
         let slots: Vec<u32> = slots.iter().copied().filter(lacks).collect();
         lacked += slots.len();
-        give(conns, delivery, &broadcast.content, &slots);
+        let content = Rc::clone(&broadcast.content);
+        give(conns, delivery, &content, &slots);
     }
-    delivery.broadcasts = open;
+
     lacked
 }
 
 fn give(conns: &mut Connections, delivery: &mut Delivery, content: &Content, slots: &[u32]) {
-    let (record, expiry, source) = match content {
-        Content::Gap(from) => return slots.iter().for_each(|slot| start_lag(conns, *slot, *from)),
-        Content::Message { record, expiry, source } => {
-            (Record::decode(record).expect("it was encoded here").0, *expiry, source)
+    let (record, expiry, source, audience) = match content {
+        Content::Gap(from) => return slots.iter().for_each(|slot| start_lag(conns, delivery, *slot, *from)),
+        Content::Message { record, expiry, source, audience } => {
+            (Record::decode(record).expect("it was encoded here").0, *expiry, source, *audience)
         }
     };
     let origin = match *source {
@@ -185,18 +204,24 @@ fn give(conns: &mut Connections, delivery: &mut Delivery, content: &Content, slo
     };
     delivery.encoded.clear();
     for slot in slots {
-        if let Some(receiver) =
-            conns.session_at(*slot).and_then(|session| live_receiver(session, *slot, record.topic))
+        if (audience == Audience::All || audience == delivery.audience_of_session(conns, *slot))
+            && let Some(receiver) =
+                conns.session_at(*slot).and_then(|session| live_receiver(session, *slot, record.topic))
         {
             delivery.deliver_to(conns, &receiver, Message { record: &record, expiry, origin });
         }
     }
 }
 
-fn start_lag(conns: &mut Connections, slot: u32, LogPosition { partition, offset }: LogPosition) {
+fn start_lag(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    slot: u32,
+    LogPosition { partition, offset }: LogPosition,
+) {
     let follows = conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition));
     if follows && reads(conns, slot, Partition::new(partition)) {
-        conns.start_lag(slot, partition, offset);
+        backlogs::start_lag(conns, delivery, slot, LagStart::Gap(LogPosition { partition, offset }));
         conns
             .session_at(slot)
             .and_then(|session| session.outbound.lag(partition))
@@ -211,4 +236,21 @@ pub(super) fn reads(conns: &mut Connections, slot: u32, partition: Partition) ->
     let route = conns.env.context.route;
     let Some(session) = conns.session_at(slot) else { return false };
     session.plain_subscriptions().any(|subscription| route.covers(subscription.plain()).contains(partition))
+}
+
+/// The connection whose subscriptions, positions or output an event may use.
+pub(in crate::worker) fn session_of(event: &Event) -> Option<ConnectionKey> {
+    match event {
+        Event::OpCommitted { connection, .. }
+        | Event::BarrierPassed { connection, .. }
+        | Event::BarrierFailed { connection, .. }
+        | Event::CloseConnection { connection, .. }
+        | Event::ShareJoined { connection, .. }
+        | Event::ChangeSubscription(connection, _) => Some(*connection),
+        Event::Retained(page) => Some(page.connection),
+        Event::Replay(page) => Some(page.connection),
+        Event::Read(answer) => answer.connection,
+        Event::Assign(assign) => Some(assign.connection),
+        _ => None,
+    }
 }

@@ -11,8 +11,10 @@ use holdfast_node_channel::{ConnectionKey, ReplayPage, ReplayRequest, RetainedHi
 use holdfast_node_state::session::record::Positions;
 
 use super::Delivery;
+use super::backlogs::{LagStart, start_lag};
 use crate::worker::close::Close;
 use crate::worker::connections::Connections;
+use crate::worker::origin::LogPosition;
 use crate::worker::refusals;
 
 /// Messages of one page. Many clients may replay at once and read slowly, and each has a page in memory.
@@ -23,7 +25,7 @@ const PAGE_BYTES: usize = 32 * 1024;
 const PAGE_READ_BYTES: u64 = 4 << 20;
 
 /// Lets a session lag in all partitions of the subscriptions for which the log is replayed.
-pub(in crate::worker) fn hold_newer_messages(conns: &mut Connections, delivery: &Delivery, slot: u32) {
+pub(in crate::worker) fn hold_newer_messages(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
     let route = conns.env.context.route;
     let Some(session) = conns.session_at(slot) else { return };
     let covers: Vec<_> = session
@@ -34,7 +36,8 @@ pub(in crate::worker) fn hold_newer_messages(conns: &mut Connections, delivery: 
         let is_covered = covers.iter().any(|cover| cover.contains(Partition::new(partition)));
         if is_covered && conns.session_at(slot).is_some_and(|session| !session.outbound.is_lagging(partition))
         {
-            conns.start_lag(slot, partition, delivery.tails.next(partition));
+            let tail = LogPosition::new(partition, delivery.tails.next(partition));
+            start_lag(conns, delivery, slot, LagStart::Gap(tail));
         }
     }
 }

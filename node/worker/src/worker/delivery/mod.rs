@@ -1,6 +1,8 @@
 //! Delivery of messages to the sessions of this worker. A message is matched once, encoded once for each shape and
 //! copied to each receiver. Sessions without room leave the tail and catch up later.
 
+pub(super) mod arrivals;
+pub(super) mod backlogs;
 mod flight;
 mod resend;
 mod retained_replay;
@@ -8,6 +10,7 @@ mod log_replay;
 mod assigned;
 mod catch_up;
 pub(super) mod broadcasts;
+mod session_reader;
 mod shared_reads;
 mod restore;
 mod integration_queue;
@@ -19,11 +22,9 @@ mod large_outputs;
 use std::sync::Arc;
 
 use holdfast_codec::{Qos, SubscribeOptions};
-use holdfast_log::Entry;
-use holdfast_node_base::message::records;
+use holdfast_node_base::message::Awaits;
 use holdfast_node_base::metrics::Dropped;
-use holdfast_node_base::routing::Partition;
-use holdfast_node_channel::{ConnectionKey, SelectedRecords};
+use holdfast_node_channel::ConnectionKey;
 use holdfast_node_state::session::record::Positions;
 
 use super::client_events::message_dropped;
@@ -31,7 +32,9 @@ use super::conn::Phase;
 use super::connections::Connections;
 use super::encoded::{EncodedPublishes, PublishForm};
 use super::environment::Environment;
+use super::order::{LiveOrder, Merge};
 use super::origin::{LogPosition, LogRecord, Message, Origin};
+use super::shared::ShareContext;
 use super::shared::{Dispatcher, MemberSide};
 use super::subscription_index::Matches;
 use super::subscription_index::Receiver;
@@ -65,6 +68,12 @@ pub(super) struct Delivery {
     pub(super) shared_reads: shared_reads::SharedReads,
     /// Offsets of the last barrier, in both forms.
     last_starts: (Arc<[u64]>, Positions),
+    pub(super) order: LiveOrder,
+    pub(super) backlogs: backlogs::Backlogs,
+    /// The record of an entry that is being delivered. The tail does not have the entry yet.
+    arriving: Option<LogPosition>,
+    /// Whether the worker has ever had the session of an integration.
+    has_integrations: bool,
 }
 
 /// Result of offering a message to a session.
@@ -74,6 +83,16 @@ enum Offer {
     Done,
     /// The session has no room and must read the message later.
     Full,
+}
+
+/// The receivers that get a message now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Audience {
+    All,
+    /// Integrations and dispatchers, which get it as it arrives.
+    AtArrival,
+    /// The others, which get it when its turn has come.
+    InTurn,
 }
 
 impl Delivery {
@@ -91,6 +110,10 @@ impl Delivery {
             broadcasts: Default::default(),
             shared_reads: Default::default(),
             last_starts: Default::default(),
+            order: LiveOrder::default(),
+            backlogs: Default::default(),
+            arriving: None,
+            has_integrations: false,
         }
     }
 
@@ -102,52 +125,6 @@ impl Delivery {
         self.last_starts.1.clone()
     }
 
-    /// Delivers a committed entry to every session that follows the tail, and adds it to the tail.
-    pub(super) fn receive_entry(
-        &mut self,
-        conns: &mut Connections,
-        dispatcher: &mut Dispatcher,
-        partition: Partition,
-        entry: Arc<Entry>,
-    ) {
-        if !self.subscriptions.is_empty() {
-            let stamp = entry.stamp.get();
-            for (offset, record) in (entry.base.get()..).zip(records(&entry.payload)) {
-                let Some(expiry) = conns.env.expiry_left(&record, stamp) else {
-                    conns.env.counters.dropped_some(Dropped::Expired, u32::from(!record.is_copy()));
-                    continue;
-                };
-                let position = LogPosition::new(partition.get(), offset);
-                let origin = Origin::Log(LogRecord { position, entry: &entry });
-                self.deliver(conns, dispatcher, Message { record: &record, expiry, origin });
-            }
-        }
-        self.tails.push(partition, entry);
-    }
-
-    /// Delivers the records of a feed. If it has skipped offsets, all readers of the partition lag from there.
-    pub(super) fn receive_selected(
-        &mut self,
-        conns: &mut Connections,
-        dispatcher: &mut Dispatcher,
-        records: &SelectedRecords,
-    ) {
-        let SelectedRecords { partition, is_first, from, through, ref entries } = *records;
-        let next = self.tails.next(partition.get());
-        if from > next {
-            if !is_first {
-                broadcasts::add_gap(conns, self, LogPosition::new(partition.get(), next));
-                dispatcher.start_lags(&conns.env, partition, next);
-            }
-            self.tails.restart(partition, from);
-        }
-        for entry in entries {
-            self.tails.skip_unmatched(partition, entry.base.get());
-            self.receive_entry(conns, dispatcher, partition, Arc::clone(entry));
-        }
-        self.tails.skip_unmatched(partition, through);
-    }
-
     /// Delivers a message to the sessions here that match it, and to the shared subscriptions that this worker
     /// dispatches.
     pub(super) fn deliver(
@@ -156,7 +133,42 @@ impl Delivery {
         dispatcher: &mut Dispatcher,
         message: Message<'_>,
     ) {
-        let Matches { receivers, broadcast } = self.subscriptions.receivers(message.record.topic, conns);
+        let matches = self.subscriptions.receivers(message.record.topic, conns);
+        self.deliver_matched(conns, dispatcher, message, (matches, Audience::All));
+    }
+
+    /// When a receiver gets a message that has to wait.
+    #[inline]
+    fn audience(
+        &self,
+        conns: &mut Connections,
+        dispatcher: &Dispatcher,
+        receiver: &Receiver,
+        origin: Origin<'_>,
+    ) -> Audience {
+        if !receiver.shared {
+            return self.audience_of_session(conns, receiver.slot);
+        }
+        let waits = receiver.slot >= watchers::FIRST
+            || origin.position().is_none() && dispatcher.orders_connections(receiver.slot);
+        if waits { Audience::InTurn } else { Audience::AtArrival }
+    }
+
+    #[inline]
+    fn audience_of_session(&self, conns: &mut Connections, slot: u32) -> Audience {
+        let is_integration = self.has_integrations
+            && conns.session_at(slot).is_some_and(|session| session.client.integration.is_some());
+        if is_integration { Audience::AtArrival } else { Audience::InTurn }
+    }
+
+    #[inline]
+    fn deliver_matched(
+        &mut self,
+        conns: &mut Connections,
+        dispatcher: &mut Dispatcher,
+        message: Message<'_>,
+        (Matches { receivers, broadcast, .. }, audience): (Matches, Audience),
+    ) {
         if !self.broadcasts.is_empty() {
             receivers
                 .iter()
@@ -165,18 +177,27 @@ impl Delivery {
         }
         self.encoded.clear();
         for receiver in receivers.iter() {
+            if audience != Audience::All
+                && audience != self.audience(conns, dispatcher, receiver, message.origin)
+            {
+                continue;
+            }
             if receiver.shared {
                 match receiver.slot.checked_sub(watchers::FIRST) {
                     _ if message.record.is_copy() => {}
                     Some(at) => self.watchers.receive(conns.env.second(), at, message),
-                    None => dispatcher.dispatch(&mut conns.env, receiver.slot, message),
+                    None => dispatcher.dispatch(
+                        &mut ShareContext { env: &mut conns.env, tails: &self.tails, order: &mut self.order },
+                        receiver.slot,
+                        message,
+                    ),
                 }
                 continue;
             }
             self.deliver_to(conns, receiver, message);
         }
-        if let Some(slots) = broadcast {
-            broadcasts::add_message(conns, self, message, slots);
+        if let Some(slots) = broadcast.filter(|_| audience != Audience::AtArrival || self.has_integrations) {
+            broadcasts::add_message(conns, self, message, slots, audience);
         }
     }
 
@@ -189,7 +210,10 @@ impl Delivery {
                 conns.env.counters.dropped(Dropped::Disconnected);
                 return;
             }
-            if self.write_direct(conns, receiver, message) {
+            let may_wait = message.record.order.awaits() >= Awaits::Committed || self.backlogs.has_qos0();
+            if may_wait && backlogs::hold_qos0(conns, self, receiver.slot, message)
+                || self.write_direct(conns, receiver, message)
+            {
                 return;
             }
         }
@@ -208,8 +232,16 @@ impl Delivery {
         if session.outbound.is_lagging(partition) || !session.reads(message.record) {
             return;
         }
+        let is_behind = session.outbound.holds_qos0
+            || message.record.order.is_numbered()
+                && match backlogs::merge_of(session, receiver.slot) {
+                    Merge::Partitions => false,
+                    Merge::Connections => true,
+                    Merge::Session(_) => !session.outbound.lags.is_empty(),
+                };
+        let is_behind = is_behind || session_reader::follows_unwritten(session, receiver, message.record);
         let offer = match session.is_held() {
-            _ if session.may_match_unstarted(topic) => Offer::Full,
+            _ if is_behind || session.may_match_unstarted(topic) => Offer::Full,
             false => self.offer(conns, receiver, message),
             // In the queue it stays before the plain QoS 0 that follows it.
             true if message.record.qos == Qos::AtMostOnce && self.queues.make_room(conns, receiver.slot) => {
@@ -218,7 +250,15 @@ impl Delivery {
             true => Offer::Full,
         };
         if offer == Offer::Full {
-            conns.start_lag(receiver.slot, partition, offset);
+            backlogs::start_lag(
+                conns,
+                self,
+                receiver.slot,
+                backlogs::LagStart::Record(LogPosition { partition, offset }),
+            );
+            if is_behind {
+                conns.schedule_catch_up(receiver.slot);
+            }
         }
     }
 
@@ -326,6 +366,7 @@ impl Delivery {
     pub(super) fn forget_output(&mut self, conns: &mut Connections, slot: u32) {
         self.queues.remove(conns, slot);
         self.holds.remove(slot);
+        self.backlogs.remove(slot);
         self.large.remove(slot);
     }
 

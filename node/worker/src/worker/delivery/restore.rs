@@ -35,6 +35,7 @@ pub(in crate::worker) fn begin_restore(
     }
     let route = conns.env.context.route;
     let session = conns.open_session(key);
+    delivery.has_integrations |= session.client.integration.is_some();
     let unfinished = !session.outbound.retained_replays.is_empty() || session.outbound.in_flight() > 0;
     if subscriptions.is_empty() && !unfinished {
         return;
@@ -44,7 +45,11 @@ pub(in crate::worker) fn begin_restore(
     let covers = covers.collect();
     session.outbound.commit.restoring = true;
     let positions = attached.record.window.next.clone();
-    session.requests.restoring = Some(Box::new(RestoringSession { subscriptions, positions }));
+    session.requests.restoring = Some(Box::new(RestoringSession {
+        subscriptions,
+        positions,
+        ahead: attached.record.window.ahead.clone(),
+    }));
     delivery.subscriptions.send_filter_changes(&mut conns.env);
     let from = conns.env.reply_to(key, tags::RESTORE);
     conns.env.out.requests.push(Request::Barrier(from, covers));
@@ -73,7 +78,7 @@ pub(in crate::worker) fn finish_restore(
 ) {
     let Some(session) = conns.session(key) else { return };
     let Some(restoring) = session.requests.restoring.take() else { return };
-    let RestoringSession { subscriptions, positions } = *restoring;
+    let RestoringSession { subscriptions, positions, ahead } = *restoring;
     let route = conns.env.context.route;
     let mut next: BTreeMap<u16, u64> = BTreeMap::new();
     for mut subscription in subscriptions {
@@ -102,6 +107,9 @@ pub(in crate::worker) fn finish_restore(
     for (partition, next) in next {
         if !forget && next < delivery.tails.next(partition) {
             conns.start_lag(key.slot, partition, next);
+            if let Some(ahead) = ahead.iter().find(|ahead| ahead.partition == u32::from(partition)) {
+                delivery.backlogs.of(key.slot).set_ahead(partition, ahead.ranges().collect());
+            }
         }
     }
     for lag in &mut conns.open_session(key).outbound.lags {

@@ -69,8 +69,9 @@ fn awaits_earlier(session: &Session, hit: &RetainedHit) -> bool {
     let (outbound, partition) = (&session.outbound, hit.partition.get());
     let is_behind = |lag: &Lag| {
         lag.partition == partition
-            && lag.next <= hit.offset
-            && outbound.first_retained().is_some_and(|replay| lag.next < replay.held_from(partition))
+            && (lag.loaded > 0
+                || lag.next <= hit.offset
+                    && outbound.first_retained().is_some_and(|replay| lag.next < replay.held_from(partition)))
     };
     !outbound.resend.is_empty()
         || outbound.lags.iter().any(is_behind) && session.ordered_replays().next().is_none()

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use holdfast_node_base::routing::Partition;
+use holdfast_node_state::session::order::Ahead;
 use holdfast_node_state::session::position;
 use holdfast_node_state::session::record::Position;
 
 use crate::session::Lag;
+use crate::worker::order::Backlog;
 use crate::worker::origin::LogPosition;
 use crate::worker::tail::Tails;
 
@@ -26,6 +28,8 @@ pub(super) struct ShareCursor {
     committed: Vec<Position>,
     /// Whether this cursor has committed all its offsets once, so that later commits need only the changed ones.
     pub(super) has_committed: bool,
+    /// What it has in memory of the partitions in which it lags. `None` only while it is read.
+    pub(super) backlog: Option<Box<Backlog>>,
 }
 
 impl ShareCursor {
@@ -52,18 +56,24 @@ impl ShareCursor {
             assigned_earlier: BTreeSet::new(),
             committed: committed.to_vec(),
             has_committed: false,
+            backlog: Some(Box::default()),
         }
     }
 
     /// The feeds have the filter from their present offsets on: the cursor begins to read.
     pub(super) fn follow_feeds(&mut self, partitions: impl Iterator<Item = Partition>, tails: &Tails) {
         let assigned_earlier = std::mem::take(&mut self.assigned_earlier);
-        *self = Self { assigned_earlier, ..Self::new(&self.committed, partitions, tails) };
+        *self = Self {
+            assigned_earlier,
+            backlog: self.backlog.take(),
+            ..Self::new(&self.committed, partitions, tails)
+        };
     }
 
     /// The feed of a partition has skipped the offsets from `next` on, so the dispatcher reads them from the log.
     pub(super) fn start_lag(&mut self, partition: u16, next: u64) {
         if self.follows_tail(partition) {
+            self.backlog().lag_started(partition);
             let ahead = self.ahead_of_tail.iter().find(|ahead| ahead.partition == partition);
             self.lags.push(Lag::new(partition, ahead.map_or(next, |ahead| ahead.offset.max(next))));
         }
@@ -72,6 +82,15 @@ impl ShareCursor {
     /// Whether the dispatcher takes the records of a partition as they come.
     pub(super) fn follows_tail(&self, partition: u16) -> bool {
         self.awaits_feeds.is_none() && self.lags.iter().all(|lag| lag.partition != partition)
+    }
+
+    pub(super) fn backlog(&mut self) -> &mut Backlog {
+        self.backlog.get_or_insert_default()
+    }
+
+    /// Frees the memory of the records that it has read and not assigned.
+    pub(super) fn rewind(&mut self) {
+        self.backlog.get_or_insert_default().rewind(&mut self.lags);
     }
 
     /// The next offset in a partition.
@@ -107,11 +126,6 @@ impl ShareCursor {
         !self.assigned_earlier.is_empty() && self.assigned_earlier.remove(&position)
     }
 
-    /// Messages of a partition below `offset` were truncated.
-    pub(super) fn truncated(&mut self, partition: u16, offset: u64) {
-        self.assigned_earlier.retain(|position| position.partition != partition || position.offset >= offset);
-    }
-
     /// Whether the tails have moved since the last commit.
     pub(super) fn is_behind(&self, tails: &Tails) -> bool {
         self.committed.iter().any(|position| {
@@ -121,17 +135,26 @@ impl ShareCursor {
     }
 
     /// The next offsets of these partitions that are to be committed: at first all, then those that have changed.
+    /// `ahead` gets all offsets above them that were assigned.
     pub(super) fn commit(
         &mut self,
         partitions: impl Iterator<Item = Partition>,
         tails: &Tails,
+        ahead: &mut Vec<Ahead>,
     ) -> Vec<Position> {
+        let (cursor, mut unread) = (&*self, self.backlog.as_ref().expect("it is not being read").unread());
+        let next = move |partition| {
+            let unread = unread(partition, cursor.next(partition, tails));
+            ahead.extend(Ahead::new(partition, unread.ahead));
+            Position { partition: u32::from(partition), next: unread.next }
+        };
+        let mut next: Vec<Position> = partitions.map(Partition::get).map(next).collect();
         if self.awaits_feeds.is_some() {
             return self.committed.clone();
         }
-        let next =
-            |partition| Position { partition: u32::from(partition), next: self.next(partition, tails) };
-        let mut next: Vec<Position> = partitions.map(Partition::get).map(next).collect();
+        self.assigned_earlier.retain(|earlier| {
+            position(&next, earlier.partition.into()).is_none_or(|next| earlier.offset >= next)
+        });
         let old = std::mem::replace(&mut self.committed, next.clone());
         if std::mem::replace(&mut self.has_committed, true) {
             next.retain(|new| position(&old, new.partition) != Some(new.next));
@@ -159,8 +182,8 @@ mod tests {
         assert!(cursor.is_assigned_already(LogPosition::new(1, 11)), "below the committed window");
         assert!(!cursor.is_assigned_already(LogPosition::new(1, 12)));
         assert!(cursor.is_behind(&tails(9)) && cursor.is_behind(&tails(10)));
-        assert_eq!(cursor.commit(partitions(), &tails(9)).len(), 3);
-        assert_eq!(cursor.commit(partitions(), &tails(9)), [], "nothing has changed");
+        assert_eq!(cursor.commit(partitions(), &tails(9), &mut Vec::new()).len(), 3);
+        assert_eq!(cursor.commit(partitions(), &tails(9), &mut Vec::new()), [], "nothing has changed");
         assert!(cursor.is_behind(&tails(9)), "the lag of partition 0 is behind the tail");
     }
 
@@ -169,7 +192,9 @@ mod tests {
         let (committed, partitions) = ([Position { partition: 0, next: 4 }], || (0..3).map(Partition::new));
         let mut cursor =
             ShareCursor { awaits_feeds: Some(1), ..ShareCursor::new(&committed, partitions(), &tails(0)) };
-        assert!(!cursor.follows_tail(0) && cursor.commit(partitions(), &tails(7)) == committed);
+        assert!(
+            !cursor.follows_tail(0) && cursor.commit(partitions(), &tails(7), &mut Vec::new()) == committed
+        );
         cursor.follow_feeds(partitions(), &tails(9));
         assert!(matches!(cursor.lags[..], [Lag { partition: 0, next: 4, fed_from: 9, .. }]));
         cursor.start_lag(1, 9);

@@ -1,5 +1,6 @@
 //! The shared subscriptions that this worker dispatches, and the commits of their windows.
 
+use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -13,9 +14,11 @@ use holdfast_node_channel::{
 use holdfast_node_state::session::op::ShareWindow;
 use holdfast_node_state::session::record::Owner;
 
+use super::reading::ShareContext;
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
 use crate::worker::environment::Environment;
+use crate::worker::order::{LiveOrder, Stop};
 use crate::worker::origin::{LogPosition, Message, Origin};
 use crate::worker::subscriptions::LocalSubscriptions;
 use crate::worker::tail::Tails;
@@ -35,6 +38,8 @@ pub(in crate::worker) struct Dispatcher {
     last_number: u64,
     /// Shared subscriptions with messages to read or to assign.
     to_read: Vec<usize>,
+    /// Those that wait for records of the worker.
+    blocked: BTreeSet<usize>,
     /// Number of the last commit that is answered.
     last_commit: u64,
     /// Messages to members that wait for a commit, by its number.
@@ -67,6 +72,7 @@ impl Dispatcher {
             names: HashMap::new(),
             last_number: 0,
             to_read: Vec::new(),
+            blocked: BTreeSet::new(),
             last_commit: 0,
             after_commit: HashMap::new(),
             committed_at: 0,
@@ -258,14 +264,34 @@ impl Dispatcher {
     }
 
     /// A message matches the shared subscription at this index.
-    pub(in crate::worker) fn dispatch(&mut self, env: &mut Environment, at: u32, message: Message<'_>) {
+    pub(in crate::worker) fn dispatch(
+        &mut self,
+        context: &mut ShareContext<'_>,
+        at: u32,
+        message: Message<'_>,
+    ) {
         let Some(Some(share)) = self.shares.get_mut(at as usize) else { return };
-        match message.origin {
+        let must_read = match message.origin {
             Origin::Qos0 { stamp } => {
                 let routed_term = self.router_terms.get(row(share.group)).copied();
-                share.dispatch_qos0(env, message.record, stamp, routed_term);
+                share.dispatch_qos0(context, message.record, stamp, routed_term)
             }
-            Origin::Log(from) => share.dispatch_logged(env, message.record, from),
+            Origin::Log(from) => share.dispatch_logged(context.env, message.record, from),
+        };
+        if must_read {
+            self.schedule_read(at as usize);
+        }
+    }
+
+    /// Whether the shared subscription at this index keeps the order of each publisher.
+    pub(in crate::worker) fn orders_connections(&self, at: u32) -> bool {
+        matches!(self.shares.get(at as usize), Some(Some(share)) if share.orders_connections())
+    }
+
+    /// Records have arrived or left the worker.
+    pub(in crate::worker) fn wake_blocked(&mut self) {
+        while let Some(at) = self.blocked.pop_first() {
+            self.schedule_read(at);
         }
     }
 
@@ -279,15 +305,22 @@ impl Dispatcher {
     }
 
     /// End of turn: reads on for members with room, and commits windows that a member waits for.
-    pub(in crate::worker) fn end_turn(&mut self, env: &mut Environment, tails: &Tails) {
+    pub(in crate::worker) fn end_turn(
+        &mut self,
+        env: &mut Environment,
+        tails: &Tails,
+        order: &mut LiveOrder,
+    ) {
         let due = env.now.monotonic >= self.committed_at + COMMIT_INTERVAL;
         if due {
             self.committed_at = env.now.monotonic;
-            self.schedule_free();
+            self.schedule_due(env.now.monotonic);
         }
         for at in std::mem::take(&mut self.to_read) {
-            if let Some(Some(share)) = self.shares.get_mut(at) {
-                share.read_on(env, tails);
+            if let Some(Some(share)) = self.shares.get_mut(at)
+                && share.read_on(&mut ShareContext { env, tails, order }) == Stop::Blocked
+            {
+                self.blocked.insert(at);
             }
         }
         // The window of an idle shared subscription follows its partitions, or it would hold up retention.
@@ -296,7 +329,20 @@ impl Dispatcher {
             self.idle_committed_at = env.now.monotonic;
         }
         for at in 0..self.shares.len() {
-            let Some(share) = &self.shares[at] else { continue };
+            let Some(share) = &mut self.shares[at] else { continue };
+            if idle_due && !share.dirty && !share.members.can_take(None) {
+                share.cursor.rewind();
+            }
+            if !share.needs_commit() {
+                // They only wait for their turn.
+                match self.after_commit.get_mut(&share.awaited_commit) {
+                    Some((_, earlier)) => earlier.append(&mut share.after_commit),
+                    None => {
+                        share.awaited_commit = 0;
+                        share.after_commit.drain(..).for_each(|(to, event)| event.send(env, to));
+                    }
+                }
+            }
             if !share.after_commit.is_empty()
                 || (due && share.dirty)
                 || (idle_due && share.cursor.is_behind(tails))
@@ -306,10 +352,13 @@ impl Dispatcher {
         }
     }
 
-    /// Schedules those with free messages that a member can take: the entries may not have been here when they were looked for.
-    fn schedule_free(&mut self) {
+    /// Schedules those whose waits are over, and those with free messages that a member can take: the entries may not have been
+    /// here when they were looked for.
+    fn schedule_due(&mut self, now: u64) {
         for at in 0..self.shares.len() {
-            if self.shares[at].as_ref().is_some_and(SharedSubscription::can_assign_free) {
+            let Some(share) = &mut self.shares[at] else { continue };
+            let backlog = share.cursor.backlog();
+            if backlog.is_read_overdue(now) || backlog.is_qos0_overdue(now) || share.can_assign_free() {
                 self.schedule_read(at);
             }
         }
@@ -322,7 +371,7 @@ impl Dispatcher {
         let mut tag = 0;
         if !after.is_empty() {
             self.last_commit += 1;
-            tag = self.last_commit;
+            (tag, share.awaited_commit) = (self.last_commit, self.last_commit);
             self.after_commit.insert(tag, (share.group, after));
         }
         let flush = ShareFlush { worker: env.context.worker, boot: env.context.boot, tag, window };

@@ -55,7 +55,7 @@ impl Member {
         (self.id, self.capacity, self.needs_records) = (joined.id, joined.capacity, joined.needs_records);
     }
 
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.holds < self.capacity
     }
 }
@@ -65,15 +65,19 @@ impl Member {
 pub(super) struct Members {
     all: Vec<Member>,
     next: usize,
+    /// Rises when a member comes or goes.
+    version: u64,
 }
 
 impl Members {
     pub(super) fn push(&mut self, member: Member) {
         self.all.push(member);
+        self.version += 1;
     }
 
     pub(super) fn remove(&mut self, at: usize) {
         self.all.swap_remove(at);
+        self.version += 1;
     }
 
     pub(super) fn get(&self, at: usize) -> &Member {
@@ -88,10 +92,24 @@ impl Members {
         self.all.iter().position(is)
     }
 
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// The member whose client id has the highest score.
+    pub(super) fn highest(&self, score: impl Fn(&str) -> u64) -> Option<usize> {
+        (0..self.all.len()).max_by_key(|at| score(&self.all[*at].session.client_id))
+    }
+
     /// Removes and returns the members for which `is` holds.
     pub(super) fn take(&mut self, is: impl Fn(&Member) -> bool) -> Vec<Member> {
         let (gone, stay) = std::mem::take(&mut self.all).into_iter().partition(is);
         self.all = stay;
+        self.version += 1;
         gone
     }
 
@@ -140,6 +158,14 @@ impl Members {
     pub(super) fn owners(&self) -> Vec<Owner> {
         self.all.iter().map(|member| member.owner).collect()
     }
+}
+
+/// A message that a member has not finished.
+#[derive(Clone, Debug)]
+pub(super) struct HeldBy {
+    pub(super) session: BoundSession,
+    /// Whether it is of QoS 2, so that no other session may get it.
+    pub(super) bound: bool,
 }
 
 #[cfg(test)]

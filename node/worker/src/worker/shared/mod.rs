@@ -11,7 +11,9 @@
 
 mod cursor;
 mod members;
+mod buckets;
 mod subscription;
+mod assigning;
 mod reading;
 mod dispatcher;
 mod member_side;
@@ -34,6 +36,7 @@ use super::origin::LogPosition;
 
 pub(super) use dispatcher::{Dispatcher, MemberFinished};
 pub(super) use member_side::{Finished, MemberSide, join, rejoin};
+pub(super) use reading::ShareContext;
 
 /// A message of a dispatcher to a member.
 #[derive(Debug)]
@@ -82,7 +85,19 @@ fn for_other_node(assign: Assign, owner: Owner, excerpt: Option<Excerpt>) -> Sha
         AssignedMessage::Qos0 { record, stamp } => (0, 0, Some(record), stamp),
     };
     let (share, options, id, term) = (assign.share.to_string(), assign.options, assign.id, assign.term);
-    ShareAssign { owner, share, options, id, partition, offset, qos0_record, stamp, term, excerpt }
+    ShareAssign {
+        owner,
+        share,
+        options,
+        id,
+        partition,
+        offset,
+        qos0_record,
+        stamp,
+        term,
+        excerpt,
+        is_keyed: assign.is_keyed,
+    }
 }
 
 /// Index of a session group in tables with one row for each group.

@@ -1,307 +1,171 @@
-//! Reading and assignment of messages by the dispatcher of a shared subscription: from the tail, from the log, and
-//! messages that are free again.
+//! How the dispatcher of a shared subscription gets its messages: as they arrive, or from its backlog.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_codec::Qos;
-use holdfast_node_base::fault::Fault;
-use holdfast_node_base::message::{Excerpt, Record, records};
+use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
-use holdfast_node_channel::{Assign, AssignedMessage, ConnectionKey, ReadAnswer, ReadRequest};
-use holdfast_node_state::session::record::Owner;
+use holdfast_node_channel::{ReadAnswer, ReadRequest};
 
-use super::MemberEvent;
-use super::members::BoundSession;
-use super::subscription::{HeldBy, SharedSubscription};
+use super::buckets::Buckets;
+use super::subscription::SharedSubscription;
 use crate::session::Lag;
 use crate::worker::environment::Environment;
-use crate::worker::origin::{LogPosition, LogRecord};
+use crate::worker::order::{Backlog, BacklogReader, LiveOrder, Merge, Stop};
+use crate::worker::origin::{LogRecord, Origin};
 use crate::worker::tail::{TailRead, Tails};
 
-/// Free messages that are assigned in one turn at most.
-const FREE_MAX: usize = 256;
+/// The parts of a worker that a dispatcher reads from.
+pub(in crate::worker) struct ShareContext<'a> {
+    pub(in crate::worker) env: &'a mut Environment,
+    pub(in crate::worker) tails: &'a Tails,
+    pub(in crate::worker) order: &'a mut LiveOrder,
+}
 
-/// How far the records of an entry were assigned.
-struct Progress {
-    /// Next offset to read.
-    next: u64,
-    /// Whether no member had room for the message at `next`.
-    full: bool,
+/// A shared subscription as the reader of its backlog.
+struct ShareReader<'a, 'b> {
+    share: &'a mut SharedSubscription,
+    context: &'a mut ShareContext<'b>,
 }
 
 impl SharedSubscription {
-    /// Assigns free messages, and reads on in each partition in which it lags, as far as members have room.
-    pub(super) fn read_on(&mut self, env: &mut Environment, tails: &Tails) {
+    /// Whether it keeps the order of each publisher.
+    pub(super) fn orders_connections(&self) -> bool {
+        self.buckets.as_ref().is_some_and(Buckets::is_by_publisher)
+    }
+
+    fn with_backlog<T>(
+        &mut self,
+        context: &mut ShareContext<'_>,
+        act: impl FnOnce(&mut Backlog, &mut ShareReader<'_, '_>) -> T,
+    ) -> T {
+        let mut backlog = self.cursor.backlog.take().unwrap_or_default();
+        let result = act(&mut backlog, &mut ShareReader { share: self, context });
+        self.cursor.backlog = Some(backlog);
+        result
+    }
+
+    /// Assigns free messages, and reads on in the partitions in which it lags, as far as members have room.
+    pub(super) fn read_on(&mut self, context: &mut ShareContext<'_>) -> Stop {
+        if self.cursor.backlog().is_qos0_overdue(context.env.now.monotonic) {
+            self.with_backlog(context, |backlog, reader| backlog.overtake(reader));
+        }
         if !self.term.open || self.cursor.awaits_feeds.is_some() {
-            return;
+            return Stop::Idle;
         }
-        self.assign_free(env, tails);
-        let (mut at, mut advanced) = (0, None);
-        while let Some(lag) = self.cursor.lags.get(at).copied() {
-            let read = tails.read(&lag);
-            if lag.reading {
-                at += 1;
-            } else if read == TailRead::End {
-                self.cursor.lags.swap_remove(at);
-                self.dirty = true;
-            } else if let TailRead::Entry(entry) = read {
-                let from = LogRecord { position: LogPosition::new(lag.partition, lag.next), entry };
-                let Progress { next, full } = self.assign_entry(env, from);
-                self.cursor.lags[at].next = next;
-                if next > lag.next {
-                    advanced = Some(lag.partition);
-                }
-                if full {
-                    // The next partition is first then, so that a busy one does not hold up the others.
-                    return self.cursor.lags.rotate_left(at + usize::from(advanced == Some(lag.partition)));
-                }
-            } else {
-                self.cursor.lags[at].reading = true;
-                let read = ReadRequest {
-                    worker: env.context.worker,
-                    connection: None,
-                    tag: self.number * 2,
-                    partition: Partition::new(lag.partition),
-                    from: lag.next,
-                    filters: Arc::from([self.filter().to_owned()]),
-                    offsets: Vec::new(),
-                };
-                env.out.reads.push(read);
-                at += 1;
-            }
-        }
+        self.assign_free(context.env, context.tails);
+        self.dirty |= !self.cursor.lags.is_empty();
+        let merge = if self.orders_connections() { Merge::Connections } else { Merge::Partitions };
+        self.with_backlog(context, |backlog, reader| backlog.read(reader, merge))
     }
 
-    /// Whether a member can take one of the free messages.
-    pub(super) fn can_assign_free(&self) -> bool {
-        self.free.values().any(|to| self.members.can_take(to.as_ref()))
-    }
-
-    /// Assigns a QoS 0 message to the next member. `routed_term` is the term of the dispatcher that its router knows,
-    /// if any.
+    /// Assigns a QoS 0 message, or keeps it behind the backlog. `routed_term` is the term of the dispatcher that its router
+    /// knows, if any. Returns whether the dispatcher has to read on.
     pub(super) fn dispatch_qos0(
         &mut self,
-        env: &mut Environment,
+        context: &mut ShareContext<'_>,
         record: &Record<'_>,
         stamp: u64,
         routed_term: Option<u64>,
-    ) {
+    ) -> bool {
+        let (env, is_behind) = (&mut *context.env, !self.cursor.lags.is_empty());
         if routed_term.is_some_and(|term| term != self.term.term) {
-            return env.counters.dropped(Dropped::LeaderMoved);
+            env.counters.dropped(Dropped::LeaderMoved);
+        } else if self.qos0_cutoff.excludes(stamp, env.now) || self.members.is_empty() {
+            env.counters.dropped(Dropped::Disconnected);
+        } else if self.orders_connections() && self.cursor.backlog().must_hold(record, is_behind) {
+            let tails = context.tails.ends_of(&self.cursor.lags);
+            self.with_backlog(context, |backlog, reader| backlog.hold(reader, record, stamp, tails));
+            return true;
+        } else {
+            self.assign_qos0(env, record, stamp);
         }
-        if self.qos0_cutoff.excludes(stamp, env.now) {
-            return env.counters.dropped(Dropped::Disconnected);
-        }
-        let Some(chosen) = self.members.choose_for_qos0() else {
-            return env.counters.dropped(Dropped::Disconnected);
-        };
-        let mut bytes = Vec::new();
-        record.encode(&mut bytes);
-        let (to, event) = self.assign(chosen, AssignedMessage::Qos0 { record: bytes, stamp }, None);
-        event.send(env, to);
+        false
     }
 
-    /// Assigns a message of the tail, unless the dispatcher lags in its partition. If no member has room, it lags from
-    /// here.
+    /// Assigns a message of the tail, unless the dispatcher lags in its partition. It lags from here if no member has room,
+    /// or the message may have overtaken another one. Returns whether it has to read on.
     pub(super) fn dispatch_logged(
         &mut self,
         env: &mut Environment,
         record: &Record<'_>,
         from: LogRecord<'_>,
-    ) {
-        let LogPosition { partition, offset } = from.position;
-        if !self.cursor.follows_tail(partition) || self.cursor.is_assigned_already(from.position) {
-            return;
-        }
-        if !self.assign_record(env, record, from, None) {
-            self.cursor.lags.push(Lag::new(partition, offset));
-            self.dirty = true;
-        }
-    }
-
-    /// Assigns the records of an entry from a position on.
-    fn assign_entry(&mut self, env: &mut Environment, from: LogRecord<'_>) -> Progress {
-        let LogRecord { position: LogPosition { partition, offset: from }, entry } = from;
-        let base = entry.base.get();
-        let mut walk = records(&entry.payload);
-        walk.skip_records(from.saturating_sub(base));
-        for (offset, record) in (from.max(base)..).zip(walk) {
-            let position = LogPosition::new(partition, offset);
-            if record.is_copy()
-                || !matches_filter(self.filter(), record.topic)
-                || self.cursor.is_assigned_already(position)
-                || env.expiry_left(&record, entry.stamp.get()).is_none()
-            {
-                continue;
-            }
-            if !self.assign_record(env, &record, LogRecord { position, entry }, None) {
-                return Progress { next: offset, full: true };
-            }
-        }
-        Progress { next: entry.end().get(), full: false }
-    }
-
-    /// Assigns a logged message to a member. Returns false if no member has room.
-    fn assign_record(
-        &mut self,
-        env: &mut Environment,
-        record: &Record<'_>,
-        from: LogRecord<'_>,
-        bound: Option<&BoundSession>,
     ) -> bool {
-        if !self.term.open {
+        let position = from.position;
+        if !self.cursor.follows_tail(position.partition)
+            || self.cursor.is_assigned_already(position)
+            || self.cursor.backlog().is_ahead(position)
+        {
             return false;
         }
-        let Some(chosen) = self.members.choose(bound) else { return false };
-        let member = self.members.get(chosen);
-        let excerpt = (member.needs_records && member.owner.node != env.context.node)
-            .then(|| Excerpt::of_one(record, from.position.offset, from.entry.stamp.get()));
-        let (to, event) = self.assign(chosen, logged(from), excerpt);
-        if Fault::ShareTwice.is_in(env.settings.fault)
-            && let Some(other) = self.members.after(chosen)
-        {
-            let again = self.assign(other, logged(from), None);
-            self.after_commit.push(again);
+        let must_merge = self.orders_connections() && record.order.is_numbered();
+        if must_merge || !self.assign_new(env, record, from) {
+            self.cursor.start_lag(position.partition, position.offset);
+            self.dirty = true;
         }
-        self.dirty = true;
-        let member = self.members.get_mut(chosen);
-        let qos = member.options.qos.min(record.qos);
-        if qos > Qos::AtMostOnce {
-            member.holds += 1;
-            let by = HeldBy { session: member.session.clone(), bound: qos == Qos::ExactlyOnce };
-            let bound = by.bound;
-            self.held.insert(from.position, by);
-            if bound {
-                self.after_commit.push((to, event));
-                return true;
-            }
-        }
-        event.send(env, to);
-        true
-    }
-
-    fn assign(&self, member: usize, body: AssignedMessage, excerpt: Option<Excerpt>) -> (Owner, MemberEvent) {
-        let member = self.members.get(member);
-        let assign = Assign {
-            connection: ConnectionKey::from_number(member.owner.connection),
-            share: Arc::clone(&self.name),
-            group: self.group,
-            term: self.term.term,
-            options: u32::from(member.options.to_u8()),
-            id: member.id,
-            body,
-        };
-        (member.owner, MemberEvent::Assign(Box::new(assign), excerpt))
-    }
-
-    /// Assigns free messages that are in memory, and asks the log reader for the others.
-    fn assign_free(&mut self, env: &mut Environment, tails: &Tails) {
-        let ready = self.free.iter().filter(|(_, to)| self.members.can_take(to.as_ref()));
-        let ready = ready.map(|(position, to)| (*position, to.clone()));
-        let ready: Vec<(LogPosition, Option<BoundSession>)> = ready.take(FREE_MAX).collect();
-        let mut missing: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
-        for (position, to) in ready {
-            let LogPosition { partition, offset } = position;
-            match tails.entry(partition, offset) {
-                Some(entry) => self.assign_free_message(env, LogRecord { position, entry }, to.as_ref()),
-                None if offset < tails.next(partition) => missing.entry(partition).or_default().push(offset),
-                // It has not arrived here yet.
-                None => {}
-            }
-        }
-        for (partition, offsets) in missing {
-            if self.requested.contains(&partition) {
-                continue;
-            }
-            self.requested.push(partition);
-            env.out.reads.push(ReadRequest {
-                worker: env.context.worker,
-                connection: None,
-                tag: self.number * 2 + 1,
-                partition: Partition::new(partition),
-                from: 0,
-                filters: Arc::from([]),
-                offsets,
-            });
-        }
-    }
-
-    fn assign_free_message(&mut self, env: &mut Environment, from: LogRecord<'_>, to: Option<&BoundSession>) {
-        let mut walk = records(&from.entry.payload);
-        walk.skip_records(from.position.offset - from.entry.base.get());
-        let Some(record) = walk.next() else { return };
-        if self.assign_record(env, &record, from, to) {
-            self.free.remove(&from.position);
-        }
+        must_merge
     }
 
     /// Entries came from the log. Returns whether the dispatcher can read on at once.
     pub(super) fn log_read(&mut self, env: &mut Environment, tails: &Tails, answer: &ReadAnswer) -> bool {
         if answer.tag % 2 == 1 {
             self.free_read(env, answer);
-            return false;
+            return self.buckets.is_some() && !self.can_assign_free();
         }
-        let partition = answer.partition.get();
-        let Some(lag) = self.cursor.lags.iter_mut().find(|lag| lag.partition == partition) else {
-            return false;
-        };
-        lag.reading = false;
-        let mut next = lag.next;
-        if answer.truncated > next {
-            env.counters.lost_to_retention(messages_between(next, answer.truncated));
-            next = answer.truncated;
-            self.cursor.truncated(partition, next);
+        let backlog = self.cursor.backlog.get_or_insert_default();
+        let lost = backlog.add_page(&mut self.cursor.lags, tails, answer, self.members.is_empty());
+        if !lost.is_empty() {
+            env.counters.lost_to_retention(messages_between(lost.start, lost.end));
         }
-        // Entries that this worker has not received yet come through its tail.
-        let tail = tails.next(partition);
-        let mut full = false;
-        for entry in &answer.entries {
-            if entry.end().get() <= next || entry.base.get() >= tail {
-                continue;
-            }
-            let from = LogRecord { position: LogPosition::new(partition, next), entry };
-            Progress { next, full } = self.assign_entry(env, from);
-            if full {
-                break;
-            }
-        }
-        if !full {
-            next = next.max(answer.through.min(tail));
-        }
-        Lag::advance(&mut self.cursor.lags, partition, next);
-        self.dirty = true;
-        !full
-    }
-
-    /// Entries with free messages came from the log.
-    fn free_read(&mut self, env: &mut Environment, answer: &ReadAnswer) {
-        let partition = answer.partition.get();
-        let range = |from, to| LogPosition::new(partition, from)..LogPosition::new(partition, to);
-        self.requested.retain(|requested| *requested != partition);
-        for offset in &answer.missing {
-            if self.free.remove(&LogPosition::new(partition, *offset)).is_some() {
-                env.counters.lost_to_retention(1);
-            }
-        }
-        for entry in &answer.entries {
-            let free = self.free.range(range(entry.base.get(), entry.end().get()));
-            let free: Vec<_> = free.map(|(position, to)| (*position, to.clone())).collect();
-            for (position, to) in free {
-                self.assign_free_message(env, LogRecord { position, entry }, to.as_ref());
-            }
-        }
+        true
     }
 }
 
-fn logged(from: LogRecord<'_>) -> AssignedMessage {
-    AssignedMessage::Log {
-        partition: Partition::new(from.position.partition),
-        offset: from.position.offset,
-        entry: Some(Arc::clone(from.entry)),
-        reading: false,
+impl BacklogReader for ShareReader<'_, '_> {
+    fn state(&mut self) -> (&mut Vec<Lag>, &LiveOrder) {
+        (&mut self.share.cursor.lags, self.context.order)
+    }
+
+    fn worker(&mut self) -> (&Environment, &mut LiveOrder) {
+        (self.context.env, self.context.order)
+    }
+
+    fn tail(&mut self, lag: &Lag) -> TailRead<'_> {
+        self.context.tails.read(lag)
+    }
+
+    fn held_from(&mut self, _: u16) -> u64 {
+        u64::MAX
+    }
+
+    fn request_read(&mut self, at: usize) {
+        let (env, lag) = (&mut *self.context.env, &mut self.share.cursor.lags[at]);
+        (lag.reading, lag.requested_to) = (true, u64::MAX);
+        env.out.reads.push(ReadRequest {
+            worker: env.context.worker,
+            connection: None,
+            tag: self.share.number * 2,
+            partition: Partition::new(lag.partition),
+            from: lag.next,
+            filters: Arc::from([self.share.filter().to_owned()]),
+            offsets: Vec::new(),
+        });
+    }
+
+    fn wants(&mut self, record: &Record<'_>) -> bool {
+        !record.is_copy() && matches_filter(self.share.filter(), record.topic)
+    }
+
+    fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool {
+        let Origin::Log(from) = origin else {
+            self.share.assign_qos0(self.context.env, record, origin.stamp());
+            return true;
+        };
+        !self.wants(record)
+            || self.share.cursor.is_assigned_already(from.position)
+            || self.context.env.expiry_left(record, origin.stamp()).is_none()
+            || self.share.assign_new(self.context.env, record, from)
     }
 }

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use holdfast_log::GroupId;
 use holdfast_node_base::routing::{Partition, Routing};
+use holdfast_node_channel::AssignedMessage;
 use holdfast_node_channel::{ShareHeld, ShareMember, ShareMemberGone};
 use holdfast_node_state::session::op::{Assignment, ShareWindow};
 use holdfast_node_state::session::record::{Owner, Position};
 
+use super::buckets::Buckets;
 use super::cursor::ShareCursor;
+use super::members::HeldBy;
 use super::members::{BoundSession, Member, Members};
 use super::{MemberEvent, position_of};
 use crate::worker::delivery_cutoff::DeliveryCutoff;
@@ -24,14 +27,6 @@ pub(super) struct DispatcherTerm {
     pub(super) term: u64,
     /// Whether all nodes have reported their members, so that messages may be assigned.
     pub(super) open: bool,
-}
-
-/// A message that a member has not finished.
-#[derive(Clone, Debug)]
-pub(super) struct HeldBy {
-    pub(super) session: BoundSession,
-    /// Whether it is of QoS 2, so that no other session may get it.
-    pub(super) bound: bool,
 }
 
 /// A shared subscription that this worker dispatches.
@@ -59,6 +54,10 @@ pub(super) struct SharedSubscription {
     pub(super) dirty: bool,
     /// Messages to members that leave when the window is committed.
     pub(super) after_commit: Vec<(Owner, MemberEvent)>,
+    /// `None`: its members take turns.
+    pub(super) buckets: Option<Buckets>,
+    /// The last commit that messages to members wait for; 0: it is answered.
+    pub(super) awaited_commit: u64,
 }
 
 impl SharedSubscription {
@@ -88,7 +87,15 @@ impl SharedSubscription {
             requested: Vec::new(),
             dirty: false,
             after_commit: Vec::new(),
+            buckets: Buckets::new(env.settings.shared_strategies.of(&window.share)),
+            awaited_commit: 0,
         };
+        for ahead in &window.ahead {
+            share
+                .cursor
+                .backlog()
+                .set_ahead(u16::try_from(ahead.partition).unwrap_or(u16::MAX), ahead.ranges().collect());
+        }
         for assignment in &window.assignments {
             let partition = u16::try_from(assignment.partition).unwrap_or(u16::MAX);
             let position = LogPosition::new(partition, assignment.offset);
@@ -132,12 +139,36 @@ impl SharedSubscription {
     /// The window as it is now, which is to be committed.
     pub(super) fn take_window(&mut self, route: Routing, tails: &Tails) -> ShareWindow {
         let changes_only = self.cursor.has_committed;
-        let next = self.cursor.commit(partitions(route, &self.name[self.filter_at..]), tails);
+        let mut ahead = Vec::new();
+        let next = self.cursor.commit(partitions(route, &self.name[self.filter_at..]), tails, &mut ahead);
+        if let Some(buckets) = &mut self.buckets {
+            buckets.retain(|position| self.held.contains_key(position) || self.free.contains_key(position));
+        }
         let held = self.held.iter().map(|(position, by)| (position, by.bound.then_some(&by.session)));
         let free = self.free.iter().map(|(position, to)| (position, to.as_ref()));
         let assignments = held.chain(free).map(|(position, to)| assignment(*position, to)).collect();
         self.dirty = false;
-        ShareWindow { share: self.name.to_string(), next, assignments, term: self.term.term, changes_only }
+        ShareWindow {
+            share: self.name.to_string(),
+            next,
+            assignments,
+            term: self.term.term,
+            changes_only,
+            ahead,
+        }
+    }
+
+    /// Whether a message to a member needs a commit of its own. Otherwise they are assignments that follow an earlier one.
+    pub(super) fn needs_commit(&self) -> bool {
+        self.after_commit.iter().any(|(_, event)| match event {
+            MemberEvent::Assign(assign, _) if assign.is_keyed => match assign.body {
+                AssignedMessage::Log { partition, offset, .. } => {
+                    self.held.get(&LogPosition::new(partition.get(), offset)).is_some_and(|by| by.bound)
+                }
+                AssignedMessage::Qos0 { .. } => false,
+            },
+            _ => true,
+        })
     }
 
     /// A member has joined, has joined again, or was asked to report itself. Returns the number of messages that were

@@ -146,6 +146,7 @@ fn a_qos_0_message_is_assigned_by_the_dispatcher_that_its_router_names_unless_it
         node.shared.add_qos0_bytes(0, bytes.len());
         let (partition, bytes) = (Partition::new(0), bytes.into());
         node.worker.event(Event::Qos0(Qos0Batch {
+            order: Default::default(),
             partition,
             lead: LeaderView::SINGLE_NODE,
             count: 1,

@@ -1,0 +1,293 @@
+//! The backlogs of the sessions of a worker: where they begin, what a window says of them, and their memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use holdfast_node_base::message::Awaits;
+use holdfast_node_channel::{ConnectionKey, ReadAnswer};
+use holdfast_node_integration::settings::OrderBy;
+use holdfast_node_state::session::order::Ahead;
+use holdfast_node_state::session::record::{Position, Window};
+
+use super::Delivery;
+use super::session_reader::SessionReader;
+use crate::session::{Lag, Session};
+use crate::worker::connections::Connections;
+use crate::worker::order::{Backlog, Merge, Stop, Unread};
+use crate::worker::origin::{LogPosition, Message};
+use crate::worker::tail::Tails;
+
+/// Bytes of all backlogs above which pages are small, and sessions that stand still keep none.
+const BYTES_SPARING: usize = 16 << 20;
+
+/// Bytes above which no session without room keeps records, and QoS 0 does not wait.
+const BYTES_MAX: usize = 64 << 20;
+
+/// Milliseconds between two looks at all backlogs.
+const CHECK_INTERVAL: u64 = 250;
+
+/// By slot.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Backlogs {
+    all: BTreeMap<u32, Box<SessionBacklog>>,
+    /// Those that wait for records of the worker.
+    blocked: BTreeSet<u32>,
+    /// Sums over `all`.
+    bytes: usize,
+    with_qos0: usize,
+    checked_at: u64,
+}
+
+#[derive(Debug, Default)]
+struct SessionBacklog {
+    backlog: Backlog,
+    /// Monotonic time since which the session has had no room, ms.
+    full_since: Option<u64>,
+}
+
+/// The first thing of a partition that a session does not get.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum LagStart {
+    /// A record. The session may have got later offsets.
+    Record(LogPosition),
+    /// All from here on.
+    Gap(LogPosition),
+}
+
+impl LagStart {
+    pub(super) fn position(self) -> LogPosition {
+        let (Self::Record(position) | Self::Gap(position)) = self;
+        position
+    }
+}
+
+impl Backlogs {
+    #[inline]
+    pub(super) fn has_qos0(&self) -> bool {
+        self.with_qos0 > 0
+    }
+
+    /// For changes that add and remove no record.
+    pub(super) fn of(&mut self, slot: u32) -> &mut Backlog {
+        &mut self.all.entry(slot).or_default().backlog
+    }
+
+    fn take(&mut self, slot: u32) -> Box<SessionBacklog> {
+        let own = self.all.remove(&slot).unwrap_or_default();
+        self.bytes -= own.backlog.bytes();
+        self.with_qos0 -= usize::from(own.backlog.has_qos0());
+        own
+    }
+
+    fn put(&mut self, slot: u32, own: Box<SessionBacklog>) {
+        self.bytes += own.backlog.bytes();
+        self.with_qos0 += usize::from(own.backlog.has_qos0());
+        self.all.insert(slot, own);
+    }
+
+    pub(super) fn remove(&mut self, slot: u32) {
+        if self.all.contains_key(&slot) {
+            self.take(slot);
+        }
+    }
+
+    /// Records have arrived or left the worker.
+    pub(super) fn wake_blocked(&mut self, conns: &mut Connections) {
+        while let Some(slot) = self.blocked.pop_first() {
+            conns.schedule_catch_up(slot);
+        }
+    }
+
+    /// As [`Backlog::add_page`].
+    pub(super) fn add_page(
+        &mut self,
+        slot: u32,
+        lags: &mut [Lag],
+        tails: &Tails,
+        answer: &ReadAnswer,
+    ) -> Range<u64> {
+        let mut own = self.take(slot);
+        let lost = own.backlog.add_page(lags, tails, answer, self.bytes > BYTES_SPARING);
+        self.put(slot, own);
+        lost
+    }
+
+    /// Moves the lags of a session back to the first records that it lacks.
+    pub(in crate::worker) fn rewind(&mut self, conns: &mut Connections, key: ConnectionKey) {
+        if let Some(session) = conns.session(key).filter(|_| self.all.contains_key(&key.slot)) {
+            let mut own = self.take(key.slot);
+            own.backlog.rewind(&mut session.outbound.lags);
+            self.put(key.slot, own);
+        }
+    }
+}
+
+/// The order that a session needs.
+#[inline]
+pub(super) fn merge_of(session: &Session, slot: u32) -> Merge {
+    match &session.client.integration {
+        None => Merge::Session(slot),
+        Some(own) if own.assignment.settings.order_by == OrderBy::Client => Merge::Connections,
+        Some(_) => Merge::Partitions,
+    }
+}
+
+/// Lets a session that has followed a partition lag there.
+pub(super) fn start_lag(conns: &mut Connections, delivery: &mut Delivery, slot: u32, start: LagStart) {
+    let LogPosition { partition, offset } = start.position();
+    let Some(conn) = conns.at(slot) else { return };
+    let mut unread = Unread::new(Vec::new(), offset);
+    if delivery.order.has_reordered()
+        && conn.session().is_some_and(|session| session.client.integration.is_none())
+    {
+        let lacked = delivery.broadcasts.after(conn.peer.followed.broadcast).chain([start]);
+        let arriving = delivery.arriving.filter(|arriving| arriving.partition == partition);
+        let (mut waiting, mut end) =
+            (Vec::new(), arriving.map_or(delivery.tails.next(partition), |arriving| arriving.offset));
+        for one in lacked.chain(delivery.order.waiting_for(slot).map(LagStart::Record)) {
+            match one {
+                _ if one.position().partition != partition => {}
+                LagStart::Record(at) => waiting.push(at.offset),
+                LagStart::Gap(at) => end = end.min(at.offset),
+            }
+        }
+        unread = Unread::new(waiting, end);
+    }
+    if !unread.ahead.is_empty() || delivery.backlogs.all.contains_key(&slot) {
+        let backlog = delivery.backlogs.of(slot);
+        backlog.lag_started(partition);
+        backlog.set_ahead(partition, unread.ahead);
+    }
+    conns.start_lag(slot, partition, unread.next);
+}
+
+/// Moves the positions of a window back to the first records that wait for the session, and adds what it has got behind them.
+pub(in crate::worker) fn complete_window(
+    delivery: &Delivery,
+    session: &Session,
+    slot: u32,
+    window: &mut Window,
+) {
+    let mut live: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
+    for position in delivery.order.waiting_for(slot).filter(|_| session.client.integration.is_none()) {
+        live.entry(position.partition).or_default().push(position.offset);
+    }
+    let mut of_backlog = delivery.backlogs.all.get(&slot).map(|own| own.backlog.unread());
+    if live.is_empty() && of_backlog.is_none() {
+        return;
+    }
+    let first_unread = |position: Position| {
+        let partition = u16::try_from(position.partition).expect("a partition number");
+        let Unread { next, ahead } = match &mut of_backlog {
+            _ if !session.outbound.is_lagging(partition) => {
+                Unread::new(live.remove(&partition).unwrap_or_default(), position.next)
+            }
+            Some(unread) => unread(partition, position.next),
+            None => return position,
+        };
+        window.ahead.extend(Ahead::new(partition, ahead));
+        Position { next, ..position }
+    };
+    window.next = window.next.iter().map(first_unread).collect();
+}
+
+/// Lends out the backlog of a session, and drops it if it is no longer needed.
+fn with_backlog<T>(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    slot: u32,
+    act: impl FnOnce(&mut SessionBacklog, &mut SessionReader<'_>) -> T,
+) -> T {
+    let mut own = delivery.backlogs.take(slot);
+    let result = act(&mut own, &mut SessionReader::new(conns, delivery, slot));
+    // The caller may be giving another message to many sessions.
+    delivery.encoded.clear();
+    let outbound = &mut conns.session_at(slot).expect("a backlog ends with its session").outbound;
+    outbound.holds_qos0 = own.backlog.has_qos0();
+    if outbound.lags.is_empty() {
+        outbound.lags = Vec::new();
+    }
+    if outbound.holds_qos0 || !outbound.lags.is_empty() {
+        delivery.backlogs.put(slot, own);
+    }
+    result
+}
+
+/// Reads on in the partitions in which a session lags. Returns whether it may get more in this turn.
+pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: u32) -> bool {
+    let now = conns.env.now.monotonic;
+    let session = conns
+        .session_at(slot)
+        .filter(|session| session.outbound.holds_qos0 || !session.outbound.lags.is_empty());
+    let Some(merge) = session.map(|session| merge_of(session, slot)) else { return true };
+    let (stop, budget) = with_backlog(conns, delivery, slot, |own, reader| {
+        let (before, stop) = (reader.budget, own.backlog.read(reader, merge));
+        own.full_since =
+            (stop == Stop::Full).then(|| own.full_since.filter(|_| reader.budget == before).unwrap_or(now));
+        (stop, reader.budget)
+    });
+    conns.window_changed(slot);
+    match stop {
+        Stop::Full if budget == 0 => conns.schedule_catch_up(slot),
+        Stop::Blocked => drop(delivery.backlogs.blocked.insert(slot)),
+        Stop::Full | Stop::Idle => {}
+    }
+    stop != Stop::Full
+}
+
+/// Keeps a QoS 0 message for a session that may lack earlier ones of its connection. Returns whether it has.
+pub(super) fn hold_qos0(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    slot: u32,
+    message: Message<'_>,
+) -> bool {
+    let (Some(session), record) = (conns.session_at(slot), message.record) else { return false };
+    let is_behind = record.order.awaits() >= Awaits::Committed
+        && (!session.outbound.lags.is_empty() || session.outbound.has_unwritten_flight())
+        && session.outbound.log_replays().next().is_none();
+    if !(is_behind || session.outbound.holds_qos0)
+        || session.client.integration.is_some()
+        || session.matches_only_unstarted(record.topic)
+        || !delivery.backlogs.of(slot).must_hold(record, is_behind)
+    {
+        return false;
+    }
+    let (tails, is_short) =
+        (delivery.tails.ends_of(&session.outbound.lags), delivery.backlogs.bytes > BYTES_MAX);
+    with_backlog(conns, delivery, slot, |own, reader| {
+        own.backlog.hold(reader, record, message.origin.stamp(), tails);
+        if is_short {
+            own.backlog.overtake(reader);
+        }
+    });
+    conns.schedule_catch_up(slot);
+    true
+}
+
+/// Ends waits that have taken too long, and lets the sessions that were full longest give their memory back.
+pub(in crate::worker) fn check(conns: &mut Connections, delivery: &mut Delivery) {
+    let (now, backlogs) = (conns.env.now.monotonic, &mut delivery.backlogs);
+    if now < backlogs.checked_at + CHECK_INTERVAL {
+        return;
+    }
+    backlogs.checked_at = now;
+    let (mut full, mut overtaken) = (Vec::new(), Vec::new());
+    for (slot, own) in &backlogs.all {
+        if own.backlog.is_read_overdue(now) {
+            conns.schedule_catch_up(*slot);
+        }
+        overtaken.extend(own.backlog.is_qos0_overdue(now).then_some(*slot));
+        full.extend(own.full_since.filter(|_| own.backlog.bytes() > 0).map(|since| (since, *slot)));
+    }
+    full.sort_unstable();
+    for (since, slot) in full {
+        if backlogs.bytes > if now >= since + CHECK_INTERVAL { BYTES_SPARING } else { BYTES_MAX } {
+            backlogs.rewind(conns, conns.key_at(slot));
+        }
+    }
+    for slot in overtaken {
+        with_backlog(conns, delivery, slot, |own, reader| own.backlog.overtake(reader));
+        conns.schedule_catch_up(slot);
+    }
+}

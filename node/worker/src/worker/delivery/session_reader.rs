@@ -1,0 +1,166 @@
+//! A session as the reader of its backlog.
+
+use std::sync::Arc;
+
+use holdfast_codec::Qos;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::routing::Cover;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::matches_filter;
+use holdfast_node_channel::ReadRequest;
+
+use super::broadcasts::reads;
+use super::holds::held_from;
+use super::integration_queue::count_expired;
+use super::shared_reads::Plan;
+use super::{Delivery, Offer};
+use crate::session::Lag;
+use crate::session::Session;
+use crate::worker::client_events::message_dropped;
+use crate::worker::connections::Connections;
+use crate::worker::environment::Environment;
+use crate::worker::order::{BacklogReader, LiveOrder};
+use crate::worker::origin::{Message, Origin};
+use crate::worker::subscription_index::receiver_in_slot;
+use crate::worker::subscription_index::{Receiver, live_receiver};
+use crate::worker::tail::TailRead;
+
+/// Messages that one session gets in one turn at most, so that the other sessions get their share.
+const TURN_MESSAGES_MAX: usize = 512;
+
+/// Records that a resumed session looks through in the tail. If it has missed more, and its worker has many
+/// subscriptions, the index of the log reader is cheaper.
+const MISSED_MAX: u64 = 16;
+
+pub(super) struct SessionReader<'a> {
+    conns: &'a mut Connections,
+    delivery: &'a mut Delivery,
+    slot: u32,
+    /// Stored messages that it may still get in this turn.
+    pub(super) budget: usize,
+}
+
+impl<'a> SessionReader<'a> {
+    pub(super) fn new(conns: &'a mut Connections, delivery: &'a mut Delivery, slot: u32) -> Self {
+        Self { conns, delivery, slot, budget: TURN_MESSAGES_MAX }
+    }
+
+    #[inline]
+    fn session(&mut self) -> &mut Session {
+        self.conns.session_at(self.slot).expect("a backlog ends with its session")
+    }
+}
+
+impl BacklogReader for SessionReader<'_> {
+    #[inline]
+    fn state(&mut self) -> (&mut Vec<Lag>, &LiveOrder) {
+        (
+            &mut self.conns.session_at(self.slot).expect("a backlog ends with its session").outbound.lags,
+            &self.delivery.order,
+        )
+    }
+
+    #[inline]
+    fn worker(&mut self) -> (&Environment, &mut LiveOrder) {
+        (&self.conns.env, &mut self.delivery.order)
+    }
+
+    fn tail(&mut self, lag: &Lag) -> TailRead<'_> {
+        let Delivery { tails, subscriptions, .. } = &*self.delivery;
+        let uses_index = lag.prefers_index
+            && lag.next + MISSED_MAX < tails.next(lag.partition)
+            && subscriptions.len() > self.conns.env.step;
+        match if uses_index { TailRead::Missing } else { tails.read(lag) } {
+            TailRead::Missing if !reads(self.conns, self.slot, Partition::new(lag.partition)) => {
+                TailRead::End
+            }
+            read => read,
+        }
+    }
+
+    fn held_from(&mut self, partition: u16) -> u64 {
+        held_from(self.conns, self.slot, partition)
+    }
+
+    fn request_read(&mut self, at: usize) {
+        request_log_read(self.conns, self.delivery, self.slot, at);
+    }
+
+    #[inline]
+    fn wants(&mut self, record: &Record<'_>) -> bool {
+        let (ignores_filters, session) =
+            (Fault::IgnoreFilter.is_in(self.conns.env.settings.fault), self.session());
+        session.reads(record)
+            && session
+                .plain_subscriptions()
+                .any(|one| ignores_filters || matches_filter(one.plain(), record.topic))
+    }
+
+    #[inline]
+    fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool {
+        let slot = self.slot;
+        let receiver = match origin.position() {
+            Some(_) if self.budget == 0 || self.session().may_match_unstarted(record.topic) => return false,
+            Some(position) => receiver_in_slot(self.conns, slot, record, position),
+            None => live_receiver(self.session(), slot, record.topic),
+        };
+        let Some(receiver) = receiver else { return true };
+        let Some(expiry) = self.conns.env.expiry_left(record, origin.stamp()) else {
+            message_dropped(self.conns, slot, Dropped::Expired, record.topic);
+            count_expired(self.conns, slot);
+            return true;
+        };
+        self.delivery.encoded.clear();
+        let is_done = !follows_unwritten(self.session(), &receiver, record)
+            && self.delivery.offer(self.conns, &receiver, Message { record, expiry, origin }) == Offer::Done;
+        self.budget = self.budget.saturating_sub(is_done.into());
+        is_done
+    }
+}
+
+/// Whether a record would be sent at QoS 0 before the PUBLISH of an earlier flight.
+#[inline]
+pub(super) fn follows_unwritten(session: &Session, receiver: &Receiver, record: &Record<'_>) -> bool {
+    record.order.is_numbered()
+        && receiver.qos.min(record.qos) == Qos::AtMostOnce
+        && session.client.integration.is_none()
+        && session.outbound.has_unwritten_flight()
+}
+
+/// Moves the lag at an index of a session on, or lets it wait for a read.
+fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32, at: usize) {
+    let (key, route) = (conns.key_at(slot), conns.env.context.route);
+    let session = conns.open_session(key);
+    let Lag { partition: number, next: from, .. } = session.outbound.lags[at];
+    let (partition, tail) = (Partition::new(number), delivery.tails.next(number));
+    let filters = session
+        .plain_subscriptions()
+        .map(|one| one.plain())
+        .filter(|filter| route.covers(filter).contains(partition));
+    let filters: Arc<[String]> = filters.map(str::to_owned).collect();
+    let is_shared = from < tail && filters.iter().all(|filter| route.covers(filter) == Cover::All);
+    let plan = if is_shared {
+        delivery.shared_reads.plan(conns, key, (number, Arc::clone(&filters)), from)
+    } else {
+        Plan::Read(0)
+    };
+    let lag = &mut conns.open_session(key).outbound.lags[at];
+    match plan {
+        Plan::Skip(end) => lag.next = end.min(tail),
+        Plan::Wait | Plan::Read(_) => (lag.reading, lag.requested_to) = (true, u64::MAX),
+    }
+    if let Plan::Read(tag) = plan {
+        let (worker, connection) = (conns.env.context.worker, Some(key));
+        conns.env.out.reads.push(ReadRequest {
+            worker,
+            connection,
+            tag,
+            partition,
+            from,
+            filters,
+            offsets: Vec::new(),
+        });
+    }
+}

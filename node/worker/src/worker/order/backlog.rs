@@ -1,0 +1,394 @@
+//! Merges the partitions in which a session or dispatcher lags: the entry with the oldest stamp is next, and its records
+//! leave in the order of their connections.
+//!
+//! Invariant: the reader has still to get the loaded records, and all from [`Lag::next`] on that are not ahead. A lag lasts
+//! while it has loaded records.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use holdfast_log::Entry;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::{Awaits, Order, Record, dependencies};
+use holdfast_node_channel::ReadAnswer;
+
+use super::WAIT_MAX;
+use super::live::Source;
+use super::loaded::{Condition, Loaded};
+use super::pages::Pages;
+use super::reader::{BacklogReader, Merge, Stop};
+use super::reorder::{Key, Ticket};
+use super::unread::Unread;
+use crate::session::{Head, Lag};
+use crate::worker::origin::{LogPosition, LogRecord, Origin, records_from};
+use crate::worker::tail::{TailRead, Tails};
+
+/// Bytes of the loaded records of one reader. Beyond them the oldest no longer waits.
+const LOADED_BYTES_MAX: usize = 16 << 20;
+
+/// Bytes of the pages of one reader, and of one page at least.
+const PAGES_BYTES: usize = 8 << 20;
+const PAGE_BYTES_MIN: usize = 16 << 10;
+
+/// Records that are loaded between two passes at least.
+const PASS_RECORDS: usize = 64;
+
+/// Age of a backlog from which on QoS 0 waits for it again, after it has overtaken it. Unit: ms.
+const NEAR: u64 = 1_000;
+
+/// What one reader has in memory of the partitions in which it lags. Times are monotonic, ms.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Backlog {
+    pages: Pages,
+    loaded: Loaded,
+    /// Time since which it waits for the log reader.
+    reading_since: Option<u64>,
+    /// The loaded QoS 0 records with the times of their arrival. Only the first one certainly waits.
+    qos0: VecDeque<(Ticket, u64)>,
+    /// Whether QoS 0 does not wait, because the reader is too far behind.
+    is_overtaken: bool,
+}
+
+impl Backlog {
+    pub(in crate::worker) fn bytes(&self) -> usize {
+        self.pages.bytes() + self.loaded.bytes()
+    }
+
+    pub(in crate::worker) fn has_qos0(&self) -> bool {
+        !self.qos0.is_empty()
+    }
+
+    /// Whether the log reader has been silent for so long that the other partitions go on.
+    pub(in crate::worker) fn is_read_overdue(&self, now: u64) -> bool {
+        self.reading_since.is_some_and(|since| now >= since + WAIT_MAX)
+    }
+
+    /// Whether the caller has to [`Backlog::overtake`].
+    pub(in crate::worker) fn is_qos0_overdue(&self, now: u64) -> bool {
+        self.qos0
+            .front()
+            .is_some_and(|(_, since)| now >= since + WAIT_MAX || self.loaded.bytes() > LOADED_BYTES_MAX)
+    }
+
+    /// A lag begins.
+    pub(in crate::worker) fn lag_started(&mut self, partition: u16) {
+        self.loaded.lag_started(partition);
+    }
+
+    /// Sets the offsets of a partition that the reader has got already.
+    pub(in crate::worker) fn set_ahead(&mut self, partition: u16, ranges: Vec<Range<u64>>) {
+        self.pages.set_ahead(partition, ranges);
+    }
+
+    /// Whether it has got the record at its cursor already.
+    pub(in crate::worker) fn is_ahead(&mut self, position: LogPosition) -> bool {
+        self.pages.is_ahead(position.partition, position.offset)
+    }
+
+    /// A function from a partition and the offset that the reader has come to, to what it has still to get there.
+    pub(in crate::worker) fn unread(&self) -> impl FnMut(u16, u64) -> Unread {
+        let mut loaded: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
+        for position in self.loaded.reorder.iter().filter_map(|(_, record)| record.position) {
+            loaded.entry(position.partition).or_default().push(position.offset);
+        }
+        move |partition, next| {
+            let mut unread = Unread::new(loaded.remove(&partition).unwrap_or_default(), next);
+            unread.ahead.extend(self.pages.ahead(partition, next));
+            unread
+        }
+    }
+
+    /// Frees the memory of all stored records. They are read again.
+    pub(in crate::worker) fn rewind(&mut self, lags: &mut [Lag]) {
+        let mut unread = self.unread();
+        let all: Vec<_> = lags
+            .iter_mut()
+            .filter(|lag| lag.loaded > 0)
+            .map(move |lag| (unread(lag.partition, lag.next), lag))
+            .collect();
+        for (Unread { next, ahead }, lag) in all {
+            // An open read has begun too far on.
+            (lag.next, lag.requested_to, lag.head, lag.loaded) = (next, next, Head::Unknown, 0);
+            self.pages.set_ahead(lag.partition, ahead);
+        }
+        self.pages.forget_entries();
+        self.qos0.retain(|(ticket, _)| self.loaded.reorder.get(*ticket).is_some());
+        for ((key, record), (ticket, _)) in self.loaded.clear().into_iter().zip(&mut self.qos0) {
+            *ticket = self.loaded.reorder.tickets().end;
+            self.loaded.push(key, &record.run, 0, None);
+        }
+    }
+
+    /// Whether a QoS 0 record has to wait here. `is_behind`: the reader has stored messages still to get.
+    pub(in crate::worker) fn must_hold(&self, record: &Record<'_>, is_behind: bool) -> bool {
+        !self.is_overtaken
+            && (is_behind && record.order.awaits() >= Awaits::Committed
+                || self.has_qos0() && self.loaded.reorder.has_publisher(record.publisher))
+    }
+
+    /// Keeps a QoS 0 record until the reader has passed the tails of this moment.
+    pub(in crate::worker) fn hold(
+        &mut self,
+        reader: &mut impl BacklogReader,
+        record: &Record<'_>,
+        stamp: u64,
+        tails: Vec<LogPosition>,
+    ) {
+        let mut bytes = Vec::new();
+        record.encode(&mut bytes);
+        let source = Source::Qos0 {
+            records: bytes.into(),
+            dependencies: Default::default(),
+            stamp,
+            terms: Arc::default(),
+        };
+        let was_held = tails.first().is_some_and(|tail| reader.held_from(tail.partition) < u64::MAX);
+        let run = self.loaded.new_run(source, Condition::Tails { tails, was_held });
+        let now = reader.worker().0.now.monotonic;
+        self.qos0.push_back((self.loaded.reorder.tickets().end, now));
+        self.loaded.push(Key::of(record, false), &run, 0, None);
+        if self.is_qos0_overdue(now) {
+            self.overtake(reader);
+        }
+    }
+
+    /// Lets the QoS 0 records leave before the backlog.
+    pub(in crate::worker) fn overtake(&mut self, reader: &mut impl BacklogReader) {
+        self.rewind(reader.state().0);
+        reader.worker().1.count_timeouts(std::mem::take(&mut self.qos0).len());
+        self.is_overtaken = true;
+        for (_, loaded) in self.loaded.clear() {
+            let (record, origin) = loaded.decode();
+            // Without a number it is sent, queued or dropped, but never refused.
+            reader.offer(&Record { order: Order::default(), ..record }, origin);
+        }
+    }
+
+    /// Takes an answer of the log reader. Returns the offsets that the log no longer has. `is_sparing`: memory is short.
+    pub(in crate::worker) fn add_page(
+        &mut self,
+        lags: &mut [Lag],
+        tails: &Tails,
+        answer: &ReadAnswer,
+        is_sparing: bool,
+    ) -> Range<u64> {
+        let (partition, share) =
+            (answer.partition.get(), if is_sparing { 0 } else { PAGES_BYTES / lags.len().max(1) });
+        let Some(lag) = lags.iter_mut().find(|lag| lag.partition == partition) else { return 0..0 };
+        (lag.reading, lag.head, self.reading_since) = (false, Head::Unknown, None);
+        if lag.requested_to <= lag.next {
+            return 0..0;
+        }
+        let lost = lag.next..answer.truncated;
+        lag.next = lag.next.max(answer.truncated);
+        // Entries that this worker has not received yet come through its tail.
+        let end = tails.next(partition).min(lag.requested_to);
+        let entries =
+            answer.entries.iter().filter(|entry| entry.end().get() > lag.next && entry.base.get() < end);
+        self.pages.insert(partition, entries, answer.through.min(end), share.max(PAGE_BYTES_MIN));
+        lost
+    }
+
+    /// Gives a reader records for as long as it has room, and ends the lags that reach their tails.
+    pub(in crate::worker) fn read(&mut self, reader: &mut impl BacklogReader, merge: Merge) -> Stop {
+        let takes_turns = Fault::LagsTakeTurns.is_in(reader.worker().0.settings.fault);
+        let lags = reader.state().0;
+        lags.sort_by_key(|lag| lag.partition);
+        for lag in lags {
+            lag.is_overdue = lag.is_overdue && lag.reading || takes_turns;
+            lag.head = if lag.head >= Head::Held { Head::Unknown } else { lag.head };
+        }
+        let mut pass_at = 0;
+        loop {
+            self.find_heads(reader);
+            let oldest = self
+                .oldest(reader, merge)
+                .map(|at| if takes_turns && reader.state().0[0].is_readable() { 0 } else { at });
+            let (loaded, is_large) =
+                (self.loaded.reorder.tickets().end, self.loaded.bytes() > LOADED_BYTES_MAX);
+            if !self.loaded.reorder.is_empty() && (oldest.is_none() || is_large || loaded >= pass_at) {
+                if !self.release(reader, merge) {
+                    return Stop::Full;
+                }
+                pass_at = loaded + self.loaded.reorder.publishers().max(PASS_RECORDS) as u64;
+            }
+            let Some(at) = oldest else { return self.finish(reader, merge) };
+            if self.loaded.bytes() > LOADED_BYTES_MAX {
+                if !self.loaded.give_up_oldest() {
+                    return Stop::Blocked;
+                }
+                reader.worker().1.count_timeouts(1);
+            } else if !self.read_entry(reader, merge, at) {
+                return Stop::Full;
+            }
+            // Records that are not loaded also bring the next pass nearer.
+            pass_at = pass_at.saturating_sub(1);
+        }
+    }
+
+    /// The index of the lag whose entry is next. `None`: there is none, or a read has to show which it is.
+    fn oldest(&mut self, reader: &mut impl BacklogReader, merge: Merge) -> Option<usize> {
+        let now = reader.worker().0.now.monotonic;
+        let lags = reader.state().0;
+        let oldest = lags
+            .iter()
+            .enumerate()
+            .filter(|(_, lag)| lag.is_readable())
+            .min_by_key(|(_, lag)| lag.head)
+            .map(|(at, _)| at);
+        let holds_up = merge != Merge::Partitions && (oldest.is_some() || !self.loaded.reorder.is_empty());
+        if holds_up && lags.iter().any(|lag| lag.reading && !lag.is_overdue) {
+            if now < *self.reading_since.get_or_insert(now) + WAIT_MAX {
+                return None;
+            }
+            lags.iter_mut().for_each(|lag| lag.is_overdue = lag.reading);
+            reader.worker().1.count_timeouts(1);
+        }
+        self.reading_since = None;
+        oldest
+    }
+
+    /// The entry in which a lag goes on. Without one, the lag says why.
+    fn next_entry(&mut self, reader: &mut impl BacklogReader, at: usize) -> Option<Arc<Entry>> {
+        loop {
+            let lag = &mut reader.state().0[at];
+            let (paged, lag) = (self.pages.entry(lag.partition, &mut lag.next), *lag);
+            let head = if lag.reading {
+                return None;
+            } else if lag.next >= reader.held_from(lag.partition) {
+                Head::Held
+            } else {
+                match paged.as_ref().map_or_else(|| reader.tail(&lag), TailRead::Entry) {
+                    TailRead::Entry(entry) => return Some(Arc::clone(entry)),
+                    TailRead::End => Head::End,
+                    TailRead::Missing => {
+                        reader.request_read(at);
+                        continue;
+                    }
+                }
+            };
+            reader.state().0[at].head = head;
+            return None;
+        }
+    }
+
+    /// Moves each lag to its next record for the reader, and ends those that have none.
+    fn find_heads(&mut self, reader: &mut impl BacklogReader) {
+        let mut at = 0;
+        while let Some(further) =
+            reader.state().0[at..].iter().position(|lag| lag.head == Head::Unknown && !lag.reading)
+        {
+            at += further;
+            let Some(entry) = self.next_entry(reader, at) else { continue };
+            let Lag { partition, next, .. } = reader.state().0[at];
+            if !self.loaded.reorder.is_empty() || !dependencies(&entry.payload).0.is_empty() {
+                self.loaded.see(partition, &entry);
+            }
+            let wanted = records_from(&entry, next)
+                .find(|(offset, record, _)| !self.pages.is_ahead(partition, *offset) && reader.wants(record));
+            let lag = &mut reader.state().0[at];
+            (lag.next, lag.head) = wanted.map_or((entry.end().get(), Head::Unknown), |(offset, ..)| {
+                (offset, Head::Stamp(entry.stamp.get()))
+            });
+        }
+        reader.state().0.retain(|lag| lag.head != Head::End || lag.loaded > 0);
+    }
+
+    /// Offers or loads the records of the next entry of a lag. Returns false if the reader has no room.
+    fn read_entry(&mut self, reader: &mut impl BacklogReader, merge: Merge, at: usize) -> bool {
+        let Some(entry) = self.next_entry(reader, at) else { return true };
+        let Lag { partition, next, .. } = reader.state().0[at];
+        let (end, env) = (reader.held_from(partition).min(entry.end().get()), reader.worker().0);
+        let keeps_topics = !Fault::ReorderRetained.is_in(env.settings.fault);
+        self.is_overtaken &= entry.stamp.get() + NEAR < env.now.wall;
+        let (mut runs, mut loaded, mut refused) = ([None, None, None, None], 0, None);
+        for (offset, record, bytes) in records_from(&entry, next).take_while(|(offset, ..)| *offset < end) {
+            if self.pages.is_ahead(partition, offset) {
+                continue;
+            }
+            let (position, awaits, live) =
+                (LogPosition::new(partition, offset), record.order.awaits(), &*reader.worker().1);
+            let passes = merge == Merge::Partitions || self.loaded.reorder.is_empty() && live.passes(&record);
+            let must_wait = |key: &Key| {
+                awaits != Awaits::Nothing
+                    || self.loaded.reorder.concerns(key)
+                    || !merge.is_free(live, key, Some(position))
+            };
+            match (!passes).then(|| Key::of(&record, keeps_topics)).filter(must_wait) {
+                Some(key) if reader.wants(&record) => {
+                    let run = runs[awaits as usize].get_or_insert_with(|| {
+                        let (source, (env, live)) =
+                            (Source::Log(partition, Arc::clone(&entry)), reader.worker());
+                        let condition = Condition::of_entry(env, live, &source, awaits);
+                        self.loaded.new_run(source, condition)
+                    });
+                    self.loaded.push(key, run, run.source.start_of(bytes), Some(position));
+                    loaded += 1;
+                }
+                None if !reader.offer(&record, Origin::Log(LogRecord { position, entry: &entry })) => {
+                    refused = Some(offset);
+                    break;
+                }
+                _ => {}
+            }
+        }
+        let lag = &mut reader.state().0[at];
+        lag.loaded += loaded;
+        (lag.next, lag.head) = refused.map_or((end, Head::Unknown), |offset| (offset, lag.head));
+        refused.is_none()
+    }
+
+    /// Offers the loaded records whose turn it is. Returns false if the reader has no room.
+    fn release(&mut self, reader: &mut impl BacklogReader, merge: Merge) -> bool {
+        self.loaded.reorder.begin_pass();
+        loop {
+            let (lags, live) = reader.state();
+            let Some(ticket) = self.loaded.next(lags, |key, position| merge.is_free(live, key, position))
+            else {
+                return true;
+            };
+            let (record, origin) = self.loaded.reorder.get(ticket).expect("it waits").decode();
+            if !reader.offer(&record, origin) {
+                return false;
+            }
+            if let Some(position) = origin.position() {
+                let lags = reader.state().0;
+                let at = lags
+                    .binary_search_by_key(&position.partition, |lag| lag.partition)
+                    .expect("a lag with loaded records lasts");
+                lags[at].loaded -= 1;
+            }
+            self.loaded.remove(ticket);
+            while self.qos0.pop_front_if(|(ticket, _)| self.loaded.reorder.get(*ticket).is_none()).is_some() {
+            }
+        }
+    }
+
+    /// Nothing more can be read now. A session follows the tails again if all that it lacks waits in the worker.
+    fn finish(&mut self, reader: &mut impl BacklogReader, merge: Merge) -> Stop {
+        let (lags, live) = reader.state();
+        if let Merge::Session(slot) = merge
+            && !self.loaded.reorder.is_empty()
+            && lags.iter().all(|lag| lag.head == Head::End)
+            && let Some(tickets) = self
+                .loaded
+                .reorder
+                .iter()
+                .map(|(_, record)| live.ticket_of(record.position?))
+                .collect::<Option<Vec<_>>>()
+        {
+            lags.clear();
+            self.loaded.clear();
+            tickets.into_iter().for_each(|ticket| reader.worker().1.note_for(slot, ticket));
+        }
+        let lags = reader.state().0;
+        lags.retain(|lag| lag.head != Head::End || lag.loaded > 0);
+        self.is_overtaken &= !lags.is_empty();
+        if self.loaded.reorder.is_empty() || self.reading_since.is_some() {
+            Stop::Idle
+        } else {
+            Stop::Blocked
+        }
+    }
+}

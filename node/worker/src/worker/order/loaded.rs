@@ -1,0 +1,206 @@
+//! The records that a reader with a backlog has passed and not got, because earlier ones may lie in other partitions.
+//!
+//! A dependency on a log is met when the reader has come to a later entry of that proposer there, to a stamp that is
+//! [`WAIT_MAX`] later, or to the end.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use foldhash::fast::RandomState;
+use holdfast_log::Entry;
+use holdfast_node_base::message::{Awaits, Dependencies, Path, PathMasks, PathPoint, Record, Via};
+
+use super::WAIT_MAX;
+use super::live::{LiveOrder, Source, point_of};
+use super::progress::Wait;
+use super::reorder::{Key, Reorder, Ticket};
+use crate::session::{Head, Lag};
+use crate::worker::environment::Environment;
+use crate::worker::origin::{LogPosition, Origin};
+
+/// Records of one source with the same dependencies.
+#[derive(Debug)]
+pub(super) struct Run {
+    pub(super) source: Source,
+    condition: Condition,
+    /// Counts the runs of a reader.
+    number: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum Condition {
+    /// Of an entry: its dependencies, and the worker's wait for those that may not have arrived.
+    Dependencies {
+        awaits: Awaits,
+        wait: Wait,
+        /// The generation of the lags, and the bytes of the list that were not met in it.
+        unmet: Cell<(u64, usize)>,
+    },
+    /// Of QoS 0: the tails at its arrival, and whether the reader was held for retained messages then.
+    Tails { tails: Vec<LogPosition>, was_held: bool },
+}
+
+impl Condition {
+    pub(super) fn of_entry(env: &Environment, live: &mut LiveOrder, source: &Source, awaits: Awaits) -> Self {
+        let is_recent =
+            |entry: &Entry| entry.stamp.get() + 1_000 * u64::from(PathMasks::IDLE_SECONDS) > env.now.wall;
+        let wait = match source {
+            Source::Log(_, entry) if awaits != Awaits::Nothing && is_recent(entry) => {
+                live.wait(env, source, awaits)
+            }
+            _ => Wait::default(),
+        };
+        Self::Dependencies { awaits, wait, unmet: Cell::new((u64::MAX, 0)) }
+    }
+}
+
+impl Run {
+    fn bytes(&self) -> usize {
+        let tails =
+            if let Condition::Tails { tails, .. } = &self.condition { size_of_val(&**tails) } else { 0 };
+        size_of::<Self>() + self.source.bytes().len() + tails
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct LoadedRecord {
+    pub(super) run: Rc<Run>,
+    pub(super) start: u32,
+    /// `None`: it is of QoS 0.
+    pub(super) position: Option<LogPosition>,
+}
+
+impl LoadedRecord {
+    #[inline]
+    pub(super) fn decode(&self) -> (Record<'_>, Origin<'_>) {
+        self.run.source.record(self.start, self.position.map_or(0, |position| position.offset))
+    }
+}
+
+/// How far a reader has come on each path.
+#[derive(Debug, Default)]
+struct Passed {
+    /// The last entry that it has seen. All before it are passed.
+    seen: HashMap<Path, PathPoint, RandomState>,
+    /// Rises when a lag begins, because it may begin before what was met.
+    generation: u64,
+    /// Runs up to this number count as complete.
+    given_up: u64,
+}
+
+impl Passed {
+    /// `lags` are sorted by partition.
+    #[inline]
+    fn is_complete(&self, run: &Run, lags: &[Lag]) -> bool {
+        let behind = |partition: u16| {
+            let lag = &lags[lags.binary_search_by_key(&partition, |lag| lag.partition).ok()?];
+            (!lag.is_overdue && lag.head != Head::End).then_some(lag)
+        };
+        match (&run.condition, &run.source) {
+            _ if run.number <= self.given_up => true,
+            (Condition::Dependencies { unmet, .. }, _) if unmet.get() == (self.generation, 0) => true,
+            (Condition::Dependencies { awaits, wait, unmet }, Source::Log(_, entry)) if wait.is_over() => {
+                let (all, (generation, left)) = (run.source.dependencies().0, unmet.get());
+                let mut rest =
+                    Dependencies(if generation == self.generation { &all[all.len() - left..] } else { all });
+                loop {
+                    unmet.set((self.generation, rest.0.len()));
+                    let Some(one) = rest.next() else { return true };
+                    let (Via::Log(partition), Some(point)) = (one.path.via, one.needed(*awaits)) else {
+                        continue;
+                    };
+                    let is_met = |lag: &Lag| {
+                        lag.head > Head::Stamp(entry.stamp.get() + WAIT_MAX)
+                            || self.seen.get(&one.path).is_some_and(|seen| *seen > point)
+                    };
+                    if !behind(partition).is_none_or(is_met) {
+                        return false;
+                    }
+                }
+            }
+            (Condition::Dependencies { .. }, _) => false,
+            (Condition::Tails { tails, was_held }, _) => tails.iter().all(|tail| {
+                behind(tail.partition)
+                    .is_none_or(|lag| lag.next >= tail.offset || lag.head == Head::Held && !was_held)
+            }),
+        }
+    }
+}
+
+/// The loaded records of one reader.
+#[derive(Debug, Default)]
+pub(super) struct Loaded {
+    pub(super) reorder: Reorder<LoadedRecord>,
+    passed: Passed,
+    last_run: u64,
+    /// Bytes of the runs.
+    bytes: usize,
+}
+
+impl Loaded {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.reorder.bytes()
+    }
+
+    pub(super) fn new_run(&mut self, source: Source, condition: Condition) -> Rc<Run> {
+        self.last_run += 1;
+        Rc::new(Run { source, condition, number: self.last_run })
+    }
+
+    /// The reader has come to an entry.
+    pub(super) fn see(&mut self, partition: u16, entry: &Entry) {
+        let (path, point) = point_of(partition, entry.proposer);
+        self.passed.seen.insert(path, point);
+    }
+
+    pub(super) fn lag_started(&mut self, partition: u16) {
+        self.passed.generation += 1;
+        self.passed.seen.retain(|path, _| path.via != Via::Log(partition));
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, key: Key, run: &Rc<Run>, start: u32, position: Option<LogPosition>) {
+        if Rc::strong_count(run) == 1 {
+            self.bytes += run.bytes();
+        }
+        self.reorder.push(key, LoadedRecord { run: Rc::clone(run), start, position });
+    }
+
+    /// The next record of the pass whose turn it is. `is_free` has the last word.
+    #[inline]
+    pub(super) fn next(
+        &mut self,
+        lags: &[Lag],
+        is_free: impl Fn(&Key, Option<LogPosition>) -> bool,
+    ) -> Option<Ticket> {
+        self.reorder
+            .next(|key, record| self.passed.is_complete(&record.run, lags) && is_free(key, record.position))
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, ticket: Ticket) {
+        let LoadedRecord { run, .. } = self.reorder.remove(ticket);
+        if Rc::strong_count(&run) == 1 {
+            self.bytes -= run.bytes();
+        }
+    }
+
+    /// Lets the oldest run count as complete. Returns false if all do already.
+    pub(super) fn give_up_oldest(&mut self) -> bool {
+        let oldest = self.reorder.iter().next().map_or(0, |(_, record)| record.run.number);
+        let is_left = self.passed.given_up < self.last_run;
+        self.passed.given_up = oldest.max(self.passed.given_up + 1).min(self.last_run);
+        is_left
+    }
+
+    /// Removes all records, and returns those of QoS 0.
+    pub(super) fn clear(&mut self) -> Vec<(Key, LoadedRecord)> {
+        let old = std::mem::replace(self, Self { last_run: self.last_run, ..Self::default() });
+        old.reorder
+            .iter()
+            .filter(|(_, record)| record.position.is_none())
+            .map(|(key, record)| (key, record.clone()))
+            .collect()
+    }
+}

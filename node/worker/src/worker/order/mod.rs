@@ -1,0 +1,21 @@
+//! Restores the order in which a connection has published, across partitions and QoS.
+//!
+//! [`LiveOrder`] holds the records that reach a worker before earlier ones of their connection. A reader that lags merges its
+//! partitions in a [`Backlog`]. Both sort with the same pure type, and both learn from `progress` what has arrived.
+
+mod backlog;
+mod reader;
+mod loaded;
+mod pages;
+mod live;
+mod progress;
+mod reorder;
+mod unread;
+
+pub(super) use backlog::Backlog;
+pub(super) use live::{Arrival, LiveOrder, Source};
+pub(super) use reader::{BacklogReader, Merge, Stop};
+pub(super) use unread::Unread;
+
+/// Milliseconds for which a message waits for an earlier one. Group times have to agree as closely.
+const WAIT_MAX: u64 = 3_000;

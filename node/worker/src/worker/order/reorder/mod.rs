@@ -1,0 +1,353 @@
+//! Records that wait for their turn. The type is pure: it knows neither time nor sessions.
+//!
+//! A record leaves when
+//! 1. it is complete, so that all earlier records of its connection have come;
+//! 2. no earlier record of its publisher waits;
+//! 3. if it is stored, no stored record of its topic waits that came before it.
+//!
+//! Where 2 and 3 form a cycle, 3 gives way. Between retained records, and between those of one publisher, 2 does.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::BuildHasher;
+
+use foldhash::fast::{FixedState, RandomState};
+use holdfast_node_base::message::{Order, Record};
+use slab::Slab;
+
+/// Counts the records of one [`Reorder`] as they come.
+pub(super) type Ticket = u64;
+
+/// The ticket of no record.
+const NONE: Ticket = u64::MAX;
+
+/// Unused places that the collections keep.
+const SPARE: usize = 4_096;
+
+/// The place of a record among those of its publisher.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// 0: the record belongs to no connection, and follows those that came before it.
+    epoch: u32,
+    order: Order,
+}
+
+/// What the rules need of a record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Key {
+    publisher: u64,
+    rank: Rank,
+    /// Hash of the topic.
+    topic: u64,
+    is_stored: bool,
+    is_retained: bool,
+}
+
+impl Key {
+    #[inline]
+    pub(super) fn of(record: &Record<'_>, is_stored: bool) -> Self {
+        let (rank, topic) =
+            (Rank { epoch: record.epoch, order: record.order }, FixedState::default().hash_one(record.topic));
+        Self { publisher: record.publisher, rank, topic, is_stored, is_retained: record.retain }
+    }
+}
+
+/// The waiting records, each with a value.
+#[derive(Debug)]
+pub(super) struct Reorder<T> {
+    /// By ticket, from the oldest record that waits.
+    places: VecDeque<Place<T>>,
+    first: Ticket,
+    queues: Slab<Queue>,
+    queue_of: HashMap<u64, usize, RandomState>,
+    /// The last stored record of each topic. It may have left.
+    last_of_topic: HashMap<u64, Ticket, RandomState>,
+    /// All queues. The first `unvisited` are still to be looked at in this pass.
+    turns: VecDeque<usize>,
+    unvisited: usize,
+    pass: u64,
+    /// Queues of which each waits for a record of the next one, and that record.
+    chain: Vec<(usize, Ticket)>,
+}
+
+#[derive(Debug)]
+struct Place<T> {
+    key: Key,
+    queue: usize,
+    /// The stored record of its topic that came before it.
+    previous: Ticket,
+    /// `None`: the record has left.
+    value: Option<T>,
+}
+
+/// The records of one publisher.
+#[derive(Debug, Default)]
+struct Queue {
+    publisher: u64,
+    records: VecDeque<(Rank, Ticket)>,
+    highest: Rank,
+    /// Number of the records that are in order, and the lowest rank of the others. `None`: all are in order.
+    unsorted: Option<(usize, Rank)>,
+    /// The last pass in which its first record could not leave.
+    blocked_in: u64,
+    is_in_chain: bool,
+}
+
+impl Queue {
+    #[inline]
+    fn push(&mut self, rank: Rank, ticket: Ticket) {
+        let rank = if rank.epoch == 0 { self.highest } else { rank };
+        if rank < self.highest {
+            let (_, lowest) = self.unsorted.get_or_insert((self.records.len(), rank));
+            *lowest = rank.min(*lowest);
+        } else {
+            self.highest = rank;
+        }
+        self.records.push_back((rank, ticket));
+    }
+
+    #[inline]
+    fn first(&mut self) -> Option<Ticket> {
+        if let Some((sorted, lowest)) = self.unsorted.take() {
+            let all = self.records.make_contiguous();
+            let from = all[..sorted].partition_point(|(rank, _)| *rank <= lowest);
+            all[from..].sort_by_key(|(rank, _)| *rank);
+        }
+        self.records.front().map(|(_, ticket)| *ticket)
+    }
+}
+
+impl<T> Default for Reorder<T> {
+    fn default() -> Self {
+        let (places, queues, queue_of, last_of_topic, turns, chain) = Default::default();
+        Self { places, first: 0, queues, queue_of, last_of_topic, turns, unvisited: 0, pass: 0, chain }
+    }
+}
+
+impl<T> Reorder<T> {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
+    /// From the ticket of the oldest record that waits to that of the next one that comes.
+    #[inline]
+    pub(super) fn tickets(&self) -> std::ops::Range<Ticket> {
+        self.first..self.first + self.places.len() as u64
+    }
+
+    /// Bytes that the records take here, without what their values own.
+    pub(super) fn bytes(&self) -> usize {
+        self.places.len() * size_of::<(Place<T>, Rank, Ticket)>()
+    }
+
+    /// Number of the publishers that a pass looks at.
+    pub(super) fn publishers(&self) -> usize {
+        self.turns.len()
+    }
+
+    #[inline]
+    fn place(&self, ticket: Ticket) -> Option<&Place<T>> {
+        self.places.get(ticket.wrapping_sub(self.first) as usize)
+    }
+
+    #[inline]
+    fn known(&self, ticket: Ticket) -> &Place<T> {
+        &self.places[(ticket - self.first) as usize]
+    }
+
+    /// The value of a record that still waits.
+    #[inline]
+    pub(super) fn get(&self, ticket: Ticket) -> Option<&T> {
+        self.place(ticket)?.value.as_ref()
+    }
+
+    /// The waiting records, as they came.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
+        self.places.iter().filter_map(|place| Some((place.key, place.value.as_ref()?)))
+    }
+
+    /// The last record of a topic that waits, from this one back.
+    #[inline]
+    fn waiting_from(&self, mut ticket: Ticket) -> Option<Ticket> {
+        loop {
+            let place = self.place(ticket)?;
+            if place.value.is_some() {
+                return Some(ticket);
+            }
+            ticket = place.previous;
+        }
+    }
+
+    /// Whether a record of this publisher waits.
+    #[inline]
+    pub(super) fn has_publisher(&self, publisher: u64) -> bool {
+        !self.is_empty()
+            && self.queue_of.get(&publisher).is_some_and(|at| !self.queues[*at].records.is_empty())
+    }
+
+    /// Whether an earlier record of the same publisher waits.
+    #[inline]
+    pub(super) fn has_earlier(&self, key: &Key) -> bool {
+        let Some(queue) = self.queue_of.get(&key.publisher).map(|at| &self.queues[*at]) else { return false };
+        queue.records.front().is_some_and(|(rank, _)| *rank < key.rank)
+            || queue.unsorted.is_some_and(|(_, lowest)| lowest < key.rank)
+    }
+
+    /// Whether a complete record may have to wait. Otherwise it need not be pushed.
+    #[inline]
+    pub(super) fn concerns(&self, key: &Key) -> bool {
+        self.has_publisher(key.publisher)
+            || key.is_stored
+                && self.last_of_topic.get(&key.topic).is_some_and(|last| self.waiting_from(*last).is_some())
+    }
+
+    /// Adds a record. The caller begins a new pass before it takes the next one.
+    #[inline]
+    pub(super) fn push(&mut self, key: Key, value: T) -> Ticket {
+        let ticket = self.tickets().end;
+        let queue = *self.queue_of.entry(key.publisher).or_insert_with(|| {
+            self.turns.push_back(self.queues.vacant_key());
+            self.queues.insert(Queue { publisher: key.publisher, ..Queue::default() })
+        });
+        self.queues[queue].push(key.rank, ticket);
+        let previous =
+            key.is_stored.then(|| self.last_of_topic.insert(key.topic, ticket)).flatten().unwrap_or(NONE);
+        self.places.push_back(Place { key, queue, previous, value: Some(value) });
+        ticket
+    }
+
+    /// Begins to look at all records anew.
+    pub(super) fn begin_pass(&mut self) {
+        self.cut_chain(0);
+        (self.pass, self.unvisited) = (self.pass + 1, self.turns.len());
+        if self.last_of_topic.len() > 2 * self.places.len() + SPARE {
+            self.last_of_topic.retain(|_, last| *last >= self.first);
+        }
+    }
+
+    /// Frees the memory of a burst that is over.
+    pub(super) fn free_memory(&mut self) {
+        if self.is_empty() && self.places.capacity() > SPARE {
+            *self = Self { first: self.first, ..Self::default() };
+        }
+    }
+
+    /// The next record of this pass that may leave. It stays until it is removed.
+    #[inline]
+    pub(super) fn next(&mut self, is_complete: impl Fn(&Key, &T) -> bool) -> Option<Ticket> {
+        loop {
+            let Some(&(queue, awaited)) = self.chain.last() else {
+                let queue = self.next_queue()?;
+                self.extend_chain(queue, NONE);
+                continue;
+            };
+            let is_needed = awaited == NONE || self.get(awaited).is_some();
+            let Some(ticket) = self.queues[queue].first().filter(|_| is_needed) else {
+                self.cut_chain(self.chain.len() - 1);
+                continue;
+            };
+            let Place { key, previous, value, .. } = self.known(ticket);
+            let is_ready =
+                |key, value: &Option<T>| value.as_ref().is_some_and(|value| is_complete(key, value));
+            if self.queues[queue].blocked_in != self.pass && is_ready(key, value) {
+                let Some(earlier) = self.waiting_from(*previous) else { return Some(ticket) };
+                let other = self.known(earlier).queue;
+                if !self.queues[other].is_in_chain {
+                    self.extend_chain(other, earlier);
+                    continue;
+                }
+                let chosen = self.break_cycle(other, ticket);
+                let Place { key, value, queue: of_chosen, .. } = self.known(chosen);
+                if is_ready(key, value) {
+                    if *of_chosen != queue {
+                        self.cut_chain(0);
+                    }
+                    return Some(chosen);
+                }
+            }
+            self.chain.iter().for_each(|(queue, _)| self.queues[*queue].blocked_in = self.pass);
+            self.cut_chain(0);
+        }
+    }
+
+    /// The next queue of this pass that has records and is not known to be blocked.
+    fn next_queue(&mut self) -> Option<usize> {
+        while self.unvisited > 0 {
+            let at = self.turns[0];
+            if self.queues[at].records.is_empty() {
+                self.queue_of.remove(&self.queues.remove(at).publisher);
+                self.turns.pop_front();
+            } else if self.queues[at].blocked_in == self.pass {
+                self.turns.rotate_left(1);
+            } else {
+                return Some(at);
+            }
+            self.unvisited -= 1;
+        }
+        None
+    }
+
+    fn extend_chain(&mut self, queue: usize, awaited: Ticket) {
+        self.queues[queue].is_in_chain = true;
+        self.chain.push((queue, awaited));
+    }
+
+    fn cut_chain(&mut self, length: usize) {
+        self.chain.drain(length..).for_each(|(queue, _)| self.queues[queue].is_in_chain = false);
+    }
+
+    /// The record that leaves although the queues of the chain from `start` on wait for each other. `last` is the first record
+    /// of the last queue.
+    #[cold]
+    fn break_cycle(&self, start: usize, last: Ticket) -> Ticket {
+        let earlier = |ticket: Ticket| {
+            std::iter::successors(Some(ticket), |later| self.waiting_from(self.known(*later).previous))
+                .skip(1)
+        };
+        let may_pass = |ticket: &Ticket| {
+            let Place { key, queue, .. } = self.known(*ticket);
+            earlier(*ticket)
+                .map(|other| self.known(other))
+                .all(|other| other.queue != *queue && !(key.is_retained && other.key.is_retained))
+        };
+        let cycle = self
+            .chain
+            .iter()
+            .rev()
+            .map(|(queue, _)| *queue)
+            .take_while(|queue| *queue != start)
+            .chain([start]);
+        cycle.map(|queue| self.queues[queue].records[0].1).find(may_pass).unwrap_or_else(|| {
+            // The oldest record of the topic passes its publisher's others, but not its QoS 0 to the same topic.
+            let oldest = earlier(last).last().unwrap_or(last);
+            let Place { key, queue, .. } = self.known(oldest);
+            let is_before =
+                |other: &Key| !other.is_stored && other.topic == key.topic && other.rank < key.rank;
+            let before =
+                self.queues[*queue].records.iter().filter(|(_, other)| is_before(&self.known(*other).key));
+            before.min().map_or(oldest, |(_, ticket)| *ticket)
+        })
+    }
+
+    /// Lets the record leave that [`Reorder::next`] has named.
+    #[inline]
+    pub(super) fn remove(&mut self, ticket: Ticket) -> T {
+        let previous = self.waiting_from(self.known(ticket).previous).unwrap_or(NONE);
+        let place = &mut self.places[(ticket - self.first) as usize];
+        place.previous = previous;
+        let (value, queue) =
+            (place.value.take().expect("a record leaves once"), &mut self.queues[place.queue]);
+        if queue.first() == Some(ticket) {
+            queue.records.pop_front();
+        } else {
+            queue.records.retain(|(_, other)| *other != ticket);
+        }
+        while self.places.pop_front_if(|place| place.value.is_none()).is_some() {
+            self.first += 1;
+        }
+        value
+    }
+}
