@@ -1,6 +1,6 @@
 //! Events of a storm as its clients saw them, and the only input of the checkers.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub struct Message {
     pub publisher: u16,
     /// Index into [`History::topics`].
     pub topic: u16,
-    /// Number of the message, from 1, for each publisher and topic.
+    /// Number of the message, from 1. It rises for each publisher and topic.
     pub seq: u64,
 }
 
@@ -221,6 +221,76 @@ pub enum EventKind {
         /// Time at which the connection lost its session.
         since: Duration,
     },
+    /// An event that only simulations record.
+    Order(OrderEvent),
+}
+
+/// An event for the checkers of order across topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OrderEvent {
+    /// A client sent a PUBLISH, for the first time or again, or a CONNECT with this will.
+    Published {
+        /// Number of the connection.
+        connection: u64,
+        /// The message.
+        message: Message,
+    },
+    /// A message is committed. These events have the order of each log.
+    Stored {
+        /// The message.
+        message: Message,
+        /// Its RETAIN flag.
+        retain: bool,
+    },
+    /// The client of a connection sent another CONNECT, or its node ended, stood still or lost its lease.
+    Interrupted {
+        /// Number of the connection.
+        connection: u64,
+    },
+    /// A connection has ended, and an earlier CONNECT without an answer may have taken it over at any time.
+    Superseded {
+        /// Number of the connection.
+        connection: u64,
+    },
+    /// A subscriber sent SUBSCRIBE.
+    Subscribing {
+        /// Index into [`History::subscribers`].
+        subscriber: u16,
+    },
+    /// A worker that may serve this subscriber gave up waiting for an earlier message.
+    TimedOut {
+        /// Index into [`History::subscribers`].
+        subscriber: u16,
+    },
+    /// A member of a group received a message that it acknowledges later. One with DUP does not count.
+    Held {
+        /// Index into [`History::subscribers`].
+        subscriber: u16,
+        /// Number of its connection.
+        connection: u64,
+        /// The message.
+        message: Message,
+    },
+    /// A member of a group sent PUBACK or PUBREC.
+    Released {
+        /// Number of its connection.
+        connection: u64,
+        /// The message.
+        message: Message,
+    },
+    /// A node started.
+    Started,
+    /// A node lost its connection to another one.
+    LinkBroken,
+}
+
+/// What the messages have in common that go to one member of a shared subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShareKey {
+    /// The Topic Name.
+    Topic,
+    /// The client identifier of the publisher.
+    Publisher,
 }
 
 /// State of one partition as a node reports it.
@@ -274,6 +344,8 @@ pub struct History {
     pub publishers: Vec<PublisherFacts>,
     /// Clients that subscribe.
     pub subscribers: Vec<SubscriberFacts>,
+    /// Keys of the shared subscriptions that have one, by Share Name.
+    pub share_keys: BTreeMap<String, ShareKey>,
     /// The events.
     pub events: Vec<Event>,
     times: OnceLock<Times>,

@@ -23,7 +23,7 @@ pub struct PromiseResult {
 /// Violations that are described, for each promise.
 const WITNESSES_MAX: usize = 5;
 
-/// Checks all promises.
+/// Checks the promises that the history of real nodes can show.
 pub(crate) fn evaluate(history: &History) -> Vec<PromiseResult> {
     let violations = check::all(history);
     let result = |promise: &check::Promise| {
@@ -37,7 +37,7 @@ pub(crate) fn evaluate(history: &History) -> Vec<PromiseResult> {
             witnesses: witnesses.collect(),
         }
     };
-    PROMISES.iter().map(result).collect()
+    PROMISES.iter().filter(|promise| !check::SIMULATED_ONLY.contains(&promise.name)).map(result).collect()
 }
 
 /// One line per promise, followed by its violations.

@@ -24,6 +24,7 @@ mod moves;
 mod scale;
 mod message_costs;
 mod fleet_table;
+mod topics_table;
 mod table;
 mod machine;
 mod disk;
@@ -102,6 +103,7 @@ impl BenchArgs {
         let mut raw = Map::new();
         for workload in TABLE
             .iter()
+            .chain(topics_table::TOPICS_TABLE)
             .chain(fleet_table::FLEET_TABLE)
             .filter(|w| self.only.as_ref().is_none_or(|o| w.name.contains(o)))
         {

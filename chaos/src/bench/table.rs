@@ -79,13 +79,13 @@ pub(super) const fn lower(key: &'static str, label: &'static str) -> Figure {
     Figure { key, label, better: Better::Lower }
 }
 
-const STEADY: &[Figure] = &[
+pub(super) const STEADY: &[Figure] = &[
     higher("messages_per_second", "messages/s"),
     higher("messages_per_broker_cpu_second", "messages per broker CPU second"),
     lower("latency_p99_us", "latency p99, us"),
     lower("lost_deliveries", "lost"),
 ];
-const STEADY_ON_DISK: &[Figure] = &[
+pub(super) const STEADY_ON_DISK: &[Figure] = &[
     higher("messages_per_second", "messages/s"),
     higher("messages_per_broker_cpu_second", "messages per broker CPU second"),
     lower("latency_p99_us", "latency p99, us"),
@@ -134,7 +134,7 @@ const CREDENTIALS: &[Figure] = &[
 ];
 const CHANGED_ROLES: &[Figure] =
     &[lower("syncs_per_change", "synced writes per change"), lower("change_ms", "change until in force, ms")];
-const BACKLOG: &[Figure] = &[
+pub(super) const BACKLOG: &[Figure] = &[
     higher("stored_per_second", "stored/s"),
     higher("drained_per_second", "drained/s"),
     higher("drained_per_broker_cpu_second", "drained per broker CPU second"),
@@ -438,7 +438,7 @@ fn qos1(load: &mut LoadArgs, _quick: bool) {
 }
 
 /// With so few messages on their way that their latency means something.
-fn windowed(load: &mut LoadArgs, _quick: bool) {
+pub(super) fn windowed(load: &mut LoadArgs, _quick: bool) {
     (load.qos, load.inflight, load.window) = (1, 100, Some(5_000));
 }
 

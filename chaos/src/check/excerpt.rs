@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::history::{Event, EventKind, History, Message};
+use crate::history::{Event, EventKind, History, Message, OrderEvent};
 
 /// Events this close to a message of the witness are shown.
 const NEAR: Duration = Duration::from_secs(3);
@@ -105,7 +105,13 @@ fn is_about(history: &History, witness: &str, kind: &EventKind) -> bool {
         EventKind::Led { group, .. } | EventKind::Known { group, .. } | EventKind::Derived { group, .. } => {
             witness.starts_with(&format!("group {group} "))
         }
-        EventKind::Subscribed { .. } | EventKind::Entry { .. } | EventKind::Logged { .. } => false,
+        EventKind::Order(OrderEvent::Published { message, .. } | OrderEvent::Stored { message, .. }) => {
+            named(message)
+        }
+        EventKind::Order(_)
+        | EventKind::Subscribed { .. }
+        | EventKind::Entry { .. }
+        | EventKind::Logged { .. } => false,
     }
 }
 
@@ -170,6 +176,12 @@ fn describe(history: &History, kind: &EventKind) -> String {
             view.committed,
             view.last
         ),
+        EventKind::Order(OrderEvent::Published { connection, message }) => {
+            format!("connection {connection} carries {}", message_name(history, message))
+        }
+        EventKind::Order(OrderEvent::Stored { message, .. }) => {
+            format!("stored {}", message_name(history, message))
+        }
         other => format!("{other:?}"),
     }
 }

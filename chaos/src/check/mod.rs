@@ -13,6 +13,8 @@ mod log_matching;
 mod nothing_from_the_minority;
 mod offsets_never_change;
 mod one_owner;
+mod order_facts;
+mod order_per_connection;
 mod order_per_publisher;
 mod qos0_once;
 mod qos2_once;
@@ -20,6 +22,7 @@ mod retained_before_live;
 mod retained_converges;
 mod retained_never_goes_back;
 mod session_present_is_honest;
+mod shared_key_order;
 mod shared_loses_none;
 mod shared_once;
 mod state_machine_safety;
@@ -53,6 +56,8 @@ pub struct Promise {
 
 /// Liveness promises: something happens eventually. A history that ended early cannot show a violation of them.
 const LIVENESS: [&str; 4] = ["acked_is_delivered", "retained_converges", "shared_loses_none", "will_once"];
+/// Promises whose checkers need events that only simulations record.
+pub(crate) const SIMULATED_ONLY: [&str; 2] = ["order_per_connection", "shared_key_order"];
 
 impl Promise {
     /// Whether the history is long enough to check this promise.
@@ -62,7 +67,7 @@ impl Promise {
 }
 
 /// All promises.
-pub const PROMISES: [Promise; 19] = [
+pub const PROMISES: [Promise; 21] = [
     Promise {
         name: "acked_is_delivered",
         says: "each acknowledged message reached each durable subscriber that was subscribed before it",
@@ -158,6 +163,16 @@ pub const PROMISES: [Promise; 19] = [
         says: "a new subscription gets its retained messages before any live one, and no older value after a newer one",
         check: retained_before_live::check,
     },
+    Promise {
+        name: "order_per_connection",
+        says: "first deliveries keep the order of their connection across topics and QoS, and the will comes last",
+        check: order_per_connection::check,
+    },
+    Promise {
+        name: "shared_key_order",
+        says: "the messages of one key of a shared subscription go to one member at a time, in order",
+        check: shared_key_order::check,
+    },
 ];
 
 /// Checks all promises and returns all violations.
@@ -172,3 +187,5 @@ pub fn all(history: &History) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod order_tests;

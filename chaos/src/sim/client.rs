@@ -126,6 +126,7 @@ impl Client {
                 will_message.seq += 1;
                 let message = will_message.message();
                 recorder.record(EventKind::Sent(message));
+                recorder.published(message);
                 let payload = payload::encode(message, &will_message.name);
                 let will = Will { topic: &will_message.name, payload: &payload, delay: will_message.delay };
                 wire::connect_with(&mut out, &connect, Some(&will), None);
@@ -137,6 +138,9 @@ impl Client {
     /// Ends the connection on the side of the client.
     pub(super) fn disconnected(&mut self, recorder: &mut Recorder) {
         let Some(connection) = self.connection.take() else { return };
+        if let Role::Subscriber(role) = &mut self.role {
+            role.drop_delayed_acks();
+        }
         if let Some(will_message) = &self.will_message
             && connection.online
             && !connection.sent_disconnect
@@ -218,16 +222,25 @@ impl Client {
         true
     }
 
-    /// Appends PINGREQ if one is due.
-    pub(super) fn ping(&mut self, now: u64, out: &mut Vec<u8>) {
+    /// Appends the delayed acknowledgements and the PINGREQ that are due.
+    pub(super) fn send_due(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
+        let now = recorder.now();
+        if let Role::Subscriber(role) = &mut self.role {
+            role.send_due_acks(out, recorder);
+        }
         if self.ping_due(now) {
             self.ping_at = now + PING_MICROS;
             wire::ping(out);
         }
     }
 
+    /// Whether [`Client::send_due`] has something to send.
+    pub(super) fn has_due(&self, now: u64) -> bool {
+        self.ping_due(now) || matches!(&self.role, Role::Subscriber(role) if role.is_ack_due(now))
+    }
+
     /// Whether a PINGREQ is due.
-    pub(super) fn ping_due(&self, now: u64) -> bool {
+    fn ping_due(&self, now: u64) -> bool {
         let open = |connection: &Connection| connection.online && !connection.sent_disconnect;
         self.pings && self.connection.as_ref().is_some_and(open) && now >= self.ping_at
     }
@@ -246,7 +259,7 @@ impl Client {
         self.retired
             || match &self.role {
                 Role::Publisher(role) => self.is_online() && role.is_idle(),
-                Role::Subscriber(role) => self.is_online() && role.subscribed,
+                Role::Subscriber(role) => self.is_online() && role.is_idle(),
                 Role::Reader { .. } | Role::WillOnly => self.is_online(),
             }
     }

@@ -84,7 +84,7 @@ const FAULTS: [(StormFault, u64); 18] = [
 
 impl FaultRates {
     pub(super) fn draw(world: &mut World, steps: u32) -> FaultRates {
-        let full = world.may_be_full;
+        let full = world.conditions.may_be_full;
         let mut faults = Vec::new();
         for (fault, most) in FAULTS {
             let some = world.seed.below(2) == 0;
@@ -93,11 +93,17 @@ impl FaultRates {
                 faults.push((fault, times));
             }
         }
+        // Bursts at the rate of single messages would keep each subscriber so far behind that timeouts excuse everything.
+        let (publish, step_micros_max) = if world.conditions.has_devices() {
+            ([40, 100, 250], [300, 1_000, 2_000])
+        } else {
+            ([2, 8, 30], [300, 2_000, 5_000])
+        };
         FaultRates {
             steps: u64::from(steps),
             faults,
-            publish: [2, 8, 30][world.seed.below(3) as usize],
-            step_micros_max: [300, 2_000, 5_000][world.seed.below(3) as usize],
+            publish: publish[world.seed.below(3) as usize],
+            step_micros_max: step_micros_max[world.seed.below(3) as usize],
         }
     }
 
@@ -341,7 +347,7 @@ impl World {
         self.counts.add("clock jumps");
         self.counts.jumps += 1;
         let ms = self.seed.below(2 * JUMP_MS) as i64 - JUMP_MS as i64;
-        let host = self.skewed;
+        let host = self.conditions.skewed;
         self.hosts[host].environment.clock.jump(ms);
         self.record_fault(format!("the clock of node {} is {ms} ms off", host + 1));
     }

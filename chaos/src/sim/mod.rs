@@ -10,13 +10,14 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use holdfast_node::config::Fault;
 
 use crate::check;
 use crate::history::{EventKind, History};
 
 mod costs;
+mod healthy_nodes;
 mod one_node;
 mod several_nodes;
 mod operator;
@@ -24,6 +25,8 @@ mod targeted_faults;
 mod faults;
 mod rot;
 mod world;
+mod order_observer;
+mod devices;
 mod isolation;
 mod minority;
 mod host;
@@ -38,6 +41,7 @@ mod scenario;
 mod client;
 mod subscriber;
 mod publisher;
+mod bursts;
 mod recorder;
 mod socket;
 mod trace;
@@ -47,6 +51,7 @@ mod clock;
 
 #[doc(hidden)]
 pub use costs::CostsArgs;
+pub use scenario::Scenario;
 
 /// Violations of one seed that are printed, at most.
 const WITNESSES_MAX: usize = 5;
@@ -68,6 +73,9 @@ pub struct SimArgs {
     /// Number of seeds, counted up from the first
     #[arg(long, default_value_t = 1)]
     pub seeds: u64,
+    /// The clients, and what may fail
+    #[arg(long, value_enum, default_value_t = Scenario::Standard)]
+    pub scenario: Scenario,
     /// Print all events and the logs of the nodes to stderr
     #[arg(long)]
     pub trace: bool,
@@ -88,6 +96,8 @@ pub struct Sim {
     pub nodes: u8,
     /// Number of steps with faults.
     pub steps: u32,
+    /// The clients, and what may fail.
+    pub scenario: Scenario,
     /// Whether each node serves as if it had no replicas of partitions and session groups.
     pub ignore_local_replicas: bool,
     /// Fault of the node's code that the checkers have to find.
@@ -117,7 +127,14 @@ const LIVENESS: [&str; 4] = ["acked_is_delivered", "shared_loses_none", "will_on
 impl Sim {
     /// A simulation with the default number of steps, local replicas, and no fault in the code.
     pub fn new(seed: u64, nodes: u8) -> Self {
-        Self { seed, nodes, steps: steps(nodes), ignore_local_replicas: false, fault: None }
+        Self {
+            seed,
+            nodes,
+            steps: steps(nodes),
+            scenario: Scenario::Standard,
+            ignore_local_replicas: false,
+            fault: None,
+        }
     }
 
     /// Command that repeats the simulation.
@@ -125,26 +142,50 @@ impl Sim {
         let Self { seed, nodes, steps, .. } = self;
         let mode = if self.ignore_local_replicas { " --ignore-local-replicas" } else { "" };
         let fault = self.fault.map_or(String::new(), |fault| format!(" --fault {}", fault.name()));
-        format!("again with: holdfast-chaos sim --seed {seed} --nodes {nodes} --steps {steps}{mode}{fault}")
+        let scenario = self.scenario.to_possible_value().filter(|_| self.scenario != Scenario::Standard);
+        let scenario = scenario.map_or(String::new(), |value| format!(" --scenario {}", value.get_name()));
+        format!(
+            "again with: holdfast-chaos sim --seed {seed} --nodes {nodes} --steps {steps}{scenario}{mode}{fault}"
+        )
+    }
+
+    /// Connects the clients and runs the steps.
+    fn run_steps(&self) -> world::World {
+        let mut world = world::World::new(self);
+        match self.nodes {
+            1 => one_node::connect_clients(&mut world, self),
+            _ => several_nodes::connect_clients(&mut world, self),
+        }
+        match (self.scenario, self.nodes) {
+            (Scenario::OrderCalm | Scenario::OrderReconnects, _) => healthy_nodes::run(&mut world, self),
+            (_, 1) => one_node::run_storm(&mut world, self),
+            _ => several_nodes::run_storm(&mut world, self),
+        }
+        world
+    }
+
+    /// Ends all faults, and waits for all deliveries.
+    fn drain(&self, world: &mut world::World) {
+        match self.nodes {
+            1 => one_node::drain(world),
+            _ => several_nodes::drain(world, self),
+        }
+        let timeouts = world.order.timeouts;
+        world.counts.fault_counts.insert("waits for an earlier message that timed out", timeouts);
+        if self.scenario == Scenario::OrderCalm && timeouts > 0 {
+            world.failures.push(format!("{timeouts} waits for an earlier message timed out without a fault"));
+        }
     }
 
     /// Runs the simulation and checks its history.
     pub fn run(self) -> Outcome {
-        let mut world =
-            world::World::new(self.seed, usize::from(self.nodes), self.fault, self.ignore_local_replicas);
-        type Phase = fn(&mut world::World, &Sim);
-        let (connect_clients, run_storm, drain): (Phase, Phase, Phase) = match self.nodes {
-            1 => (one_node::connect_clients, one_node::run_storm, |world, _| one_node::drain(world)),
-            _ => (several_nodes::connect_clients, several_nodes::run_storm, several_nodes::drain),
-        };
-        connect_clients(&mut world, &self);
-        run_storm(&mut world, &self);
+        let mut world = self.run_steps();
         // If a promise of Raft is broken, the cluster may never become quiet.
         let is_of_raft = |found: &check::Violation| RAFT_PROMISES.contains(&found.promise);
         let broken = check::all(&world.recorder.history).iter().any(is_of_raft);
         let incomplete = broken || !world.failures.is_empty();
         if !incomplete {
-            drain(&mut world, &self);
+            self.drain(&mut world);
         } else if self.nodes > 1 {
             world.read_disks();
         }
@@ -166,7 +207,7 @@ impl Sim {
             ["order_per_publisher", "retained_converges", "retained_never_goes_back", "retained_before_live"];
         let incomplete = incomplete || !world.failures.is_empty();
         let excused = |promise: &str| {
-            self.nodes == 1 && world.may_be_full && reordered.contains(&promise)
+            self.nodes == 1 && world.conditions.may_be_full && reordered.contains(&promise)
                 || incomplete && LIVENESS.contains(&promise)
         };
         let mut violations = world.failures;
@@ -213,11 +254,11 @@ impl SimArgs {
     /// with 1.
     pub fn run(&self, out: &mut dyn Write) -> io::Result<bool> {
         let current = Arc::new(AtomicU64::new(self.seed));
-        let nodes = self.nodes;
+        let (nodes, scenario) = (self.nodes, self.scenario);
         let steps = self.steps.unwrap_or_else(|| steps(nodes));
         let at = Arc::clone(&current);
         let (fault, ignore_local_replicas) = (self.fault, self.ignore_local_replicas);
-        let sim = move |seed| Sim { seed, nodes, steps, ignore_local_replicas, fault };
+        let sim = move |seed| Sim { seed, nodes, steps, scenario, ignore_local_replicas, fault };
         if fault.is_some() && !cfg!(debug_assertions) {
             return Err(io::Error::other("--fault needs a build with debug assertions"));
         }

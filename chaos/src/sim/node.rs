@@ -27,6 +27,8 @@ use super::writer::SimWriter;
 
 /// Interval of the timers of workers and hub, in microseconds.
 const TICK_MICROS: u64 = 50_000;
+/// A shorter wait of the hub cannot cost the lease, in microseconds.
+const STALL_MICROS_MIN: u64 = 1_000_000;
 /// Each start takes one of them. Steps are slow, so only a long interval holds publishes for several turns.
 const COMMIT_INTERVALS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(4), Duration::from_millis(40)];
 /// Time between two publications of the `$SYS` topics.
@@ -159,6 +161,18 @@ impl Node {
         self.hub.serving()
     }
 
+    /// Whether the hub waits for its disk so long that the lease may end meanwhile.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.busy_until > self.environment.time.micros() + STALL_MICROS_MIN
+    }
+
+    /// Waits for an earlier message that a worker has given up since the last call.
+    pub(super) fn take_order_timeouts(&mut self, worker: usize) -> u64 {
+        let thread = &mut self.threads[worker];
+        let total = thread.worker.order_timeouts();
+        total - std::mem::replace(&mut thread.order_timeouts, total)
+    }
+
     /// Passes a query of an operator to the hub.
     pub(super) fn ask(&self, query: holdfast_node::admin::Query) {
         self.hub_inbox.send_one(Request::Query(query));
@@ -284,10 +298,10 @@ impl Node {
         let mut outgoing = Outgoing::default();
         outgoing.peers.resize_with(peers, Vec::new);
         thread.worker.end_turn(&mut outgoing);
-        thread.batches.push_back(Batch::Hub(outgoing.requests));
-        thread.batches.push_back(Batch::Reads(outgoing.reads));
         let peers = outgoing.peers.into_iter().enumerate();
         thread.batches.extend(peers.map(|(peer, events)| Batch::Peer(peer, events)));
+        thread.batches.push_back(Batch::Hub(outgoing.requests));
+        thread.batches.push_back(Batch::Reads(outgoing.reads));
         let mut dirty = Vec::new();
         thread.worker.take_dirty(&mut dirty);
         thread.batches.extend(dirty.into_iter().map(Batch::Write));

@@ -30,7 +30,7 @@ struct FaultRates {
 
 impl FaultRates {
     fn draw(world: &mut World) -> FaultRates {
-        let full = world.may_be_full;
+        let full = world.conditions.may_be_full;
         let mut of = |most: u64| if world.seed.below(2) == 0 { 0 } else { world.seed.below(most + 1) };
         FaultRates {
             crash: of(40),
@@ -201,7 +201,8 @@ fn pending(world: &World, socket: u64) -> bool {
 
 fn arrived(world: &World, socket: u64) -> bool {
     let socket = &world.sockets[&socket];
-    !socket.to_client.is_empty() || socket.accepted && socket.key.is_none()
+    let has_due = world.conditions.has_devices() && world.clients[socket.client].has_due(world.now());
+    has_due || !socket.to_client.is_empty() || socket.accepted && socket.key.is_none()
 }
 
 fn pick(from: impl Iterator<Item = u64> + Clone, chance: u64) -> Option<u64> {

@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::bursts::{Bursts, Publication};
 use super::recorder::Recorder;
 use crate::history::{EventKind, Message};
 use crate::wire::{self, Ack, Level, Packet, Publish};
@@ -30,15 +31,26 @@ enum Step {
 struct Flight {
     packet_id: u16,
     message: Message,
+    qos: u8,
+    retain: bool,
     step: Step,
     /// Time at which it was last sent.
     sent: Duration,
 }
 
+/// What a publisher sends.
+enum Source {
+    /// Single messages to its topics in turn.
+    InTurn {
+        index: u16,
+        qos: u8,
+        retain: bool,
+    },
+    Bursts(Bursts),
+}
+
 pub(super) struct Publisher {
-    index: u16,
-    qos: u8,
-    retain: bool,
+    source: Source,
     impatient: bool,
     level: Level,
     topics: Vec<(u16, String)>,
@@ -54,8 +66,16 @@ impl Publisher {
         level: Level,
         topics: Vec<(u16, String)>,
     ) -> Self {
+        Self::of_source(Source::InTurn { index, qos, retain }, level, topics)
+    }
+
+    pub(super) fn of_bursts(bursts: Bursts, level: Level, topics: Vec<(u16, String)>) -> Self {
+        Self::of_source(Source::Bursts(bursts), level, topics)
+    }
+
+    fn of_source(source: Source, level: Level, topics: Vec<(u16, String)>) -> Self {
         let (impatient, flights) = (false, VecDeque::new());
-        Publisher { index, qos, retain, impatient, level, topics, sent: 0, next_packet_id: 1, flights }
+        Publisher { source, impatient, level, topics, sent: 0, next_packet_id: 1, flights }
     }
 
     /// Makes the publisher impatient.
@@ -83,7 +103,8 @@ impl Publisher {
     pub(super) fn on_connected(&mut self, session_present: bool, out: &mut Vec<u8>, recorder: &mut Recorder) {
         if self.impatient {
             self.flights.clear();
-            return (0..BACKLOG).for_each(|_| self.publish(out, recorder));
+            let count = if matches!(self.source, Source::Bursts(_)) { 1 } else { BACKLOG };
+            return (0..count).for_each(|_| self.publish(out, recorder));
         }
         if !session_present {
             self.flights.retain(|flight| flight.step == Step::Publish);
@@ -91,7 +112,7 @@ impl Publisher {
         self.flights.iter_mut().for_each(|flight| flight.sent = recorder.at());
         for flight in &self.flights {
             match flight.step {
-                Step::Publish => self.encode(flight, session_present, out),
+                Step::Publish => self.send(flight, session_present, out, recorder),
                 Step::Release => wire::ack(out, Ack::Pubrel, flight.packet_id),
             }
         }
@@ -102,7 +123,7 @@ impl Publisher {
         let flight = self.flights.iter().position(|flight| flight.packet_id == packet_id);
         let refused = code >= 0x80;
         match (kind, flight) {
-            (Ack::Puback, Some(at)) if self.qos == 1 => {
+            (Ack::Puback, Some(at)) if self.flights[at].qos == 1 => {
                 if !refused {
                     recorder.record(EventKind::Acked(self.flights[at].message));
                     recorder.served(self.flights[at].sent);
@@ -128,21 +149,28 @@ impl Publisher {
         }
     }
 
-    /// Publishes one message, unless too many are in flight.
+    /// Publishes one message or one burst, unless too many are in flight.
     pub(super) fn publish(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
-        if self.flights.len() >= IN_FLIGHT_MAX {
-            return;
-        }
-        let topics = self.topics.len() as u64;
-        let (topic, _) = self.topics[(self.sent % topics) as usize];
-        let message = Message { publisher: self.index, topic, seq: self.sent / topics + 1 };
-        self.sent += 1;
-        recorder.record(EventKind::Sent(message));
-        let packet_id = if self.qos > 0 { self.free_packet_id() } else { 0 };
-        let flight = Flight { packet_id, message, step: Step::Publish, sent: recorder.at() };
-        self.encode(&flight, false, out);
-        if self.qos > 0 {
-            self.flights.push_back(flight);
+        let room = IN_FLIGHT_MAX - self.flights.len();
+        let publications = match self.source {
+            _ if room == 0 => return,
+            Source::Bursts(ref mut bursts) => bursts.draw(room),
+            Source::InTurn { index, qos, retain } => {
+                let topics = self.topics.len() as u64;
+                let (topic, _) = self.topics[(self.sent % topics) as usize];
+                let message = Message { publisher: index, topic, seq: self.sent / topics + 1 };
+                vec![Publication { message, qos, retain }]
+            }
+        };
+        for Publication { message, qos, retain } in publications {
+            self.sent += 1;
+            recorder.record(EventKind::Sent(message));
+            let packet_id = if qos > 0 { self.free_packet_id() } else { 0 };
+            let flight = Flight { packet_id, message, qos, retain, step: Step::Publish, sent: recorder.at() };
+            self.send(&flight, false, out, recorder);
+            if qos > 0 {
+                self.flights.push_back(flight);
+            }
         }
     }
 
@@ -157,12 +185,13 @@ impl Publisher {
         }
     }
 
-    fn encode(&self, flight: &Flight, dup: bool, out: &mut Vec<u8>) {
+    fn send(&self, flight: &Flight, dup: bool, out: &mut Vec<u8>, recorder: &mut Recorder) {
+        recorder.published(flight.message);
         let own = self.topics.iter().find(|(topic, _)| *topic == flight.message.topic);
         let (_, name) = own.expect("a message in flight has one of the publisher's topics");
         let payload = payload::encode(flight.message, name);
-        let (retain, packet_id) = (self.retain, flight.packet_id);
-        let publish = Publish { topic: name, payload: &payload, qos: self.qos, dup, retain, packet_id };
+        let Flight { qos, retain, packet_id, .. } = *flight;
+        let publish = Publish { topic: name, payload: &payload, qos, dup, retain, packet_id };
         wire::publish(out, self.level, &publish);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock::Time;
-use crate::history::{Event, EventKind, History};
+use crate::history::{Event, EventKind, History, Message, OrderEvent};
 
 pub(super) struct Recorder {
     time: Arc<Time>,
@@ -42,6 +42,15 @@ impl Recorder {
     pub(super) fn served(&mut self, began: Duration) {
         let ConnectionRef { client, connection, node } = self.current;
         self.record(EventKind::Served { client, connection, node, began });
+    }
+
+    pub(super) fn order(&mut self, event: OrderEvent) {
+        self.record(EventKind::Order(event));
+    }
+
+    /// Records that the current connection carries a message.
+    pub(super) fn published(&mut self, message: Message) {
+        self.order(OrderEvent::Published { connection: self.current.connection, message });
     }
 
     pub(super) fn record(&mut self, kind: EventKind) -> Duration {

@@ -1,5 +1,7 @@
 //! The clients and topics of a simulation.
 
+use clap::ValueEnum;
+
 use super::client::{Client, Role, WillMessage};
 use super::publisher::Publisher;
 use super::subscriber::Subscriber;
@@ -7,8 +9,21 @@ use crate::history::{History, PublisherFacts, SubscriberFacts};
 use crate::seed::Seed;
 use crate::wire::Level;
 
-/// Publisher that is made impatient in some simulations.
-const IMPATIENT: &str = "pub-q1-b";
+/// The clients of a simulation, and what may fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Scenario {
+    /// Publishers with one QoS each, under all faults
+    Standard,
+    /// Devices with bursts of mixed QoS, and prompt subscribers. Only devices disconnect, and no wait may time out
+    OrderCalm,
+    /// The same devices, and subscribers that are slow and disconnect
+    OrderReconnects,
+    /// The same clients under all faults
+    OrderFaults,
+}
+
+/// Publishers that are made impatient in some simulations. Each scenario has one of them.
+const IMPATIENT: [&str; 2] = ["pub-q1-b", "device-1"];
 /// Number of topics of the publishers without RETAIN. Each of them uses all.
 const PLAIN_TOPICS: u16 = 4;
 /// Number of publishers; they are the first clients.
@@ -26,7 +41,7 @@ const PUBLISHERS: [(&str, u8, bool, std::ops::Range<u16>); 6] = [
 const WILL_CLIENTS: [(&str, u32, bool); 3] =
     [("will-now", 0, false), ("will-clean", 0, true), ("will-late", 2, false)];
 /// A subscriber: name, filters, QoS, Share Name, clean session.
-type SubscriberSpec = (&'static str, &'static [&'static str], u8, Option<&'static str>, bool);
+pub(super) type SubscriberSpec = (&'static str, &'static [&'static str], u8, Option<&'static str>, bool);
 
 const SUBSCRIBERS: [SubscriberSpec; 14] = [
     ("sub-exact-q1", &["plain/0/0", "plain/1/1"], 1, None, false),
@@ -58,14 +73,17 @@ pub(super) fn facts(nodes: usize) -> History {
         PUBLISHERS.iter().map(|(name, qos, retain, _)| publisher(name, *qos, *retain, false)).collect();
     publishers.extend(WILL_CLIENTS.iter().map(|(name, ..)| publisher(name, 2, false, true)));
     let count = if nodes > 1 { SUBSCRIBERS.len() } else { SUBSCRIBERS_OF_ONE };
-    let subscribers = SUBSCRIBERS[..count].iter().map(|(name, filters, qos, group, clean)| SubscriberFacts {
+    History::new(topics, publishers, SUBSCRIBERS[..count].iter().map(subscriber).collect())
+}
+
+pub(super) fn subscriber((name, filters, qos, group, clean): &SubscriberSpec) -> SubscriberFacts {
+    SubscriberFacts {
         name: (*name).to_owned(),
         filters: filters.iter().map(|filter| (*filter).to_owned()).collect(),
         qos: *qos,
         group: group.map(str::to_owned),
         clean: *clean,
-    });
-    History::new(topics, publishers, subscribers.collect())
+    }
 }
 
 /// Leaves each subscriber one of the plain topics. With wide filters nearly every node
@@ -113,7 +131,7 @@ pub(super) fn clients(facts: &History, refused: bool, seed: &mut Seed) -> Vec<Cl
 
 /// Makes one publisher impatient: it reconnects elsewhere if an answer takes too long, and drops what is in flight.
 pub(super) fn make_impatient(clients: &mut [Client]) {
-    for client in clients.iter_mut().filter(|client| client.name == IMPATIENT) {
+    for client in clients.iter_mut().filter(|client| IMPATIENT.contains(&client.name.as_str())) {
         (client.impatient, client.clean) = (true, true);
         if let Role::Publisher(publisher) = &mut client.role {
             publisher.set_impatient();
@@ -127,6 +145,6 @@ pub(super) fn reader(name: &str, last: bool) -> Client {
     Client::new(name.to_owned(), Level::V5, true, role)
 }
 
-fn level(seed: &mut Seed) -> Level {
+pub(super) fn level(seed: &mut Seed) -> Level {
     if seed.below(2) == 0 { Level::V4 } else { Level::V5 }
 }

@@ -7,6 +7,7 @@ use super::faults::FaultRates;
 use super::host::Presence;
 use super::operator::{Operator, find_misplaced, find_missing_replica};
 use super::rot::Rot;
+use super::scenario::Scenario;
 use super::targeted_faults::TargetedFaults;
 use super::world::World;
 use super::{Sim, scenario};
@@ -24,6 +25,8 @@ const READER_IDLE_MICROS: u64 = 200_000;
 const QUIET_STEP_MICROS_MAX: u64 = 100;
 /// Longest time that passes in one step without work, in microseconds.
 const IDLE_MICROS_MAX: u64 = 5_000;
+/// Time in which the delivery watermark advances, in microseconds.
+const CALM_MICROS: u64 = 1_500_000;
 
 /// Something that a node or client can do now.
 #[derive(Clone, Copy, Debug)]
@@ -60,8 +63,11 @@ pub(super) fn connect_clients(world: &mut World, sim: &Sim) {
 
 /// Runs the steps with faults.
 pub(super) fn run_storm(world: &mut World, sim: &Sim) {
-    if sim.seed.is_multiple_of(16) {
+    if sim.scenario == Scenario::Standard && sim.seed.is_multiple_of(16) {
         crash_behind_silent_subscriber(world);
+    }
+    if sim.scenario == Scenario::OrderFaults && sim.seed.is_multiple_of(4) {
+        crash_behind_slow_link(world);
     }
     let rates = FaultRates::draw(world, sim.steps);
     let (mut rot, mut targeted) = (Rot::draw(sim), TargetedFaults::draw(sim));
@@ -87,13 +93,6 @@ pub(super) fn run_storm(world: &mut World, sim: &Sim) {
 /// A subscriber that keeps up vanishes, its messages stay unacknowledged while the watermark advances, and its node crashes.
 /// Random faults seldom leave a cluster calm for that long.
 fn crash_behind_silent_subscriber(world: &mut World) {
-    const CALM_MICROS: u64 = 1_500_000;
-    let stay_calm = |world: &mut World| {
-        let until = world.now() + CALM_MICROS;
-        while world.now() < until {
-            step(world, QUIET_STEP_MICROS_MAX, true);
-        }
-    };
     stay_calm(world);
     let [subscriber, publisher] = ["sub-exact-q1", "pub-q1-a"].map(|name| {
         world.clients.iter().position(|client| client.name == name).expect("the scenario has it")
@@ -113,8 +112,34 @@ fn crash_behind_silent_subscriber(world: &mut World) {
     world.crash(host);
 }
 
+/// Records wait on a node for earlier ones on a slow link while the watermark advances, and the node crashes.
+fn crash_behind_slow_link(world: &mut World) {
+    stay_calm(world);
+    let subscriber = &world.clients[scenario::PUBLISHERS_COUNT];
+    let Some(host) = subscriber.socket().and_then(|socket| Some(world.sockets.get(&socket)?.host)) else {
+        return;
+    };
+    let other = (host + 1 + world.seed.below(world.hosts.len() as u64 - 1) as usize) % world.hosts.len();
+    if let Some(network) = &world.network {
+        network.slow_down((other, host), world.now() + CALM_MICROS, (CALM_MICROS, 0));
+    }
+    for device in 0..scenario::PUBLISHERS_COUNT {
+        world.publish(device);
+    }
+    stay_calm(world);
+    world.counts.add("crashes behind a slow link");
+    world.crash(host);
+}
+
+fn stay_calm(world: &mut World) {
+    let until = world.now() + CALM_MICROS;
+    while world.now() < until {
+        step(world, QUIET_STEP_MICROS_MAX, true);
+    }
+}
+
 /// Runs one random action. With `whole`, sockets are read completely, otherwise sometimes in part.
-fn step(world: &mut World, step_micros_max: u64, whole: bool) {
+pub(super) fn step(world: &mut World, step_micros_max: u64, whole: bool) {
     world.start_nodes();
     world.end_due_faults();
     let actions = actions(world);
@@ -182,7 +207,7 @@ fn actions(world: &mut World) -> Vec<Action> {
         let client = &world.clients[socket.client];
         let own = client.socket() == Some(*number);
         let gone = socket.accepted && socket.key.is_none();
-        if !socket.to_client.is_empty() && !socket.abandoned || gone || own && client.ping_due(now) {
+        if !socket.to_client.is_empty() && !socket.abandoned || gone || own && client.has_due(now) {
             actions.push(Action::Receive(*number));
         }
     }

@@ -1,22 +1,72 @@
 //! A simulated subscriber: it repeats SUBSCRIBE until it is granted, then receives messages.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::recorder::Recorder;
-use crate::history::{EventKind, SubscriberFacts};
+use crate::history::{EventKind, Message, OrderEvent, SubscriberFacts};
 use crate::wire::{Level, Packet};
+use crate::workload::payload;
 use crate::workload::receiver::Receiver;
 
 pub(super) struct Subscriber {
     receiver: Receiver,
     /// Time of the last SUBSCRIBE.
     asked: Duration,
-    pub(super) subscribed: bool,
+    subscribed: bool,
+    /// If set, it acknowledges each message after this time, and records how long it held it.
+    pub(super) ack_delay_micros: Option<u64>,
+    delayed_acks: VecDeque<DelayedAck>,
+}
+
+/// A PUBACK or PUBREC that is held back.
+struct DelayedAck {
+    due_micros: u64,
+    message: Message,
+    bytes: Vec<u8>,
 }
 
 impl Subscriber {
     pub(super) fn new(index: u16, facts: SubscriberFacts, level: Level) -> Subscriber {
-        Subscriber { receiver: Receiver::new(index, facts, level), asked: Duration::ZERO, subscribed: false }
+        Subscriber {
+            receiver: Receiver::new(index, facts, level),
+            asked: Duration::ZERO,
+            subscribed: false,
+            ack_delay_micros: None,
+            delayed_acks: VecDeque::new(),
+        }
+    }
+
+    /// Its index among the subscribers of the history.
+    pub(super) fn index(&self) -> u16 {
+        self.receiver.index
+    }
+
+    /// Whether it is a member of a shared subscription.
+    pub(super) fn is_member(&self) -> bool {
+        self.receiver.facts.group.is_some()
+    }
+
+    /// Whether it is subscribed and has acknowledged everything.
+    pub(super) fn is_idle(&self) -> bool {
+        self.subscribed && self.delayed_acks.is_empty()
+    }
+
+    pub(super) fn is_ack_due(&self, now: u64) -> bool {
+        self.delayed_acks.front().is_some_and(|ack| ack.due_micros <= now)
+    }
+
+    pub(super) fn send_due_acks(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
+        while self.is_ack_due(recorder.now())
+            && let Some(DelayedAck { message, bytes, .. }) = self.delayed_acks.pop_front()
+        {
+            recorder.order(OrderEvent::Released { connection: recorder.current.connection, message });
+            out.extend(bytes);
+        }
+    }
+
+    pub(super) fn drop_delayed_acks(&mut self) {
+        self.delayed_acks.clear();
     }
 
     pub(super) fn on_connected(&mut self, session_present: bool, out: &mut Vec<u8>, recorder: &mut Recorder) {
@@ -30,6 +80,7 @@ impl Subscriber {
 
     fn subscribe(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
         self.asked = recorder.at();
+        recorder.order(OrderEvent::Subscribing { subscriber: self.index() });
         self.receiver.subscribe(out);
     }
 
@@ -42,9 +93,26 @@ impl Subscriber {
             }
             // The disk is full: repeat until it is not.
             Packet::Suback { .. } => self.subscribe(out, recorder),
-            _ => self.receiver.on_packet(packet, out, &mut |what| {
-                recorder.record(what);
-            }),
+            _ => self.receive(packet, out, recorder),
+        }
+    }
+
+    fn receive(&mut self, packet: &Packet<'_>, out: &mut Vec<u8>, recorder: &mut Recorder) {
+        let ack_start = out.len();
+        self.receiver.on_packet(packet, out, &mut |what| {
+            recorder.record(what);
+        });
+        if let Some(delay) = self.ack_delay_micros
+            && let Packet::Publish { qos: 1.., dup, topic, payload, .. } = *packet
+            && let Ok(message) = payload::decode(payload, topic)
+        {
+            // A resumed session gets its flights again [MQTT-4.4.0-1], although their key has moved on.
+            if !dup {
+                let connection = recorder.current.connection;
+                recorder.order(OrderEvent::Held { subscriber: self.index(), connection, message });
+            }
+            let bytes = out.split_off(ack_start);
+            self.delayed_acks.push_back(DelayedAck { due_micros: recorder.now() + delay, message, bytes });
         }
     }
 }

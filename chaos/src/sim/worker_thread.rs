@@ -30,6 +30,8 @@ pub(super) struct WorkerThread {
     pub(super) turn_open: bool,
     pub(super) ticked_at: u64,
     pub(super) reads: u64,
+    /// Timeouts of the worker that the history has.
+    pub(super) order_timeouts: u64,
     /// Socket numbers by slot of the worker.
     pub(super) slots: Vec<Option<u64>>,
 }
@@ -40,7 +42,17 @@ impl WorkerThread {
             Worker::new(context, Arc::clone(&config.settings), WorkerCounters::new(Counters::new()));
         config.step.into_iter().for_each(|step| worker.set_step(step));
         let (events, batches, slots) = (Vec::new(), VecDeque::new(), Vec::new());
-        Self { worker, inbox, events, batches, turn_open: false, ticked_at: 0, reads: 0, slots }
+        Self {
+            worker,
+            inbox,
+            events,
+            batches,
+            turn_open: false,
+            ticked_at: 0,
+            reads: 0,
+            order_timeouts: 0,
+            slots,
+        }
     }
 
     /// Takes new events from the inbox, if the hub is not waiting for its disk.

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use holdfast_node::config::Fault;
-
 use super::client::{Client, Role};
 use super::clock::Time;
 use super::host::{Host, Presence};
@@ -14,13 +12,15 @@ use super::isolation::Isolations;
 use super::net::{NetworkSettings, SimNetwork};
 use super::node::Node;
 use super::node_config::NodeConfig;
+use super::order_observer::OrderObserver;
 use super::owner::{Owner, Owners};
 use super::raft::{self, KnownCommits};
 use super::recorder::{ConnectionRef, Recorder};
+use super::scenario::Scenario;
 use super::socket::Socket;
 use super::worker_thread::Sockets;
-use super::{scenario, trace};
-use crate::history::EventKind;
+use super::{Sim, devices, scenario, trace};
+use crate::history::{EventKind, OrderEvent};
 use crate::seed::Seed;
 
 /// Totals that are not in the history.
@@ -44,6 +44,22 @@ impl Counts {
     }
 }
 
+/// What stays the same throughout a simulation.
+pub(super) struct Conditions {
+    scenario: Scenario,
+    /// Whether disks may become full.
+    pub(super) may_be_full: bool,
+    /// Index of the only node whose wall clock may be wrong.
+    pub(super) skewed: usize,
+}
+
+impl Conditions {
+    /// Whether the publishers are devices with bursts.
+    pub(super) fn has_devices(&self) -> bool {
+        self.scenario != Scenario::Standard
+    }
+}
+
 pub(super) struct World {
     pub(super) seed: Seed,
     pub(super) time: Arc<Time>,
@@ -56,27 +72,33 @@ pub(super) struct World {
     pub(super) recorder: Recorder,
     pub(super) counts: Counts,
     pub(super) owners: Owners,
-    /// Whether disks may become full.
-    pub(super) may_be_full: bool,
-    /// Index of the only node whose wall clock may be wrong.
-    pub(super) skewed: usize,
+    pub(super) conditions: Conditions,
     pub(super) isolations: Isolations,
     known: KnownCommits,
+    pub(super) order: OrderObserver,
     /// Failures that are no violations of a promise.
     pub(super) failures: Vec<String>,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, nodes: usize, fault: Option<Fault>, ignore_local_replicas: bool) -> World {
-        let mut seed = Seed::new(seed);
-        let config = NodeConfig::draw(&mut seed, fault, ignore_local_replicas);
+    pub(super) fn new(sim: &Sim) -> World {
+        let (mut seed, nodes) = (Seed::new(sim.seed), usize::from(sim.nodes));
+        let mut config = NodeConfig::draw(&mut seed, sim.fault, sim.ignore_local_replicas);
         let time = Arc::new(Time::default());
-        let mut history = scenario::facts(nodes);
-        if ignore_local_replicas && seed.below(2) == 0 {
-            scenario::narrow_filters(&mut history);
-        }
-        let may_be_full = seed.below(2) == 0;
-        let clients = scenario::clients(&history, may_be_full, &mut seed);
+        let is_narrow = sim.ignore_local_replicas && seed.below(2) == 0;
+        let may_be_full =
+            seed.below(2) == 0 && matches!(sim.scenario, Scenario::Standard | Scenario::OrderFaults);
+        let (mut history, clients) = if sim.scenario == Scenario::Standard {
+            let mut history = scenario::facts(nodes);
+            if is_narrow {
+                scenario::narrow_filters(&mut history);
+            }
+            let clients = scenario::clients(&history, may_be_full, &mut seed);
+            (history, clients)
+        } else {
+            devices::configure(&mut config, sim.scenario, &mut seed);
+            devices::populate(sim.scenario, may_be_full, &mut seed)
+        };
         history.nodes = nodes as u16;
         history.clients = clients.iter().map(|client| client.name.clone()).collect();
         let (network, hosts) = if nodes > 1 {
@@ -99,10 +121,10 @@ impl World {
             counts: Counts::default(),
             owners: Owners::default(),
             failures: Vec::new(),
-            may_be_full,
-            skewed,
+            conditions: Conditions { scenario: sim.scenario, may_be_full, skewed },
             isolations: Isolations::default(),
             known: KnownCommits::default(),
+            order: OrderObserver::default(),
             seed,
             time,
         }
@@ -112,8 +134,9 @@ impl World {
         self.time.micros()
     }
 
-    /// Starts the nodes that are down and due.
+    /// Records which nodes are lost, and starts those that are down and due.
     pub(super) fn start_nodes(&mut self) {
+        self.order.record_lost_nodes(&self.hosts, &mut self.recorder);
         for host in 0..self.hosts.len() {
             let one = &self.hosts[host];
             if one.node.is_some() || self.now() < one.start_at || one.presence != Presence::Member {
@@ -121,6 +144,7 @@ impl World {
             }
             let seed = self.seed.bits();
             trace::turn(self.now(), Some(host));
+            self.recorder.order(OrderEvent::Started);
             match self.hosts[host].open(seed) {
                 Ok(()) => self.read_log(host),
                 Err(error) => {
@@ -201,6 +225,7 @@ impl World {
         let mut socket = Socket::new(client, &self.clients[client].name, (host, worker));
         self.recorder.current =
             ConnectionRef { client: client as u16, connection: number, node: host as u16 };
+        self.order.connecting(self.recorder.current, &mut self.recorder);
         socket.to_worker = self.clients[client].connect(number, &mut self.recorder);
         self.sockets.insert(number, socket);
         true
@@ -221,6 +246,9 @@ impl World {
     /// part.
     pub(super) fn disconnect(&mut self, client: usize, ended: bool, arrives: bool) {
         let Some(number) = self.clients[client].socket() else { return };
+        if !self.clients[client].is_online() {
+            self.order.left_unanswered(client);
+        }
         self.clients[client].disconnected(&mut self.recorder);
         let Some(socket) = self.sockets.get_mut(&number) else { return };
         (socket.abandoned, socket.ended) = (true, ended);
@@ -261,7 +289,16 @@ impl World {
     pub(super) fn run_hub(&mut self, host: usize) -> bool {
         trace::turn(self.now(), Some(host));
         let Some(node) = &mut self.hosts[host].node else { return false };
+        let breaks = || self.network.as_ref().map(|network| network.frame_counts().breaks);
+        let breaks_before = breaks();
         let turned = catch_unwind(AssertUnwindSafe(|| node.hub_turn()));
+        if breaks() != breaks_before {
+            self.recorder.order(OrderEvent::LinkBroken);
+        }
+        // A read can reveal damage, which would change the course of the standard scenario.
+        if self.conditions.has_devices() {
+            self.order.record_stored(node, &mut self.recorder);
+        }
         self.record_new_leaders();
         match turned {
             Ok(turned) => self.turned(host, Some(turned)),
@@ -315,13 +352,17 @@ impl World {
 
     fn record_sessions(&mut self, host: usize) {
         let Some(node) = &mut self.hosts[host].node else { return };
+        self.order.record_timeouts((host, node), &self.clients, &self.sockets, &mut self.recorder);
         for (connection, epoch) in node.changed_sessions(&mut self.sockets) {
             let client = &self.sockets[&connection].client_id;
             match epoch {
                 Some(epoch) => {
                     self.owners.opened(client, Owner { host, connection, epoch }, &mut self.recorder);
                 }
-                None => self.owners.closed(client, connection, &mut self.recorder),
+                None => {
+                    self.owners.closed(client, connection, &mut self.recorder);
+                    self.order.closed(connection, &self.sockets[&connection], &mut self.recorder);
+                }
             }
         }
     }
@@ -343,7 +384,7 @@ impl World {
         let read: Vec<u8> = socket.to_client.drain(..bytes.min(socket.to_client.len())).collect();
         let mut out = Vec::new();
         let heard = client.input(&read, &mut out, &mut self.recorder);
-        client.ping(self.time.micros(), &mut out);
+        client.send_due(&mut out, &mut self.recorder);
         socket.to_worker.extend_from_slice(&out);
         let finished = socket.is_finished();
         let at = socket.client;
@@ -366,12 +407,13 @@ impl World {
         }
     }
 
-    /// Publishes one message, if the client is a connected publisher. Returns whether it did.
+    /// Publishes one message or burst, if the client is a connected publisher. Returns whether it did.
     pub(super) fn publish(&mut self, client: usize) -> bool {
         let client = &mut self.clients[client];
         let Some(socket) = client.socket().filter(|_| client.is_online()) else { return false };
         let Role::Publisher(publisher) = &mut client.role else { return false };
         let mut out = Vec::new();
+        self.recorder.current.connection = socket;
         publisher.publish(&mut out, &mut self.recorder);
         if let Some(socket) = self.sockets.get_mut(&socket) {
             socket.to_worker.extend_from_slice(&out);

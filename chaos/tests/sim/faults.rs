@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_chaos::check::PROMISES;
-use holdfast_chaos::sim::Sim;
+use holdfast_chaos::sim::{Scenario, Sim};
 use holdfast_node::config::Fault;
 
 use crate::parts::in_parts;
@@ -45,6 +45,14 @@ const FAULTS: &[(Fault, &str, u8, u64)] = &[
     (Fault::AppendBlindly, "log_matching", 3, 1),
     (Fault::SkipApply, "state_machine_safety", 3, 4),
     (Fault::ReportPassesFlight, "acked_is_delivered", 3, 16),
+    (Fault::SkipDependency, "order_per_connection", 3, 1),
+    (Fault::WatermarkPassesWaiting, "acked_is_delivered", 3, 48),
+    (Fault::ReorderRetained, "order_per_connection", 3, 1),
+    (Fault::ForgetAhead, "qos2_once", 3, 2),
+    (Fault::LagsTakeTurns, "order_per_connection", 1, 1),
+    (Fault::Qos0Unnumbered, "order_per_connection", 1, 1),
+    (Fault::WillWithoutDependencies, "order_per_connection", 3, 22),
+    (Fault::MoveHeldBucket, "shared_key_order", 1, 2),
 ];
 
 /// The same for faults that the simulation finds while it runs, with the text of its failure.
@@ -61,6 +69,19 @@ const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
 /// Simulations of each fault, at most.
 const SEEDS_MAX: u64 = 200;
 
+/// The scenario whose clients reveal a fault.
+fn scenario_of(fault: Fault) -> Scenario {
+    match fault {
+        Fault::SkipDependency
+        | Fault::ReorderRetained
+        | Fault::Qos0Unnumbered
+        | Fault::WillWithoutDependencies => Scenario::OrderCalm,
+        Fault::ForgetAhead | Fault::LagsTakeTurns | Fault::MoveHeldBucket => Scenario::OrderReconnects,
+        Fault::WatermarkPassesWaiting => Scenario::OrderFaults,
+        _ => Scenario::Standard,
+    }
+}
+
 in_parts! {
     [a b c d e f]
     #[test]
@@ -69,7 +90,8 @@ in_parts! {
         for &(fault, promise, nodes, first_seed) in part.of(FAULTS.iter().chain(FOUND_AT_ONCE)) {
             let found = |seed: &u64| {
                 let ignore_local_replicas = WITHOUT_REPLICAS.contains(&fault);
-                let sim = Sim { fault: Some(fault), ignore_local_replicas, ..Sim::new(*seed, nodes) };
+                let scenario = scenario_of(fault);
+                let sim = Sim { fault: Some(fault), scenario, ignore_local_replicas, ..Sim::new(*seed, nodes) };
                 let outcome = sim.run();
                 outcome.broken.contains(promise) || outcome.violations.iter().any(|text| text.contains(promise))
             };

@@ -151,7 +151,7 @@ in_parts! {
 }
 
 /// Seeds from `SIM_SEED` and `SIM_SEEDS`. Default: `count` seeds from 1,000,000, times `SIM_SCALE`.
-fn further_seeds(count: u64) -> std::ops::Range<u64> {
+pub(crate) fn further_seeds(count: u64) -> std::ops::Range<u64> {
     let first = number("SIM_SEED").unwrap_or(1_000_000);
     first..first + number("SIM_SEEDS").unwrap_or(count * number("SIM_SCALE").unwrap_or(1))
 }

@@ -51,6 +51,8 @@ pub(in crate::sim) struct FrameCounts {
     pub(in crate::sim) lost: u64,
     pub(in crate::sim) duplicated: u64,
     pub(in crate::sim) reordered: u64,
+    /// Ends of connections that a hub has learned of.
+    pub(in crate::sim) breaks: u64,
 }
 
 /// An encoded frame with its lane.

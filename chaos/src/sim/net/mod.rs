@@ -392,6 +392,8 @@ impl Net for SimNet {
         let mut items = std::mem::take(&mut state.inboxes[self.node]);
         let later = items.split_off(items.partition_point(|(at, _)| *at <= now));
         state.inboxes[self.node] = later;
+        state.frame_counts.breaks +=
+            items.iter().filter(|(_, item)| matches!(item, Item::Down(_))).count() as u64;
         out.extend(items.into_iter().map(|(_, item)| match item {
             Item::Up(node, incarnation) => Incoming::Up { node: number(node), start_number: incarnation },
             Item::Ask(question, reply) => {

@@ -1,0 +1,188 @@
+//! The checkers of order across topics detect each inversion, and each exception covers only its own case.
+
+use std::time::Duration;
+
+use super::{order_per_connection, shared_key_order};
+use crate::history::{
+    Event, EventKind, History, Message, OrderEvent, PublisherFacts, ShareKey, SubscriberFacts,
+};
+
+/// Messages of the client `a`: three of QoS 1, one each of QoS 0 and 2, and its will.
+const A1: Message = Message { publisher: 1, topic: 0, seq: 1 };
+const A2: Message = Message { publisher: 1, topic: 1, seq: 2 };
+const A3: Message = Message { publisher: 1, topic: 0, seq: 3 };
+const QOS0: Message = Message { publisher: 0, topic: 0, seq: 4 };
+const QOS2: Message = Message { publisher: 2, topic: 0, seq: 5 };
+const WILL: Message = Message { publisher: 3, topic: 1, seq: 1 };
+/// Messages of the client `b`.
+const B1: Message = Message { publisher: 4, topic: 1, seq: 1 };
+const B2: Message = Message { publisher: 4, topic: 0, seq: 2 };
+
+type Events = Vec<EventKind>;
+
+/// Subscriber 0 is alone, and 1 and 2 are a group.
+fn history(parts: &[Events]) -> History {
+    let publishers = [("a", 0, false), ("a", 1, false), ("a", 2, false), ("a", 2, true), ("b", 1, false)]
+        .map(|(name, qos, will)| PublisherFacts { name: name.into(), qos, retain: false, will });
+    let subscribers = (0..3).map(|index| SubscriberFacts {
+        name: format!("s{index}"),
+        filters: vec!["#".into()],
+        qos: 2,
+        group: (index > 0).then(|| "g".into()),
+        clean: false,
+    });
+    let mut history = History::new(vec!["x".into(), "y".into()], publishers.into(), subscribers.collect());
+    history.events =
+        (1..).zip(parts.concat()).map(|(at, kind)| Event { at: Duration::from_millis(at), kind }).collect();
+    history
+}
+
+fn violations(parts: &[Events]) -> usize {
+    order_per_connection::check(&history(parts)).len()
+}
+
+fn shared_violations(key: ShareKey, parts: &[Events]) -> usize {
+    let mut history = history(parts);
+    history.share_keys.insert("g".into(), key);
+    shared_key_order::check(&history).len()
+}
+
+fn event(event: OrderEvent) -> Events {
+    vec![EventKind::Order(event)]
+}
+
+fn sent(connection: u64, messages: &[Message]) -> Events {
+    messages.iter().flat_map(|&message| event(OrderEvent::Published { connection, message })).collect()
+}
+
+fn stored(retain: bool, messages: &[Message]) -> Events {
+    messages.iter().flat_map(|&message| event(OrderEvent::Stored { message, retain })).collect()
+}
+
+fn got(subscriber: u16, messages: &[Message]) -> Events {
+    messages.iter().map(|&message| EventKind::Delivered { subscriber, message, retained: false }).collect()
+}
+
+fn interrupted(connection: u64) -> Events {
+    event(OrderEvent::Interrupted { connection })
+}
+
+/// The connection of a member has the number of the member.
+fn held(subscriber: u16, message: Message) -> Events {
+    event(OrderEvent::Held { subscriber, connection: subscriber.into(), message })
+}
+
+fn closed(member: u64) -> Events {
+    vec![EventKind::Closed { client: format!("s{member}"), connection: member }]
+}
+
+#[test]
+fn an_inversion_across_topics_or_qos_is_detected_within_one_connection() {
+    assert_eq!(violations(&[sent(7, &[A1, A2]), got(0, &[A2, A1])]), 1);
+    assert_eq!(violations(&[sent(7, &[A1, A2, QOS0]), got(0, &[QOS0, A1, A2])]), 2);
+    assert_eq!(violations(&[sent(7, &[A1, QOS0, A2]), got(0, &[A1, A2, A1])]), 0);
+    assert_eq!(violations(&[sent(7, &[A1]), sent(8, &[A2]), got(0, &[A2, A1])]), 0);
+}
+
+#[test]
+fn a_will_comes_last_unless_its_connection_was_interrupted_before_it() {
+    let after =
+        |between: &[Events]| violations(&[sent(7, &[WILL, A1]), between.concat(), got(0, &[WILL, A1])]);
+    assert_eq!(violations(&[sent(7, &[WILL, A1]), got(0, &[A1, WILL])]), 0);
+    assert_eq!(after(&[interrupted(8)]), 1);
+    assert_eq!(after(&[stored(false, &[WILL]), interrupted(7)]), 1);
+    assert_eq!(after(&[interrupted(7)]), 0);
+    assert_eq!(after(&[stored(false, &[WILL]), event(OrderEvent::Superseded { connection: 7 })]), 0);
+}
+
+#[test]
+fn a_timeout_excuses_only_its_subscriber_and_its_time() {
+    let timeout = |subscriber| event(OrderEvent::TimedOut { subscriber });
+    assert_eq!(violations(&[sent(7, &[A1, A2]), timeout(0), got(0, &[A2, A1])]), 0);
+    assert_eq!(violations(&[sent(7, &[A1, A2]), timeout(1), got(0, &[A2, A1])]), 1);
+    assert_eq!(violations(&[timeout(0), sent(7, &[A1, A2]), got(0, &[A2, A1]), timeout(0)]), 1);
+}
+
+#[test]
+fn only_qos_0_overtakes_a_backlog_and_only_after_three_seconds() {
+    let of = |later, ms| {
+        violations(&[
+            sent(7, &[A1, later]),
+            stored(false, &[A1]),
+            vec![EventKind::Weather("a millisecond"); ms],
+            got(0, &[later, A1]),
+        ])
+    };
+    assert_eq!([of(QOS0, 2_900), of(QOS0, 3_100), of(A2, 3_100)], [1, 0, 1]);
+}
+
+#[test]
+fn only_a_message_that_was_lost_and_sent_again_may_come_late() {
+    let after = |between: &[Events]| violations(&[sent(7, &[A1, A2]), between.concat(), got(0, &[A2, A1])]);
+    assert_eq!(after(&[interrupted(7), sent(8, &[A1])]), 0);
+    assert_eq!(after(&[interrupted(7)]), 1);
+    assert_eq!(after(&[stored(false, &[A1]), interrupted(7), sent(8, &[A1])]), 1);
+}
+
+#[test]
+fn a_subscribe_excuses_only_messages_from_before_its_suback() {
+    let subscribe = || event(OrderEvent::Subscribing { subscriber: 0 });
+    let suback = || vec![EventKind::Subscribed { subscriber: 0 }];
+    assert_eq!(violations(&[subscribe(), sent(7, &[A1, A2]), suback(), got(0, &[A2, A1])]), 0);
+    assert_eq!(violations(&[subscribe(), suback(), sent(7, &[A1, A2]), got(0, &[A2, A1]), subscribe()]), 1);
+}
+
+#[test]
+fn the_stored_order_wins_only_in_a_cycle_of_retained_messages() {
+    let of = |retain, log: &[Message], delivered: &[Message]| {
+        violations(&[sent(7, &[A1, A2]), sent(8, &[B1, B2]), stored(retain, log), got(0, delivered)])
+    };
+    let crossed = [A2, B1, B2, A1];
+    assert_eq!(of(true, &crossed, &crossed), 0);
+    assert_eq!(of(true, &crossed, &[A1, A2, B1, B2]), 1);
+    assert_eq!(of(false, &crossed, &crossed), 1);
+    assert_eq!(of(false, &crossed, &[A1, A2, B1, B2]), 0);
+    assert_eq!(of(true, &[B1, A2, B2, A1], &[B1, A2, B2, A1]), 1);
+}
+
+#[test]
+fn an_inversion_within_a_key_is_detected_across_members() {
+    let of = |key, later| shared_violations(key, &[sent(7, &[A1, later]), got(1, &[later]), got(2, &[A1])]);
+    assert_eq!(of(ShareKey::Topic, A3), 1);
+    assert_eq!(of(ShareKey::Topic, A2), 0);
+    assert_eq!(of(ShareKey::Publisher, A2), 1);
+}
+
+#[test]
+fn a_key_is_unacknowledged_at_one_connected_member() {
+    let of = |between, next| shared_violations(ShareKey::Publisher, &[held(1, A1), between, next]);
+    assert_eq!(of(vec![], held(2, A2)), 1);
+    assert_eq!(of(held(1, A2), held(2, B1)), 0);
+    assert_eq!(of(event(OrderEvent::Released { connection: 1, message: A1 }), held(2, A2)), 0);
+    assert_eq!(of(closed(1), held(2, A2)), 0);
+    let (link, both) = (|| event(OrderEvent::LinkBroken), || vec![EventKind::Sent(A1), EventKind::Sent(A2)]);
+    assert_eq!(of([both(), link()].concat(), held(2, A2)), 0);
+    assert_eq!(of([link(), both()].concat(), held(2, A2)), 1);
+}
+
+#[test]
+fn a_member_that_leaves_excuses_qos_0_and_its_own_qos_2_but_not_qos_1() {
+    let of = |[earlier, later]: [Message; 2], between| {
+        shared_violations(
+            ShareKey::Publisher,
+            &[sent(7, &[earlier, later]), between, got(1, &[later, earlier])],
+        )
+    };
+    assert_eq!([of([A1, QOS0], closed(2)), of([A1, QOS0], vec![])], [0, 1]);
+    assert_eq!([of([QOS2, A2], closed(1)), of([QOS2, A2], closed(2))], [0, 1]);
+    assert_eq!(of([A1, A2], closed(1)), 1);
+}
+
+#[test]
+fn a_new_dispatcher_keeps_the_order_within_a_topic() {
+    let of = |group, later| {
+        let led = vec![EventKind::Led { node: 0, group, term: 2, holds: Vec::new() }];
+        shared_violations(ShareKey::Publisher, &[sent(7, &[A1, later]), led, got(1, &[later, A1])])
+    };
+    assert_eq!([of(1, A2), of(1, A3), of(1_000, A2)], [0, 1, 1]);
+}

@@ -1,0 +1,155 @@
+//! In a shared subscription with a key, no key is unacknowledged at two connected members, and the first deliveries of a key
+//! keep the order of their connection.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use holdfast_node::log::GroupId;
+use holdfast_node::routing::{META, Partition};
+
+use super::order_facts::{Inversion, OrderFacts};
+use crate::history::{EventKind, History, Message, OrderEvent, ShareKey};
+
+pub(super) fn check(history: &History) -> Vec<String> {
+    let mut broken = Vec::new();
+    for (name, key) in &history.share_keys {
+        let members =
+            (0u16..).zip(&history.subscribers).filter(|(_, facts)| facts.group.as_ref() == Some(name));
+        let group = Group { history, key: *key, members: members.map(|(index, _)| index).collect() };
+        let changes = group.changes();
+        let is_excused = |pair: &Inversion| group.is_excused(pair, &changes);
+        let inversions = OrderFacts::of(history).inversions(history, &group.members, is_excused);
+        broken.extend(inversions.iter().map(|pair| pair.describe(history)));
+        broken.extend(group.keys_at_two_members());
+    }
+    broken
+}
+
+/// A shared subscription with a key.
+struct Group<'a> {
+    history: &'a History,
+    key: ShareKey,
+    members: Vec<u16>,
+}
+
+/// Times at which something changed for a group.
+#[derive(Default)]
+struct Changes {
+    /// A member came or went, or its dispatcher may have lost its node. By member.
+    members: HashMap<u16, Vec<Duration>>,
+    /// A session group got a new leader, or the only node ended.
+    dispatchers: Vec<Duration>,
+}
+
+/// An unacknowledged message.
+struct Held {
+    subscriber: u16,
+    connection: u64,
+    message: Message,
+}
+
+impl Group<'_> {
+    fn key_of(&self, message: Message) -> &str {
+        match self.key {
+            ShareKey::Topic => &self.history.topics[usize::from(message.topic)],
+            ShareKey::Publisher => &self.history.publishers[usize::from(message.publisher)].name,
+        }
+    }
+
+    fn name_of(&self, member: u16) -> &str {
+        &self.history.subscribers[usize::from(member)].name
+    }
+
+    fn changes(&self) -> Changes {
+        let mut changes = Changes::default();
+        let is_session_group = |group| group != META && Partition::of_group(group).is_none();
+        for event in &self.history.events {
+            match &event.kind {
+                EventKind::Opened { client, .. } | EventKind::Closed { client, .. } => {
+                    for member in self.members.iter().filter(|member| self.name_of(**member) == client) {
+                        changes.members.entry(*member).or_default().push(event.at);
+                    }
+                }
+                EventKind::Led { group, .. } if is_session_group(GroupId::new(*group)) => {
+                    changes.dispatchers.push(event.at);
+                }
+                EventKind::Order(OrderEvent::LinkBroken) => {
+                    for member in &self.members {
+                        changes.members.entry(*member).or_default().push(event.at);
+                    }
+                }
+                EventKind::Order(OrderEvent::Started) if self.history.nodes == 1 => {
+                    changes.dispatchers.push(event.at);
+                }
+                _ => {}
+            }
+        }
+        changes
+    }
+
+    fn is_excused(&self, pair: &Inversion, changes: &Changes) -> bool {
+        let (earlier, later) = (pair.earlier, pair.later);
+        let qos = |message: Message| self.history.publishers[usize::from(message.publisher)].qos;
+        let [is_earlier_qos0, is_later_qos0] = [earlier, later].map(|delivery| qos(delivery.message) == 0);
+        let is_same_path = earlier.message.topic == later.message.topic && is_earlier_qos0 == is_later_qos0;
+        if !is_same_path && (self.key == ShareKey::Topic || pair.spans_any(&changes.dispatchers)) {
+            return true;
+        }
+        // QoS 0 does not wait for a move, and a move does not wait for QoS 0.
+        if is_earlier_qos0 || is_later_qos0 {
+            return earlier.subscriber != later.subscriber
+                || !is_same_path && changes.members.values().any(|times| pair.spans_any(times));
+        }
+        // Nothing waits for QoS 2 of an absent member.
+        qos(earlier.message) == 2
+            && changes.members.iter().any(|(&subscriber, times)| {
+                let got = EventKind::Delivered { subscriber, message: earlier.message, retained: false };
+                self.history.subscribers[usize::from(subscriber)].qos == 2
+                    && pair.spans_any(times)
+                    && self.history.events.iter().any(|event| event.kind == got)
+            })
+    }
+
+    fn keys_at_two_members(&self) -> Vec<String> {
+        let mut held: Vec<Held> = Vec::new();
+        let mut gone = HashSet::new();
+        let mut link_broken_at = None;
+        let mut broken = Vec::new();
+        for event in &self.history.events {
+            match event.kind {
+                EventKind::Closed { connection, .. }
+                | EventKind::Order(OrderEvent::Interrupted { connection }) => {
+                    gone.insert(connection);
+                    held.retain(|held| held.connection != connection);
+                }
+                EventKind::Order(OrderEvent::LinkBroken) => link_broken_at = Some(event.at),
+                EventKind::Order(OrderEvent::Released { connection, message }) => {
+                    held.retain(|held| (held.connection, held.message) != (connection, message));
+                }
+                EventKind::Order(OrderEvent::Held { subscriber, connection, message })
+                    if self.members.contains(&subscriber) && !gone.contains(&connection) =>
+                {
+                    // For a dispatcher, the members of a node that it cannot reach are gone.
+                    let meets_break = |message| link_broken_at > self.history.sent(message);
+                    let mut others = held.iter().filter(|held| {
+                        held.subscriber != subscriber && !meets_break(held.message) && !meets_break(message)
+                    });
+                    if let Some(other) = others.find(|held| self.key_of(held.message) == self.key_of(message))
+                    {
+                        broken.push(format!(
+                            "{}, reached {} at {:.4} s, while {} had not acknowledged {}",
+                            self.history.describe(message),
+                            self.name_of(subscriber),
+                            event.at.as_secs_f64(),
+                            self.name_of(other.subscriber),
+                            self.history.describe(other.message)
+                        ));
+                    }
+                    held.push(Held { subscriber, connection, message });
+                }
+                _ => {}
+            }
+        }
+        broken
+    }
+}
