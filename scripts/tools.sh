@@ -51,6 +51,7 @@ main() {
     databases) need_databases ;;
     test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients &&
         need_kafka && need_databases && need_console_tools && need_linters &&
+        need_requirements sparkplug "$root/node/tests/clients/requirements-sparkplug.txt" &&
         need_requirements schemathesis "$root/node/tests/clients/requirements-schemathesis.txt" ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
     esac
