@@ -133,6 +133,7 @@ impl Fixture {
         let (partition, bytes) = (Partition::new(0), bytes.into());
         let terms = Arc::default();
         self.worker.event(Event::Qos0(Qos0Batch {
+            order: Default::default(),
             partition,
             lead: LeaderView::SINGLE_NODE,
             count: 1,
