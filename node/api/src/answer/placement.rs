@@ -48,7 +48,7 @@ pub struct NodePlacement {
     /// Whether it is dead, and its replicas move to other nodes.
     #[schema(required)]
     pub replaced: bool,
-    /// Whether the node that answers has no connection to it.
+    /// Whether the node that answers has no connection to it, or has not heard from it for 2.5 seconds.
     #[serde(default)]
     pub unreachable: bool,
 }

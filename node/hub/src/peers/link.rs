@@ -22,6 +22,8 @@ use crate::groups::table::Groups;
 pub(crate) const FRAME_BYTES: usize = 512 * 1024;
 /// Interval between two status messages to the other nodes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// Age of its last status from which on operators are told that a node does not answer: two in a row are missing.
+const STATUS_OVERDUE: Duration = Duration::from_millis(2_500);
 
 /// Answers questions of nodes that are no members, as bytes. `None`: the question is not answered.
 pub type NonMemberAnswer = Box<dyn FnMut(Bytes) -> Option<Bytes> + Send>;
@@ -136,6 +138,11 @@ impl Peers {
     /// Whether the node is connected.
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
         self.up.contains(&node)
+    }
+
+    /// Whether a node has stopped sending its status. Its connection outlasts a killed node by more than a lease.
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        self.statuses.get(&node).is_some_and(|(_, came)| self.received_at >= *came + STATUS_OVERDUE)
     }
 
     /// The other nodes that are connected.
@@ -411,6 +418,10 @@ mod tests {
         assert!(!peers.may_lead(node));
         peers.connected(node);
         assert!(peers.may_lead(node) && peers.any_may_lead());
+        peers.receive(second + 2 * STATUS_INTERVAL);
+        assert!(!peers.is_silent(node));
+        peers.receive(second + STATUS_OVERDUE);
+        assert!(peers.is_silent(node) && peers.is_up(node));
         peers.receive(second + SILENCE_MAX);
         assert!(!peers.may_lead(node));
         peers.receive_status(

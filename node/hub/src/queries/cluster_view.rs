@@ -274,13 +274,15 @@ impl ClusterView<'_> {
     /// A node as the API shows it. A removed node is shown while it has a replica.
     fn node(&self, id: u64, row: &Row, ReplicaCounts { replicas, votes }: ReplicaCounts) -> Option<Node> {
         let node = NodeId::new(id);
-        let unreachable = node != self.groups.node && !self.peers.is_up(node);
+        let unreachable = node != self.groups.node && (!self.peers.is_up(node) || self.peers.is_silent(node));
+        // Silence during an election is not enough: the next leader would show the node alive again.
+        let is_gone = unreachable && !(self.peers.is_up(node) && self.lease.serving());
         let state = match row.member_state() {
             MemberState::Removed if replicas == 0 => return None,
             MemberState::Removed => NodeState::Removed,
             MemberState::Draining => NodeState::Draining,
             // Without a leader nobody ends its lease.
-            MemberState::Full if unreachable && self.groups.leaders.leader(META).is_none() => NodeState::Dead,
+            MemberState::Full if is_gone && self.groups.leaders.leader(META).is_none() => NodeState::Dead,
             MemberState::Full if self.lease.cluster.is_alive(id) => NodeState::Alive,
             MemberState::Full if row.boot == 0 => NodeState::Joining,
             MemberState::Full => NodeState::Dead,
