@@ -69,7 +69,7 @@ pub struct ClientLogEvent {
     /// Session Present.
     #[prost(bool, tag = "7")]
     pub session_present: bool,
-    /// The cause for which a message was dropped, as the metric names it. `filter` is its topic, and `providers` the rule.
+    /// With it the event is the encoding of a [`DroppedMessage`].
     #[prost(string, optional, tag = "8")]
     #[serde(default)]
     #[doc(hidden)]
@@ -79,6 +79,44 @@ pub struct ClientLogEvent {
     #[serde(default)]
     #[doc(hidden)]
     pub publisher: Option<u64>,
+}
+
+/// A message of or for a client that was dropped.
+///
+/// Disk and link have it as a refusal, which every version reads and keeps apart from the events of accepted clients. Only this
+/// type knows that encoding.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct DroppedMessage<'a> {
+    /// The label of the metric.
+    pub cause: &'a str,
+    /// Empty if it is not known.
+    pub topic: &'a str,
+    /// The rule that forbids it.
+    pub rule: Option<&'a str>,
+}
+
+impl<'a> DroppedMessage<'a> {
+    /// `None`: the event is of another kind.
+    pub fn from_event(event: &'a ClientLogEvent) -> Option<Self> {
+        Some(Self {
+            cause: event.dropped.as_deref()?,
+            topic: event.filter.as_deref().unwrap_or_default(),
+            rule: event.providers.as_deref(),
+        })
+    }
+
+    /// Its event at a time, in ms since 1970.
+    pub fn to_event(self, time: u64) -> ClientLogEvent {
+        ClientLogEvent {
+            time,
+            kind: ClientLogKind::Refused.into(),
+            dropped: Some(self.cause.to_owned()),
+            filter: Some(self.topic.to_owned()),
+            providers: self.rule.map(str::to_owned),
+            ..ClientLogEvent::default()
+        }
+    }
 }
 
 /// The events of one node. All threads share it.
@@ -187,7 +225,8 @@ impl Ring {
         // A drop that repeats would hide all other events.
         events
             .filter(|event| {
-                event.dropped.is_none() || drops.insert((event.dropped.clone(), event.filter.clone()))
+                DroppedMessage::from_event(event)
+                    .is_none_or(|message| drops.insert((message.cause.to_owned(), message.topic.to_owned())))
             })
             .take(EVENTS_MAX)
             .collect()

@@ -59,6 +59,15 @@ async fn list(State(api): Shared, url: Url<DropsQuery>) -> Result<Json<Drops>, P
     let detail = in_words(&reason);
     let found = api.ask_nodes::<Vec<DroppedFor>>(&NodeQuestion::Drops(reason)).await?;
     let mut items: Vec<_> = found.answers.into_iter().flat_map(|(_, items)| items).collect();
+    // A client has a row for each node, address and process.
+    items.sort_by(|one, other| one.client_id.cmp(&other.client_id).then(other.last.cmp(&one.last)));
+    items.dedup_by(|older, kept| {
+        let is_same = older.client_id == kept.client_id;
+        if is_same {
+            kept.first = kept.first.min(older.first);
+        }
+        is_same
+    });
     items.sort_by_key(|item| std::cmp::Reverse(item.last));
     items.truncate(CLIENTS_MAX);
     Ok(Json(Drops { detail, items, missing_nodes: found.missing }))

@@ -9,7 +9,7 @@ use holdfast_codec::ReasonCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::findings::Level;
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
-use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, EVENTS_MAX};
+use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, DroppedMessage, EVENTS_MAX};
 use holdfast_node_channel::query::Query;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -108,6 +108,18 @@ async fn client_events(
 impl ShownEvent {
     fn of(node: u64, event: ClientLogEvent) -> Self {
         let kind = event.kind();
+        if let Some(message) = DroppedMessage::from_event(&event) {
+            let (reason, detail) = (Some(message.cause.to_owned()), dropped(message));
+            return Self {
+                time: Time(event.time),
+                kind,
+                level: Level::Warn,
+                node,
+                address: None,
+                reason,
+                detail,
+            };
+        }
         let code = event.code.and_then(|code| ReasonCode::from_u8(u8::try_from(code).ok()?));
         let reason = code
             .map(in_words)
@@ -129,10 +141,7 @@ impl ShownEvent {
             (ClientLogKind::TakenOver, _) => {
                 (Level::Warn, format!("Closed by node {node}: another connection uses its client id."))
             }
-            (ClientLogKind::Refused, _) if event.dropped.is_some() => {
-                let cause = super::drops::in_words(event.dropped.as_deref().unwrap_or_default());
-                (Level::Warn, dropped(filter, event.providers.as_deref().unwrap_or(cause)))
-            }
+
             (ClientLogKind::Refused, _) if event.filter.is_some() => {
                 (Level::Bad, format!("Subscription to {filter} refused: {why}."))
             }
@@ -143,15 +152,7 @@ impl ShownEvent {
             (ClientLogKind::Subscribed, _) => (Level::Plain, format!("Subscribed to {filter}.")),
             (ClientLogKind::Unsubscribed, _) => (Level::Plain, format!("Unsubscribed from {filter}.")),
         };
-        Self {
-            time: Time(event.time),
-            kind,
-            level,
-            node,
-            address: event.address,
-            reason: event.dropped.or(reason),
-            detail,
-        }
+        Self { time: Time(event.time), kind, level, node, address: event.address, reason, detail }
     }
 }
 
@@ -168,7 +169,8 @@ fn in_words(code: ReasonCode) -> String {
     words
 }
 
-fn dropped(topic: &str, why: &str) -> String {
+fn dropped(DroppedMessage { cause, topic, rule }: DroppedMessage<'_>) -> String {
+    let why = rule.unwrap_or(super::drops::in_words(cause));
     if topic.is_empty() {
         format!("Messages were dropped: {why}.")
     } else {

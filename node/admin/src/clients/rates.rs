@@ -8,7 +8,7 @@ use axum::http::Method;
 use holdfast_node_api::answer::{Client, Time};
 use holdfast_node_api::format::{counted, duration, number, rate};
 use holdfast_node_api::rights::VIEWER;
-use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind};
+use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, DroppedMessage};
 use holdfast_node_channel::history::{HistoryRequest, MatchCount, MatchRange};
 use holdfast_node_channel::query::status::SessionCursor;
 use holdfast_node_channel::topic_rates::per_second;
@@ -181,9 +181,11 @@ impl ApiState {
             .into_iter()
             .flat_map(|(_, events)| events)
             .take_while(|event| event.kind() != ClientLogKind::Connected && event.time + 300_000 > now);
-        Ok(recent
-            .find(|event| event.dropped.is_some() && event.providers.is_some())
-            .and_then(|event| event.filter))
+        Ok(recent.find_map(|event| {
+            Some(
+                DroppedMessage::from_event(&event).filter(|message| message.rule.is_some())?.topic.to_owned(),
+            )
+        }))
     }
 
     /// Messages of an interval that match each subscription; `None` where there are too many topics to look at.

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use holdfast_node_access::logins::{DROPPED, ProviderReason, Refusal, RefusedClient};
+use holdfast_node_channel::client_log::{ClientLogEvent, DroppedMessage};
 use holdfast_node_channel::shared_state::SharedState;
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +94,7 @@ impl Archive {
         for journal in CLIENTS.iter().rev() {
             journal
                 .read(dir, journal.kept(now))
-                .for_each(|(client_id, event): (String, _)| shared.client_log.restore(&client_id, event));
+                .for_each(|(client_id, event): (String, _)| restore_event(&shared, &client_id, event));
         }
         let mut refusals: Vec<Refusal> =
             REFUSALS.read::<SavedRefusal>(dir, REFUSALS.kept(now)).map(Into::into).collect();
@@ -206,4 +207,14 @@ impl From<SavedRefusal> for Refusal {
             .collect();
         Self { client: RefusedClient { client_id, user, address }, reasons, count, first, last }
     }
+}
+
+fn restore_event(shared: &SharedState, client_id: &str, event: ClientLogEvent) {
+    if let Some(DroppedMessage { cause, topic, .. }) = DroppedMessage::from_event(&event) {
+        // The list of drops shows neither user nor address.
+        let client =
+            RefusedClient { client_id: client_id.to_owned(), user: None, address: IpAddr::from([0; 4]) };
+        shared.logins.dropped(client, cause, topic, event.time);
+    }
+    shared.client_log.restore(client_id, event);
 }

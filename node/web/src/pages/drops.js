@@ -25,7 +25,7 @@ const clients = ({ items, missing_nodes: missing }) => html`
   <${MissingNodes} nodes=${missing} />
   ${items.length
     ? html`<${Table} label="Clients" columns=${COLUMNS} items=${items} />`
-    : html`<${State} title="No client is known" text="The drop was not at one connection, or its node has restarted since." />`}
+    : html`<${State} title="No client is known" text="The drop was not at one connection, or it is too long ago." />`}
 `;
 
 /** @param {{item: string, query: Record<string, string>}} props */

@@ -2,7 +2,7 @@
 
 use holdfast_node_access::logins::{DROPPED, ProviderReason, RefusedClient};
 use holdfast_node_base::metrics::Dropped;
-use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind};
+use holdfast_node_channel::client_log::DroppedMessage;
 
 use super::connections::Connections;
 
@@ -46,14 +46,7 @@ pub(super) fn note(conns: &mut Connections, slot: u32, why: Dropped, topic: &str
             time,
         );
     }
-    let event = ClientLogEvent {
-        time,
-        kind: ClientLogKind::Refused.into(),
-        filter: Some(topic.to_owned()),
-        dropped: Some(why.label().to_owned()),
-        providers: rule,
-        ..ClientLogEvent::default()
-    };
+    let event = DroppedMessage { cause: why.label(), topic, rule: rule.as_deref() }.to_event(time);
     shared.client_log.add(&client.client_id, event);
     shared.logins.dropped(client, why.label(), topic, time);
 }
