@@ -62,7 +62,9 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
         NodeQuestion::Publishers(wanted) => json(&api.shared().await?.client_log.publisher_names(wanted)),
         NodeQuestion::History(question) => json(&api.monitor.history(question).await),
         NodeQuestion::Description => json(&api.node.get()?.description),
-        NodeQuestion::Refusals { forget } => json(&refusals::of_this_node(api, forget).await?),
+        NodeQuestion::Refusals { forget, contains } => {
+            json(&refusals::of_this_node(api, forget, contains.as_deref()).await?)
+        }
         NodeQuestion::ChangeSubscription(change) => json(&clients::actions::change_here(api, change).await?),
         NodeQuestion::Topics(question) => {
             json(&api.read(|reply| HistoryRequest::Topics(question, reply)).await?)

@@ -44,12 +44,17 @@ pub(super) fn add(routes: &mut Routes) {
 struct RefusalsQuery {
     /// Refusals, at most; by default all.
     limit: Option<usize>,
+    /// Only those with this text in client id, user name, address or a reason.
+    #[serde(default)]
+    contains: String,
 }
 
 /// Refused clients of all nodes, the last one first.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Refusals {
     items: Vec<RefusalAtNode>,
+    /// Older refusals that match, and are left out.
+    more: usize,
     /// Nodes that have not answered.
     missing_nodes: Vec<u64>,
 }
@@ -88,22 +93,51 @@ struct ShownReason {
     reason: String,
 }
 
+/// The answer of one node.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum NodeRefusals {
+    /// To or from a version that has no filter.
+    Unfiltered(Vec<ShownRefusal>),
+    Filtered {
+        items: Vec<ShownRefusal>,
+        more: usize,
+    },
+}
+
+impl ShownRefusal {
+    fn contains(&self, text: &str) -> bool {
+        let reasons = self.reasons.iter().map(|said| &said.reason);
+        reasons.chain([&self.client_id]).chain(&self.user).any(|part| part.contains(text))
+            || self.address.to_string().contains(text)
+    }
+}
+
 /// Answers with the refusals of all nodes, the last one first.
 async fn list(State(api): Shared, url: Url<RefusalsQuery>) -> Result<Json<Refusals>, Problem> {
-    let RefusalsQuery { limit } = checked(url)?;
-    let found = api.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: false }).await?;
-    let mut items = Vec::new();
-    for (node, refusals) in found.answers {
+    let RefusalsQuery { limit, contains } = checked(url)?;
+    let found =
+        api.ask_nodes(&NodeQuestion::Refusals { forget: false, contains: Some(contains.clone()) }).await?;
+    let (mut items, mut more) = (Vec::new(), 0);
+    for (node, answer) in found.answers {
+        let (mut refusals, left_out) = match answer {
+            NodeRefusals::Unfiltered(items) => (items, 0),
+            NodeRefusals::Filtered { items, more } => (items, more),
+        };
+        more += left_out;
+        refusals.retain(|refusal| refusal.contains(&contains));
         items.extend(refusals.into_iter().map(|refusal| RefusalAtNode { refusal, node }));
     }
     items.sort_by_key(|item| Reverse(item.refusal.last.0));
-    items.truncate(limit.unwrap_or(usize::MAX));
-    Ok(Json(Refusals { items, missing_nodes: found.missing }))
+    let limit = limit.unwrap_or(usize::MAX);
+    more += items.len().saturating_sub(limit);
+    items.truncate(limit);
+    Ok(Json(Refusals { items, more, missing_nodes: found.missing }))
 }
 
 /// Empties the lists of all nodes that answer.
 async fn forget(State(api): Shared) -> Result<StatusCode, Problem> {
-    api.ask_nodes::<Vec<ShownRefusal>>(&NodeQuestion::Refusals { forget: true }).await?;
+    api.ask_nodes::<NodeRefusals>(&NodeQuestion::Refusals { forget: true, contains: None }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -111,7 +145,11 @@ async fn forget(State(api): Shared) -> Result<StatusCode, Problem> {
 ///
 /// # Errors
 /// [`Problem`] with status 503 if the broker does not answer.
-pub(crate) async fn of_this_node(api: &ApiState, forget: bool) -> Result<Vec<ShownRefusal>, Problem> {
+pub(crate) async fn of_this_node(
+    api: &ApiState,
+    forget: bool,
+    contains: Option<&str>,
+) -> Result<NodeRefusals, Problem> {
     let found = api.ask(|reply| Query::Refusals { forget, reply }).await?;
     if forget {
         api.monitor.forget_refusals().await;
@@ -121,7 +159,12 @@ pub(crate) async fn of_this_node(api: &ApiState, forget: bool) -> Result<Vec<Sho
         bytes += serde_json::to_vec(item).expect("it has no maps").len();
         bytes <= ANSWER_BYTES_MAX
     };
-    Ok(found.into_iter().map(refusal).take_while(fits).collect())
+    let all = found.into_iter().map(refusal);
+    let Some(text) = contains else { return Ok(NodeRefusals::Unfiltered(all.take_while(fits).collect())) };
+    let matching: Vec<_> = all.filter(|refusal| refusal.contains(text)).collect();
+    let count = matching.len();
+    let items: Vec<_> = matching.into_iter().take_while(fits).collect();
+    Ok(NodeRefusals::Filtered { more: count - items.len(), items })
 }
 
 fn refusal(Refusal { client, reasons, count, first, last }: Refusal) -> ShownRefusal {

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use axum::Json;
 use holdfast_node_access::is_private_key;
 use holdfast_node_api::answer::Time;
-use holdfast_node_api::page::{Page, PageAnswer};
+use holdfast_node_api::page::{Page, PageAnswer, PageQuery};
 use holdfast_node_channel::query::{AccessDocument, Query};
 use holdfast_node_state::access::AccessKind;
 use serde::Serialize;
@@ -17,6 +17,9 @@ use utoipa::{IntoParams, PartialSchema, ToSchema};
 use crate::context::input::{Url, checked, page_query};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
+
+/// Rows that a search asks the broker for at once.
+const SEARCHED_MAX: usize = 1_000;
 
 /// Query of a list.
 #[derive(serde::Deserialize, IntoParams)]
@@ -31,6 +34,8 @@ pub(crate) struct ListQuery {
     /// Only names with this prefix.
     #[serde(default)]
     prefix: String,
+    /// Only names with this text anywhere.
+    contains: Option<String>,
 }
 
 /// One page of rows. `item` is the response for a row.
@@ -43,7 +48,19 @@ pub(super) async fn list_rows<T>(
     let url = checked(url)?;
     let page = page_query(url.limit, url.cursor.as_deref())?;
     let query = |page, reply| Query::AccessRows { kind, prefix: url.prefix.clone(), page, reply };
-    let found = api.page(page, query).await?.unwrap_or_default();
+    let (query, text) = (&query, url.contains.as_deref());
+    let fetch = |wanted: PageQuery| async move {
+        let limit = if text.is_some() { SEARCHED_MAX } else { wanted.limit };
+        let mut part: Page<AccessDocument> =
+            api.ask(|reply| query(PageQuery { limit, after: wanted.after }, reply)).await?;
+        part.items.retain(|row| text.is_none_or(|text| row.name.contains(text)));
+        if part.items.len() > wanted.limit {
+            part.items.truncate(wanted.limit);
+            part.next = part.items.last().map(|row| row.name.clone());
+        }
+        Ok(Some(part))
+    };
+    let found = api.collect_page(page, |_| 0, fetch).await?.unwrap_or_default();
     Ok(Json(Page { items: found.items.iter().map(item).collect(), next: found.next }.into()))
 }
 

@@ -116,9 +116,12 @@ fn refusals(minute: &Activity) -> impl Iterator<Item = Finding> {
             "unauthorized" => "The list of refusals names the clients and what each provider said.",
             "quota" => "A limit of connections, connects or sessions is reached.",
             "transport" => "TLS, WebSocket or the PROXY header fails before CONNECT.",
+            "other" => "The list of refusals names the clients and their reasons.",
             _ => "",
         };
-        let detail = format!("{} connections were refused in the last minute ({reason}).", number(*count));
+        // The metric has no label for blocked clients.
+        let words = if reason == "other" { "blocked, or for a rare reason" } else { reason };
+        let detail = format!("{} connections were refused in the last minute ({words}).", number(*count));
         warning("refusals", reason, detail, advice)
     })
 }
@@ -198,5 +201,11 @@ mod tests {
         );
         assert_eq!(dropped(&[11; 4].map(minute)), None);
         assert_eq!(dropped(&[900, 900, 10, 900, 900].map(minute)), None);
+    }
+
+    #[test]
+    fn a_finding_about_refusals_names_blocks() {
+        let minute = Activity { refused: [("other".to_owned(), 11)].into(), ..Activity::default() };
+        assert!(refusals(&minute).next().unwrap().detail.contains("(blocked"));
     }
 }

@@ -21,7 +21,7 @@ pub(crate) enum NodeQuestion {
     /// Its settings and listeners.
     Description,
     /// The clients that it has refused. It empties the list with `forget`.
-    Refusals { forget: bool },
+    Refusals { forget: bool, contains: Option<String> },
     /// Change a subscription of a client that is connected to it.
     ChangeSubscription(SubscriptionChange),
     /// Levels of the tree of topics, as the node has counted them.

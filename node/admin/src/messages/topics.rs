@@ -55,6 +55,9 @@ struct TopicsQuery {
     /// Only levels whose name begins with this text.
     #[serde(default)]
     prefix: String,
+    /// In place of levels, the whole topics below `under` that have this text anywhere.
+    #[serde(default)]
+    contains: String,
 }
 
 /// A page of levels.
@@ -111,13 +114,19 @@ async fn topics(
     Extension(requester): Extension<Requester>,
     url: Url<TopicsQuery>,
 ) -> Result<Json<TopicPage>, Problem> {
-    let TopicsQuery { limit, cursor: from, under, order, prefix } = checked(url)?;
+    let TopicsQuery { limit, cursor: from, under, order, prefix, contains } = checked(url)?;
     let page = page_query(limit, from.as_deref())?;
     let page = PageQuery { limit: page.limit.min(LEVELS_MAX), ..page };
     // With its last slash `under` can name an empty level.
     let under = if under.is_empty() || under.ends_with('/') { under } else { under + "/" };
-    let question =
-        TopicsQuestion { under: under.clone(), order, after: page.after, limit: page.limit, prefix };
+    let question = TopicsQuestion {
+        under: under.clone(),
+        order,
+        after: page.after,
+        limit: page.limit,
+        prefix,
+        contains: contains.clone(),
+    };
     let NodeAnswers { answers, missing } =
         api.ask_nodes::<TopicsAnswer>(&NodeQuestion::Topics(question)).await?;
     let count = answers.iter().map(|(_, answer)| answer.count).max().unwrap_or(0);
@@ -131,6 +140,8 @@ async fn topics(
         }
     }
     let mut levels: Vec<TopicLevel> = levels.into_values().collect();
+    // A node may have a version without this filter.
+    levels.retain(|level| level.name.contains(&contains));
     sort(&mut levels, order);
     let more = count.max(levels.len()).saturating_sub(page.limit);
     let continues = order == TopicOrder::Name && more > 0;

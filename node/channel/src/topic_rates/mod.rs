@@ -123,6 +123,10 @@ pub struct TopicsQuestion {
     pub limit: usize,
     /// Only names that begin with this text.
     pub prefix: String,
+    /// Unless it is empty: whole topics with this text, in place of levels.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub contains: String,
 }
 
 /// The answer of a node.
@@ -417,7 +421,13 @@ impl TopicRates {
         let mut open: Vec<LevelSum<'_>> = Vec::new();
         for (topic, rate) in self.with_prefix(&format!("{above}{}", question.prefix)) {
             let rest = &topic[above.len()..];
-            let slash = rest.bytes().position(|byte| byte == b'/');
+            let slash = if question.contains.is_empty() {
+                rest.bytes().position(|byte| byte == b'/')
+            } else if rest.contains(&question.contains) {
+                None
+            } else {
+                continue;
+            };
             let name = &rest[..slash.unwrap_or(rest.len())];
             if question.after.as_deref().is_some_and(|after| name <= after) {
                 continue;

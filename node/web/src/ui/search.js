@@ -1,4 +1,4 @@
-/** Hits of the search in the header: clients, users and topics that begin with a text. */
+/** Hits of the search in the header: clients, users and topics that contain a text. */
 import { get, may } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
@@ -8,28 +8,42 @@ import { Loaded } from './states.js';
 
 const limit = 5;
 
-async function clients(prefix) {
-  // A search inside the ids may end before the last session. That by their beginning is complete.
-  const pages = await Promise.all([{ prefix }, { contains: prefix }].map((filter) => get('clients', { ...filter, limit })));
-  const names = new Set(pages.flatMap(({ items }) => items.map((client) => client.client_id)));
-  return [...names].slice(0, limit).map((name) => ({ kind: 'client', name, href: link('clients', name) }));
+/** The items of a list. A search inside the names may end before the last one. That by their beginning is complete. */
+async function find(target, text) {
+  const pages = await Promise.all([{ prefix: text }, { contains: text }].map((filter) => get(target, { ...filter, limit })));
+  return pages.flatMap(({ items }) => items);
 }
 
-async function users(prefix) {
-  if (!may('operator')) return [];
-  const { items } = await get('access/users', { prefix, limit });
-  return items.map(({ user, client_id }) => ({ kind: 'user', name: user, href: link('access', 'users', { user, client_id }) }));
+const distinct = (hits) => [...new Map(hits.map((hit) => [hit.href, hit])).values()].slice(0, limit);
+
+async function clients(text) {
+  return (await find('clients', text)).map(({ client_id: name }) => ({ kind: 'client', name, href: link('clients', name) }));
+}
+
+async function users(text) {
+  const items = may('operator') ? await find('access/users', text) : [];
+  return items.map(({ user, client_id }) => ({
+    kind: 'user',
+    name: user ?? client_id,
+    href: link('access', 'users', { user, client_id }),
+  }));
 }
 
 async function topics(text) {
   const under = text.slice(0, text.lastIndexOf('/') + 1);
-  const { items } = await get('topics', { under, prefix: text.slice(under.length), limit });
-  return items.map(({ name }) => ({ kind: 'topic', name: under + name, href: link('topics', under + name) }));
+  const filters = [{ under, prefix: text.slice(under.length) }, { contains: text }];
+  const [levels, whole] = await Promise.all(filters.map((filter) => get('topics', { ...filter, limit })));
+  const names = levels.items.map(({ name }) => under + name);
+  // A level stands for the topics below it.
+  const others = whole.items.map(({ name }) => name).filter((name) => !name.startsWith(text));
+  return [...names, ...others].map((name) => ({ kind: 'topic', name, href: link('topics', name) }));
 }
+
+const KINDS = [clients, users, topics];
 
 export default function Hits({ text, onClose }) {
   const prefix = useDebounced(text);
-  const hits = useLoad(async () => (await Promise.all([clients(prefix), users(prefix), topics(prefix)])).flat(), [prefix]);
+  const hits = useLoad(async () => (await Promise.all(KINDS.map((search) => search(prefix)))).flatMap(distinct), [prefix]);
   const hit = ({ kind, name, href }) =>
     html`<a key=${href} class="row" href=${href} data-row onClick=${onClose}>
       <code class="cut">${name}</code>

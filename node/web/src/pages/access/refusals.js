@@ -7,8 +7,9 @@ import { groupBy, sum, useList } from 'lib/list.js';
 import { latest, rates } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
+import { Filter } from 'ui/controls.js';
 import { Age, ClientLink, MissingNodes, Steps } from 'ui/details.js';
-import { Loaded, State } from 'ui/states.js';
+import { Loaded, Notice, State } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Chart, Timeline, series } from 'ui/timeline.js';
 import { BlockForm, BlockList } from './blocks.js';
@@ -64,8 +65,9 @@ function remedy(refusal) {
   return html`<a href="#/access/providers">Open providers</a>`;
 }
 
-export function Refusals() {
-  const answer = useLoad(() => get('access/refusals').then((all) => ({ ...all, groups: group(all.items) })), [], latest.value);
+export function Refusals({ query: { contains } }) {
+  const load = () => get('access/refusals', { contains }).then((all) => ({ ...all, groups: group(all.items) }));
+  const answer = useLoad(load, [contains], latest.value);
   const blocks = useList('access/blocks');
   const [opened, setOpened] = useState(null);
   const [shown, setShown] = useState(GROUPS_SHOWN);
@@ -88,8 +90,10 @@ export function Refusals() {
     { title: 'Last', width: 88, kind: 'right soft', cell: (one) => html`<${Age} at=${one.last} />` },
     { width: 112, kind: 'right secondary', cell: remedy },
   ];
-  const content = ({ groups, missing_nodes: missing }) => html`
+  const content = ({ groups, more, missing_nodes: missing }) => html`
     <${MissingNodes} nodes=${missing} />
+    ${more > 0 &&
+    html`<${Notice} level="warn" title="Not complete.">It lacks ${count(more, 'older refusal')}. The filter searches all.<//>`}
     ${groups.length
       ? html`<${Table}
           label="Refusals"
@@ -99,7 +103,7 @@ export function Refusals() {
           detail=${(one) => one.key === opened && html`<${Reasons} refusal=${one} onBlocked=${blocks.reload} />`}
         />`
       : html`<${State}
-          title="No client was refused"
+          title=${contains ? `No refusal has "${contains}"` : 'No client was refused'}
           text="A client that cannot connect, is closed for a limit, or publishes where it may not, shows here with the reason."
         />`}
     ${groups.length > shown &&
@@ -109,6 +113,7 @@ export function Refusals() {
     <${Timeline} kind="spaced">
       <${Chart} label="Refused" unit="/s" color="bad" height=${64} points=${series(rates.value, 'refused')} />
     <//>
+    <div class="toolbar"><${Filter} name="contains" label="Client, user, address or reason" data-key="f" /></div>
     <${Loaded} from=${answer}>${content}<//>
     <section><h2>Blocked</h2><${BlockList} list=${blocks} empty=${html`<p class="soft">Nobody.</p>`} /></section>
   <//>`;
