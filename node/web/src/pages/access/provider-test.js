@@ -18,9 +18,10 @@ function Answer({ result, reason, user, roles }) {
 export function ProviderTest({ name, provider }) {
   const [answer, setAnswer] = useState(null);
   /** @param {Record<string, string>} values */
-  async function ask({ client_id, user, password }) {
+  async function ask({ client_id, user, password, subject, issuer }) {
     setAnswer(null);
-    const body = { provider, client_id, user: user || null, password: password || null };
+    const common_names = [subject, issuer].filter(Boolean);
+    const body = { provider, client_id, user: user || null, password: password || null, common_names };
     setAnswer(await send('POST', path`access/providers/${name}/test`, body));
   }
   return html`<section>
@@ -28,8 +29,9 @@ export function ProviderTest({ name, provider }) {
     <${Form} action="Test" onSubmit=${ask}>
       <div class="fields">
         <${Field} label="Client id" name="client_id" initial="test" />
-        <${Field} label="User" name="user" />
-        <${Field} label="Password or token" name="password" type="password" />
+        ${'certificate' in provider
+          ? html`<${Field} label="Common Name" name="subject" required /><${Field} label="That of its authority" name="issuer" />`
+          : html`<${Field} label="User" name="user" /><${Field} label="Password or token" name="password" type="password" />`}
       </div>
       ${answer && html`<${Answer} ...${answer} />`}
     <//>

@@ -81,7 +81,5 @@ function ProviderEditor(props) {
         : 'Once there is a provider, stored users get in only by one for stored passwords or SCRAM.'}
     <//>
   <//>
-  ${hasRoles
-    ? html`<${ProviderTest} key=${kind} name=${stored.name ?? 'new'} provider=${{ [kind]: settings }} />`
-    : kind === 'basic' && html`<section><a href="#/test">Try a password with the test client</a></section>`}`;
+  <${ProviderTest} key=${kind} name=${stored.name ?? 'new'} provider=${{ [kind]: settings }} />`;
 }
