@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_node_api::answer::{Cluster, Node, NodeState, Partition, ReplicaState};
+use holdfast_node_api::format::counted;
 use ureq::http::Method;
 
 use crate::client::{ApiClient, CallError};
@@ -137,8 +138,8 @@ pub fn pause_moves(api: &ApiClient, paused: bool) -> Result<String, NodeActionEr
         .to_owned())
 }
 
-/// Removes `node`, and waits until no group has a replica on it. Parameters and result are as for [`drain`]. `force`:
-/// also if the node is alive or still votes.
+/// Removes `node`, and waits until no group has a replica on it and other nodes vote in its place. Parameters and result are as
+/// for [`drain`]. `force`: also if the node is alive or still votes.
 ///
 /// # Errors
 /// [`NodeActionError`] if the removal is refused, the node does not answer, or it takes too long.
@@ -150,10 +151,46 @@ pub fn remove(
     report: &mut dyn FnMut(&str),
 ) -> Result<String, NodeActionError> {
     api.call(Method::DELETE, &format!("/api/v1/cluster/nodes/{node}?force={force}"))?;
-    watch(api, node, wait, report, |seen, _, _| {
+    let began = Instant::now();
+    let removed = watch(api, node, wait, report, |seen, _, _| {
         let gone = || format!("node {node} is removed; its number and its directory are never used again");
         seen.is_none().then(gone)
-    })
+    })?;
+    let mut reported = 0;
+    loop {
+        let cluster: Cluster = api.get("/api/v1/cluster")?;
+        let lacking = groups_lacking_votes(&cluster);
+        let state =
+            format!("a vote is missing in {}, so no other node may stop", counted(lacking as u64, "group"));
+        if lacking == 0 {
+            return Ok(removed);
+        }
+        if cluster.moves.paused || cluster.moves.unplaceable >= lacking {
+            return Ok(format!("{removed}\n{state}; see `holdfast status`"));
+        }
+        if began.elapsed() > wait {
+            return Err(NodeActionError::Late { wait, state });
+        }
+        if std::mem::replace(&mut reported, lacking) != lacking {
+            report(&state);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Number of groups that would survive more failures with the votes that the running nodes can give them.
+fn groups_lacking_votes(cluster: &Cluster) -> usize {
+    let runs = |node: &&Node| {
+        matches!(node.state, NodeState::Alive | NodeState::Joining) && !node.placement.unreachable
+    };
+    let possible = cluster.nodes.iter().filter(runs).count().min(cluster.replicas as usize);
+    let failures_survived = |voters: usize| voters.saturating_sub(1) / 2;
+    let groups = cluster.session_groups.iter().chain(&cluster.meta_group).map(|group| &group.replicas);
+    groups
+        .chain(cluster.partitions.iter().map(|partition| &partition.replicas))
+        .map(|replicas| replicas.iter().filter(|replica| replica.state != ReplicaState::Learner).count())
+        .filter(|voters| failures_survived(*voters) < failures_survived(possible))
+        .count()
 }
 
 /// Waits until `done` returns a result. It gets the node, the number of other full members, and the requested

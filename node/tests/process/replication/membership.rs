@@ -187,6 +187,7 @@ fn a_dead_node_is_replaced_by_a_new_one_with_an_empty_disk() {
     eventually("the old one is known to be dead", || nodes(cluster.node(0))[2].1 == "dead");
     let (code, text) = run_command(cluster.node(0), "remove", 3, &[]);
     assert!(code == 0 && text.contains("node 3 is removed"), "{text}");
+    assert_eq!(nodes(cluster.node(0))[2].2[1], GROUPS, "the command waits for the votes of the new node");
     eventually("the new node has all the votes of the old one", || {
         let seen = nodes(cluster.node(1));
         seen.len() == 3 && seen.iter().all(|(_, _, counts)| counts[1..] == [GROUPS, GROUPS])
