@@ -22,7 +22,7 @@ use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, stor
 use holdfast_node_cli::commands::{access::table, status::check};
 use holdfast_node_cli::help::arrange;
 use holdfast_node_import::emqx;
-use serde_json::json;
+use serde_json::{Value, json};
 
 mod start;
 mod log_output;
@@ -117,26 +117,22 @@ fn exit_code<T>(result: Result<T, CallError>) -> u8 {
 }
 
 fn check_config(file: &Path) -> u8 {
-    match Config::check_file(file) {
-        Ok(config) => certificate_faults(&config)
-            .iter()
-            .map(|fault| print_error(&chain(fault), MISUSED))
-            .max()
-            .unwrap_or(SUCCESS),
-        Err(mistakes) => print_misuse(&mistakes),
-    }
+    let mistakes: Vec<String> = match Config::check_file(file) {
+        Ok(config) => certificate_faults(&config).iter().map(|fault| chain(fault)).collect(),
+        Err(mistakes) => vec![mistakes.to_string()],
+    };
+    let lines: Vec<&str> = mistakes.iter().flat_map(|text| text.lines()).map(str::trim).collect();
+    print("", &json!({ "ok": lines.is_empty(), "mistakes": lines }));
+    mistakes.iter().map(|text| print_misuse(text)).max().unwrap_or(SUCCESS)
 }
 
 fn check_status(args: &ApiArgs) -> u8 {
     let mut code = 3;
     with_api(args, |api| {
-        let result = check(api);
-        code = match &result {
-            Ok((_, code)) => *code,
-            Err(CallError::NotReady(_)) => 2,
-            Err(_) => 3,
-        };
-        result.map(|(text, _)| text)
+        check(api).map(|(text, found)| {
+            code = found;
+            text
+        })
     });
     code
 }
@@ -328,10 +324,11 @@ fn change_placement(command: PlacementCommand) -> u8 {
 }
 
 fn save_backup(args: &BackupArgs) -> u8 {
-    with_api(&args.api, |_| {
+    with_api(&args.api, |api| {
         let addresses = [&args.api.http].into_iter().chain(&args.other_http);
         let apis = addresses.map(|http| ApiClient::new(&ApiArgs { http: http.clone(), ..args.api.clone() }));
-        backup::save(&apis.collect::<Result<Vec<_>, _>>()?, &args.out)
+        let apis = apis.collect::<Result<Vec<_>, _>>()?;
+        backup::save(&apis, &args.out).inspect(|_| drop(api.set_result(apis[0].set_result(Value::Null))))
     })
 }
 

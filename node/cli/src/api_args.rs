@@ -51,7 +51,7 @@ impl ApiArgs {
         let url = std::env::var("HOLDFAST_URL").ok().filter(|url| !url.is_empty());
         let context = match &self.context {
             Some(name) => Some(Contexts::load()?.named(name)?.clone()),
-            None if self.http.is_empty() && url.is_none() => Contexts::load()?.current(),
+            None if self.http.is_empty() && url.is_none() => Contexts::load()?.current()?,
             None => None,
         };
         let mut args = self.clone();

@@ -112,8 +112,20 @@ impl ApiClient {
             .root_certs(RootCerts::new_with_certs(&roots))
             .unversioned_rustls_crypto_provider(Arc::new(aws_lc_rs::default_provider()))
             .build();
-        let token = token(args, &address)?;
-        Ok(Self { address, token, tls, asks: false, result: Mutex::default() })
+        let node = Self { address, token: None, tls, asks: false, result: Mutex::default() };
+        match token(args, &node.address) {
+            Ok(token) => Ok(Self { token, ..node }),
+            // A node writes its key only after the founding.
+            Err(_) if args.token_file.is_none() && node.founding_state().is_some() => Ok(node),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// What the node waits for, if it is in no cluster yet. It answers only the probes then.
+    pub(crate) fn founding_state(&self) -> Option<String> {
+        let answer: Value = serde_json::from_str(&self.answer("GET /readyz", PROBE_MAX).ok()?.1).ok()?;
+        let reason = &answer["reasons"][0];
+        reason["detail"].as_str().filter(|_| reason["code"] == "founding").map(str::to_owned)
     }
 
     /// Lets the person at the terminal, if there is one, confirm a change of access that closes many connections.

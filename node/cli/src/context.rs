@@ -69,11 +69,9 @@ fn file() -> Option<PathBuf> {
 impl Contexts {
     pub(crate) fn load() -> Result<Self, CallError> {
         let Some(path) = file().filter(|path| path.exists()) else { return Ok(Self::default()) };
-        let all: Self = text::read(&path)
+        text::read(&path)
             .and_then(|text| toml::from_str(&text).map_err(io::Error::other))
-            .map_err(|source| CallError::File { path, source })?;
-        all.current.as_deref().map(|name| all.named(name)).transpose()?;
-        Ok(all)
+            .map_err(|source| CallError::File { path, source })
     }
 
     pub(crate) fn named(&self, name: &str) -> Result<&Context, CallError> {
@@ -85,8 +83,8 @@ impl Contexts {
         })
     }
 
-    pub(crate) fn current(mut self) -> Option<Context> {
-        self.contexts.remove(&self.current?)
+    pub(crate) fn current(&self) -> Result<Option<Context>, CallError> {
+        self.current.as_deref().map(|name| self.named(name).cloned()).transpose()
     }
 
     fn save(&self) -> Result<(), CallError> {

@@ -129,7 +129,15 @@ pub fn arrange(root: Command) -> Command {
     let template = format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n{header}Options:{header:#}\n{{options}}\n\n`holdfast help COMMAND` has an example.\n"
     );
-    root.help_template(template).mut_subcommands(|command| with_examples(command, ""))
+    root.help_template(template)
+        .mut_subcommand("ready", about_one_node)
+        .mut_subcommand("hand-over", about_one_node)
+        .mut_subcommands(|command| with_examples(command, ""))
+}
+
+fn about_one_node(command: Command) -> Command {
+    let help = "The node as HOST:PORT or https://HOST:PORT; HOLDFAST_URL and contexts do not choose it [default: 127.0.0.1:8083]";
+    command.mut_arg("http", |http| http.value_name("ADDR").help(help))
 }
 
 fn with_examples(command: Command, parent: &str) -> Command {

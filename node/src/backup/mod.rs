@@ -141,8 +141,17 @@ pub fn save(apis: &[ApiClient], dir: &Path) -> Result<String, BackupError> {
         return Err(BackupError::Incomplete(report.text));
     }
     let dir = dir.display();
-    Ok(format!(
+    let message = format!(
         "Copied {records} records, {bytes} bytes, of node {node} of cluster {former}.\n\
          A new cluster starts with a copy of the directory: cp -r {dir} NEW && holdfast start --data-dir NEW"
-    ))
+    );
+    apis[0].set_result(serde_json::json!({
+        "directory": dir.to_string(),
+        "records": records,
+        "bytes": bytes,
+        "node_id": node,
+        "cluster_id": former,
+        "message": message,
+    }));
+    Ok(message)
 }

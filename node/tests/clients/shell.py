@@ -9,6 +9,7 @@ import pytest
 from access_api import administer, attempt, put
 from broker import binary, until
 from database_servers import free_port
+from http_target import Answer, HttpTarget
 from integration_api import TIME_LIMIT, running
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
@@ -71,6 +72,11 @@ def test_each_list_shows_its_rows_as_text_and_as_json(shell, connect):
                  "refusals --clear", "cert-rule remove pumps"):
         assert "message" in shell.json(line)
     assert not any(shell.json(line)["items"] for line in ("clients pump", "refusals", "cert-rule list"))
+    assert "certificate: pumps removed" in shell.text("audit --limit 1") and " true " in shell.text("provider list")
+    assert shell.json("backup --out copy")["records"] > 0
+    (folder / "good").write_text("partitions = 4")
+    assert shell.json("check-config --config good") == {"ok": True, "mistakes": []}
+    assert "sessions_max" in shell.json("check-config --config limits", 2)["mistakes"][0]
     ann.close()
 
 
@@ -88,6 +94,7 @@ def test_subscribe_sees_qos_0_and_publish_takes_bytes_and_properties(shell, conn
     assert found.ContentType == "x/y" and 200 < found.MessageExpiryInterval <= 300
     shell.text("publish big -f -", data=bytes(1 << 20))
     assert "1 MiB" in shell.text("publish big -f /dev/zero", 1)
+    assert "--file -" in shell.text("publish empty", data=b"unread") and shell.json("publish small abc")["bytes"] == 3
 
 
 def test_a_context_tries_its_next_address_and_brings_its_token(shell):
@@ -100,7 +107,25 @@ def test_a_context_tries_its_next_address_and_brings_its_token(shell):
     shell.text(f"context set plant --http {dead},{shell.node.http} --token-file token")
     until(lambda: "All is well" in shell.text("status --context plant"))
     assert "no context" in shell.text("status --context other", 1)
-    assert shell.json("context use plant")["items"][0]["current"]
+    file = shell.node.directory / "holdfast/contexts.toml"
+    file.write_text('current = "gone"\n' + file.read_text())
     del shell.environment["HOLDFAST_URL"]
+    assert "no context `gone`" in shell.text("status", 1)
+    assert shell.json("context use plant")["items"][0]["current"]
     assert shell.json("clients")["items"] == []
     assert "one node" in shell.text(f"hand-over --wait 5m --http {dead},{shell.node.http}", 2)
+    assert all("--http <ADDR> " in shell.text(f"{command} -h") for command in ("ready", "hand-over"))
+
+
+def test_remove_waits_until_the_new_node_votes(shell):
+    view = shell.json("status")["cluster"] | {"replicas": 3, "partitions": [], "session_groups": []}
+    view["nodes"] = [view["nodes"][0] | {"id": number} for number in (1, 2, 4)]
+    replicas = view["meta_group"]["replicas"]
+    replicas += [replicas[0] | {"node": 2, "state": "follower"}, replicas[0] | {"node": 4, "state": "learner"}]
+    with HttpTarget(lambda _: Answer(200, json.dumps(view).encode())) as node:
+        line = f"remove 3 --wait 0 --http {node.url}"
+        assert "a vote is missing in 1 group" in shell.text(line, 1)
+        view["moves"]["paused"] = True
+        assert "no other node may stop" in shell.text(line)
+        replicas[2]["state"] = "follower"
+        assert shell.text(line).endswith("never used again\n")

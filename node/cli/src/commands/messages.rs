@@ -1,6 +1,7 @@
 //! `holdfast messages`, `trace`, `clients`, `topics` and `publish`.
 
 use std::io::{self, Read};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -220,7 +221,7 @@ impl ClientsArgs {
                 item["state"] = "blocked".into();
             }
         }
-        page["next_cursor"].take();
+
         Ok(table(
             &page,
             &[
@@ -277,6 +278,10 @@ impl PublishArgs {
     /// # Errors
     /// As [`MessagesArgs::run`].
     pub fn run(&self, api: &ApiClient) -> Result<String, CallError> {
+        // The input may be that of a loop around the command, so it is not read unasked.
+        if self.file.is_none() && self.payload.is_empty() && is_input_redirected() {
+            eprintln!("holdfast: the payload is empty; standard input is read only with --file -");
+        }
         let payload = match &self.file {
             Some(path) => {
                 read_payload(path).map_err(|source| CallError::File { path: path.clone(), source })?
@@ -287,7 +292,7 @@ impl PublishArgs {
             self.properties.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
         let message = json!({
             "topic": self.topic,
-            "payload_base64": STANDARD.encode(payload),
+            "payload_base64": STANDARD.encode(&payload),
             "qos": self.qos,
             "retain": self.retain,
             "user_properties": properties,
@@ -297,6 +302,13 @@ impl PublishArgs {
             "expiry_seconds": self.expiry,
         });
         api.send(Method::POST, "/api/v1/publish", Some(&message))?;
+        api.set_result(json!({
+            "topic": self.topic,
+            "qos": self.qos,
+            "retain": self.retain,
+            "bytes": payload.len(),
+            "message": "",
+        }));
         Ok(String::new())
     }
 }
@@ -332,4 +344,8 @@ fn read_payload(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("it has more than 1 MiB; publish it with an MQTT client"));
     }
     Ok(bytes)
+}
+
+fn is_input_redirected() -> bool {
+    std::fs::metadata("/dev/stdin").is_ok_and(|input| input.file_type().is_fifo() || input.is_file())
 }

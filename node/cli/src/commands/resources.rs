@@ -101,6 +101,9 @@ pub enum ResourceCommand {
         /// Empty the list instead
         #[arg(long)]
         clear: bool,
+        /// Only those with this text in client id, user name, address or a reason
+        #[arg(long, value_name = "TEXT", conflicts_with = "clear")]
+        contains: Option<String>,
         /// How many
         #[command(flatten)]
         list: ListArgs,
@@ -272,7 +275,7 @@ impl ResourceCommand {
                 format!("{share} continues at {to}")
             }
             Self::Provider { command, .. } => {
-                command.run(api, "providers", &["name", "kind", "position", "roles", "changed"])?
+                command.run(api, "providers", &["name", "kind", "enabled", "position", "roles", "changed"])?
             }
             Self::CertRule { command, .. } => {
                 command.run(api, "certificates", &["name", "position", "roles", "changed"])?
@@ -301,12 +304,11 @@ impl ResourceCommand {
                 &["topic", "qos", "published", "payload"],
             ),
             Self::Refusals { clear: true, .. } => api.call(Method::DELETE, "/api/v1/access/refusals")?,
-            Self::Refusals { list, .. } => table(
-                &with_pairs(pages("access/refusals", &[], list)?, "reasons", ["provider", "reason"]),
-                &["last", "count", "client_id", "user", "address", "node", "reasons"],
-            ),
+            Self::Refusals { contains, list, .. } => {
+                refusals(pages("access/refusals", &[("contains", contains.as_deref())], list)?)
+            }
             Self::Audit { list, .. } => table(
-                &with_pairs(pages("audit", &[], list)?, "changes", ["kind", "name"]),
+                &with_list(pages("audit", &[], list)?, "changes", audited_change),
                 &["time", "author", "address", "changes"],
             ),
             Self::Events { since, list, .. } => table(
@@ -384,10 +386,11 @@ impl DocumentCommand {
                 .collect()
         };
         Ok(match self {
-            Self::List => table(
-                &with_column(api.pages(&format!("/api/v1/access/{kind}"), usize::MAX)?, "kind", method),
-                fields,
-            ),
+            Self::List => {
+                let page =
+                    with_column(api.pages(&format!("/api/v1/access/{kind}"), usize::MAX)?, "kind", method);
+                table(&with_column(page, "enabled", |item| (item["enabled"] != false).to_string()), fields)
+            }
             Self::Show { name } => format!("{:#}", api.get::<Value>(&path(name))?),
             Self::Set { name, file } => {
                 let mut document = read_settings(file)?;
@@ -411,12 +414,31 @@ fn with_column(mut page: Value, name: &str, text: impl Fn(&Value) -> String) -> 
     page
 }
 
-/// Shows two fields of each object in a list.
-fn with_pairs(page: Value, name: &str, [first, second]: [&str; 2]) -> Value {
-    let pair = |part: &Value| format!("{}: {}", cell(&part[first]), cell(&part[second]));
+/// Shows each object in a list as a text.
+fn with_list(page: Value, name: &str, text: fn(&Value) -> String) -> Value {
     with_column(page, name, |item| {
-        item[name].as_array().into_iter().flatten().map(pair).collect::<Vec<_>>().join("; ")
+        item[name].as_array().into_iter().flatten().map(text).collect::<Vec<_>>().join("; ")
     })
+}
+
+fn audited_change(change: &Value) -> String {
+    let verb = match (change["before"].as_u64(), change["after"].as_u64()) {
+        (None, None) => "",
+        (None, Some(_)) => " added",
+        (Some(_), None) => " removed",
+        (Some(_), Some(_)) => " changed",
+    };
+    format!("{}: {}{verb}", cell(&change["kind"]), cell(&change["name"]))
+}
+
+fn refusals(page: Value) -> String {
+    let page =
+        with_list(page, "reasons", |said| format!("{}: {}", cell(&said["provider"]), cell(&said["reason"])));
+    let text = table(&page, &["last", "count", "client_id", "user", "address", "node", "reasons"]);
+    match page["more"].as_u64() {
+        Some(more @ 1..) => format!("{text}{more} more: raise --limit, or search with --contains\n"),
+        _ => text,
+    }
 }
 
 fn rates(answer: &Value) -> String {

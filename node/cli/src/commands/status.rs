@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use holdfast_node_api::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
-use holdfast_node_api::findings::{Health, Level};
+use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::printable;
 use holdfast_node_base::offsets::messages_between;
 use serde::Deserialize;
@@ -33,7 +33,11 @@ pub fn status(node: &ApiClient) -> Result<String, CallError> {
 /// As [`status`].
 #[doc(hidden)]
 pub fn check(node: &ApiClient) -> Result<(String, u8), CallError> {
-    let health = health(node)?;
+    let health = match health(node) {
+        Err(CallError::NotReady(state)) => founding(&state),
+        other => other?,
+    };
+    node.set_result(json!(health));
     Ok((
         words(&health),
         match health.level {
@@ -53,6 +57,21 @@ fn health(node: &ApiClient) -> Result<Health, CallError> {
             .unwrap_or(error),
         _ => error,
     })
+}
+
+/// The health of a node that is in no cluster yet.
+fn founding(state: &str) -> Health {
+    let (level, sentence) = (Level::Bad, format!("This node is in no cluster yet: {state}."));
+    let detail = "It serves no clients until it has founded or joined one.".to_owned();
+    let finding = Finding {
+        code: "founding".to_owned(),
+        level,
+        subject: String::new(),
+        detail: sentence.clone(),
+        advice: detail.clone(),
+        cause: None,
+    };
+    Health { level, sentence, detail, findings: vec![finding], last_finding: None }
 }
 
 /// The most important fact, what may still fail, and what else needs attention.

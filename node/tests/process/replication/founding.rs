@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use crate::common::cluster::{Cluster, link_addresses};
-use crate::common::{self, Home, Node, ask, eventually};
+use crate::common::{self, Home, Node, ask, eventually, holdfast};
 
 const MISUSED: i32 = 2;
 
@@ -60,6 +60,12 @@ fn a_seed_that_never_comes_is_named_and_a_stop_ends_the_wait() {
         assert!(ask(&node, "/healthz").starts_with("HTTP/1.1 200"));
         let text = ask(&node, "/readyz");
         assert!(text.starts_with("HTTP/1.1 503") && text.contains(&absent), "{text}");
+        let (http, data) = (http.to_string(), cluster.home(number).data().display().to_string());
+        let status = ["status", "--http", &http, "--data-dir", &data, "--check", "--json"];
+        let (code, text) = holdfast(&status[..5]);
+        assert!(code == 1 && text.contains(&absent), "{text}");
+        let (code, text) = holdfast(&status);
+        assert!(code == 2 && text.contains(r#""level":"bad""#) && text.contains(&absent), "{text}");
         assert!(TcpStream::connect(mqtt).is_err(), "nobody is let in before it serves");
         assert!(!cluster.home(number).data().join("FOUNDING").exists(), "nothing is promised");
         node.signal(Signal::SIGTERM);
