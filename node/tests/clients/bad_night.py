@@ -6,18 +6,45 @@ import time
 
 import pytest
 import raw as mqtt
-from access_api import add_user, attempt, enter, findings, put, refusal
+from access_api import add_user, administer, attempt, bearer, enter, findings, put, refusal
 from broker import call, holdfast, until
 from integration_api import TIME_LIMIT, Integration, publish_all, running, running_cluster
 from shell import Shell
+from tab import Tab, chromium
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
 
 
 def get(node, path):
-    status, answer = call(node, "GET", path)
+    status, answer = call(node, "GET", path, headers=bearer((node.directory / "data/operator.key").read_text().strip()))
     assert status == 200, answer
     return answer
+
+
+def lose_majority(nodes, tab):
+    """Kills two nodes. The third cannot tell whether a token or login is withdrawn, and tells them only the cause."""
+    def codes(health):
+        return {finding["code"] for finding in health["findings"]}
+
+    node, shell, login = nodes[1], Shell(nodes[1]), {"name": "ann", "password": "kelp and seaweed"}
+    token = call(node, "POST", "tokens", {"name": "t", "role": "admin"}, administer(node))[1]["token"]
+    shell.environment["HOLDFAST_TOKEN"] = token
+    assert tab.context.request.post(tab.base + "api/v1/login", data=login).ok
+    nodes[2].kill()
+    nodes[3].kill()
+    sentence = "Nodes 2 and 3 do not answer. Start one of them."
+    # The cause is known before the lease ends.
+    health = until(lambda: get(node, "health"), lambda health: "not_serving" in codes(health))
+    assert health["sentence"] == sentence and "mass_disconnect" in codes(health)
+    text = until(lambda: shell.text("status --check", 2), lambda text: "\n  Node 3 is down." in text)
+    assert text.startswith(sentence) and "another node" not in text and "epoch" not in text and "disconnected" not in text
+    assert shell.text("status").startswith(sentence)
+    for path in ("rates", "stream", "cluster/events", "clients"):
+        assert call(node, "GET", path, headers=bearer(token))[0] == 503, path
+    tab.open("overview", sentence).sees("shows only the state of the nodes")
+    status, problem = call(node, "POST", "login", login)
+    assert status == 503 and problem["detail"].startswith(sentence) and "holdfast status --data-dir" in problem["detail"]
+    assert call(node, "POST", "login", login | {"password": "wrong"})[0] == 401
 
 
 def test_a_lockout_and_a_lost_majority_are_named_and_remembered(tmp_path, connect):
@@ -44,17 +71,13 @@ def test_a_lockout_and_a_lost_majority_are_named_and_remembered(tmp_path, connec
         until(kinds, lambda found: "mass_disconnect" in found and "access_changed" in found[found.index("mass_disconnect"):])
         until(lambda: published("-1h"), (5, 10).__eq__)
 
-        nodes[2].kill()
-        nodes[3].kill()
-        sentence = "Nodes 2 and 3 do not answer. Start one of them."
-        until(lambda: findings(node), lambda found: found.get("not_serving", {}).get("cause") == "no_majority")
-        text = shell.text("status --check", 2)
-        assert text.startswith(sentence) and "\n  Node 3 is down." in text and "another node" not in text and "epoch" not in text
+        with chromium() as browser:
+            lose_majority(nodes, Tab(browser, f"http://{node.http}/", user=None))
         node.stop()
         with concurrent.futures.ThreadPoolExecutor() as pool:
             list(pool.map(lambda one: one.start(), nodes.values()))
 
-        until(kinds, lambda found: "mass_disconnect" in found)
+        until(kinds, lambda found: "mass_disconnect" in found and "no_majority" in found)
         until(lambda: published("-1h"), (5, 10).__eq__)
         assert published("-2h")[0] > 0 and published("-2h")[1] == 60
         assert [event["kind"] for event in get(nodes[3], "clients/pump-0/events")["items"]] == ["refused", "closed", "connected"]
@@ -92,9 +115,24 @@ def test_a_forbidden_publish_and_a_block_show_with_their_cause(tmp_path):
             assert get(node, f"clients/{client_id}/rates")["sentence"].startswith(f"Its messages to {topic} are dropped")
         assert [row["topic"] for row in get(node, "drops?reason=not_authorized")["items"]] == ["c", "a/b"]
         assert len(get(node, "access/refusals?limit=1")["items"]) == 1
+        assert "1 more" in shell.text("refusals --limit 1") and "may be more" in shell.text("clients --limit 1")
         put(node, "blocks/user/ann", {})
         assert get(node, "clients/one/events")["block"] == {"kind": "user", "value": "ann"} and "blocked" in shell.text("clients")
         assert [shell.json(f"access test --user filed --publish {topic}")["allowed"] for topic in ("open", "c")] == [True, False]
+
+        # Floods of refusals and of audit records hide nothing.
+        for number in range(700):
+            attempt(node, f"{number:0200}", ("ann", "any"))[0].close()
+        flood = get(node, "access/refusals")
+        assert flood["more"] > 0 and flood["more"] + len(flood["items"]) == 702
+        assert [row["client_id"] for row in shell.json("refusals --contains a/b")["items"]] == ["one"]
+        for _ in range(210):
+            assert call(node, "POST", "publish", {"topic": "t", "payload": ""})[0] == 204
+        assert "the block" in shell.text("events")
+
+        node.stop()
+        node.start()
+        until(lambda: [row["topic"] for row in get(node, "drops?reason=not_authorized")["items"]], ["c", "a/b"].__eq__)
 
 
 def test_absent_clients_have_their_own_counts_and_a_gone_publisher_its_name(tmp_path, connect):

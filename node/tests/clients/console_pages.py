@@ -547,6 +547,7 @@ def test_the_overview_says_what_happened_when_a_node_is_killed(tab, new_tab, far
     try:
         expect(tab.page.get_by_role("status")).to_contain_text("Node 2 is down.")
         tab.sees("down for")
+        tab.sees("Some of these rates lack node 2.")
         expect(tab.page.locator(".timeline")).to_contain_text(re.compile("node 2 (does not answer|is down)", re.IGNORECASE))
         orphan.sees(re.compile("No answer from node 2 for .* Figures are from .*messages/s"))
         expect(orphan.page.get_by_role("link", name="node 3", exact=True)).to_have_attribute("href", farm.url(2) + "#/overview")

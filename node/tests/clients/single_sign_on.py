@@ -67,7 +67,9 @@ def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_
         assert tab.context.request.get(base + "api/v1/login").json() == {
             "name": identity, "display_name": "ann", "role": "viewer", "payloads": False}
         assert {(cookie["httpOnly"], cookie["sameSite"]) for cookie in tab.context.cookies(base)} == {(True, "Strict")}
-        assert call(node, "GET", "audit", headers=operator)[1]["items"][0]["author"] == identity
+        refused, admitted = call(node, "GET", "audit?limit=2", headers=operator)[1]["items"]
+        assert admitted["author"] == identity and refused["author"].endswith("#guests")
+        assert "refused" in refused["changes"][0]["name"]
         local = sign_on(None)
         expect(local.page.get_by_role("alert")).to_contain_text("does not answer")
         local.fill({"Name": "ann", "Password": "kelp and seaweed"})

@@ -36,6 +36,7 @@ PAGES = [
     ("audit", "access/audit", "added"),
     ("cluster", "cluster", "partition 1"),
     ("load", "load?since=-1h", "Node 3, memory"),
+    ("events", "events", "started with"),
     ("drops", "drops/not_authorized", "no right to the topic"),
     ("settings", "settings?show=set", "differs"),
     ("test", "test", "The same in a shell"),

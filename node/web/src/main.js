@@ -5,7 +5,7 @@ import { get, identity, may, needsLogin } from 'lib/api.js';
 import { capital, duration, timeOfDay } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import 'lib/keys.js';
-import { clock, cluster, followCluster, listeners, outage } from 'lib/live.js';
+import { clock, cluster, followCluster, latest, listeners, outage } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { route } from 'lib/router.js';
 import { Header } from 'ui/header.js';
@@ -15,7 +15,7 @@ import { Title } from 'ui/title.js';
 import Overview from './pages/overview.js';
 
 const NAMES =
-  'clients subscriptions shared connect messages topics integrations access cluster settings test account admins tokens drops load';
+  'clients subscriptions shared connect messages topics integrations access cluster settings test account admins tokens drops events load';
 const PAGES = new Map(NAMES.split(' ').map((name) => [name, lazy(`pages/${name}`)])).set('overview', Overview);
 const Client = lazy('pages/client');
 const Login = lazy('ui/login');
@@ -29,12 +29,14 @@ function Page({ page, item, query }) {
 }
 
 /** The band above old data. */
-function Outage({ since, error }) {
+function Outage({ since, error, known }) {
   const own = cluster.value?.node_id;
-  const others = listeners.value.filter(({ node, http_url: url }) => node !== own && url);
+  const isSilent = (node) => known && cluster.value.nodes.some(({ id, unreachable }) => id === node && unreachable);
+  const others = listeners.value.filter(({ node, http_url: url }) => node !== own && url && !isSilent(node));
   const silence = `No answer from ${own ? `node ${own}` : 'the node'} for ${duration(clock.value - since)}`;
-  return html`<${Notice} level="warn" title="${error.status ? capital(error.message) : silence}.">
-    ${own && `Figures are from ${timeOfDay(since, 8)}.`}
+  const refusal = known ? `Node ${own} cannot check your login now, and shows only the state of the nodes` : error.message;
+  return html`<${Notice} level="warn" title="${error.status ? capital(refusal) : silence}.">
+    ${latest.value && `Figures are from ${timeOfDay(since, 8)}.`}
     ${others.map((node, at) => [
       at ? ', ' : ' Other nodes: ',
       html`<a href=${node.http_url + location.hash}>node ${node.node}</a>`,

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::{HeaderName, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use holdfast_node_api::rights::{AdminRole, Least, METRICS, Rights};
+use holdfast_node_api::rights::{AdminRole, Least, METRICS, Rights, VIEWER};
 use holdfast_node_api::secret::{SecretDigest, generate_secret};
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind};
@@ -17,8 +17,10 @@ use crate::auth::changes::document_change;
 use crate::auth::requester::{AdministratorDocument, COOKIE, LoginDocument, Proof, Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
+use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
+use crate::monitor::LostMajority;
 use crate::openapi::{Describe, Operation};
 
 /// Time after which a login ends.
@@ -143,11 +145,30 @@ async fn login(
         password: SecretDigest::of(&found.password).to_hex(),
         expires: now_ms() + u64::try_from(LOGIN_TIME.as_millis()).unwrap_or(u64::MAX),
     };
-    let change = document_change(AccessKind::Login, &SecretDigest::of(&cookie).to_hex(), &stored);
-    api.change(None, vec![change]).await?;
-    tracing::info!(administrator = name, address = %peer.address, "logged in");
     let rights = Rights { role: found.role, payloads: found.payloads };
+    store_login(&api, &cookie, &stored, rights).await?;
+    tracing::info!(administrator = name, address = %peer.address, "logged in");
     Ok((set_cookie(COOKIE, &cookie, LOGIN_TIME, peer), Json(Identity::new(&name, rights))))
+}
+
+/// Stores a login for all nodes. If that lacks a majority, the error names the silent nodes to somebody who may see the cluster.
+pub(super) async fn store_login(
+    api: &ApiState,
+    cookie: &str,
+    login: &LoginDocument,
+    rights: Rights,
+) -> Result<(), Problem> {
+    let change = document_change(AccessKind::Login, &SecretDigest::of(cookie).to_hex(), login);
+    let Err(problem) = api.change(None, vec![change]).await else { return Ok(()) };
+    if problem.status() != StatusCode::SERVICE_UNAVAILABLE || !VIEWER.is_met_by(rights) {
+        return Err(problem);
+    }
+    let lost = LostMajority::find(&api.monitor.state().sample.cluster).ok_or(problem)?;
+    let detail = format!(
+        "{} A login needs a majority; `holdfast status --data-dir DIR` on the machine of a node needs none",
+        lost.sentence()
+    );
+    Err(Problem::unavailable(&detail).with_code("no_majority"))
 }
 
 /// Ends the login on every node.

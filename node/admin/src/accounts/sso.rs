@@ -8,16 +8,15 @@ use axum::http::Method;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_api::rights::Least;
-use holdfast_node_api::secret::{SecretDigest, generate_secret};
+use holdfast_node_api::secret::generate_secret;
 use holdfast_node_config::oidc::Oidc;
-use holdfast_node_state::access::{AccessKind, AuditedAction, Author};
+use holdfast_node_state::access::{AuditedAction, Author};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use utoipa::ToSchema;
 
-use super::login::{Identity, LOGIN_TIME, SetCookie, set_cookie};
+use super::login::{Identity, LOGIN_TIME, SetCookie, set_cookie, store_login};
 use super::oidc::{IdentityProvider, derived};
-use crate::auth::changes::document_change;
 use crate::auth::requester::now_ms;
 use crate::auth::requester::{COOKIE, LoginDocument, cookie};
 use crate::auth::routes::Routes;
@@ -126,6 +125,14 @@ async fn finish(
             address = author.address,
             "a login without a group is refused"
         );
+        if api.monitor.state().refused_logins.admit(&author.name, now_ms()) {
+            let name = format!(
+                "{} refused: no group has a role",
+                person.display_name.as_ref().unwrap_or(&person.subject)
+            );
+            // The person is refused also if the record cannot be written.
+            let _ = api.audit(&author, vec![AuditedAction::new("login", &name, None)]).await;
+        }
         let detail = format!(
             "you are in no group that has a role here; the claim `{}` names your groups",
             oidc.groups_claim
@@ -145,8 +152,7 @@ async fn finish(
         expires: now_ms() + LOGIN_TIME.as_secs() * 1_000,
         sso: Some(person),
     };
-    api.change(None, vec![document_change(AccessKind::Login, &SecretDigest::of(&secret).to_hex(), &stored)])
-        .await?;
+    store_login(&api, &secret, &stored, rights).await?;
     api.audit(&author, vec![action]).await?;
     Ok((set_cookie(COOKIE, &secret, LOGIN_TIME, peer), Json(identity)))
 }

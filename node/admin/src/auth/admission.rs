@@ -19,9 +19,9 @@ use crate::context::state::ApiState;
 use crate::http::peer::Peer;
 use crate::http::problem::Problem;
 
-/// The routes that a node answers also when it is cut off, so that an operator sees why. They name no client and no topic then.
-const OVERVIEW: [&str; 5] =
-    ["/api/v1/cluster", "/api/v1/health", "/api/v1/rates", "/api/v1/stream", "/api/v1/cluster/events"];
+/// The routes that answer tokens and logins also while the node is cut off, so that an operator sees why. The health then only
+/// puts the cluster and `/readyz` into words.
+const OVERVIEW: [&str; 2] = ["/api/v1/cluster", "/api/v1/health"];
 
 /// Routes whose handlers apply topic roles. A token with topic roles may use no others.
 const WITH_TOPIC_ACCESS: [&str; 5] = [

@@ -182,7 +182,7 @@ impl ApiState {
         }
         let detail = "this node is cut off from the cluster and cannot tell whether the token or login is still valid; ask another \
                       node, or use the commands on this machine";
-        Err(Problem::unavailable(detail))
+        Err(Problem::unavailable(detail).with_code("cut_off"))
     }
 
     /// Who has this token.

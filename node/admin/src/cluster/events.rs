@@ -1,15 +1,17 @@
 //! The events of the cluster in words.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_api::answer::{Cluster, NodeState, Time};
 use holdfast_node_api::findings::Level;
+use holdfast_node_api::format::listed;
+use holdfast_node_api::page::PageQuery;
 use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_base::logged_message::parse_time;
-use holdfast_node_channel::query::{AuditEntry, Query};
-use holdfast_node_state::access::AccessKind;
-use holdfast_node_state::access::CREDENTIALS_IN_USE;
+use holdfast_node_channel::query::Query;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -19,11 +21,11 @@ use crate::context::input::{Shared, Url, checked, page_query};
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
-use crate::monitor::{ClusterEvent, EVENTS_MAX, Subject};
+use crate::monitor::{AccessEvent, ClusterEvent, EVENTS_MAX, MonitorState, Subject};
 use crate::openapi::Operation;
 
-/// Audit records that are searched for changes of access.
-const CHANGES_MAX: usize = 200;
+/// Time that a request searches the audit records for changes of access. The next request goes on from there.
+const SEARCH_MAX: Duration = Duration::from_secs(3);
 
 /// Adds the routes of this module.
 pub(super) fn add(routes: &mut Routes) {
@@ -58,7 +60,7 @@ pub(crate) struct ClusterEventList {
 #[schema(as = ClusterEvent)]
 struct ShownEvent {
     #[schema(
-        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed)$"
+        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority)$"
     )]
     kind: &'static str,
     level: Level,
@@ -88,28 +90,33 @@ async fn cluster_events(
     let EventsQuery { since, limit } = checked(url)?;
     let (since, page) = (checked_since(since.as_deref())?, page_query(limit.or(Some(EVENTS_MAX)), None)?);
     let missing_nodes = api.fetch_reports().await?;
-    // A node that is cut off cannot tell whether a login is still valid.
-    let shows_names = api.check_lease().await.is_ok();
-    let audit = if shows_names {
-        api.page(page_query(Some(CHANGES_MAX), None)?, |page, reply| Query::Audit { page, reply }).await?
-    } else {
-        None
-    };
-    let events = &api.monitor.state().events;
-    let mut found: Vec<&ClusterEvent> = events
-        .since(since)
-        .filter(|event| shows_names || !matches!(event.subject, Subject::SlowConsumer(_)))
-        .collect();
+    if api.check_lease().await.is_ok() {
+        // While a group has no leader, the known changes are shown.
+        let _ = tokio::time::timeout(SEARCH_MAX, find_access_changes(&api)).await;
+    }
+    let MonitorState { events, access_changes, .. } = &*api.monitor.state();
+    let mut found: Vec<&ClusterEvent> = events.since(since).collect();
     found.sort_by_key(|event| std::cmp::Reverse((event.from, &event.subject)));
     let items = found.into_iter().take(page.limit);
     let items = items.map(|event| ShownEvent::of(event, events.ongoing(&event.subject) == Some(event)));
-    let changes = audit.unwrap_or_default().items.into_iter().filter(|entry| entry.time.0 > since);
-    let mut items: Vec<_> = items
-        .chain(changes.filter_map(|entry| ShownEvent::of_change(&entry, ADMIN.is_met_by(requester.rights))))
-        .collect();
+    let changes = access_changes
+        .since(since)
+        .map(|change| ShownEvent::of_change(change, ADMIN.is_met_by(requester.rights)));
+    let mut items: Vec<_> = items.chain(changes).collect();
     items.sort_by_key(|event| std::cmp::Reverse(event.from));
     items.truncate(page.limit);
     Ok(Json(ClusterEventList { items, missing_nodes }))
+}
+
+async fn find_access_changes(api: &ApiState) -> Result<(), Problem> {
+    let now = api.monitor.state().sample.time;
+    let mut next = Some(api.monitor.state().access_changes.search(now));
+    while let Some(search) = next {
+        let page = PageQuery { limit: 200, after: search.after.clone() };
+        let page = api.ask(|reply| Query::Audit { page, reply }).await?;
+        next = api.monitor.state().access_changes.add_page(search, page);
+    }
+    Ok(())
 }
 
 /// The value of `?since=` in ms since 1970; 0 without one.
@@ -143,49 +150,19 @@ impl ApiState {
 }
 
 impl ShownEvent {
-    /// A change that can lock clients out. Only who may read the audit records sees its names.
-    fn of_change(entry: &AuditEntry, shows_names: bool) -> Option<Self> {
-        let what = entry.changes.iter().find_map(|change| {
-            let noun = match change.kind() {
-                AccessKind::Provider => "provider",
-                AccessKind::CertificateRule => "certificate rule",
-                AccessKind::Block => "block",
-                AccessKind::Role if change.before.is_some() => "role",
-                AccessKind::Credential if change.before.is_some() => {
-                    return Some("a user was changed or removed".to_owned());
-                }
-                AccessKind::Setting if change.name == CREDENTIALS_IN_USE && change.before.is_none() => {
-                    return Some("the first user was added".to_owned());
-                }
-                _ => return None,
-            };
-            let verb = match (change.before, change.after) {
-                (None, _) => "added",
-                (_, None) => "removed",
-                _ => "changed",
-            };
-            Some(if shows_names {
-                format!("the {noun} {} was {verb}", change.name)
-            } else {
-                format!("a {noun} was {verb}")
-            })
-        })?;
-        let by = if shows_names && !entry.author.name.is_empty() {
-            format!(" by {}", entry.author.name)
-        } else {
-            String::new()
-        };
-        Some(Self {
+    /// Only who may read the audit records sees the names in a change.
+    fn of_change(change: &AccessEvent, shows_names: bool) -> Self {
+        Self {
             kind: "access_changed",
             level: Level::Plain,
-            from: entry.time,
-            to: Some(entry.time),
+            from: change.time,
+            to: Some(change.time),
             node: None,
             previous_node: None,
             partition: None,
             client_id: None,
-            detail: format!("Access: {what}{by}."),
-        })
+            detail: if shows_names { &change.with_names } else { &change.without_names }.clone(),
+        }
     }
 
     fn of(event: &ClusterEvent, is_ongoing: bool) -> Self {
@@ -214,6 +191,16 @@ impl ShownEvent {
             }
             Subject::NodeDraining(node) => {
                 of_node("node_draining", Level::Plain, node, &format!("{is} drained"))
+            }
+            Subject::NoMajority { node, silent } => {
+                let names: Vec<String> = silent.iter().map(u64::to_string).collect();
+                let noun = if names.len() == 1 { "node" } else { "nodes" };
+                of_node(
+                    "no_majority",
+                    Level::Bad,
+                    node,
+                    &format!("{is} without a majority: no answer from {noun} {}", listed(&names)),
+                )
             }
             Subject::MassDisconnect => {
                 new("mass_disconnect", Level::Warn, None, "Most clients were disconnected.".to_owned())

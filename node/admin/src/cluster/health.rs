@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
-use holdfast_node_api::answer::NO_LEASE;
+use axum::{Extension, Json};
 use holdfast_node_api::answer::{Cluster, Node, NodeState, Partition, Reason, Replica, ReplicaState, Time};
 use holdfast_node_api::findings::{Finding, Health, Level};
 use holdfast_node_api::format::listed;
@@ -13,10 +12,12 @@ use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::query::Query;
 
 use super::attention::{ambiguous_roles, needs_attention};
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
+use crate::monitor::{LostMajority, MonitorState};
 use crate::openapi::Operation;
 
 const OTHERS_SERVE: &str = " The others serve everything.";
@@ -31,8 +32,15 @@ pub(super) fn add(routes: &mut Routes) {
     );
 }
 
-async fn health(State(api): Shared) -> Result<Json<Health>, Problem> {
-    Ok(Json(api.health().await?))
+async fn health(
+    State(api): Shared,
+    Extension(requester): Extension<Requester>,
+) -> Result<Json<Health>, Problem> {
+    let health = api.health().await?;
+    if requester.may_be_withdrawn() && api.check_lease().await.is_err() {
+        return Ok(Json(api.health_of_nodes().await?));
+    }
+    Ok(Json(health))
 }
 
 impl ApiState {
@@ -47,15 +55,20 @@ impl ApiState {
         let state = self.monitor.state();
         let mut attention = needs_attention(&cluster, &state);
         attention.extend(policy.iter().flat_map(|policy| ambiguous_roles(policy)));
-        // This node cannot tell whether a login is still valid, so it names only nodes.
-        if reasons.iter().any(|reason| reason.code == NO_LEASE) {
-            attention.retain(|finding| {
-                !matches!(&*finding.code, "client_behind" | "integration_failing" | "role_ambiguous")
-            });
-        }
+
         let mut health = assess(&cluster, &reasons, attention);
         health.last_finding = state.last_finding.filter(|_| health.findings.is_empty()).map(Time);
         Ok(health)
+    }
+
+    /// The health as far as `/api/v1/cluster` and `/readyz` tell it, for somebody whose rights may have been withdrawn.
+    ///
+    /// # Errors
+    /// As [`ApiState::health`].
+    async fn health_of_nodes(&self) -> Result<Health, Problem> {
+        let cluster = self.ask(|reply| Query::Cluster { reply }).await?;
+        let reasons = self.ask(|reply| Query::Ready { reply }).await?;
+        Ok(assess(&cluster, &reasons, needs_attention(&cluster, &MonitorState::default())))
     }
 }
 
@@ -151,35 +164,7 @@ fn summarize(cluster: &Cluster, mut findings: Vec<Finding>) -> Health {
 
 /// The nodes whose silence leaves a group without a majority.
 fn lost_majority(cluster: &Cluster) -> Option<Finding> {
-    let silent =
-        cluster.nodes.iter().filter(|node| node.placement.unreachable && node.state != NodeState::Removed);
-    let silent: BTreeSet<u64> = silent.map(|node| node.id).collect();
-    let groups = cluster.session_groups.iter().chain(&cluster.meta_group).map(|group| &group.replicas);
-    let (mut named, mut needed, mut sets) = (BTreeSet::new(), 0, BTreeSet::new());
-    for replicas in groups.chain(cluster.partitions.iter().map(|partition| &partition.replicas)) {
-        let voters: BTreeSet<u64> = replicas
-            .iter()
-            .filter(|replica| replica.state != ReplicaState::Learner)
-            .map(|replica| replica.node)
-            .collect();
-        let gone = &voters & &silent;
-        if let lacking @ 1.. = gone.len().saturating_sub(voters.len().saturating_sub(1) / 2) {
-            needed = needed.max(lacking);
-            named.extend(gone.iter().copied());
-            sets.insert(gone);
-        }
-    }
-    let names: Vec<String> = named.iter().map(u64::to_string).collect();
-    let which = match needed {
-        _ if sets.len() > 1 || needed == names.len() => "them".to_owned(),
-        1 => "one of them".to_owned(),
-        count => format!("{count} of them"),
-    };
-    let detail = match &names[..] {
-        [] => return None,
-        [name] => format!("Node {name} does not answer. Start it."),
-        _ => format!("Nodes {} do not answer. Start {which}.", listed(&names)),
-    };
+    let detail = LostMajority::find(cluster)?.sentence();
     let advice = format!(
         "Clients and messages wait for a majority. If the others run, check the network of node {}.",
         cluster.node_id
@@ -270,7 +255,6 @@ mod tests {
     use holdfast_node_channel::query::status::NodeSample;
 
     use super::*;
-    use crate::monitor::MonitorState;
 
     fn node(id: u64, state: NodeState) -> Node {
         Node {

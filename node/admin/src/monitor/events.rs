@@ -8,11 +8,15 @@ use holdfast_node_state::meta::DATABASES_LEVEL;
 use serde::{Deserialize, Serialize};
 
 use super::connections::ConnectionCounts;
+use super::majority::LostMajority;
 
 /// Events that are kept.
 pub(crate) const EVENTS_MAX: usize = 1_000;
 /// Observations of a state that are at most so far apart belong to one event. Unit: ms.
 const GAP_MAX: u64 = 3_000;
+/// Time in ms that a lost majority must last to be an event: two samples, or longer while a starting node finds the others.
+const OUTAGE_MIN: u64 = 500;
+const OUTAGE_AT_START_MIN: u64 = 10_000;
 
 /// Kind and subject of an event. Numbers without a name are those of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,6 +40,11 @@ pub(crate) enum Subject {
     },
     /// Most clients have lost their connections. Nodes know it from feature level 10.
     MassDisconnect,
+    /// A node sees a group without a majority, because these nodes do not answer it.
+    NoMajority {
+        node: u64,
+        silent: BTreeSet<u64>,
+    },
 }
 
 /// One event. Times are ms since 1970.
@@ -59,6 +68,8 @@ pub(crate) struct ClusterEvents {
     /// The members, and the time at which each has reported last.
     heard: BTreeMap<u64, Option<u64>>,
     pub(crate) connections: ConnectionCounts,
+    /// Time since which each sample has shown a lost majority.
+    outage_since: Option<u64>,
 }
 
 impl ClusterEvents {
@@ -72,7 +83,8 @@ impl ClusterEvents {
             self.add(ClusterEvent { to, from, subject, previous: Some(previous) });
         }
         let before = std::mem::replace(&mut self.current, states(sample));
-        // A node without a lease may see the past, so it records nothing.
+        self.sample_majority(sample);
+        // A node without a lease may see the past, so it records nothing else.
         if !sample.is_serving {
             self.heard.clear();
             return;
@@ -102,6 +114,19 @@ impl ClusterEvents {
             self.heard.insert(node.id, node.load.since.map(|_| now).or(heard.remove(&node.id).flatten()));
         }
         heard.into_keys().for_each(|node| self.observe(Subject::NodeRemoved(node), now, now));
+    }
+
+    fn sample_majority(&mut self, NodeSample { time: now, cluster, .. }: &NodeSample) {
+        let Some(lost) = LostMajority::find(cluster) else {
+            self.outage_since = None;
+            return;
+        };
+        let since = *self.outage_since.get_or_insert(*now);
+        if *now >= since + if self.sampled.is_some() { OUTAGE_MIN } else { OUTAGE_AT_START_MIN } {
+            let subject = Subject::NoMajority { node: cluster.node_id, silent: lost.silent };
+            self.current.insert(subject.clone());
+            self.observe(subject, since, *now);
+        }
     }
 
     fn observe(&mut self, subject: Subject, from: u64, to: u64) {

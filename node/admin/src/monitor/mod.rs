@@ -4,9 +4,12 @@
 //! come to the same state, and the past of a node outlives it.
 
 mod archive;
+mod access_changes;
+mod refused_logins;
 mod journal;
 mod clients;
 mod events;
+mod majority;
 mod connections;
 mod rates;
 pub(crate) mod stall;
@@ -25,10 +28,12 @@ use holdfast_node_config::Config;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
+pub(crate) use access_changes::AccessEvent;
 pub(crate) use archive::{HistoryQuestion, MINUTE};
 pub(crate) use clients::{ClientRates, ClientStep};
 pub(crate) use connections::ClientLoss;
 pub(crate) use events::{ClusterEvent, ClusterEvents, EVENTS_MAX, Subject};
+pub(crate) use majority::LostMajority;
 pub(crate) use rates::{ClusterRates, ClusterStep, NodeStep, STEP, Series, most_complete};
 
 /// Time in ms by which an exchange reaches back behind the last one, because news may come late.
@@ -149,6 +154,8 @@ pub(crate) struct MonitorState {
     pub(crate) rates: ClusterRates,
     pub(crate) events: ClusterEvents,
     pub(crate) clients: ClientRates,
+    pub(crate) access_changes: access_changes::AccessChanges,
+    pub(crate) refused_logins: refused_logins::RefusedLogins,
     /// Slow consumers that only their nodes know, by node.
     pub(crate) slow: BTreeMap<u64, Vec<Client>>,
     /// By node.
@@ -174,6 +181,8 @@ pub(crate) struct MonitorReport {
     time: u64,
     steps: Vec<NodeStep>,
     events: Vec<ClusterEvent>,
+    /// Events of a lost majority. A version without them ignores this field, but would refuse them among `events`.
+    outages: Vec<ClusterEvent>,
     slow: Vec<Client>,
     certificate: Option<CertificateEnd>,
     integrations: BTreeMap<String, FailingIntegration>,
@@ -189,11 +198,17 @@ impl MonitorState {
             reported.get(&node).is_some_and(|time| time.saturating_add(REPORT_AGE_MAX) > self.sample.time)
         };
         let is_wanted = |node| node == own || !reported.contains_key(&own) || !reports_itself(node);
+        let (outages, events) = self
+            .events
+            .since(since)
+            .cloned()
+            .partition(|event| matches!(event.subject, Subject::NoMajority { .. }));
         MonitorReport {
             // The asker must not take its older steps for known before it has them.
             time: if self.is_restored { self.sample.time } else { 0 },
             steps: self.rates.of_nodes(since).filter(|step| is_wanted(step.node)).cloned().collect(),
-            events: self.events.since(since).cloned().collect(),
+            events,
+            outages,
             slow: self.slow.get(&own).cloned().unwrap_or_default(),
             certificate: self.certificates.get(&own).cloned().flatten(),
             integrations: self.integrations.get(&own).cloned().unwrap_or_default(),
@@ -209,7 +224,7 @@ impl MonitorState {
         }
         self.slow.insert(node, report.slow);
         report.steps.into_iter().for_each(|step| self.rates.add(step));
-        report.events.into_iter().for_each(|event| self.events.add(event));
+        report.events.into_iter().chain(report.outages).for_each(|event| self.events.add(event));
         self.certificates.insert(node, report.certificate);
         self.integrations.insert(node, report.integrations);
         self.last_finding = self.last_finding.max(report.last_finding);
@@ -245,5 +260,16 @@ mod tests {
         assert_eq!(nodes(&[(1, 90_000), (2, 90_000), (3, 80_000)]), [1, 3], "node 3 is silent");
         assert_eq!(nodes(&[(1, 90_000), (2, 90_000)]), [1, 3], "node 3 has never answered");
         assert_eq!(nodes(&[(2, 90_000), (3, 90_000)]), [1, 2, 3], "the first exchange brings everything");
+    }
+
+    #[test]
+    fn a_lost_majority_is_reported_apart_from_the_events_that_all_versions_read() {
+        let (mut state, mut other) = (MonitorState::default(), MonitorState::default());
+        let subject = Subject::NoMajority { node: 1, silent: [2, 3].into() };
+        state.events.add(ClusterEvent { to: 9, from: 1, subject, previous: None });
+        let report = state.report(&BTreeMap::new());
+        assert!(report.events.is_empty());
+        other.merge(1, report);
+        assert!(other.events.since(0).eq(state.events.since(0)));
     }
 }

@@ -1,6 +1,6 @@
 /** The state of the cluster, from the stream of the node. */
 import { computed, signal } from '@preact/signals';
-import { now } from './api.js';
+import { get, now } from './api.js';
 import { follow } from './stream.js';
 
 export const health = signal(null);
@@ -11,8 +11,9 @@ export const listeners = signal([]);
 export const rates = signal([]);
 /** The newest step. Pages with figures load them again when it changes. */
 export const latest = computed(() => rates.value.at(-1));
-/** `{since, error}` while the stream fails. */
+/** `{since, error, known}` while the stream fails. With `known`, health and cluster are still current. */
 export const outage = signal(null);
+export const level = computed(() => ((!outage.value || outage.value.known) && health.value?.level) || 'off');
 /** The time of the node, each second. */
 export const clock = signal(now());
 setInterval(() => (clock.value = now()), 1000);
@@ -27,9 +28,14 @@ export function followCluster() {
       if (name === 'cluster') cluster.value = data;
       if (name === 'rates') rates.value = [...rates.value, ...data.steps].slice(-361);
     },
-    onState(error) {
+    async onState(error) {
       if (!error) since = now();
-      outage.value = error && { since, error };
+      const before = since;
+      // A node that is cut off still tells why.
+      const known = error?.code === 'cut_off' && (await Promise.all([get('health'), get('cluster')]).catch(() => null));
+      if (before !== since) return;
+      if (known) [health.value, cluster.value] = known;
+      outage.value = error && { since, error, known };
     },
   });
 }

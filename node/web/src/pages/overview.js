@@ -2,7 +2,7 @@
 import { get } from 'lib/api.js';
 import { count, duration, number, percent } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { clock, cluster, health, latest, outage } from 'lib/live.js';
+import { clock, cluster, health, latest, level as worst } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
 import { Dot, Meter, NodeName, Time, nodeColor } from 'ui/marks.js';
@@ -18,13 +18,14 @@ const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} 
 
 export default function Overview({ query }) {
   const state = health.value;
-  const { level, sentence, detail } = state ?? {};
+  const { sentence, detail } = state ?? {};
   const steps = useSteps();
   const points = (field) => series(steps, field);
   const reasons = new Set(steps.flatMap((step) => Object.keys(step.dropped_by_reason)));
+  const missing = [...new Set(steps.flatMap((step) => (place(Date.parse(step.time)) ? step.missing_nodes : [])))].join(', ');
   return html`
     <div class="headline entry">
-      <${Dot} level=${(!outage.value && level) || 'off'} />
+      <${Dot} level=${worst.value} />
       <div role="status"><${Title} name="Overview">${sentence ?? 'Overview'}<//><p class="soft">${detail ?? '\xa0'}</p></div>
     </div>
     <div class="columns">
@@ -44,6 +45,7 @@ export default function Overview({ query }) {
           <${Events} />
         <//>
         <p class="reasons small">
+          ${missing && html`<span class="soft">Some of these rates lack node ${missing}.</span>`}
           ${[...reasons].map((reason) => html`<a href=${link('drops', reason, query)}>Dropped: ${reason.replaceAll('_', ' ')}</a>`)}
           <a class="end" href=${link('load', '', query)}>Processor and memory of the nodes</a>
         </p>
@@ -91,7 +93,11 @@ function Events() {
     `;
   }
   return html`<div class="track" style=${{ height: `${14 + Math.max(kept.length, 2) * 23}px` }}>
-    <div><small>Events${error ? ', not up to date' : all.length > EVENTS_MAX && `, ${EVENTS_MAX} of ${all.length}`}</small></div>
+    <div>
+      <a class="small" href=${link('events', '', range())}>
+        Events${error ? ', not up to date' : all.length > EVENTS_MAX && `, ${EVENTS_MAX} of ${all.length}`}
+      </a>
+    </div>
     <div class="plot">${all.filter((event) => kept.includes(event)).map(lane)}</div>
   </div>`;
 }

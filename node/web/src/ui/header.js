@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import { identity } from 'lib/api.js';
 import { html } from 'lib/html.js';
-import { health, outage } from 'lib/live.js';
+import { level } from 'lib/live.js';
 import { lazy } from './lazy.js';
 import { Dot } from './marks.js';
 
@@ -11,7 +11,7 @@ const Help = lazy('ui/help');
 
 /** Label, keys, and the pages of each entry. The entry opens the first one. */
 const ENTRIES = [
-  ['Overview', 'g o', ['overview', 'drops', 'load']],
+  ['Overview', 'g o', ['overview', 'drops', 'events', 'load']],
   ['Clients', 'g c', ['clients', 'subscriptions', 'shared', 'connect']],
   ['Messages', 'g m', ['messages']],
   ['Topics', 'g t', ['topics']],
@@ -45,7 +45,6 @@ function Search() {
 
 export function Header({ page }) {
   const [hasHelp, setHelp] = useState(false);
-  const level = (!outage.value && health.value?.level) || 'off';
   const entry = ([label, keys, pages]) =>
     html`<a href="#/${pages[0]}" data-key=${keys} aria-current=${pages.includes(page) ? 'page' : null}>${label}</a>`;
   return html`<header>
@@ -53,7 +52,7 @@ export function Header({ page }) {
       <a class="brand row" href="#/overview"><img src="icon.svg" alt="" width="18" height="18" />Holdfast</a>
       <nav aria-label="Pages">${ENTRIES.map(entry)}</nav>
       <${Search} />
-      <a class="row" href="#/overview"><${Dot} level=${level} />${STATES[level]}</a>
+      <a class="row" href="#/overview"><${Dot} level=${level.value} />${STATES[level.value]}</a>
       <a class="cut" href="#/account">${identity.value.display_name || identity.value.name || 'Account'}</a>
     </div>
     <button hidden data-key="?" onClick=${() => setHelp(true)} />

@@ -35,12 +35,12 @@ export function useSteps(names) {
   return since || names ? (data?.steps ?? []) : rates.value;
 }
 
-export function Ranges() {
+export function Ranges({ hint = 'Drag over a chart to zoom' }) {
   const own = route.value.query.since ?? '';
   const choice = (since) =>
     html`<a href=${linkHere({ since, until: '' })} aria-current=${since === own}>${since ? duration(RANGES[since]) : 'Now'}</a>`;
   return html`<nav class="ranges small" aria-label="Time range">
-    ${['', ...Object.keys(RANGES)].map(choice)}<small class="end">Drag over a chart to zoom</small>
+    ${['', ...Object.keys(RANGES)].map(choice)}<small class="end">${hint}</small>
   </nav>`;
 }
 

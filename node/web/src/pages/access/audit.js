@@ -17,6 +17,7 @@ const ACTIONS = {
   disconnect: ({ name }) => `disconnected ${name}`,
   forget: ({ name }) => `removed the session of ${name}`,
   publish: ({ name }) => `published to ${name}`,
+  login: ({ name }) => `single sign-on of ${name}`,
 };
 
 function describe({ changes: [change, ...others] }) {
