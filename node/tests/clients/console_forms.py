@@ -115,3 +115,36 @@ def test_a_client_is_found_by_a_part_of_its_id_and_unblocked(tab, node):
     tab.click("Unblock", "Unblock it")
     expect(tab.button("Block")).to_be_visible()
     assert attempt(node, "pump-07")[1] == 0
+    tab.open("access/refusals", "pump-07").fill({"Client, user, address or reason": "valve"})
+    tab.sees('No refusal has "valve"')
+    tab.open("overview").page.get_by_role("link", name="Events").click()
+    expect(tab.row("pump-07 was removed")).to_be_visible()
+
+
+def test_an_absent_client_has_no_empty_charts(tab, node, connect):
+    client = connect("sleeper", node, session=True)
+    client.subscribe("quiet", 1)
+    client.disconnect()
+    step = {"time": "2020-01-01T10:00:00Z", "behind": 0, "waiting": 0, "delivered": 0}
+    rates = call(node, "GET", "clients/sleeper/rates")[1] | {"steps": [step] * 9, "sentence": "It sleeps."}
+    tab.page.route("**/clients/sleeper/rates", lambda route: route.fulfill(json=rates))
+    tab.open("clients/sleeper", "It sleeps.").sees("away")
+    expect(tab.page.locator(".timeline svg")).to_have_count(0)
+
+
+def test_users_and_topics_are_found_by_a_part_and_stored_secrets_have_a_test(tab, node):
+    node.publish_all([("hall/valve-42/state", b"")])
+    put(node, "roles/valves", {"rules": []})
+    put(node, "users/valve-42", {"password": "open sesame", "roles": ["valves"], "scram": True})
+    put(node, "certificates/valves", {"common_name": "valve-.*", "roles": ["valves"]})
+    until(lambda: call(node, "GET", "topics?contains=42")[1]["items"])
+    tab.open("overview").fill({"Find a client, user or topic": "ve-42"})
+    expect(tab.page.locator(".popup code")).to_have_text(["valve-42", "hall/valve-42/state"])
+    tab.press("Escape")
+    for kind, field, right in [("basic", "Password or token", "open sesame"), ("scram", "Password or token", "open sesame"),
+                               ("certificate", "Common Name", "valve-42")]:
+        tab.open("access/providers?new=1").field("Kind").select_option(kind)
+        for value, answer in [("wrong", "Not recognized."), (right, "with the roles valves")]:
+            tab.fill({field: value} | ({} if kind == "certificate" else {"User": "valve-42"}))
+            tab.click("Test")
+            tab.sees(answer)

@@ -5,6 +5,8 @@ import { html } from 'lib/html.js';
 import { nodeColor } from 'ui/marks.js';
 import { Chart, Timeline, axis, place, series, spanStyle } from 'ui/timeline.js';
 
+const ABSENT_STEPS_MIN = 6;
+
 /** Periods with a connection to a `node`, and periods without one, which have a `reason`. */
 function periods(client, events) {
   const changes = events.filter(({ kind }) => kind === 'connected' || kind === 'closed').toReversed();
@@ -37,21 +39,18 @@ export function ClientCharts({ client, rates, events }) {
   // The node counts matching messages only while somebody looks. Without them the row shows all that lie behind the cursor.
   const isCounted = steps.filter((step) => step.waiting != null).length >= 0.9 * steps.length && !rates?.waiting_is_more;
   const from = Date.parse(since) > axis.value.from ? `, from ${timeOfDay(since)}` : '';
+  const label = isCounted ? 'Waiting for it' : 'Behind in the log';
+  const [backlog, deliveries] = [isCounted ? 'waiting' : 'behind', 'delivered'].map((field) => series(steps, field));
+  // For an absent client a flat or short line says no more than the sentence above it.
+  const isTelling = (points) => past.length >= ABSENT_STEPS_MIN && points.some(([, value]) => value);
+  const shows = (points) => client.subscriptions > 0 && past.length > 0 && (client.state === 'connected' || isTelling(points));
   return html`<${Timeline}>
     <div class="track" style=${{ height: '44px' }}>
       <div><small>Connection</small></div>
       <div class="plot">${periods(client, events).map(Period)}</div>
     </div>
-    ${client.subscriptions > 0 &&
-    past.length > 0 &&
-    html`
-      <${Chart}
-        label="${isCounted ? 'Waiting for it' : 'Behind in the log'}${from}"
-        unit="messages"
-        color="warn"
-        points=${series(steps, isCounted ? 'waiting' : 'behind')}
-      />
-      <${Chart} label="Delivered to it${from}" unit="messages/s" height=${76} points=${series(steps, 'delivered')} />
-    `}
+    ${shows(backlog) &&
+    html`<${Chart} label="${label}${from}" unit="messages" color="warn" points=${backlog} />`}
+    ${shows(deliveries) && html`<${Chart} label="Delivered to it${from}" unit="messages/s" height=${76} points=${deliveries} />`}
   <//>`;
 }
