@@ -36,7 +36,7 @@ use holdfast_log::{Effects, GroupId, LogWrite, Refusal};
 use holdfast_node_base::metrics::set_retained_index_bytes;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::Query;
-use holdfast_node_channel::{Event, Request};
+use holdfast_node_channel::{Event, Qos0Batch, Request};
 use holdfast_node_state::meta::{HIBERNATION_LEVEL, MetaKind};
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::record::Owner;
@@ -148,6 +148,13 @@ impl Hub {
         if let Some(serving) = &mut self.serving {
             serving.proposals.push_op(group, op, on_applied);
         }
+    }
+
+    /// Takes QoS 0 messages. `worker` is their sender, if it has left the delivery on this node to the hub.
+    fn route_qos0(&mut self, batch: Qos0Batch, worker: Option<u32>) {
+        let (batch, now) = (feeds::rounds::RoundBatch { batch, worker }, self.clock.monotonic());
+        let proposals = self.serving.as_mut().map(|serving| &mut serving.proposals);
+        feeds::rounds::add_to_round(&mut self.feeds, proposals, &self.groups, batch, now);
     }
 
     /// Runs until [`Request::Stop`].

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::access::quotas::QuotaView;
 use crate::delivery::barriers::{self, Waiter};
-use crate::delivery::feeds::{path_progress, rounds};
+use crate::delivery::feeds::{self, path_progress, rounds};
 use crate::groups::error::HubError;
 use crate::membership::leadership;
 use crate::membership::lease::LEASE_ENDED;
@@ -57,10 +57,18 @@ impl Hub {
             return Ok(());
         }
         match request {
-            Request::Qos0(batch) => rounds::add_to_round(self, batch, None),
-            Request::RouteQos0(worker, batch) => rounds::add_to_round(self, batch, Some(worker)),
-            Request::OrderedDetach(detach, paths) => rounds::propose_detach(self, *detach, paths),
-            Request::AwaitPaths(worker, points) => path_progress::await_paths(self, worker, points),
+            Request::Qos0(batch) => self.route_qos0(batch, None),
+            Request::RouteQos0(worker, batch) => self.route_qos0(batch, Some(worker)),
+            Request::OrderedDetach(detach, paths) => {
+                let now = self.clock.now();
+                if let Some(serving) = &mut self.serving {
+                    rounds::propose_detach(&mut serving.proposals, &self.groups, *detach, paths, now);
+                }
+            }
+            Request::AwaitPaths(worker, points) => {
+                let now = self.clock.monotonic();
+                path_progress::await_paths(&mut self.feeds, &mut self.workers, worker, points, now);
+            }
             Request::Interest(changes) => self.feeds.change_filters(changes, self.groups.route),
             Request::Publish(batch) => self.workers.interval.hold(batch),
             Request::SessionOp { from, group, op } => self.propose_for_session(from, group, *op),
@@ -274,11 +282,9 @@ impl Hub {
             serving.proposals.resend(group);
             self.peers.queries.sent.resend(group);
         }
+        serving.proposals.paths.repeat_round(node);
         for request in serving.dispatchers.requests() {
             self.send_share_message(node, ShareMessageKind::RequestMembers(request));
-        }
-        if let Some(serving) = &mut self.serving {
-            serving.proposals.paths.repeat_round(node);
         }
     }
 
@@ -362,10 +368,11 @@ impl Hub {
             }
             PeerMessageKind::LeaderAnswers(answers) => query_kinds::receive_answers(self, answers),
             PeerMessageKind::ProposalResults(committed) => results::receive(self, committed),
-            PeerMessageKind::Qos0Batches(batches) => {
-                crate::delivery::feeds::receive_qos0(self, from, batches)
+            PeerMessageKind::Qos0Batches(batches) => feeds::receive_qos0(self, from, batches),
+            PeerMessageKind::Feed(message) => {
+                let now = self.clock.monotonic();
+                feeds::receive(&mut self.groups, &mut self.workers, &mut self.feeds, (from, message), now)
             }
-            PeerMessageKind::Feed(message) => crate::delivery::feeds::receive(self, from, message),
             PeerMessageKind::Takeover(batch) => takeover::receive(self, from, batch),
             PeerMessageKind::Disconnect(owner) => takeover::close_for_operator(self, owner),
             PeerMessageKind::ConfirmChange(ConfirmChange { request, group, version }) => {

@@ -9,7 +9,8 @@ mod input_budget;
 mod layered;
 mod reasons;
 mod revocation;
-pub mod transport;
+
+pub use holdfast_node_transport as transport;
 
 use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;

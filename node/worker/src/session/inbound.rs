@@ -43,6 +43,8 @@ pub struct Inbound {
     has_retained: bool,
     next_token: u64,
     pub(crate) paths: ConnectionPaths,
+    /// Whether a will may follow the publishes.
+    pub(crate) has_will: bool,
 }
 
 #[derive(Debug, Default)]

@@ -99,6 +99,9 @@ impl Authentication {
         let user = scram.as_ref().map(|scram| scram.user()).or(packet.username);
         if is_blocked(conns, key, &policy, &connect.attach.client_id, user) {
             authentication_failed(conns, key, &connect.attach.client_id, user, "blocked");
+            // A name that no block has may be a token.
+            let user = user.filter(|_| !is_blocked(conns, key, &policy, &connect.attach.client_id, None));
+            refusals::blocked(conns, key, user);
             return ConnectStep::Refuse(connect.pending.version, ReasonCode::Banned);
         }
         let login = Login {
@@ -387,6 +390,7 @@ fn accept(
     record_authentication(Duration::from_millis(now.monotonic - pending.since));
     if is_blocked(conns, key, &policy, &principal.client_id, principal.user.as_deref()) {
         authentication_failed(conns, key, &principal.client_id, principal.user.as_deref(), "blocked");
+        refusals::blocked(conns, key, principal.user.as_deref());
         return ConnectStep::Refuse(pending.connect.pending.version, ReasonCode::Banned);
     }
     if let Some(certificate) = conns.get(key).and_then(|conn| conn.peer.certificate()) {

@@ -151,6 +151,9 @@ pub struct PendingConnack {
     pub integration: Option<Box<IntegrationClient>>,
     /// Whether a bridge asks for the id of this cluster.
     pub wants_cluster_id: bool,
+    /// Whether the CONNECT has a will.
+    #[doc(hidden)]
+    pub has_will: bool,
 }
 
 /// The last message of a SCRAM exchange.

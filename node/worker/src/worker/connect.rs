@@ -92,6 +92,7 @@ pub(super) fn attach(
         ..Attach::default()
     };
     let pending = PendingConnack {
+        has_will: connect.will.is_some(),
         version: connect.version,
         bridge: connect.bridge,
         keep_alive,
@@ -174,6 +175,8 @@ pub(super) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         feed.resume(attached);
         outbound.window = DeliveryWindow::fixed(pending.receive_maximum);
     }
+    let mut inbound = Inbound::resume(core, pending.version == Version::V5);
+    inbound.has_will = pending.has_will;
     Session {
         client_id: core.client_id.as_str().into(),
         publisher: attached.publisher,
@@ -189,7 +192,7 @@ pub(super) fn session(env: &Environment, pending: &mut PendingConnack, attached:
         lifetime: Lifetime { expiry: core.expiry, resumed: attached.session_present },
         subscriptions: Default::default(),
         requests: Default::default(),
-        inbound: Inbound::resume(core, pending.version == Version::V5),
+        inbound,
         outbound,
         aliases: TopicAliases::new(pending.topic_alias_maximum.min(env.settings.topic_alias_out_max)),
     }

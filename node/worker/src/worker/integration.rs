@@ -36,6 +36,7 @@ pub(super) fn attach(
         ..Attach::default()
     };
     conn.phase = Phase::Connecting(Box::new(PendingConnack {
+        has_will: false,
         version,
         bridge: false,
         keep_alive: 0,

@@ -22,6 +22,7 @@ mod client_topics;
 mod qos2_inbound;
 mod qos0;
 mod numbering;
+mod partition_batch;
 mod requests;
 mod cursors;
 mod delivery;
@@ -260,7 +261,7 @@ impl Worker {
         self.publisher.add_events(env);
         self.send_messages();
         self.dispatcher.end_turn(&mut self.conns.env, &self.delivery.tails, &mut self.delivery.order);
-        self.delivery.order.ask_hub(&mut self.conns.env);
+        self.delivery.order.end_turn(&mut self.conns.env);
     }
 
     /// Gives the hub all messages so far in one piece, so that it knows what each depends on.
@@ -439,6 +440,7 @@ impl Worker {
     /// The paths that the will of a connection has to follow. The hub gets their messages before the end.
     fn paths_of_will(&mut self, key: ConnectionKey) -> PathMasks {
         if !self.publisher.numbering.is_allowed
+            || !self.conns.open_session(key).inbound.has_will
             || Fault::WillWithoutDependencies.is_in(self.conns.env.settings.fault)
         {
             return PathMasks::default();

@@ -11,7 +11,8 @@ use holdfast_node_channel::ConnectionKey;
 
 use super::connections::Connections;
 use super::environment::Environment;
-use super::publisher::{Publisher, Waiter};
+use super::partition_batch::Waiter;
+use super::publisher::Publisher;
 use super::qos0::Qos0Origin;
 use super::qos0::Qos0Path;
 use super::retained_limits;

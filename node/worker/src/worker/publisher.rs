@@ -1,8 +1,6 @@
 //! Publishes of clients until they are acknowledged. QoS 0 without RETAIN is routed at once; all other messages go to
 //! the log, in one batch for each partition and turn.
 
-use std::collections::VecDeque;
-
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
 use holdfast_node_access::Action;
 use holdfast_node_base::message::{
@@ -21,6 +19,7 @@ use super::close::Close;
 use super::connections::Connections;
 use super::environment::Environment;
 use super::numbering::Numbering;
+use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
 use super::publish_checks::{check_limits, report_forbidden};
 use super::qos0::Qos0Path;
 use super::{client_events, refusals, retained_limits};
@@ -46,47 +45,6 @@ pub(super) struct Publisher {
     /// Buffer for the extension block of a record.
     pub(super) block: Vec<u8>,
     pub(super) numbering: Numbering,
-}
-
-/// Records of this turn for one partition, and earlier ones that are not settled.
-#[derive(Debug, Default)]
-struct PartitionBatch {
-    entries: Vec<PackedRecords>,
-    /// The paths that they depend on.
-    paths: PathMasks,
-    /// Number of refusals that the hub has reported.
-    refusals: u64,
-    /// That number when the first record of `entries` was added. The hub refuses them if it has risen since.
-    refusals_at_first: u64,
-    /// Whether records from before a refusal are not settled. No record is added then: the hub would refuse it too, and
-    /// under steady load the refusals would never end.
-    is_refusing: bool,
-    /// Connections whose deferred publishes wait for the end of `is_refusing`.
-    waiting: Vec<ConnectionKey>,
-    /// Bytes of the first entry of the last turn. The next one gets that much memory, so it is seldom moved.
-    last_bytes: usize,
-    /// One for each record that is not settled, in order.
-    unsettled: VecDeque<UnsettledRecord>,
-}
-
-/// A record that is not settled.
-#[derive(Clone, Copy, Debug)]
-struct UnsettledRecord {
-    waiter: Waiter,
-    bytes: u32,
-}
-
-/// The party that waits until a record is settled.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Waiter {
-    /// The client that has published it.
-    Client {
-        key: ConnectionKey,
-        /// Its number in the session's order of acknowledgements.
-        number: u64,
-    },
-    /// Nobody. A refused record is counted for this reason.
-    Nobody(Dropped),
 }
 
 /// Acknowledgement that a publish needs.

@@ -84,10 +84,15 @@ pub(super) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code:
         ReasonCode::NotAuthorized => {
             ("session", "its client id has a session of another user, password file or mount point")
         }
-        ReasonCode::Banned => ("access", "it is blocked"),
+        ReasonCode::Banned => return blocked(conns, key, None),
         _ => return connect(conns, key, code, None, &[]),
     };
     connect(conns, key, code, None, &[ProviderReason::failure(part, reason)]);
+}
+
+/// The same for a client that is blocked.
+pub(super) fn blocked(conns: &mut Connections, key: ConnectionKey, user: Option<&str>) {
+    connect(conns, key, ReasonCode::Banned, user, &[ProviderReason::failure("access", "it is blocked")]);
 }
 
 /// Reports a close if it is one for a limit.

@@ -269,8 +269,13 @@ impl PartitionLogs for Groups {
 }
 
 /// Handles a message of a node, which may be this one.
-pub(crate) fn receive(hub: &mut Hub, from: NodeId, message: FeedMessage) {
-    let Hub { feeds, groups, workers, clock, .. } = hub;
+pub(crate) fn receive(
+    groups: &mut Groups,
+    workers: &mut WorkerQueues,
+    feeds: &mut PartitionFeeds,
+    (from, message): (NodeId, FeedMessage),
+    now: Duration,
+) {
     match message.kind {
         Some(FeedMessageKind::Update(update)) => {
             feeds.updates.push_back((from, update));
@@ -278,10 +283,10 @@ pub(crate) fn receive(hub: &mut Hub, from: NodeId, message: FeedMessage) {
         }
         Some(FeedMessageKind::Acknowledged(version)) => feeds.local.acknowledged(from, version),
         Some(FeedMessageKind::Batches(frame)) => feeds.receive_batches(from, frame.batches, workers),
-        Some(FeedMessageKind::Await(frame)) => {
-            feeds.paths.receive_questions(from, &frame.marks, clock.monotonic())
+        Some(FeedMessageKind::Await(frame)) => feeds.paths.receive_questions(from, &frame.marks, now),
+        Some(FeedMessageKind::Applied(frame)) => {
+            path_progress::receive_answers(feeds, groups, workers, &frame.marks)
         }
-        Some(FeedMessageKind::Applied(frame)) => path_progress::receive_answers(hub, &frame.marks),
         None => {}
     }
 }
@@ -323,8 +328,12 @@ pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos
 
 /// Sends QoS 0 messages and changes of interest. They wait for no commit.
 pub(crate) fn send_unlogged(hub: &mut Hub) {
-    rounds::finish(hub);
-    let Hub { feeds, groups, peers, workers, clock, .. } = hub;
+    let Hub { feeds, groups, peers, workers, clock, serving, .. } = hub;
+    let mut proposals = serving.as_mut().map(|serving| &mut serving.proposals);
+    if let Some(proposals) = proposals.as_mut().filter(|_| !feeds.round.is_empty()) {
+        rounds::add_dependencies(&mut feeds.round, proposals, clock.now());
+    }
+    rounds::finish(feeds, proposals, groups, peers, workers);
     let now = clock.monotonic();
     feeds.qos0.flush(peers);
     feeds.apply_updates(groups);
@@ -369,9 +378,9 @@ pub(crate) fn send_batches(hub: &mut Hub) {
     if has_more || got_room || !feeds.changed.is_empty() {
         workers.wake_hub();
     }
-    path_progress::answer_nodes(hub, now);
-    path_progress::answer_workers(hub, now);
-    path_progress::ask_nodes(hub, now);
+    path_progress::answer_nodes(feeds, groups, peers, now);
+    path_progress::answer_workers(feeds, groups, peers, workers, now);
+    path_progress::ask_nodes(feeds, groups, peers, now);
 }
 
 fn send(peers: &mut Peers, to: NodeId, lane: Lane, kind: FeedMessageKind) -> bool {

@@ -12,16 +12,20 @@ use holdfast_node_base::message::{Path, PathPoint, Via};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::Event;
 
-use super::send;
-use crate::Hub;
+use super::{PartitionFeeds, send};
 use crate::groups::table::Groups;
 use crate::peers::feed_message::{FeedMessageKind, PathMark, PathMarks};
+use crate::peers::link::Peers;
+use crate::worker_queues::WorkerQueues;
 
 /// Time after which a question is repeated, and after which a router that leads nothing is not waited for.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time for which the question of another node is kept.
 const QUESTION_LIFE: Duration = Duration::from_secs(2);
+
+/// Time without progress after which the question of a worker is dropped. Its records have long gone on.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Points that wait for their records. Further ones are dropped, and asked for again.
 const EARLY_MAX: usize = 4_096;
@@ -110,12 +114,18 @@ fn applied(groups: &Groups, partition: Partition, sender: u64, boot: u64) -> Pat
 }
 
 /// A worker waits for points.
-pub(crate) fn await_paths(hub: &mut Hub, worker: u32, points: Vec<(Path, PathPoint)>) {
-    hub.workers.start_entries(worker, hub.feeds.next_offsets());
-    let since = hub.clock.monotonic();
+pub(crate) fn await_paths(
+    feeds: &mut PartitionFeeds,
+    workers: &mut WorkerQueues,
+    worker: u32,
+    points: Vec<(Path, PathPoint)>,
+    since: Duration,
+) {
+    workers.start_entries(worker, feeds.next_offsets());
+
     for (path, point) in points {
         let question =
-            hub.feeds.paths.of_workers.entry(path).or_insert(Question { since, ..Question::default() });
+            feeds.paths.of_workers.entry(path).or_insert(Question { since, ..Question::default() });
         if point > question.wanted {
             (question.wanted, question.asked) = (point, None);
         } else if point <= question.answered {
@@ -126,27 +136,31 @@ pub(crate) fn await_paths(hub: &mut Hub, worker: u32, points: Vec<(Path, PathPoi
 }
 
 /// A leader has applied points.
-pub(super) fn receive_answers(hub: &mut Hub, marks: &[PathMark]) {
+pub(super) fn receive_answers(
+    feeds: &mut PartitionFeeds,
+    groups: &mut Groups,
+    workers: &WorkerQueues,
+    marks: &[PathMark],
+) {
     for (path, mark) in marks.iter().filter_map(|mark| Some((mark.path()?, mark))) {
-        let Some(partition) = partition_of(path, &hub.groups) else { continue };
-        if !hub.feeds.sinks[partition.index()].follows_replica() {
-            hub.feeds.paths.add_early(EarlyPoint {
+        let Some(partition) = partition_of(path, groups) else { continue };
+        if !feeds.sinks[partition.index()].follows_replica() {
+            feeds.paths.add_early(EarlyPoint {
                 path,
                 point: mark.point(),
                 after: mark.after,
                 is_awaited: false,
             });
-        } else if applied(&hub.groups, partition, path.sender, mark.point().boot) < mark.point() {
+        } else if applied(groups, partition, path.sender, mark.point().boot) < mark.point() {
             // The leader has left the commit notice out. Its answer to a read brings the commit index.
-            hub.groups.read_index(&[partition.group()]);
-            hub.workers.wake_hub();
+            groups.read_index(&[partition.group()]);
+            workers.wake_hub();
         }
     }
 }
 
 /// Reports progress to the nodes that wait for it.
-pub(super) fn answer_nodes(hub: &mut Hub, now: Duration) {
-    let Hub { feeds, groups, peers, .. } = hub;
+pub(super) fn answer_nodes(feeds: &mut PartitionFeeds, groups: &Groups, peers: &mut Peers, now: Duration) {
     let mut answers: BTreeMap<NodeId, PathMarks> = BTreeMap::new();
     feeds.paths.of_nodes.retain(|&(node, path), question| {
         if let Some(partition) = partition_of(path, groups) {
@@ -172,8 +186,13 @@ pub(super) fn answer_nodes(hub: &mut Hub, now: Duration) {
 }
 
 /// Reports progress to the workers.
-pub(super) fn answer_workers(hub: &mut Hub, now: Duration) {
-    let Hub { feeds, groups, peers, workers, .. } = hub;
+pub(super) fn answer_workers(
+    feeds: &mut PartitionFeeds,
+    groups: &Groups,
+    peers: &Peers,
+    workers: &mut WorkerQueues,
+    now: Duration,
+) {
     let (paths, mut news) = (&mut feeds.paths, Vec::new());
     let has_come = |early: &mut EarlyPoint| match partition_of(early.path, groups) {
         Some(partition) => feeds.sinks[partition.index()].has_reached(early.after),
@@ -213,7 +232,7 @@ pub(super) fn answer_workers(hub: &mut Hub, now: Duration) {
             question.since = now;
             news.push((path, point));
         }
-        question.answered < question.wanted
+        question.answered < question.wanted && now < question.since + SILENCE_MAX
     });
     if !news.is_empty() {
         workers.send_reached(&news.into());
@@ -228,8 +247,7 @@ fn leads_no_partition(node: u64, groups: &Groups) -> bool {
 }
 
 /// Passes on the questions of workers that nothing else would answer.
-pub(super) fn ask_nodes(hub: &mut Hub, now: Duration) {
-    let Hub { feeds, groups, peers, .. } = hub;
+pub(super) fn ask_nodes(feeds: &mut PartitionFeeds, groups: &Groups, peers: &mut Peers, now: Duration) {
     let mut questions: BTreeMap<NodeId, PathMarks> = BTreeMap::new();
     let gets_notices = feeds.paths.of_workers.is_empty() || groups.has_all_partitions(groups.node);
     for (path, question) in &mut feeds.paths.of_workers {

@@ -249,7 +249,7 @@ pub(super) fn hold_qos0(
     if !(is_behind || session.outbound.holds_qos0)
         || session.client.integration.is_some()
         || session.matches_only_unstarted(record.topic)
-        || !delivery.backlogs.of(slot).must_hold(record, is_behind)
+        || !delivery.backlogs.of(slot).must_hold(record, is_behind, &mut delivery.order)
     {
         return false;
     }
@@ -285,6 +285,14 @@ pub(in crate::worker) fn check(conns: &mut Connections, delivery: &mut Delivery)
         if backlogs.bytes > if now >= since + CHECK_INTERVAL { BYTES_SPARING } else { BYTES_MAX } {
             backlogs.rewind(conns, conns.key_at(slot));
         }
+    }
+    for SessionBacklog { backlog, .. } in backlogs.all.values_mut().map(|own| &mut **own) {
+        if backlogs.bytes <= BYTES_MAX {
+            break;
+        }
+        backlogs.bytes -= backlog.bytes();
+        backlog.forget_pages();
+        backlogs.bytes += backlog.bytes();
     }
     for slot in overtaken {
         with_backlog(conns, delivery, slot, |own, reader| own.backlog.overtake(reader));

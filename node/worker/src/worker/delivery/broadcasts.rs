@@ -15,6 +15,7 @@ use holdfast_node_channel::{ConnectionKey, Event};
 use super::Audience;
 use super::Delivery;
 use super::backlogs::{self, LagStart};
+use super::session_reader::reads;
 use crate::worker::connections::Connections;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
 use crate::worker::subscription_index::{SlotSet, live_receiver};
@@ -229,13 +230,6 @@ fn start_lag(
             .for_each(|lag| lag.prefers_index = true);
         conns.schedule_catch_up(slot);
     }
-}
-
-/// Whether a subscription of the session covers the partition.
-pub(super) fn reads(conns: &mut Connections, slot: u32, partition: Partition) -> bool {
-    let route = conns.env.context.route;
-    let Some(session) = conns.session_at(slot) else { return false };
-    session.plain_subscriptions().any(|subscription| route.covers(subscription.plain()).contains(partition))
 }
 
 /// The connection whose subscriptions, positions or output an event may use.

@@ -11,7 +11,6 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::ReadRequest;
 
-use super::broadcasts::reads;
 use super::holds::held_from;
 use super::integration_queue::count_expired;
 use super::shared_reads::Plan;
@@ -123,7 +122,8 @@ impl BacklogReader for SessionReader<'_> {
 /// Whether a record would be sent at QoS 0 before the PUBLISH of an earlier flight.
 #[inline]
 pub(super) fn follows_unwritten(session: &Session, receiver: &Receiver, record: &Record<'_>) -> bool {
-    record.order.is_numbered()
+    // Two stored records of one partition need no numbers.
+    (record.order.is_numbered() || record.retain || record.qos > Qos::AtMostOnce)
         && receiver.qos.min(record.qos) == Qos::AtMostOnce
         && session.client.integration.is_none()
         && session.outbound.has_unwritten_flight()
@@ -163,4 +163,11 @@ fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32,
             offsets: Vec::new(),
         });
     }
+}
+
+/// Whether a subscription of the session covers the partition.
+pub(super) fn reads(conns: &mut Connections, slot: u32, partition: Partition) -> bool {
+    let route = conns.env.context.route;
+    let Some(session) = conns.session_at(slot) else { return false };
+    session.plain_subscriptions().any(|subscription| route.covers(subscription.plain()).contains(partition))
 }

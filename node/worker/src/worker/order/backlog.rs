@@ -14,7 +14,7 @@ use holdfast_node_base::message::{Awaits, Order, Record, dependencies};
 use holdfast_node_channel::ReadAnswer;
 
 use super::WAIT_MAX;
-use super::live::Source;
+use super::live::{LiveOrder, Source};
 use super::loaded::{Condition, Loaded};
 use super::pages::Pages;
 use super::reader::{BacklogReader, Merge, Stop};
@@ -121,10 +121,21 @@ impl Backlog {
     }
 
     /// Whether a QoS 0 record has to wait here. `is_behind`: the reader has stored messages still to get.
-    pub(in crate::worker) fn must_hold(&self, record: &Record<'_>, is_behind: bool) -> bool {
-        !self.is_overtaken
-            && (is_behind && record.order.awaits() >= Awaits::Committed
-                || self.has_qos0() && self.loaded.reorder.has_publisher(record.publisher))
+    pub(in crate::worker) fn must_hold(
+        &self,
+        record: &Record<'_>,
+        is_behind: bool,
+        live: &mut LiveOrder,
+    ) -> bool {
+        let follows = is_behind && record.order.awaits() >= Awaits::Committed
+            || self.has_qos0() && self.loaded.reorder.has_publisher(record.publisher);
+        live.count_timeouts((follows && self.is_overtaken).into());
+        follows && !self.is_overtaken
+    }
+
+    /// Frees the memory of the entries that the reader has not come to.
+    pub(in crate::worker) fn forget_pages(&mut self) {
+        self.pages.forget_entries();
     }
 
     /// Keeps a QoS 0 record until the reader has passed the tails of this moment.
@@ -238,12 +249,15 @@ impl Backlog {
             .min_by_key(|(_, lag)| lag.head)
             .map(|(at, _)| at);
         let holds_up = merge != Merge::Partitions && (oldest.is_some() || !self.loaded.reorder.is_empty());
-        if holds_up && lags.iter().any(|lag| lag.reading && !lag.is_overdue) {
-            if now < *self.reading_since.get_or_insert(now) + WAIT_MAX {
+        if holds_up && lags.iter().any(|lag| lag.reading) {
+            if lags.iter().any(|lag| lag.reading && !lag.is_overdue)
+                && now < *self.reading_since.get_or_insert(now) + WAIT_MAX
+            {
                 return None;
             }
-            lags.iter_mut().for_each(|lag| lag.is_overdue = lag.reading);
-            reader.worker().1.count_timeouts(1);
+            lags.iter_mut().for_each(|lag| lag.is_overdue |= lag.reading);
+            let (env, live) = reader.worker();
+            live.count_timeouts((!Fault::LagsTakeTurns.is_in(env.settings.fault)).into());
         }
         self.reading_since = None;
         oldest
@@ -283,7 +297,7 @@ impl Backlog {
             let Some(entry) = self.next_entry(reader, at) else { continue };
             let Lag { partition, next, .. } = reader.state().0[at];
             if !self.loaded.reorder.is_empty() || !dependencies(&entry.payload).0.is_empty() {
-                self.loaded.see(partition, &entry);
+                self.loaded.see(partition, &entry, false);
             }
             let wanted = records_from(&entry, next)
                 .find(|(offset, record, _)| !self.pages.is_ahead(partition, *offset) && reader.wants(record));
@@ -332,6 +346,9 @@ impl Backlog {
                 }
                 _ => {}
             }
+        }
+        if refused.is_none() && end == entry.end().get() && !self.loaded.reorder.is_empty() {
+            self.loaded.see(partition, &entry, true);
         }
         let lag = &mut reader.state().0[at];
         lag.loaded += loaded;

@@ -129,12 +129,15 @@ pub(in crate::worker) struct LiveOrder {
     /// Whether a record may have become free to leave since the last pass.
     has_news: bool,
     timeouts: u64,
+    /// The part of them that the metric has.
+    published_timeouts: u64,
 }
 
 impl LiveOrder {
     /// Forgets all records and paths, because the feeds begin anew.
     pub(in crate::worker) fn clear(&mut self) {
-        *self = Self { timeouts: self.timeouts, ..Self::default() };
+        *self =
+            Self { timeouts: self.timeouts, published_timeouts: self.published_timeouts, ..Self::default() };
     }
 
     /// Whether a record can be delivered without a closer look.
@@ -303,8 +306,13 @@ impl LiveOrder {
         Some(self.barriers.pop_front_if(|(end, _)| *end <= self.reorder.tickets().start)?.1)
     }
 
-    /// End of turn: asks the hub for the paths that are still awaited.
-    pub(in crate::worker) fn ask_hub(&mut self, env: &mut Environment) {
+    /// Updates the metric, and asks the hub for the paths that are still awaited.
+    pub(in crate::worker) fn end_turn(&mut self, env: &mut Environment) {
+        if self.timeouts > self.published_timeouts {
+            count_order_timeouts(
+                self.timeouts - std::mem::replace(&mut self.published_timeouts, self.timeouts),
+            );
+        }
         let points = self.progress.take_questions();
         if !points.is_empty() {
             env.out.requests.push(Request::AwaitPaths(env.context.worker, points));
@@ -330,11 +338,9 @@ impl LiveOrder {
         self.has_news = true;
     }
 
+    #[inline]
     pub(super) fn count_timeouts(&mut self, waits: usize) {
-        if waits > 0 {
-            self.timeouts += waits as u64;
-            count_order_timeouts(waits as u64);
-        }
+        self.timeouts += waits as u64;
     }
 
     pub(in crate::worker) fn timeouts(&self) -> u64 {

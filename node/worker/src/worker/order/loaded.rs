@@ -81,7 +81,7 @@ impl LoadedRecord {
 /// How far a reader has come on each path.
 #[derive(Debug, Default)]
 struct Passed {
-    /// The last entry that it has seen. All before it are passed.
+    /// All entries before these points are passed.
     seen: HashMap<Path, PathPoint, RandomState>,
     /// Rises when a lag begins, because it may begin before what was met.
     generation: u64,
@@ -148,10 +148,12 @@ impl Loaded {
         Rc::new(Run { source, condition, number: self.last_run })
     }
 
-    /// The reader has come to an entry.
-    pub(super) fn see(&mut self, partition: u16, entry: &Entry) {
+    /// The reader has come to an entry, or with `is_read` to its end.
+    pub(super) fn see(&mut self, partition: u16, entry: &Entry, is_read: bool) {
         let (path, point) = point_of(partition, entry.proposer);
-        self.passed.seen.insert(path, point);
+        // An excerpt has no index, and may be followed by another one of its entry.
+        let sequence = point.sequence.saturating_add((is_read && entry.index.get() > 0).into());
+        self.passed.seen.insert(path, PathPoint { sequence, ..point });
     }
 
     pub(super) fn lag_started(&mut self, partition: u16) {

@@ -23,6 +23,9 @@ use crate::worker::tail::Tails;
 /// Free messages that are assigned in one turn at most.
 const FREE_MAX: usize = 256;
 
+/// Bytes of QoS 0 that wait behind a commit. More is dropped.
+const QUEUED_QOS0_BYTES_MAX: usize = 16 << 20;
+
 impl SharedSubscription {
     /// Whether a member can take one of the free messages.
     pub(super) fn can_assign_free(&self) -> bool {
@@ -40,6 +43,12 @@ impl SharedSubscription {
         let Some(chosen) = chosen else { return env.counters.dropped(Dropped::Disconnected) };
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
+        if let Some(buckets) = self.buckets.as_mut().filter(|_| self.awaited_commit > 0) {
+            buckets.queued_qos0_bytes += bytes.len() + size_of::<Assign>();
+            if buckets.queued_qos0_bytes > QUEUED_QOS0_BYTES_MAX {
+                return env.counters.dropped(Dropped::QueueFull);
+            }
+        }
         let (to, event) = self.assign(chosen, AssignedMessage::Qos0 { record: bytes, stamp }, None);
         self.send_in_order(env, to, event);
     }
@@ -110,7 +119,7 @@ impl SharedSubscription {
             let bound = by.bound;
             self.held.insert(from.position, by);
             if let Some(buckets) = &mut self.buckets {
-                buckets.assigned(record, from);
+                buckets.assigned(record, from, !self.free.contains_key(&from.position));
             }
             if bound {
                 self.after_commit.push((to, event));
@@ -142,7 +151,9 @@ impl SharedSubscription {
         let ready = ready.map(|(position, to)| (*position, to.clone()));
         let mut ready: Vec<(LogPosition, Option<BoundSession>)> =
             ready.take(if self.buckets.is_some() { usize::MAX } else { FREE_MAX }).collect();
-        ready.sort_by_cached_key(|(position, _)| Some(self.buckets.as_ref()?.message(*position)?.number));
+        ready.sort_by_cached_key(|(position, _)| {
+            self.buckets.as_ref().and_then(|buckets| buckets.message(*position)).map_or(0, |one| one.number)
+        });
         let mut missing: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
         for (position, to) in ready.into_iter().take(FREE_MAX) {
             let LogPosition { partition, offset } = position;

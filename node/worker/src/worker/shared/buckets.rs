@@ -24,6 +24,8 @@ pub(super) struct Buckets {
     /// The unfinished messages that this dispatcher has assigned.
     assigned: BTreeMap<LogPosition, KeyedMessage>,
     last_number: u64,
+    /// Bytes of QoS 0 that were assigned behind open commits since the last one was answered.
+    pub(super) queued_qos0_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -37,7 +39,7 @@ struct Holder {
 #[derive(Debug)]
 pub(super) struct KeyedMessage {
     bucket: u16,
-    /// Counts first assignments.
+    /// Counts first assignments; 0: an earlier dispatcher has made it.
     pub(super) number: u64,
     pub(super) entry: Arc<Entry>,
 }
@@ -66,6 +68,7 @@ impl Buckets {
             holders,
             assigned,
             last_number: 0,
+            queued_qos0_bytes: 0,
         })
     }
 
@@ -109,11 +112,11 @@ impl Buckets {
     }
 
     /// Notes a message that its member has to acknowledge.
-    pub(super) fn assigned(&mut self, record: &Record<'_>, from: LogRecord<'_>) {
+    pub(super) fn assigned(&mut self, record: &Record<'_>, from: LogRecord<'_>, is_first: bool) {
         self.last_number += 1;
         let message = KeyedMessage {
             bucket: self.bucket(record),
-            number: self.last_number,
+            number: if is_first { self.last_number } else { 0 },
             entry: Arc::clone(from.entry),
         };
         self.assigned.entry(from.position).or_insert(message);

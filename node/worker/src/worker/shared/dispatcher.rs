@@ -380,7 +380,9 @@ impl Dispatcher {
 
     /// A window is committed: messages that waited for it are sent.
     pub(in crate::worker) fn window_committed(&mut self, env: &mut Environment, tag: u64) {
-        let Some((_, after)) = self.after_commit.remove(&tag) else { return };
+        let Some((group, after)) = self.after_commit.remove(&tag) else { return };
+        let of_group = self.shares.iter_mut().flatten().filter(|share| share.group == group);
+        of_group.filter_map(|share| share.buckets.as_mut()).for_each(|buckets| buckets.queued_qos0_bytes = 0);
         for (to, event) in after {
             event.send(env, to);
         }

@@ -58,7 +58,11 @@ impl SharedSubscription {
         self.assign_free(context.env, context.tails);
         self.dirty |= !self.cursor.lags.is_empty();
         let merge = if self.orders_connections() { Merge::Connections } else { Merge::Partitions };
-        self.with_backlog(context, |backlog, reader| backlog.read(reader, merge))
+        let stop = self.with_backlog(context, |backlog, reader| backlog.read(reader, merge));
+        if stop == Stop::Full && self.members.is_empty() {
+            self.cursor.rewind();
+        }
+        stop
     }
 
     /// Assigns a QoS 0 message, or keeps it behind the backlog. `routed_term` is the term of the dispatcher that its router
@@ -75,7 +79,9 @@ impl SharedSubscription {
             env.counters.dropped(Dropped::LeaderMoved);
         } else if self.qos0_cutoff.excludes(stamp, env.now) || self.members.is_empty() {
             env.counters.dropped(Dropped::Disconnected);
-        } else if self.orders_connections() && self.cursor.backlog().must_hold(record, is_behind) {
+        } else if self.orders_connections()
+            && self.cursor.backlog().must_hold(record, is_behind, context.order)
+        {
             let tails = context.tails.ends_of(&self.cursor.lags);
             self.with_backlog(context, |backlog, reader| backlog.hold(reader, record, stamp, tails));
             return true;

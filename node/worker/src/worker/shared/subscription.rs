@@ -34,8 +34,6 @@ pub(super) struct DispatcherTerm {
 pub(super) struct SharedSubscription {
     /// `$share/name/filter`.
     pub(super) name: Arc<str>,
-    /// Index in `name` at which the filter begins.
-    filter_at: usize,
     pub(super) group: GroupId,
     pub(super) term: DispatcherTerm,
     /// Number that no other shared subscription of this worker has had.
@@ -70,13 +68,11 @@ impl SharedSubscription {
         tails: &Tails,
     ) -> Self {
         let name: Arc<str> = window.share.as_str().into();
-        let filter_at = name.match_indices('/').nth(1).map_or(0, |(at, _)| at + 1);
         let route = env.context.route;
-        let cursor = ShareCursor::new(&window.next, partitions(route, &name[filter_at..]), tails);
+        let cursor = ShareCursor::new(&window.next, partitions(route, filter_of(&name)), tails);
         let mut share = Self {
             group: route.session_group(&name),
             name,
-            filter_at,
             term,
             number,
             qos0_cutoff: DeliveryCutoff::now(env.now),
@@ -127,20 +123,20 @@ impl SharedSubscription {
 
     /// The feeds have the filter from their present offsets on.
     pub(super) fn follow_feeds(&mut self, route: Routing, tails: &Tails) {
-        self.cursor.follow_feeds(partitions(route, &self.name[self.filter_at..]), tails);
+        self.cursor.follow_feeds(partitions(route, filter_of(&self.name)), tails);
         self.dirty = true;
     }
 
     /// The filter without `$share/name/`.
     pub(super) fn filter(&self) -> &str {
-        &self.name[self.filter_at..]
+        filter_of(&self.name)
     }
 
     /// The window as it is now, which is to be committed.
     pub(super) fn take_window(&mut self, route: Routing, tails: &Tails) -> ShareWindow {
         let changes_only = self.cursor.has_committed;
         let mut ahead = Vec::new();
-        let next = self.cursor.commit(partitions(route, &self.name[self.filter_at..]), tails, &mut ahead);
+        let next = self.cursor.commit(partitions(route, filter_of(&self.name)), tails, &mut ahead);
         if let Some(buckets) = &mut self.buckets {
             buckets.retain(|position| self.held.contains_key(position) || self.free.contains_key(position));
         }
@@ -325,6 +321,11 @@ impl SharedSubscription {
 fn partitions(route: Routing, filter: &str) -> impl Iterator<Item = Partition> {
     let covers = route.covers(filter);
     route.all_partitions().filter(move |partition| covers.contains(*partition))
+}
+
+/// The filter of `$share/name/filter`.
+fn filter_of(share: &str) -> &str {
+    share.splitn(3, '/').nth(2).unwrap_or(share)
 }
 
 fn assignment(position: LogPosition, to: Option<&BoundSession>) -> Assignment {

@@ -198,12 +198,14 @@ impl TransportLayers {
     }
 
     /// Whether the client's certificate has been revoked since the connection was opened.
-    pub(super) fn is_revoked(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_revoked(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_revoked())
     }
 
     /// Whether a browser has opened the connection for a page of another site.
-    pub(super) fn is_foreign_page(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_foreign_page(&self) -> bool {
         self.websocket.as_ref().is_some_and(|websocket| websocket.is_foreign_page)
     }
 
