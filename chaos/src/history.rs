@@ -278,8 +278,8 @@ pub enum OrderEvent {
         /// The message.
         message: Message,
     },
-    /// A node started.
-    Started,
+    /// The node with this index started, or serves under a new lease.
+    Started(u16),
     /// A node lost its connection to another one.
     LinkBroken,
 }

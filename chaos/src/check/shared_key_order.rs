@@ -37,7 +37,7 @@ struct Group<'a> {
 struct Changes {
     /// A member came or went, or its dispatcher may have lost its node. By member.
     members: HashMap<u16, Vec<Duration>>,
-    /// A session group got a new leader, or the only node ended.
+    /// A session group got a new leader, or its leader began to serve anew.
     dispatchers: Vec<Duration>,
 }
 
@@ -61,7 +61,7 @@ impl Group<'_> {
     }
 
     fn changes(&self) -> Changes {
-        let mut changes = Changes::default();
+        let (mut changes, mut leaders) = (Changes::default(), HashMap::new());
         let is_session_group = |group| group != META && Partition::of_group(group).is_none();
         for event in &self.history.events {
             match &event.kind {
@@ -70,7 +70,8 @@ impl Group<'_> {
                         changes.members.entry(*member).or_default().push(event.at);
                     }
                 }
-                EventKind::Led { group, .. } if is_session_group(GroupId::new(*group)) => {
+                EventKind::Led { group, node, .. } if is_session_group(GroupId::new(*group)) => {
+                    leaders.insert(*group, *node);
                     changes.dispatchers.push(event.at);
                 }
                 EventKind::Order(OrderEvent::LinkBroken) => {
@@ -78,7 +79,9 @@ impl Group<'_> {
                         changes.members.entry(*member).or_default().push(event.at);
                     }
                 }
-                EventKind::Order(OrderEvent::Started) if self.history.nodes == 1 => {
+                EventKind::Order(OrderEvent::Started(node))
+                    if self.history.nodes == 1 || leaders.values().any(|leader| leader == node) =>
+                {
                     changes.dispatchers.push(event.at);
                 }
                 _ => {}

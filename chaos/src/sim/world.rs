@@ -144,7 +144,7 @@ impl World {
             }
             let seed = self.seed.bits();
             trace::turn(self.now(), Some(host));
-            self.recorder.order(OrderEvent::Started);
+            self.recorder.order(OrderEvent::Started(host as u16));
             match self.hosts[host].open(seed) {
                 Ok(()) => self.read_log(host),
                 Err(error) => {
@@ -290,8 +290,11 @@ impl World {
         trace::turn(self.now(), Some(host));
         let Some(node) = &mut self.hosts[host].node else { return false };
         let breaks = || self.network.as_ref().map(|network| network.frame_counts().breaks);
-        let breaks_before = breaks();
+        let (breaks_before, was_serving) = (breaks(), node.is_serving());
         let turned = catch_unwind(AssertUnwindSafe(|| node.hub_turn()));
+        if node.is_serving() && !was_serving {
+            self.recorder.order(OrderEvent::Started(host as u16));
+        }
         if breaks() != breaks_before {
             self.recorder.order(OrderEvent::LinkBroken);
         }
