@@ -7,7 +7,7 @@ import subprocess
 import paho.mqtt.client as paho
 import pytest
 import raw as mqtt
-from access_api import enter, listener, put, refusal, store, subscribed
+from access_api import add_user, attempt, enter, listener, put, refusal, store, subscribed
 from broker import binary, call, holdfast, until
 from device_defaults import mqtt_js
 from integration_api import running
@@ -178,3 +178,10 @@ def test_patterns_of_tbmq_grant_a_shared_subscription_where_they_grant_its_topic
     for topic in ["x"] * 70 + ["x/a"]:
         app.publish(topic)
     assert some.message().topic == "x/a"
+
+
+def test_the_refusal_of_a_blocked_user_names_that_user(own):
+    login = add_user(own, "ann")
+    put(own, "blocks/user/ann", {})
+    assert attempt(own, "pump", login)[1] != 0
+    assert refusal(own, "it is blocked")["user"] == "ann"

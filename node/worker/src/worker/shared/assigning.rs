@@ -147,7 +147,10 @@ impl SharedSubscription {
 
     /// Assigns free messages that are in memory, and asks the log reader for the others.
     pub(super) fn assign_free(&mut self, env: &mut Environment, tails: &Tails) {
-        let ready = self.free.iter().filter(|(_, to)| self.members.can_take(to.as_ref()));
+        let ready = self
+            .free
+            .iter()
+            .filter(|(_, to)| self.members.can_take(to.as_ref()) || to.is_none() && self.buckets.is_some());
         let ready = ready.map(|(position, to)| (*position, to.clone()));
         let mut ready: Vec<(LogPosition, Option<BoundSession>)> =
             ready.take(if self.buckets.is_some() { usize::MAX } else { FREE_MAX }).collect();
@@ -162,6 +165,7 @@ impl SharedSubscription {
                 .as_ref()
                 .and_then(|buckets| buckets.message(position))
                 .map(|message| &message.entry);
+            let is_kept = kept.is_some();
             match kept.or_else(|| tails.entry(partition, offset)).cloned() {
                 Some(_) if self.buckets.is_some() && missing.contains_key(&partition) => {}
                 Some(entry) => {
@@ -170,6 +174,10 @@ impl SharedSubscription {
                 None if offset < tails.next(partition) => missing.entry(partition).or_default().push(offset),
                 // It has not arrived here yet.
                 None => {}
+            }
+            // A later one that is bound to a session needs no room, and would pass this one.
+            if is_kept && self.free.contains_key(&position) {
+                break;
             }
         }
         for (partition, offsets) in missing {
