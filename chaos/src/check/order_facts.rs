@@ -7,8 +7,8 @@ use crate::history::{EventKind, History, Message, OrderEvent};
 
 /// Position of a will among the messages of its connection.
 const WILL_POSITION: usize = usize::MAX;
-/// QoS 0 overtakes a backlog that is older.
-const BEHIND_MAX: Duration = Duration::from_secs(3);
+/// Longest wait for an earlier message. QoS 0 overtakes a backlog that is older.
+const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The first sending of a message.
 #[derive(Clone, Copy)]
@@ -163,10 +163,13 @@ impl OrderFacts {
         let is_will = history.publishers[usize::from(later.message.publisher)].will;
         let overtakes_backlog = history.publishers[usize::from(later.message.publisher)].qos == 0
             && history.publishers[usize::from(earlier.message.publisher)].qos > 0
-            && self.accepted_at[&earlier.message] + BEHIND_MAX < later.at;
+            && self.accepted_at[&earlier.message] + WAIT_MAX < later.at;
         // A subscription at QoS 0 may miss the first copy, and get that of the next connection.
         let may_miss = history.subscribers[usize::from(earlier.subscriber)].qos == 0;
-        has_timed_out || overtakes_backlog
+        // A backlog measures the wait by the stamps of the log, and cannot tell whether anything comes later.
+        let is_stored_late = history.publishers[usize::from(earlier.message.publisher)].qos > 0
+            && self.accepted_at[&earlier.message] > later.sent_at.max(earlier.sent_at) + WAIT_MAX;
+        has_timed_out || is_stored_late || overtakes_backlog
             || is_repeated(earlier) && (may_miss || self.is_accepted_after_interruption(earlier.message))
             // The delivery may be that of the next connection, which has an order of its own.
             || is_repeated(later)

@@ -117,6 +117,19 @@ fn only_qos_0_overtakes_a_backlog_and_only_after_three_seconds() {
 }
 
 #[test]
+fn a_message_may_come_late_if_it_was_stored_three_seconds_late() {
+    let of = |ms| {
+        violations(&[
+            sent(7, &[A1, A2]),
+            vec![EventKind::Weather("a millisecond"); ms],
+            stored(false, &[A1]),
+            got(0, &[A2, A1]),
+        ])
+    };
+    assert_eq!([of(2_900), of(3_100)], [1, 0]);
+}
+
+#[test]
 fn only_a_message_that_was_lost_and_sent_again_may_come_late() {
     let after = |between: &[Events]| violations(&[sent(7, &[A1, A2]), between.concat(), got(0, &[A2, A1])]);
     assert_eq!(after(&[interrupted(7), sent(8, &[A1])]), 0);

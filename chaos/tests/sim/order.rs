@@ -8,6 +8,10 @@ use crate::promises::further_seeds;
 /// Sizes of the cluster, which the seeds take in turn. Their number is odd, so each meets both modes of replicas.
 const NODES: [u8; 5] = [1, 3, 3, 1, 5];
 
+/// Nodes and seeds that once broke the order under faults: retained QoS 0 passed a flight that waited for its commit; QoS 0 passed
+/// a backlog without a count; QoS 2 of a returning member passed an earlier message of its key.
+const REGRESSIONS: [(u8, u64); 3] = [(1, 34), (3, 72), (5, 2)];
+
 fn keeps_promises(scenario: Scenario) {
     for seed in further_seeds(NODES.len() as u64) {
         let nodes = NODES[seed as usize % NODES.len()];
@@ -18,6 +22,15 @@ fn keeps_promises(scenario: Scenario) {
             history.events.iter().any(|event| matches!(event.kind, EventKind::Delivered { .. })),
             "{summary}"
         );
+    }
+}
+
+#[test]
+fn seeds_that_once_broke_the_order_keep_it() {
+    for (nodes, seed) in REGRESSIONS {
+        let sim = Sim { scenario: Scenario::OrderFaults, ..Sim::new(seed, nodes) };
+        let violations = sim.run().violations;
+        assert!(violations.is_empty(), "{}\n{}", sim.rerun_command(), violations.join("\n"));
     }
 }
 
