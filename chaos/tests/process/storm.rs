@@ -66,7 +66,7 @@ fn a_storm_reveals_a_node_that_acknowledges_before_the_sync() {
     // With slow syncs a kill finds messages that wait for the next write.
     let faults = cluster.nodes()[0].faults().expect("it is a local process");
     faults.set_sync_micros(100_000).expect("the file can be written");
-    let outcome = run_storm(cluster, 3, &["kill"], 10);
+    let outcome = run_storm(cluster, 3, &["kill"], 25);
     assert!(outcome.violations("acked_is_delivered") > 0, "{}", outcome.summary());
     remove(outcome);
 }

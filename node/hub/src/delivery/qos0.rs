@@ -292,7 +292,7 @@ impl Qos0Exchange {
     }
 }
 
-fn count_dropped(shared: &SharedState, reason: Dropped, messages: u32) {
+pub(super) fn count_dropped(shared: &SharedState, reason: Dropped, messages: u32) {
     reason.add(messages);
     shared.totals().add_dropped(reason, messages.into());
 }

@@ -151,6 +151,14 @@ impl Subscription {
         &self.filter[self.filter_at..]
     }
 
+    /// Whether its filter matches a topic. Backlogs ask for each record, and most filters are a prefix with `#`.
+    #[inline]
+    pub(crate) fn matches(&self, topic: &str) -> bool {
+        let filter = self.plain();
+        filter.strip_suffix('#').is_some_and(|prefix| prefix.ends_with('/') && topic.starts_with(prefix))
+            || matches_filter(filter, topic)
+    }
+
     /// Whether it is a shared subscription.
     pub fn is_shared(&self) -> bool {
         self.filter_at > 0

@@ -8,7 +8,7 @@ use holdfast_node_access::AuthorizedDelivery;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::hash;
-use holdfast_node_base::topic::{Trie, is_same, matches_filter};
+use holdfast_node_base::topic::{Trie, is_same};
 use holdfast_node_channel::sys_topics::reads_sys_topics;
 use smallvec::SmallVec;
 
@@ -19,6 +19,11 @@ use crate::session::Subscription;
 
 /// Topics whose receivers are kept; a power of two.
 const CACHE_ENTRIES: usize = 1_024;
+
+/// Further entries for topics that take few bytes with their receivers, and those bytes.
+const SMALL_ENTRIES: usize = 8_192;
+const SMALL_BYTES: usize = 256;
+
 /// Marks the value of a shared subscription.
 const SHARE: u64 = 1 << 63;
 /// Subscriptions to one topic that are counted. More would take too long.
@@ -204,10 +209,13 @@ impl SubscriptionIndex {
     #[inline(never)]
     fn find_receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
         let version = self.trie.version();
-        let at = usize::try_from(hash(topic.as_bytes()) % CACHE_ENTRIES as u64).expect("below the size");
-        self.last = at;
-        if let Some(receivers) = self.cached(at, topic) {
-            return receivers;
+        let code = hash(topic.as_bytes()) as usize;
+        let [small, large] = [CACHE_ENTRIES + code % SMALL_ENTRIES, code % CACHE_ENTRIES];
+        for at in [small, large] {
+            if let Some(receivers) = self.cached(at, topic) {
+                self.last = at;
+                return receivers;
+            }
         }
         self.found.clear();
         self.trie.matches(topic, &mut self.found);
@@ -234,9 +242,11 @@ impl SubscriptionIndex {
         self.found.sort_unstable();
         let receivers: Rc<[Receiver]> = merge(&self.found, topic, conns).into();
         if self.cache.is_empty() {
-            self.cache.resize_with(CACHE_ENTRIES, || None);
+            self.cache.resize_with(CACHE_ENTRIES + SMALL_ENTRIES, || None);
         }
-        self.cache[at] = Some(Cached { topic: topic.into(), version, receivers: Rc::clone(&receivers) });
+        self.last = if topic.len() + size_of_val(&*receivers) <= SMALL_BYTES { small } else { large };
+        self.cache[self.last] =
+            Some(Cached { topic: topic.into(), version, receivers: Rc::clone(&receivers) });
         Matches { receivers, broadcast: None, version: self.version() }
     }
 }
@@ -280,7 +290,7 @@ fn merge(found: &[u64], topic: &str, conns: &mut Connections) -> Vec<Receiver> {
 
 /// A session as the receiver of a live message: what [`merge`] would give for it.
 pub(super) fn live_receiver(session: &Session, slot: u32, topic: &str) -> Option<Receiver> {
-    let mut matching = session.plain_subscriptions().filter(|one| matches_filter(one.plain(), topic));
+    let mut matching = session.plain_subscriptions().filter(|one| one.matches(topic));
     let mut receiver = Receiver::of(slot, matching.next()?, session.client.authorize(topic)?);
     matching.for_each(|subscription| receiver.merge(subscription));
     Some(receiver)
@@ -302,7 +312,7 @@ pub(super) fn receiver_in_slot(
     for subscription in session.plain_subscriptions() {
         let Some(starts) = &subscription.starts else { continue };
         let start = starts.get(position.partition.into()).unwrap_or(0);
-        if position.offset < start || !ignore_filters && !matches_filter(subscription.plain(), record.topic) {
+        if position.offset < start || !ignore_filters && !subscription.matches(record.topic) {
             continue;
         }
         match &mut receiver {

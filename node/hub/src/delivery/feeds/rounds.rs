@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use holdfast_log::NodeId;
 use holdfast_node_base::message::{Dependency, Path, PathMasks, Via};
+use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::{Event, Qos0Batch};
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::order::WillOrder;
 
 use super::PartitionFeeds;
+use crate::delivery::qos0::count_dropped;
 use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
@@ -89,15 +91,21 @@ pub(super) fn finish(
     let (shared, is_awaited) =
         (groups.leaders.shared(), feeds.round.iter().any(|one| !one.batch.order.paths.is_empty()));
     for RoundBatch { batch, worker } in std::mem::take(&mut feeds.round) {
-        if let Some(worker) = worker {
+        match worker {
+            Some(worker) => workers.qos0_routed(worker, batch.bytes.len()),
+            None => shared.remove_hub_bytes(batch.bytes.len()),
+        }
+        if proposals.is_none() && !batch.order.paths.is_empty() {
+            // The boot has ended, and without its dependencies the batch could overtake others.
+            count_dropped(shared, Dropped::Disconnected, batch.count);
+            continue;
+        }
+        if worker.is_some() {
             // Publishers pause while a worker has too many of these bytes, so none is dropped.
             for receiver in workers.numbers().filter(|receiver| shared.is_subscribed(*receiver)) {
                 shared.add_qos0_bytes(receiver, batch.bytes.len());
                 workers.send(receiver, Event::Qos0(batch.clone()));
             }
-            workers.qos0_routed(worker, batch.bytes.len());
-        } else {
-            shared.remove_hub_bytes(batch.bytes.len());
         }
         if batch.lead.is_local() {
             feeds.forward_to_interested(&batch, groups, peers);

@@ -8,7 +8,6 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::routing::Cover;
 use holdfast_node_base::routing::Partition;
-use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::ReadRequest;
 
 use super::holds::held_from;
@@ -92,9 +91,7 @@ impl BacklogReader for SessionReader<'_> {
         let (ignores_filters, session) =
             (Fault::IgnoreFilter.is_in(self.conns.env.settings.fault), self.session());
         session.reads(record)
-            && session
-                .plain_subscriptions()
-                .any(|one| ignores_filters || matches_filter(one.plain(), record.topic))
+            && session.plain_subscriptions().any(|one| ignores_filters || one.matches(record.topic))
     }
 
     #[inline]

@@ -89,8 +89,10 @@ impl Backlog {
     /// A function from a partition and the offset that the reader has come to, to what it has still to get there.
     pub(in crate::worker) fn unread(&self) -> impl FnMut(u16, u64) -> Unread {
         let mut loaded: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
-        for position in self.loaded.reorder.iter().filter_map(|(_, record)| record.position) {
-            loaded.entry(position.partition).or_default().push(position.offset);
+        let positions: Vec<_> =
+            self.loaded.reorder.iter().filter_map(|(_, record)| record.position).collect();
+        for run in positions.chunk_by(|one, other| one.partition == other.partition) {
+            loaded.entry(run[0].partition).or_default().extend(run.iter().map(|position| position.offset));
         }
         move |partition, next| {
             let mut unread = Unread::new(loaded.remove(&partition).unwrap_or_default(), next);
