@@ -79,11 +79,17 @@ impl SharedSubscription {
         record: &Record<'_>,
         bound: Option<&BoundSession>,
     ) -> Option<usize> {
-        let Some(buckets) = self.buckets.as_mut().filter(|_| bound.is_none()) else {
+        let Some(buckets) = &mut self.buckets else {
             return self.members.choose(bound);
         };
         let held =
             if Fault::MoveHeldBucket.is_in(env.settings.fault) { &BTreeMap::new() } else { &self.held };
+        if bound.is_some() {
+            return self
+                .members
+                .choose(bound)
+                .filter(|at| buckets.admit_bound(record, *at, &self.members, held));
+        }
         let Choice::Member(at) = buckets.choose(record, &self.members, held)? else { return None };
         self.members.get(at).has_room().then_some(at)
     }
@@ -165,7 +171,7 @@ impl SharedSubscription {
                 .as_ref()
                 .and_then(|buckets| buckets.message(position))
                 .map(|message| &message.entry);
-            let is_kept = kept.is_some();
+
             match kept.or_else(|| tails.entry(partition, offset)).cloned() {
                 Some(_) if self.buckets.is_some() && missing.contains_key(&partition) => {}
                 Some(entry) => {
@@ -176,7 +182,10 @@ impl SharedSubscription {
                 None => {}
             }
             // A later one that is bound to a session needs no room, and would pass this one.
-            if is_kept && self.free.contains_key(&position) {
+            if self.buckets.is_some()
+                && !missing.contains_key(&partition)
+                && self.free.contains_key(&position)
+            {
                 break;
             }
         }
@@ -221,6 +230,10 @@ impl SharedSubscription {
             let free: Vec<_> = free.map(|(position, to)| (*position, to.clone())).collect();
             for (position, to) in free {
                 self.assign_free_message(env, LogRecord { position, entry }, to.as_ref());
+                let is_absent = to.is_some() && !self.members.can_take(to.as_ref());
+                if self.buckets.is_some() && !is_absent && self.free.contains_key(&position) {
+                    return;
+                }
             }
         }
     }

@@ -33,7 +33,7 @@ struct Holder {
     client_id: Arc<str>,
     /// Its index in this version of the members.
     at: usize,
-    version: u64,
+    version: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Buckets {
         members: &Members,
         held: &BTreeMap<LogPosition, HeldBy>,
     ) -> Option<Choice> {
-        let (bucket, version) = (self.bucket(record), members.version());
+        let (bucket, version) = (self.bucket(record), Some(members.version()));
         let connected = |client_id: &str| members.position(|member| *member.session.client_id == *client_id);
         let former = match self.holders.get(&bucket) {
             Some(holder) if holder.version == version => return Some(Choice::Member(holder.at)),
@@ -97,11 +97,7 @@ impl Buckets {
         let at = former
             .filter(|_| self.strategy == SharedStrategy::Sticky)
             .or_else(|| members.highest(|client_id| hash(bucket, client_id)))?;
-        // A message of an earlier dispatcher may have any key.
-        let mut unfinished = held
-            .iter()
-            .filter(|(position, _)| self.assigned.get(position).is_none_or(|one| one.bucket == bucket));
-        if unfinished.any(|(_, by)| connected(&by.session.client_id).is_some_and(|other| other != at)) {
+        if self.is_held_elsewhere(bucket, at, members, held) {
             return Some(Choice::Moving(former.unwrap_or(at)));
         }
         self.holders.insert(
@@ -109,6 +105,39 @@ impl Buckets {
             Holder { client_id: Arc::clone(&members.get(at).session.client_id), at, version },
         );
         Some(Choice::Member(at))
+    }
+
+    /// Whether a message may go to the member at an index, to which it is bound, although its bucket may have moved on.
+    pub(super) fn admit_bound(
+        &mut self,
+        record: &Record<'_>,
+        at: usize,
+        members: &Members,
+        held: &BTreeMap<LogPosition, HeldBy>,
+    ) -> bool {
+        let bucket = self.bucket(record);
+        // The next message of the bucket has to look for this one.
+        self.holders.entry(bucket).and_modify(|holder| holder.version = None);
+        !self.is_held_elsewhere(bucket, at, members, held)
+    }
+
+    /// Whether a connected member other than that at an index may have an unfinished message of a bucket.
+    fn is_held_elsewhere(
+        &self,
+        bucket: u16,
+        at: usize,
+        members: &Members,
+        held: &BTreeMap<LogPosition, HeldBy>,
+    ) -> bool {
+        // A message of an earlier dispatcher may have any key.
+        let mut unfinished = held
+            .iter()
+            .filter(|(position, _)| self.assigned.get(position).is_none_or(|one| one.bucket == bucket));
+        unfinished.any(|(_, by)| {
+            members
+                .position(|member| member.session.client_id == by.session.client_id)
+                .is_some_and(|other| other != at)
+        })
     }
 
     /// Notes a message that its member has to acknowledge.
