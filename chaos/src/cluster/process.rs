@@ -47,6 +47,8 @@ pub(super) struct Process {
     environment: Vec<(String, PathBuf)>,
     faults: Option<NodeFaults>,
     state: Mutex<State>,
+    /// Held while the process stops. Its last answers must not count as those of the next start.
+    stopping: Mutex<()>,
 }
 
 /// `child` is set from a start until the process is stopped or its end is noticed.
@@ -81,7 +83,16 @@ impl Process {
         let mut arguments = words(&["start", "--http", &http, "--cluster", &cluster]);
         arguments.extend(["--data-dir".to_owned(), data.display().to_string()]);
         let state = Mutex::default();
-        Ok(Process { binary: binary.to_owned(), home, data, arguments, environment, faults, state })
+        Ok(Process {
+            binary: binary.to_owned(),
+            home,
+            data,
+            arguments,
+            environment,
+            faults,
+            state,
+            stopping: Mutex::default(),
+        })
     }
 
     pub(super) fn add_arguments(&mut self, words: &[String]) {
@@ -102,6 +113,7 @@ impl Process {
     }
 
     pub(super) fn start(&self) -> io::Result<()> {
+        let _stopped = self.stopping.lock();
         let mut state = self.state();
         if state.left_cluster {
             return Ok(());
@@ -138,7 +150,8 @@ impl Process {
     }
 
     pub(super) fn stop(&self, timeout: Duration) -> io::Result<()> {
-        // The lock is released while the caller waits for the process to end.
+        let _stopping = self.stopping.lock();
+        // The lock of the state is released while the caller waits for the process to end.
         let Some(mut child) = self.state().child.take() else { return Ok(()) };
         // Another fault may have started the process just now.
         let is_starting = lacks_sigterm_handler(&child);
