@@ -268,3 +268,14 @@ def test_the_death_of_a_leader_on_a_third_node_inverts_nothing(nodes, name):
     assert cluster["node_id"] in [partition["leader"] for partition in cluster["partitions"]]
     with ordered_load(nodes[-1], nodes[0], name):
         nodes[1].kill()
+
+
+def test_a_young_backlog_that_is_larger_than_the_memory_of_a_reader_keeps_its_order(tmp_path):
+    with running_nodes(tmp_path, 1) as [node]:
+        enter(node, "away", durable=True).subscribe("large/#", 1).send(GOODBYE).close()
+        devices = devices_on([node], "large")
+        for _ in range(50):
+            burst_together(devices, 800)
+        returned = prompt(enter(node, "away", durable=True))
+        assert_in_order([take(returned).payload for _ in range(total(devices))], devices)
+        assert timeouts(node) == 0

@@ -27,6 +27,8 @@ use crate::worker::tail::{TailRead, Tails};
 /// Bytes of the loaded records of one reader. Beyond them the oldest no longer waits.
 const LOADED_BYTES_MAX: usize = 16 << 20;
 
+/// Bytes of loaded records from which on a reader loads no more while the oldest of them waits for the hub.
+const READ_AHEAD_BYTES: usize = 256 << 10;
 /// Bytes of the pages of one reader, and of one page at least.
 const PAGES_BYTES: usize = 8 << 20;
 const PAGE_BYTES_MIN: usize = 16 << 10;
@@ -227,6 +229,9 @@ impl Backlog {
                 pass_at = loaded + self.loaded.reorder.publishers().max(PASS_RECORDS) as u64;
             }
             let Some(at) = oldest else { return self.finish(reader, merge) };
+            if self.loaded.bytes() > READ_AHEAD_BYTES && self.loaded.awaits_paths() {
+                return Stop::Blocked;
+            }
             if self.loaded.bytes() > LOADED_BYTES_MAX {
                 if !self.loaded.give_up_oldest() {
                     return Stop::Blocked;

@@ -188,6 +188,12 @@ impl Loaded {
         }
     }
 
+    /// Whether the oldest record waits for its paths, which no further record of the backlog can change.
+    pub(super) fn awaits_paths(&self) -> bool {
+        let oldest = self.reorder.iter().next().map(|(_, record)| &record.run.condition);
+        matches!(oldest, Some(Condition::Dependencies { wait, .. }) if !wait.is_over())
+    }
+
     /// Lets the oldest run count as complete. Returns false if all do already.
     pub(super) fn give_up_oldest(&mut self) -> bool {
         let oldest = self.reorder.iter().next().map_or(0, |(_, record)| record.run.number);
