@@ -155,6 +155,7 @@ impl<'a> Record<'a> {
     }
 
     /// Decodes the record at the start of `bytes`. Returns it and the remaining bytes; `None`: it is damaged.
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         Self::decode_after(bytes, "")
     }
@@ -238,16 +239,19 @@ pub fn low_epoch(epoch: u64) -> u32 {
     u32::try_from(epoch & 0xffff_ffff).expect("masked")
 }
 
+#[inline]
 fn take_u16(bytes: &[u8]) -> Option<(u16, &[u8])> {
     let (raw, rest) = bytes.split_first_chunk::<2>()?;
     Some((u16::from_le_bytes(*raw), rest))
 }
 
+#[inline]
 fn take_u32(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let (raw, rest) = bytes.split_first_chunk::<4>()?;
     Some((u32::from_le_bytes(*raw), rest))
 }
 
+#[inline]
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }

@@ -39,6 +39,12 @@ impl Order {
         self.0 != 0
     }
 
+    /// Counts the messages of its connection.
+    #[inline]
+    pub fn number(self) -> u64 {
+        self.0 >> 2
+    }
+
     /// The dependencies that count for the record.
     #[inline]
     pub fn awaits(self) -> Awaits {

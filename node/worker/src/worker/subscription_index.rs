@@ -96,7 +96,7 @@ impl Receiver {
             qos: options.qos,
             no_local: options.no_local,
             retain_as_published: options.retain_as_published,
-            ids: subscription.id.into_iter().collect(),
+            ids: subscription.id.map_or_else(Default::default, |id| std::iter::once(id).collect()),
             share: None,
             authorized: Some(authorized),
         }
@@ -298,6 +298,7 @@ pub(super) fn live_receiver(session: &Session, slot: u32, topic: &str) -> Option
 
 /// The session in `slot` as a receiver of a logged message, by its own filters and starts; `None`: no subscription matches, or
 /// its client may not read the topic.
+#[inline]
 pub(super) fn receiver_in_slot(
     conns: &mut Connections,
     slot: u32,

@@ -15,7 +15,7 @@ use holdfast_node_channel::ReadAnswer;
 
 use super::WAIT_MAX;
 use super::live::{LiveOrder, Source};
-use super::loaded::{Condition, Loaded};
+use super::loaded::{Condition, Loaded, index_of};
 use super::pages::Pages;
 use super::reader::{BacklogReader, Merge, Stop};
 use super::reorder::{Key, Ticket};
@@ -226,7 +226,7 @@ impl Backlog {
                 if !self.release(reader, merge) {
                     return Stop::Full;
                 }
-                pass_at = loaded + self.loaded.reorder.publishers().max(PASS_RECORDS) as u64;
+                pass_at = loaded + (4 * self.loaded.reorder.publishers()).max(PASS_RECORDS) as u64;
             }
             let Some(at) = oldest else { return self.finish(reader, merge) };
             if self.loaded.bytes() > READ_AHEAD_BYTES && self.loaded.awaits_paths() {
@@ -378,9 +378,7 @@ impl Backlog {
             }
             if let Some(position) = origin.position() {
                 let lags = reader.state().0;
-                let at = lags
-                    .binary_search_by_key(&position.partition, |lag| lag.partition)
-                    .expect("a lag with loaded records lasts");
+                let at = index_of(lags, position.partition).expect("a lag with loaded records lasts");
                 lags[at].loaded -= 1;
             }
             self.loaded.remove(ticket);

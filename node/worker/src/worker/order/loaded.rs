@@ -93,13 +93,18 @@ impl Passed {
     /// `lags` are sorted by partition.
     #[inline]
     fn is_complete(&self, run: &Run, lags: &[Lag]) -> bool {
+        matches!(&run.condition, Condition::Dependencies { unmet, .. } if unmet.get() == (self.generation, 0))
+            || self.check(run, lags)
+    }
+
+    fn check(&self, run: &Run, lags: &[Lag]) -> bool {
         let behind = |partition: u16| {
-            let lag = &lags[lags.binary_search_by_key(&partition, |lag| lag.partition).ok()?];
+            let lag = &lags[index_of(lags, partition)?];
             (!lag.is_overdue && lag.head != Head::End).then_some(lag)
         };
         match (&run.condition, &run.source) {
             _ if run.number <= self.given_up => true,
-            (Condition::Dependencies { unmet, .. }, _) if unmet.get() == (self.generation, 0) => true,
+
             (Condition::Dependencies { awaits, wait, unmet }, Source::Log(_, entry)) if wait.is_over() => {
                 let (all, (generation, left)) = (run.source.dependencies().0, unmet.get());
                 let mut rest =
@@ -125,6 +130,15 @@ impl Passed {
                     .is_none_or(|lag| lag.next >= tail.offset || lag.head == Head::Held && !was_held)
             }),
         }
+    }
+}
+
+/// The index of a partition among sorted lags. Mostly a reader lags in all partitions.
+#[inline]
+pub(super) fn index_of(lags: &[Lag], partition: u16) -> Option<usize> {
+    match lags.get(usize::from(partition)) {
+        Some(lag) if lag.partition == partition => Some(partition.into()),
+        _ => lags.binary_search_by_key(&partition, |lag| lag.partition).ok(),
     }
 }
 

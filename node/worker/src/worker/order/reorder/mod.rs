@@ -88,8 +88,8 @@ struct Queue {
     publisher: u64,
     records: VecDeque<(Rank, Ticket)>,
     highest: Rank,
-    /// Number of the records that are in order, and the lowest rank of the others. `None`: all are in order.
-    unsorted: Option<(usize, Rank)>,
+    /// Number of the records that are in order, and the lowest of the others. `None`: all are in order.
+    unsorted: Option<(usize, (Rank, Ticket))>,
     /// The last pass in which its first record could not leave.
     blocked_in: u64,
     is_in_chain: bool,
@@ -100,8 +100,8 @@ impl Queue {
     fn push(&mut self, rank: Rank, ticket: Ticket) {
         let rank = if rank.epoch == 0 { self.highest } else { rank };
         if rank < self.highest {
-            let (_, lowest) = self.unsorted.get_or_insert((self.records.len(), rank));
-            *lowest = rank.min(*lowest);
+            let (_, lowest) = self.unsorted.get_or_insert((self.records.len(), (rank, ticket)));
+            *lowest = (rank, ticket).min(*lowest);
         } else {
             self.highest = rank;
         }
@@ -109,14 +109,47 @@ impl Queue {
     }
 
     #[inline]
-    fn first(&mut self) -> Option<Ticket> {
-        if let Some((sorted, lowest)) = self.unsorted.take() {
-            let all = self.records.make_contiguous();
-            let from = all[..sorted].partition_point(|(rank, _)| *rank <= lowest);
+    fn first(&self) -> Option<Ticket> {
+        let front = *self.records.front()?;
+        Some(self.unsorted.map_or(front, |(_, lowest)| lowest.min(front)).1)
+    }
+
+    /// Sorts only now, because more records come while a queue is blocked.
+    #[inline]
+    fn remove(&mut self, ticket: Ticket) {
+        if let Some((sorted, (lowest, _))) = self.unsorted {
+            self.sort(sorted, lowest);
+        }
+        if self.records.pop_front_if(|(_, first)| *first == ticket).is_none() {
+            self.records.retain(|(_, other)| *other != ticket);
+        }
+    }
+
+    #[inline(never)]
+    fn sort(&mut self, sorted: usize, lowest: Rank) {
+        self.unsorted = None;
+        let all = self.records.make_contiguous();
+        let from = all[..sorted].partition_point(|(rank, _)| *rank <= lowest);
+        if !place_by_number(&mut all[from..], lowest, self.highest) {
             all[from..].sort_by_key(|(rank, _)| *rank);
         }
-        self.records.front().map(|(_, ticket)| *ticket)
     }
+}
+
+/// Sorts records without comparing them, if they are of one connection and their numbers are distinct and dense.
+fn place_by_number(records: &mut [(Rank, Ticket)], lowest: Rank, highest: Rank) -> bool {
+    let distance = |rank: Rank| rank.order.number().wrapping_sub(lowest.order.number()) as usize;
+    if records.len() < 32 || lowest.epoch != highest.epoch || distance(highest) > 4 * records.len() {
+        return false;
+    }
+    let mut places = vec![(lowest, NONE); distance(highest) + 1];
+    if records.iter().any(|record| std::mem::replace(&mut places[distance(record.0)], *record).1 != NONE) {
+        return false;
+    }
+    for (record, placed) in records.iter_mut().zip(places.into_iter().filter(|(_, ticket)| *ticket != NONE)) {
+        *record = placed;
+    }
+    true
 }
 
 impl<T> Default for Reorder<T> {
@@ -193,7 +226,7 @@ impl<T> Reorder<T> {
     pub(super) fn has_earlier(&self, key: &Key) -> bool {
         let Some(queue) = self.queue_of.get(&key.publisher).map(|at| &self.queues[*at]) else { return false };
         queue.records.front().is_some_and(|(rank, _)| *rank < key.rank)
-            || queue.unsorted.is_some_and(|(_, lowest)| lowest < key.rank)
+            || queue.unsorted.is_some_and(|(_, (lowest, _))| lowest < key.rank)
     }
 
     /// Whether a complete record may have to wait. Otherwise it need not be pushed.
@@ -208,13 +241,23 @@ impl<T> Reorder<T> {
     #[inline]
     pub(super) fn push(&mut self, key: Key, value: T) -> Ticket {
         let ticket = self.tickets().end;
-        let queue = *self.queue_of.entry(key.publisher).or_insert_with(|| {
-            self.turns.push_back(self.queues.vacant_key());
-            self.queues.insert(Queue { publisher: key.publisher, ..Queue::default() })
-        });
+        let queue = match self
+            .places
+            .back()
+            .filter(|last| last.key.publisher == key.publisher && last.value.is_some())
+        {
+            Some(last) => last.queue,
+            None => *self.queue_of.entry(key.publisher).or_insert_with(|| {
+                self.turns.push_back(self.queues.vacant_key());
+                self.queues.insert(Queue { publisher: key.publisher, ..Queue::default() })
+            }),
+        };
         self.queues[queue].push(key.rank, ticket);
-        let previous =
-            key.is_stored.then(|| self.last_of_topic.insert(key.topic, ticket)).flatten().unwrap_or(NONE);
+        let previous = if key.is_stored {
+            std::mem::replace(self.last_of_topic.entry(key.topic).or_insert(NONE), ticket)
+        } else {
+            NONE
+        };
         self.places.push_back(Place { key, queue, previous, value: Some(value) });
         ticket
     }
@@ -320,7 +363,7 @@ impl<T> Reorder<T> {
             .map(|(queue, _)| *queue)
             .take_while(|queue| *queue != start)
             .chain([start]);
-        cycle.map(|queue| self.queues[queue].records[0].1).find(may_pass).unwrap_or_else(|| {
+        cycle.filter_map(|queue| self.queues[queue].first()).find(may_pass).unwrap_or_else(|| {
             // The oldest record of the topic passes its publisher's others, but not its QoS 0 to the same topic.
             let oldest = earlier(last).last().unwrap_or(last);
             let Place { key, queue, .. } = self.known(oldest);
@@ -340,11 +383,7 @@ impl<T> Reorder<T> {
         place.previous = previous;
         let (value, queue) =
             (place.value.take().expect("a record leaves once"), &mut self.queues[place.queue]);
-        if queue.first() == Some(ticket) {
-            queue.records.pop_front();
-        } else {
-            queue.records.retain(|(_, other)| *other != ticket);
-        }
+        queue.remove(ticket);
         while self.places.pop_front_if(|place| place.value.is_none()).is_some() {
             self.first += 1;
         }

@@ -80,3 +80,21 @@ fn every_arrival_of_three_publishers_on_two_topics_leaves_whole_and_in_order() {
         assert_eq!(only(&left, 'Y'), only(&arrival, 'Y'));
     }
 }
+
+#[test]
+fn a_queue_sorts_dense_sparse_and_repeated_numbers_alike() {
+    for (step, modulus) in [(1, 101), (3, 101), (1_000, 101), (1, 50)] {
+        let rank = |ticket: u64| Rank {
+            epoch: 1,
+            order: Order::new(1 + ticket * 37 % modulus * step, Awaits::Nothing),
+        };
+        let (mut queue, mut expected) =
+            (Queue::default(), Vec::from_iter((1..100).map(|ticket| (rank(ticket), ticket))));
+        expected.iter().for_each(|(rank, ticket)| queue.push(*rank, *ticket));
+        expected.sort_unstable();
+        for (_, ticket) in expected {
+            assert_eq!(queue.first(), Some(ticket));
+            queue.remove(ticket);
+        }
+    }
+}
