@@ -116,6 +116,12 @@ groups:
         annotations:
           summary: "the integration {{ $labels.integration }} cannot deliver"
           description: "Its messages wait in the log. `holdfast integration status` gives the reason."
+      - alert: HoldfastConsumerGroupLost
+        expr: sum by (group, view) (rate(holdfast_kafka_group_lost_total[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "the Kafka consumer group {{ $labels.group }} loses messages of the view {{ $labels.view }}"
+          description: "It is beyond backlog_max or backlog_age of the view. `holdfast group show` gives its lag."
       - alert: HoldfastIntegrationUndelivered
         expr: sum by (integration, result) (rate(holdfast_integration_messages_total{result=~"dead_letter|lost"}[5m])) > 0
         labels: {severity: warning}

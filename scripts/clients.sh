@@ -12,7 +12,7 @@ fi
 # `clients.sh console NAME` runs a program of node/tests/console, and `clients.sh bench NAME` one of node/tests/bench.
 if [ "${1:-}" = console ] || [ "${1:-}" = bench ]; then
     program=$root/node/tests/$1/$2.py && shift 2
-    PYTHONPATH="$PYTHONPATH:$root/node/tests/clients" exec python3 "$program" "$@"
+    PYTHONPATH="$PYTHONPATH:$root/node/tests/clients:$root/node/tests/interop" exec python3 "$program" "$@"
 fi
 cd "$root/node/tests/clients"
 exec python3 -m pytest -p no:cacheprovider "$@"

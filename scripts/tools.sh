@@ -14,7 +14,7 @@
 #                             of node/tests/interop
 #                             and for the console Chromium, Playwright, axe-core and nginx; Schemathesis
 #   scripts/tools.sh fonts    the fonts of the pictures of the console
-#   scripts/tools.sh kafka    the Kafka server Tansu and the client librdkafka, into .tools; a part of `test`
+#   scripts/tools.sh kafka    the Kafka server Tansu and Kafka clients, into .tools; a part of `test`
 #   scripts/tools.sh databases   PostgreSQL, InfluxDB and ClickHouse; a part of `test`
 #   scripts/tools.sh release  dpkg-dev, which knows the packages of libraries
 #   scripts/tools.sh containers   what scripts/release-test.sh needs: iproute2, and the types of Kubernetes into .tools/kubernetes
@@ -266,10 +266,16 @@ need_python_packages() {
     cp "$requirements" "$tools/python/requirements.txt"
 }
 
-# The targets of the Kafka integration. openssl makes the certificates of targets.
+# The targets of the Kafka integration, and the clients of the listener. openssl makes the certificates of targets.
 need_kafka() {
     have openssl || if can_apt; then apt_install openssl; else refuse openssl; fi
-    for name in librdkafka tansu; do
+    have kcat || if can_apt; then apt_install kcat; else refuse kcat; fi
+    [ -d "$tools/kafkajs/node_modules/kafkajs" ] ||
+        npm_or_get_it install --no-audit --no-fund --ignore-scripts --prefix "$tools/kafkajs" kafkajs@2.2.4 >"$tools/npm.log" 2>&1 || {
+        say "npm could not install KafkaJS (details in .tools/npm.log)"
+        exit 1
+    }
+    for name in librdkafka tansu consumers; do
         need_requirements "$name" "$root/node/tests/clients/requirements-$name.txt"
     done
 }

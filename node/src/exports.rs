@@ -57,7 +57,7 @@ pub mod log_reader {
 
 /// Authentication of clients: the providers that are asked for one client, and the threads that verify secrets.
 pub mod authentication {
-    pub use holdfast_node_worker::authentication::{
+    pub use holdfast_node_authentication::{
         Attempt, AttemptStep, Login, PasswordPool, Recalled, ServiceClient, ServiceThread, Verifiers,
     };
 }
@@ -450,4 +450,10 @@ pub mod topic {
         FilterRange, RoutingRuleError, RoutingRules, Trie, covers, is_filter, is_same, is_wildcard,
         matches_filter, overlaps,
     };
+}
+
+/// The Kafka service, for simulations.
+#[doc(hidden)]
+pub mod kafka {
+    pub use holdfast_node_kafka::{Service, ServiceConfig};
 }

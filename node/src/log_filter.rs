@@ -7,7 +7,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("admin::login", "admin::accounts::login"),
     ("admin::requester", "admin::auth::requester"),
     ("admin", "admin"),
-    ("authentication", "worker::authentication"),
+    ("authentication", "authentication"),
     ("driver", "worker::driver"),
     ("hub::access_control", "hub::access::control"),
     ("hub::barriers", "hub::delivery::barriers"),

@@ -114,6 +114,8 @@ fn log_ready(node: &Node, config: &Config) {
         mqtts = addresses(ListenerKind::Mqtts),
         ws = addresses(ListenerKind::Ws),
         wss = addresses(ListenerKind::Wss),
+        kafka = addresses(ListenerKind::Kafka),
+        kafkas = addresses(ListenerKind::Kafkas),
         socket = (!sockets.is_empty()).then(|| sockets.join(",")),
         http = %node.http(),
         cluster = %node.cluster(),

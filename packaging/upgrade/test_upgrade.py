@@ -8,6 +8,7 @@ import time
 import urllib.error
 import urllib.request
 
+import broker
 import pytest
 from client import Client
 from cluster import Cluster
@@ -139,5 +140,24 @@ def test_a_rolling_upgrade_and_a_way_back_lose_nothing(tmp_path, count):
         while missing:
             missing.discard(int(diver.payload()))
         diver.disconnect()
+    finally:
+        cluster.stop()
+
+
+def test_kafka_views_and_rights_wait_for_the_last_old_node(tmp_path):
+    changes = {"kafka/views/kelp": {"topics": ["kelp/#"]}, "access/roles/lag": {"kafka_groups": "read"}}
+    os.environ["HOLDFAST_BIN"] = OLD
+    cluster = Cluster(tmp_path, 3)
+    try:
+        cluster.start()
+        *others, last = cluster.nodes
+        for node in others:
+            restart(node, NEW)
+            for path, body in changes.items():
+                status, answer = broker.call(node, "PUT", path, body)
+                assert status == 409 and answer["code"] == "feature_level", (path, answer)
+        restart(last, NEW)
+        for path, body in changes.items():
+            broker.until(lambda: broker.call(last, "PUT", path, body), lambda found: found[0] == 204, PATIENCE)
     finally:
         cluster.stop()

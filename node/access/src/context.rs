@@ -14,6 +14,7 @@ use crate::ordered::{OrderedRules, PacketFlags};
 use crate::policy::Policy;
 use crate::principal::{Principal, Proof, Rights};
 use crate::role::{Role, Rule, Verdict, decide, decide_filter};
+use crate::stored::ANONYMOUS_ROLE;
 use crate::stored_role::ClientRoles;
 use crate::subject;
 use crate::template::UnusableName;
@@ -293,6 +294,22 @@ impl SecurityContext {
             ClientRules::Roles(roles) => roles.quotas(),
             ClientRules::None | ClientRules::File { .. } => Default::default(),
         }
+    }
+
+    /// Whether the client may describe the consumer groups of others.
+    #[doc(hidden)]
+    pub fn reads_kafka_groups(&self) -> bool {
+        matches!(&self.rules, ClientRules::Roles(roles) if roles.reads_kafka_groups())
+    }
+
+    /// Whether the client has a role that exists.
+    #[doc(hidden)]
+    pub fn has_role(&self, name: &str) -> bool {
+        self.policy.has_role(name)
+            && match &self.principal.rights {
+                Rights::Roles(roles) | Rights::Own { roles, .. } => roles.iter().any(|role| **role == *name),
+                Rights::File => name == ANONYMOUS_ROLE && matches!(self.rules, ClientRules::Roles(_)),
+            }
     }
 
     /// Who the client is.

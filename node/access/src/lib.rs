@@ -66,7 +66,7 @@ pub use provider::{
 pub use provider::{Database, DatabaseUrl};
 pub use quotas::{Quotas, subscription_bytes};
 pub use role::{Role, Rule, Verdict};
-pub use role_document::{Partial, PatternsDocument, RoleDocument, RoleFault, RuleDocument};
+pub use role_document::{KafkaGroups, Partial, PatternsDocument, RoleDocument, RoleFault, RuleDocument};
 pub use stored::{ANONYMOUS_ROLE, Stored};
 pub use stored_role::StoredRole;
 pub use subject::{Subject, SubjectUser};

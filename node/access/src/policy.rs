@@ -197,6 +197,12 @@ impl Policy {
         self.files.users.is_some() || self.stored.authenticates() || self.has_listener_rules()
     }
 
+    /// Whether there are users, or rules for anonymous clients.
+    #[doc(hidden)]
+    pub fn controls_access(&self) -> bool {
+        self.has_users() || !self.files.is_open() || self.has_role(ANONYMOUS_ROLE)
+    }
+
     /// Whether some stored credentials may need no password.
     #[doc(hidden)]
     pub fn has_passwordless(&self) -> bool {

@@ -41,6 +41,17 @@ pub struct RoleDocument {
     /// Rules of which the first that matches decides. Imports write them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_match: Vec<FirstMatchRule>,
+    /// `read`: its users may describe all Kafka consumer groups, as lag tools do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka_groups: Option<KafkaGroups>,
+}
+
+/// The right to the consumer groups of other users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum KafkaGroups {
+    /// Their members and offsets can be read.
+    Read,
 }
 
 /// A rule: either `allow` or `deny` is there.

@@ -35,6 +35,7 @@ pub struct StoredRole {
     pub(crate) first_match: Vec<Arc<PreparedRule>>,
     pub(crate) mount_point: Option<MountPoint>,
     quotas: Quotas,
+    reads_kafka_groups: bool,
     grants_parts: bool,
     limits: ClientLimits,
     /// The JSON document, if a provider has given the rules to one client.
@@ -84,6 +85,7 @@ impl StoredRole {
             other_readings,
             is_ambiguous,
             quotas: document.quotas,
+            reads_kafka_groups: document.kafka_groups.is_some(),
             grants_parts,
             limits,
             mount_point: document
@@ -222,6 +224,10 @@ impl ClientRoles {
 
     pub(crate) fn quotas(&self) -> Quotas {
         self.roles.iter().fold(Quotas::default(), |all, role| all.and(role.quotas))
+    }
+
+    pub(crate) fn reads_kafka_groups(&self) -> bool {
+        self.roles.iter().any(|role| role.reads_kafka_groups)
     }
 
     /// Whether patterns allow the topics of a filter.

@@ -29,6 +29,7 @@ pub(crate) fn routes(api: Arc<ApiState>) -> Routes {
     clients::add(&mut routes);
     cluster::add(&mut routes);
     integrations::add(&mut routes);
+    crate::kafka::add(&mut routes);
     messages::add(&mut routes);
     routes
 }

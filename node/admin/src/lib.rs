@@ -24,6 +24,7 @@ mod api;
 mod node_answers;
 mod sampler;
 mod cluster;
+mod kafka;
 mod integrations;
 mod clients;
 mod messages;

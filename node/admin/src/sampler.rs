@@ -73,6 +73,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
         if has_ended {
             tokio::spawn(sample_shares(Arc::clone(api), sample.cluster.node_id));
             tokio::spawn(sample_integrations(Arc::clone(api), sample.cluster.node_id));
+            tokio::spawn(crate::kafka::sample_groups(Arc::clone(api)));
             tokio::spawn(sample_clients(Arc::clone(api), Arc::clone(&sample)));
         }
         has_ended || sample.is_serving && !before.is_serving

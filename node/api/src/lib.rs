@@ -1,5 +1,6 @@
 //! Answers and rights of the admin API. Its server and the command line share them.
 
+pub mod kafka;
 pub mod rights;
 pub mod secret;
 pub mod page;

@@ -91,11 +91,21 @@ pub enum Fault {
     WillWithoutDependencies,
     /// A key moves to another member while the former one has unacknowledged messages of it.
     MoveHeldBucket,
+    /// A replica that is behind tells a Kafka consumer that its offset is out of range.
+    OutOfRangeAtFollower,
+    /// The marker of a fetch passes a record that was not examined.
+    MarkerTooFar,
+    /// A consumer group takes the commit of an earlier generation.
+    CommitOfOldGeneration,
+    /// The floor of a consumer group passes its first unread record.
+    NeededPassesRecord,
+    /// Retention ignores consumer groups.
+    FloorIgnoresGroup,
 }
 
 impl Fault {
     /// All faults with their names.
-    pub const ALL: [(&str, Fault); 43] = [
+    pub const ALL: [(&str, Fault); 48] = [
         ("ack-before-sync", Fault::AckBeforeSync),
         ("never-sync", Fault::NeverSync),
         ("forget-cursor", Fault::ForgetCursor),
@@ -139,6 +149,11 @@ impl Fault {
         ("qos0-unnumbered", Fault::Qos0Unnumbered),
         ("will-without-dependencies", Fault::WillWithoutDependencies),
         ("move-held-bucket", Fault::MoveHeldBucket),
+        ("out-of-range-at-follower", Fault::OutOfRangeAtFollower),
+        ("marker-too-far", Fault::MarkerTooFar),
+        ("commit-of-old-generation", Fault::CommitOfOldGeneration),
+        ("needed-passes-record", Fault::NeededPassesRecord),
+        ("floor-ignores-group", Fault::FloorIgnoresGroup),
     ];
 
     /// The fault with this name.

@@ -235,6 +235,9 @@ pub enum Event {
     Feed(FeedRequest),
     /// A new connection for this worker.
     Accepted(Accepted),
+    /// For the Kafka thread only.
+    #[doc(hidden)]
+    Kafka(Box<crate::kafka::KafkaEvent>),
     /// Request of the admin API for subscriptions that only the worker knows, because their sessions are not in the
     /// log.
     Subscriptions(Box<ReadSubscriptions>),
@@ -328,4 +331,10 @@ pub struct ReadAnswer {
     pub truncated: u64,
     /// Of a read by offsets: those that no longer exist, because they are truncated or no replica can read them.
     pub missing: Vec<u64>,
+}
+
+impl From<crate::kafka::KafkaEvent> for Event {
+    fn from(event: crate::kafka::KafkaEvent) -> Self {
+        Self::Kafka(Box::new(event))
+    }
 }

@@ -18,6 +18,8 @@ pub enum FetchKind {
     Records = 0,
     /// The history reader.
     History = 1,
+    /// The Kafka thread: records of a view.
+    Kafka = 2,
 }
 
 /// A question for any replica of a partition.

@@ -151,6 +151,9 @@ pub enum Request {
     FindRetained(ReplyTo, Vec<String>),
     /// A worker has closed its clients, because the lease of this boot epoch had ended by its clock.
     LeaseEnded(u64),
+    /// A request of the Kafka thread.
+    #[doc(hidden)]
+    Kafka(Box<crate::kafka::KafkaRequest>),
     /// Syncs the log, then ends the hub.
     Stop,
 }
@@ -174,7 +177,7 @@ impl Request {
                 false
             }
             // The hub checks each of these messages by itself.
-            Self::ShareMessage { .. } | Self::MembersReported(_) | Self::Fetch(_) => false,
+            Self::ShareMessage { .. } | Self::MembersReported(_) | Self::Fetch(_) | Self::Kafka(_) => false,
             Self::Publish(_)
             | Self::FindCredentials { .. }
             | Self::OwnedRetained { .. }

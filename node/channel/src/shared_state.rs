@@ -116,6 +116,9 @@ pub struct SharedState {
     /// Whether records may have numbers: feature level 11.
     #[doc(hidden)]
     pub allows_order: AtomicBool,
+    /// Whether a Kafka consumer waits for records. The hub clears it when it says that there are some.
+    #[doc(hidden)]
+    pub kafka_waits: AtomicBool,
     /// QoS 0 messages that wait behind full output buffers.
     #[doc(hidden)]
     pub queued_qos0: ByteCount,
@@ -163,6 +166,7 @@ impl SharedState {
             retained_usages: RetainedUsages::default(),
             allows_level_7: AtomicBool::new(false),
             allows_order: AtomicBool::new(false),
+            kafka_waits: AtomicBool::new(false),
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),
             large_waiting: ByteCount::default(),

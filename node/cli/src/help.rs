@@ -4,10 +4,11 @@ use std::fmt::Write;
 
 use clap::Command;
 
-const GROUPS: [(&str, &str); 7] = [
+const GROUPS: [(&str, &str); 8] = [
     ("Run and watch", "start check-config status ready events rates"),
     ("Messages", "publish subscribe messages retained topics trace integration"),
     ("Clients", "clients client subscriptions shared refusals"),
+    ("Kafka consumers", "view group"),
     ("Access of clients", "user role block provider cert-rule limits access passwd cert"),
     ("Administrators", "admin token audit"),
     ("Nodes and data", "hand-over drain maintenance replace remove moves backup recover convert import"),
@@ -45,6 +46,15 @@ const EXAMPLES: &[&str] = &[
     "subscriptions --topic plant/7/order",
     "shared list",
     "shared reset '$share/erp/plant/#' 1h",
+    "view list",
+    "view set sensors sensors.toml",
+    "view show sensors",
+    "view remove sensors",
+    "group list",
+    "group show billing",
+    "group reset billing 1h",
+    "group release billing",
+    "group remove billing",
     "integration list",
     "integration set orders orders.toml",
     "integration show orders",

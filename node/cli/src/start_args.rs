@@ -32,6 +32,15 @@ pub struct StartArgs {
     /// MQTT over secure WebSocket [default: off]
     #[arg(long, value_name = "ADDR,...")]
     pub wss: Option<String>,
+    /// Kafka consumers [default: off]
+    #[arg(long, value_name = "ADDR,...")]
+    pub kafka: Option<String>,
+    /// Kafka consumers over TLS [default: off]
+    #[arg(long, value_name = "ADDR,...")]
+    pub kafkas: Option<String>,
+    /// Where Kafka consumers reach this node [default: the address of the listener]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub kafka_advertise: Option<String>,
     /// Certificate files for TLS, in PEM format [default: none]
     #[arg(long, value_name = "FILE,...")]
     pub tls_cert: Option<String>,
@@ -69,6 +78,9 @@ impl StartArgs {
             ("--mqtts", &self.mqtts),
             ("--ws", &self.ws),
             ("--wss", &self.wss),
+            ("--kafka", &self.kafka),
+            ("--kafkas", &self.kafkas),
+            ("--kafka-advertise", &self.kafka_advertise),
             ("--tls-cert", &self.tls_cert),
             ("--tls-key", &self.tls_key),
             ("--http", &self.http),

@@ -99,7 +99,7 @@ const fn millis(min: u64, max: u64) -> Kind {
     Kind::Time { min: Duration::from_millis(min), max: Duration::from_millis(max) }
 }
 
-/// All settings, in the order of docs/configuration.md; then those of docs/administrators.md.
+/// All settings, in the order of docs/configuration.md; then those of docs/administrators.md and docs/kafka.md.
 pub const KEYS: &[Key] = &[
     flag("node_id", "--node-id", count(1, u32::MAX as u64), ""),
     flag("data_dir", "--data-dir", Kind::Text, "holdfast-data"),
@@ -112,7 +112,7 @@ pub const KEYS: &[Key] = &[
     flag("tls.cert", "--tls-cert", Kind::List, ""),
     flag("tls.key", "--tls-key", Kind::List, ""),
     key("tls.ca", Kind::Text, ""),
-    key("listener.*.kind", Kind::Choice(&["mqtt", "mqtts", "ws", "wss"]), ""),
+    key("listener.*.kind", Kind::Choice(&["mqtt", "mqtts", "ws", "wss", "kafka", "kafkas"]), ""),
     key("listener.*.address", Kind::Address, ""),
     key("listener.*.socket", Kind::Text, ""),
     key("listener.*.path", Kind::Text, ""),
@@ -241,4 +241,8 @@ pub const KEYS: &[Key] = &[
     key("oidc.operator_groups", Kind::List, ""),
     key("oidc.viewer_groups", Kind::List, ""),
     key("oidc.payloads_groups", Kind::List, ""),
+    flag("listeners.kafka", "--kafka", Kind::Addresses, ""),
+    flag("listeners.kafkas", "--kafkas", Kind::Addresses, ""),
+    flag("listeners.kafka_advertise", "--kafka-advertise", Kind::Text, ""),
+    key("listener.*.advertise", Kind::Text, ""),
 ];

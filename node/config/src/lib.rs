@@ -183,6 +183,8 @@ pub struct Listener {
     pub has_origins: bool,
     /// Maximum number of connected clients; `None`: no limit for this listener.
     pub connections_max: Option<usize>,
+    /// The host that a Kafka listener names to its clients, and the port if it is another one.
+    pub advertise: Option<(String, Option<u16>)>,
 }
 
 /// `listener.NAME.kind`.
@@ -196,6 +198,10 @@ pub enum ListenerKind {
     Ws,
     /// MQTT over WebSocket over TLS.
     Wss,
+    /// The Kafka protocol, for consumers.
+    Kafka,
+    /// The same over TLS.
+    Kafkas,
 }
 
 /// Certificates of a listener: files in PEM or DER.

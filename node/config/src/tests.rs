@@ -411,6 +411,7 @@ fn the_manual_has_every_key_with_its_default_and_range() {
                 .lines()
                 .filter(|line| line.starts_with("| `oidc.")),
         )
+        .chain(include_str!("../../../docs/kafka.md").lines().filter(|line| line.starts_with("| `listener")))
         .filter_map(row)
         .collect();
     for (key, row) in KEYS.iter().zip(&rows) {

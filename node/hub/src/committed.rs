@@ -16,6 +16,7 @@ use holdfast_node_state::session::op::{Kind, OutboxDone, SubscriptionOutcome};
 use crate::groups::error::HubError;
 use crate::groups::state_machines::Applied;
 use crate::groups::table::group_kind;
+use crate::kafka;
 use crate::membership::members::last_serving_member_refusal;
 use crate::peers::peer_message::{ChangeConfirmed, ConfirmChange, PeerMessageKind};
 use crate::proposals::confirmations::{ChangeAnswer, Confirmed};
@@ -42,6 +43,7 @@ impl Hub {
         match applied {
             Applied::Records(partition) => {
                 self.feeds.entry_applied(partition, entry, &mut self.workers);
+                kafka::wake_fetches(self.groups.leaders.shared(), &self.workers);
                 self.maintenance.space.written(entry.payload.len());
                 if let (Some(OnCommit::Publishes(runs)), Some(serving)) = (tag, &mut self.serving) {
                     serving.proposals.settle(partition, runs, &mut self.workers);
@@ -227,6 +229,9 @@ impl Hub {
                 crate::storage::log_bounds::hold_replays(self, &replays, move |hub| {
                     hub.workers.reply(to, Ok(outcome))
                 });
+            }
+            (OnApplied::ConsumerGroups(reply), Outcome::Done) => {
+                kafka::answer_write(self.groups.machines.sessions_of(group), op, reply)
             }
             (OnApplied::Reply(to), outcome) => self.workers.reply(to, Ok(outcome)),
             (OnApplied::ShareFlush { worker, tag }, _) => {

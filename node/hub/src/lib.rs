@@ -12,6 +12,7 @@ mod requests;
 mod committed;
 mod query_kinds;
 mod queries;
+mod kafka;
 mod storage;
 mod access;
 mod integrations;
@@ -261,6 +262,7 @@ impl Hub {
         self.finish_reads();
         watermarks::advance(self);
         integrations::advance(self);
+        self.node_questions.kafka.send_topology(start, &self.groups, &self.peers, &self.workers);
         self.confirm_access_changes();
         takeover_driver::flush(self);
         if let Some(serving) = &mut self.serving {

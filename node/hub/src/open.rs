@@ -150,6 +150,18 @@ impl OpenedHub {
             shared: Arc::clone(&self.shared),
         }
     }
+
+    /// Connects the Kafka thread, which gets its events in this mailbox. Returns its number among the workers.
+    #[doc(hidden)]
+    pub fn connect_kafka(&mut self, inbox: Arc<Mailbox<Event>>) -> u32 {
+        let Hub { workers, access, groups, node_questions, .. } = &mut self.hub;
+        // A single node has had turns already, whose topology nobody got.
+        node_questions.kafka = Default::default();
+        inbox.send_one(Event::Boot(self.boot));
+        workers.kafka = Some(inbox);
+        access.add_kafka(groups.meta(), workers);
+        workers.numbers().end
+    }
 }
 
 /// Opens a hub and applies all entries that are known to be committed. On a single node every group then has a

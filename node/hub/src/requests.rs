@@ -4,6 +4,7 @@ use holdfast_cluster::founding::{JoinAnswer, JoinOutcome, JoinRequest};
 use holdfast_cluster::link::{Frame, Incoming, Proposed};
 use holdfast_log::{GroupId, Message, NodeId};
 use holdfast_node_base::metrics::Direction;
+use holdfast_node_channel::kafka::{KafkaEvent, KafkaRequest};
 use holdfast_node_channel::query::backup::BackupQuery;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::{NodeAction, NodeRefusal, NodeReply, PublishedMessage, Query};
@@ -102,6 +103,7 @@ impl Hub {
             Request::Released(released) => takeover::released(self, *released),
             Request::InputDrained { by, open } => takeover::input_drained(self, by, open),
             Request::Query(query) => self.answer_query(query)?,
+            Request::Kafka(request) => self.relay_kafka(*request),
             Request::AccessFiles(files) => {
                 self.access.files_changed(files, self.groups.meta(), &mut self.workers);
             }
@@ -123,6 +125,11 @@ impl Hub {
             Request::Stop => self.stop = StopPhase::Stopping,
         }
         Ok(())
+    }
+
+    fn relay_kafka(&mut self, request: KafkaRequest) {
+        let now = self.clock.monotonic();
+        self.node_questions.kafka.handle(request, self.serving.as_mut(), &mut self.peers, now);
     }
 
     fn propose_for_session(&mut self, from: ReplyTo, group: GroupId, op: Kind) {
@@ -198,6 +205,7 @@ impl Hub {
             }
             Query::ChangeSubscription(request) => subscription_changes::begin(self, request),
             Query::Publish { message, reply } => self.publish_for_operator(message, reply),
+            Query::Kafka(query) => self.workers.send_to_kafka(KafkaEvent::Query(query)),
             Query::Integration(query) => crate::integrations::answer(self, query),
             Query::ResetShare { share, next, reply } => lookups::reset_share(self, share, next, reply),
             Query::Publishers { hashes, reply } => lookups::publishers(self, hashes, reply),
@@ -388,6 +396,7 @@ impl Hub {
                 self.access.quotas.receive_grant(&grant, &self.groups, &mut self.peers, now);
             }
             PeerMessageKind::Question(question) => self.node_questions.asked(from, question, &mut self.peers),
+            PeerMessageKind::Kafka(call) => self.workers.send_to_kafka(KafkaEvent::Call(from.get(), call)),
             PeerMessageKind::Answer(answer) => self.node_questions.answered(from, answer),
             PeerMessageKind::Fetch(message) => crate::delivery::fetches::receive(self, from, message),
             PeerMessageKind::ShareMessages(messages) => {
@@ -427,6 +436,7 @@ impl Hub {
             retained_index_full: self.maintenance.is_index_full(&self.groups),
             catching_up: self.groups.catching_up(),
             serving: boot.is_some(),
+            kafka: self.node_questions.kafka.endpoints.clone(),
             stopping: self.stop.is_leaving(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
             verified_secrets: self.groups.leaders.shared().logins.take_new_digests(),

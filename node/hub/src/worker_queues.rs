@@ -29,6 +29,8 @@ pub(crate) struct WorkerQueues {
     queues: Vec<WorkerQueue>,
     /// Requests that earlier turns have left, as they were taken from the inbox.
     backlog: VecDeque<std::vec::IntoIter<Request>>,
+    /// The Kafka thread, which has the number after the last worker.
+    pub(crate) kafka: Option<Arc<Mailbox<Event>>>,
 }
 
 /// Events for one worker, which it gets at the end of the turn.
@@ -62,6 +64,7 @@ impl WorkerQueues {
             inbox,
             interval: CommitInterval::default(),
             backlog: VecDeque::new(),
+            kafka: None,
             queues: workers.into_iter().map(WorkerQueue::new).collect(),
         }
     }
@@ -128,7 +131,17 @@ impl WorkerQueues {
 
     /// Queues an event for a worker.
     pub(crate) fn send(&mut self, worker: u32, event: Event) {
-        self.queues[worker as usize].events.push(event);
+        match self.queues.get_mut(worker as usize) {
+            Some(queue) => queue.events.push(event),
+            None => self.send_to_kafka(event),
+        }
+    }
+
+    /// Sends an event to the Kafka thread at once.
+    pub(crate) fn send_to_kafka(&self, event: impl Into<Event>) {
+        if let Some(kafka) = &self.kafka {
+            kafka.send_one(event.into());
+        }
     }
 
     /// Queues an event for every worker.
@@ -217,6 +230,7 @@ impl WorkerQueues {
     /// Informs the workers of the boot epoch that they serve under. `None`: the node does not serve, and they close
     /// their connections.
     pub(crate) fn boot_changed(&mut self, boot: Option<u64>) {
+        self.send_to_kafka(Event::Boot(boot.unwrap_or(0)));
         for queue in &mut self.queues {
             queue.settled.retain(|event| matches!(event, Event::Qos0Routed(_)));
             queue.refusals.clear();

@@ -41,7 +41,7 @@ const BUILD_BYTES: u64 = 1024 * 1024;
 const LOST: &str = "";
 
 /// The index of all partitions.
-pub(crate) struct Index {
+pub struct Index {
     reader: Reader,
     /// First segment of each partition that may not be indexed.
     open: Vec<u64>,
@@ -56,7 +56,8 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    pub(crate) fn new(reader: Reader, partitions: u16) -> Self {
+    /// The index of the replicas of this node.
+    pub fn new(reader: Reader, partitions: u16) -> Self {
         Self {
             reader,
             open: vec![0; usize::from(partitions)],
@@ -69,7 +70,7 @@ impl Index {
 
     /// Offsets from `from` on that may match, and the end of their segment. `None` if the segment has no index, or if
     /// most of its messages match.
-    pub(crate) fn lookup(
+    pub fn lookup(
         &mut self,
         partition: Partition,
         from: u64,
@@ -266,7 +267,7 @@ impl Index {
 }
 
 /// Whether this node has a replica of the partition with all messages that are not truncated. Reads no disk.
-pub(crate) fn is_complete(reader: &Reader, partition: Partition) -> bool {
+pub fn is_complete(reader: &Reader, partition: Partition) -> bool {
     let Some((first, next)) = reader.bounds(partition.group()) else { return false };
     let before = || reader.read(partition.group(), Offset::new(first.get().saturating_sub(1)), 1);
     first.get() == 0 && next > first || matches!(before(), Ok(_) | Err(ReadError::Truncated { .. }))

@@ -37,6 +37,7 @@ use record_reader::{Found, RecordReader, required_end};
 use remote_reads::RemoteReads;
 
 pub use history::HistoryReader;
+pub use index::{Index, is_complete};
 
 /// Time without requests after which the next segment is indexed.
 const IDLE: Duration = Duration::from_millis(200);

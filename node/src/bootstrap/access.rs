@@ -12,11 +12,11 @@ use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_node_access::{
     Behavior, FileAccess, FileFault, ListenerAccess, Secrets, parse_acl_file, parse_password_file,
 };
+use holdfast_node_authentication::{PasswordPool, ServiceClient, Verifiers};
 use holdfast_node_base::text;
 use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{Mailbox, Request};
 use holdfast_node_config::Config;
-use holdfast_node_worker::authentication::{PasswordPool, ServiceClient, Verifiers};
 
 use super::threads::{NodeChannels, named};
 use super::{NodeError, chain};
@@ -86,7 +86,7 @@ impl AccessThreads {
     ) -> Result<Self, NodeError> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let size = u32::try_from(cores / 4).unwrap_or(u32::MAX).max(1);
-        let workers = channels.workers.clone();
+        let workers: Vec<_> = channels.workers.iter().chain([&channels.kafka]).cloned().collect();
         let (services, thread) = ServiceClient::new(workers.clone(), Arc::clone(shared));
         let thread = named("auth-http", move || {
             if let Err(error) = thread.run() {

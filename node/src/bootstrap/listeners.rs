@@ -1,4 +1,4 @@
-//! Listeners for MQTT clients. Addresses are bound and certificates loaded first; clients are accepted when the node
+//! Listeners for MQTT and Kafka clients. Addresses are bound and certificates loaded first; clients are accepted when the node
 //! serves.
 
 use std::net::{Ipv6Addr, SocketAddr};
@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use holdfast_node_access::hosts::Hosts;
 use holdfast_node_admin::{LocalNode, LocalNodeCell};
+use holdfast_node_channel::Request;
+use holdfast_node_channel::kafka::{Endpoint, KafkaRequest};
 use holdfast_node_channel::sockets::Sockets;
-use holdfast_node_channel::{Event, Mailbox};
 use holdfast_node_config::{
     ClientCertificates, Config, HTTP_LISTENER, Listener, ListenerDescription, ListenerKind, ListenerTls,
     NodeDescription,
 };
+use holdfast_node_kafka::ListenerConfig;
 use holdfast_node_worker::driver::transport::{PATH, TlsConfig, TransportConfig, WebSocketRules};
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 
 use super::NodeError;
+use super::threads::NodeChannels;
 use crate::listener::{self, AcceptRate, Certificates, MqttListener, Rules, Watcher};
 
 /// Maximum number of connections that the kernel queues until they are accepted. The kernel has a limit of its own.
@@ -92,7 +95,8 @@ impl Reserved {
         } else {
             Some(format!("{scheme}://{http}/"))
         };
-        let listeners = config.listeners.mqtt.iter().zip(&self.sockets);
+        let listeners =
+            config.listeners.mqtt.iter().zip(&self.sockets).filter(|(listener, _)| !listener.kind.is_kafka());
         self.description = NodeDescription {
             http_url,
             settings: config.settings.clone(),
@@ -102,6 +106,24 @@ impl Reserved {
         };
     }
 
+    /// The Kafka listeners, with the addresses that they name to their clients.
+    pub(super) fn kafka(&self, config: &Config) -> Vec<ListenerConfig> {
+        let all = (0..).zip(config.listeners.mqtt.iter().zip(&self.sockets));
+        let listeners =
+            all.filter(|(_, (listener, _))| listener.kind.is_kafka()).map(|(number, (listener, socket))| {
+                let bound = describe(listener, socket).address;
+                let (host, port) = listener.advertise.clone().unwrap_or((bound.ip().to_string(), None));
+                let endpoint = Endpoint {
+                    name: listener.name.clone(),
+                    host,
+                    port: port.unwrap_or(bound.port()).into(),
+                    tls: listener.kind.is_secure(),
+                };
+                ListenerConfig { number, endpoint, connections_max: listener.connections_max }
+            });
+        listeners.collect()
+    }
+
     /// Starts to accept clients. All listeners share `sockets` and `rate`.
     ///
     /// # Errors
@@ -109,11 +131,12 @@ impl Reserved {
     pub(super) fn open(
         self,
         config: &Config,
-        workers: &[Arc<Mailbox<Event>>],
+        channels: &NodeChannels,
         sockets: &Arc<Sockets>,
         rate: &AcceptRate,
     ) -> Result<Open, NodeError> {
-        let mut listeners = Vec::new();
+        let (workers, mut listeners) = (&channels.workers, Vec::new());
+        let endpoints = self.kafka(config).into_iter().map(|listener| listener.endpoint).collect();
         for (number, (socket, listener)) in (0..).zip(self.sockets.into_iter().zip(&config.listeners.mqtt)) {
             let rules = Rules {
                 number,
@@ -122,9 +145,12 @@ impl Reserved {
                 rate: rate.clone(),
             };
             let socket = listen(socket, listener, config.mqtt.tcp_keep_alive)?;
-            let opened = listener::open(socket, rules, workers.to_vec(), Arc::clone(sockets));
+            let threads =
+                if listener.kind.is_kafka() { vec![Arc::clone(&channels.kafka)] } else { workers.clone() };
+            let opened = listener::open(socket, rules, threads, Arc::clone(sockets));
             listeners.push((listener.kind, opened.map_err(NodeError::Thread)?));
         }
+        channels.inbox.send_one(Request::Kafka(KafkaRequest::Advertise(endpoints).into()));
         let number = u16::try_from(listeners.len()).expect("the listeners have such numbers");
         self.node.set(LocalNode {
             config: config.clone(),

@@ -6,6 +6,7 @@ mod formation;
 mod watchdog;
 mod ports;
 mod listeners;
+mod kafka;
 mod integrations;
 mod access;
 mod threads;
@@ -33,6 +34,7 @@ use holdfast_node_channel::sockets::Sockets;
 use holdfast_node_channel::{Event, Mailbox, Request};
 use holdfast_node_config::{Config, ListenerKind};
 use holdfast_node_hub::{HubError, OpenError};
+use kafka::KafkaService;
 
 use crate::listener::{AcceptRate, CertificateError};
 use access::{AccessFiles, AccessThreads};
@@ -201,6 +203,7 @@ pub struct Node {
     threads: Threads,
     access: AccessThreads,
     integrations: IntegrationThread,
+    kafka: KafkaService,
     stop: Arc<AtomicBool>,
     grace: Duration,
     /// The watchdog runs while this exists.
@@ -252,8 +255,7 @@ impl Node {
         let hosts = Hosts::new(&config.http.hosts, config.cluster.hosts());
         let Ports { mqtt: mut reserved, http, cluster: socket } = Ports::bind(config, &hosts, stopping)?;
         let cluster = socket.local_addr().unwrap_or(config.listeners.cluster);
-        let metrics = config.metrics.then(Metrics::install).transpose();
-        let metrics = metrics.map_err(|error| NodeError::Metrics(error.to_string()))?;
+        let metrics = install_metrics(config)?;
         let (inbox, history) = (Arc::new(Mailbox::blocking()), Arc::new(Mailbox::blocking()));
         let broker = broker(Arc::clone(&inbox), Arc::clone(&history));
         let (operator_key, backup) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
@@ -289,7 +291,7 @@ impl Node {
         let access = files.parse(config)?;
         let resources = Resources { seed, store_files: shares.store_files, access, backup };
         reserved.describe(config, &membership.advertised, admin.address());
-        let opened = channels.open(config, membership, resources)?;
+        let mut opened = channels.open(config, membership, resources)?;
         // The directory is locked now, so this is not the key of another process.
         let key = write_operator_key(&config.data_dir).map_err(NodeError::OperatorKey)?;
         operator_key.get_or_init(|| key);
@@ -298,13 +300,15 @@ impl Node {
         let access = AccessThreads::start(config, &files, &channels, &opened.shared)?;
         let integrations =
             IntegrationThread::start(config, integrations, &channels, &opened.shared, &failed)?;
+        let kafka =
+            KafkaService::start(config, reserved.kafka(config), &channels, &mut opened, &access.verifiers)?;
         let _watchdog = Watchdog::new(config, &channels, &opened.shared, stall, &failed).start()?;
         let threads = channels.spawn(config, opened, &access.verifiers, &failed)?;
         let threads = channels.wait_until_serving(threads, &serving, stopping, &mut foreign_check)?;
         integrations.load_files();
         // A quarter of the sockets may have sent no CONNECT.
         let sockets = Sockets::new(shares.mqtt, shares.mqtt / 4);
-        let listeners = reserved.open(config, &channels.workers, &sockets, &rate)?;
+        let listeners = reserved.open(config, &channels, &sockets, &rate)?;
         Ok(Self {
             http: admin.address(),
             cluster,
@@ -315,6 +319,7 @@ impl Node {
             http_server: admin,
             threads,
             integrations,
+            kafka,
             access,
             stop: channels.stop,
             grace: config.shutdown_grace,
@@ -350,6 +355,7 @@ impl Node {
     /// [`NodeError`] of a thread that has failed.
     pub fn stop(self) -> Result<(), NodeError> {
         self.listeners.close();
+        drop(self.kafka);
         self.integrations.finish();
         for worker in &self.workers {
             worker.send_one(Event::Stop);
@@ -374,12 +380,17 @@ impl Node {
 
     /// Closes the listeners, and ends the threads that use the store, after one of them has failed. A process that ends while the
     /// store is open may be ended by a signal, and not with its exit code. A thread that waits for the disk is left alone.
-    pub fn close_store(self) {
+    pub fn close_store(mut self) {
+        let kafka = self.kafka.detach();
         self.listeners.close();
         self.stop.store(true, Ordering::Release);
         let threads = &self.threads;
-        let is_closed =
-            || threads.hub.is_finished() && threads.catchup.is_finished() && threads.history.is_finished();
+        let is_closed = || {
+            threads.hub.is_finished()
+                && threads.catchup.is_finished()
+                && threads.history.is_finished()
+                && kafka.iter().all(|thread| thread.is_finished())
+        };
         let end = Instant::now() + CLOSE_MAX;
         while !is_closed() && Instant::now() < end {
             std::thread::park_timeout(std::time::Duration::from_millis(5));
@@ -392,11 +403,15 @@ fn http_access(config: &Config, operator_key: &Arc<OnceLock<SecretDigest>>) -> R
     Ok(HttpAccess {
         open_metrics: config.allow_anonymous,
         plain_login: config.http.plain_login,
-        try_provider: Some(holdfast_node_worker::authentication::try_provider),
+        try_provider: Some(holdfast_node_authentication::try_provider),
         operator_key: Arc::clone(operator_key),
         first_password: access::first_password(config)?,
         passwords: PasswordHasher::default(),
     })
+}
+
+fn install_metrics(config: &Config) -> Result<Option<Metrics>, NodeError> {
+    config.metrics.then(Metrics::install).transpose().map_err(|error| NodeError::Metrics(error.to_string()))
 }
 
 /// The broker for the HTTP server: its hub, and the thread that reads the history.

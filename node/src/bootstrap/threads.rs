@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_cluster::Identity;
 use holdfast_log::{ReadError, RocksStore, Store};
 use holdfast_node_access::FileAccess;
+use holdfast_node_authentication::Verifiers;
 use holdfast_node_base::clock::Clock;
 use holdfast_node_base::metrics::{Counters, count_torn_writes};
 use holdfast_node_channel::history::HistoryRequest;
@@ -17,7 +18,6 @@ use holdfast_node_config::Config;
 use holdfast_node_hub::{self as hub, HubConfig, HubError, OpenedHub};
 use holdfast_node_reader::{HistoryReader, LogReader};
 use holdfast_node_state::meta::{ClusterKey, LEVEL};
-use holdfast_node_worker::authentication::Verifiers;
 use holdfast_node_worker::driver::transport::TransportConfig;
 use holdfast_node_worker::driver::{self, Channels, NotifyWake};
 use holdfast_node_worker::worker::{Worker, WorkerContext, WorkerCounters};
@@ -51,6 +51,8 @@ pub(super) struct NodeChannels {
     /// Layers of each listener for MQTT clients, by its number.
     pub(super) transports: Arc<[TransportConfig]>,
     hooks: ThreadHooks,
+    pub(super) kafka: Arc<Mailbox<Event>>,
+    pub(super) kafka_wakeup: Arc<Notify>,
 }
 
 /// Lets a benchmark take the place of the sockets, and time the turns of the hub.
@@ -96,9 +98,12 @@ impl NodeChannels {
             .iter()
             .map(|wakeup| Arc::new(Mailbox::waking(Box::new(NotifyWake(Arc::clone(wakeup))))))
             .collect();
+        let kafka_wakeup = Arc::new(Notify::new());
         Self {
             clock,
             wakeups,
+            kafka: Arc::new(Mailbox::waking(Box::new(NotifyWake(Arc::clone(&kafka_wakeup))))),
+            kafka_wakeup,
             workers,
             inbox,
             history,

@@ -4,6 +4,5 @@
 
 pub mod driver;
 pub mod worker;
-pub mod authentication;
 pub mod session;
 mod task;

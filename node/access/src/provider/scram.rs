@@ -155,6 +155,8 @@ pub struct ScramExchange {
     /// Nonces of both sides.
     nonce: String,
     challenge: Option<(Keys, String)>,
+    /// What may precede the nonce in the last message.
+    nonce_prefix: String,
 }
 
 impl fmt::Debug for ScramExchange {
@@ -183,7 +185,14 @@ impl ScramExchange {
             bare: bare.into(),
             nonce: nonce.to_owned(),
             challenge: None,
+            nonce_prefix: String::new(),
         })
+    }
+
+    /// Also accepts the last message of librdkafka before 2.6.1, which repeats its own nonce before the combined one.
+    #[doc(hidden)]
+    pub fn allowing_repeated_nonce(self) -> Self {
+        Self { nonce_prefix: self.nonce.clone(), ..self }
     }
 
     /// The mechanism.
@@ -238,7 +247,11 @@ impl ScramExchange {
         let mut fields = unproved.split(',');
         let binding = fields.next().and_then(|field| field.strip_prefix("c="));
         let nonce = fields.next().and_then(|field| field.strip_prefix("r="));
-        if binding != Some(&BASE64_STANDARD.encode(&*self.header)) || nonce != Some(&self.nonce) {
+        if binding != Some(&BASE64_STANDARD.encode(&*self.header))
+            || !nonce
+                .and_then(|nonce| nonce.strip_suffix(&self.nonce))
+                .is_some_and(|prefix| prefix.is_empty() || prefix == self.nonce_prefix)
+        {
             return Err(broken());
         }
         let proof = BASE64_STANDARD.decode(proof).map_err(|_| broken())?;

@@ -16,7 +16,7 @@ mod test;
 mod users;
 mod credential_answers;
 pub(crate) mod refusals;
-mod rows;
+pub(crate) mod rows;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {

@@ -39,7 +39,7 @@ pub(crate) struct ListQuery {
 }
 
 /// One page of rows. `item` is the response for a row.
-pub(super) async fn list_rows<T>(
+pub(crate) async fn list_rows<T>(
     api: &ApiState,
     kind: AccessKind,
     url: Url<ListQuery>,
@@ -66,7 +66,7 @@ pub(super) async fn list_rows<T>(
 
 /// The document of a row, which is a `T`, with name and version.
 #[derive(Serialize)]
-pub(super) struct Stored<T> {
+pub(crate) struct Stored<T> {
     #[serde(flatten)]
     document: Map<String, Value>,
     #[serde(flatten)]
@@ -85,7 +85,7 @@ struct RowFields {
 }
 
 impl<T> Stored<T> {
-    pub(super) fn of(row: &AccessDocument) -> Self {
+    pub(crate) fn of(row: &AccessDocument) -> Self {
         let mut document: Map<String, Value> = serde_json::from_str(&row.document).unwrap_or_default();
         // An earlier version stored such a key.
         let key = document.get_mut("jwt").and_then(|jwt| jwt.get_mut("public_key"));

@@ -58,6 +58,7 @@ impl LocalNode {
             !matches!(clients, Some(ClientCertificates::Required { .. }))
                 && listener.proxy_from.is_empty()
                 && listener.socket.is_none()
+                && !listener.kind.is_kafka()
                 && listener.access.is_empty()
                 && (peer.is_local() || !listener.address.ip().is_loopback())
         })

@@ -7,7 +7,7 @@ mod live;
 mod publish;
 mod topics;
 mod trace;
-mod shared_subscriptions;
+pub(crate) mod shared_subscriptions;
 
 /// Adds the routes of this folder.
 pub(crate) fn add(routes: &mut Routes) {

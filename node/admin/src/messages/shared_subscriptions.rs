@@ -17,6 +17,7 @@ use utoipa::ToSchema;
 use crate::auth::requester::{Requester, now_ms};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_page};
+use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 use crate::openapi::Operation;
 
@@ -68,17 +69,10 @@ async fn reset(
 ) -> Result<StatusCode, Problem> {
     let share = checked_id(name)?;
     let Reset { to } = checked_body(body)?;
-    let next = if to == "now" {
-        Vec::new()
-    } else {
-        let Some(after) = HistoryPosition::parse_start(&to, now_ms()) else {
-            let detail =
-                "`to` is now, first, a time as -1h or 2026-12-31T12:00:00Z, or the position of a message";
-            return Err(Problem::bad_request(detail.to_owned()));
-        };
-        let offsets = api.read(|reply| HistoryRequest::Offsets(after, reply)).await?;
-        (0..).zip(offsets).map(|(partition, next)| Position { partition, next }).collect()
-    };
+    let next = (0..)
+        .zip(reset_offsets(&api, &to).await?.unwrap_or_default())
+        .map(|(partition, next)| Position { partition, next })
+        .collect();
     api.audit(&requester.author, vec![AuditedAction::new("reset", &share, None)]).await?;
     let asked = share.clone();
     match api.ask(|reply| Query::ResetShare { share: asked, next, reply }).await? {
@@ -91,4 +85,17 @@ async fn reset(
             Err(Problem::unavailable("no node dispatches the shared subscription now; ask again"))
         }
     }
+}
+
+/// The offsets at which a reset continues, one for each partition. `None`: with new messages.
+pub(crate) async fn reset_offsets(api: &ApiState, to: &str) -> Result<Option<Vec<u64>>, Problem> {
+    if to == "now" {
+        return Ok(None);
+    }
+    let Some(after) = HistoryPosition::parse_start(to, now_ms()) else {
+        let detail =
+            "`to` is now, first, a time as -1h or 2026-12-31T12:00:00Z, or the position of a message";
+        return Err(Problem::bad_request(detail.to_owned()));
+    };
+    api.read(|reply| HistoryRequest::Offsets(after, reply)).await.map(Some)
 }

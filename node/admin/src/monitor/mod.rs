@@ -58,6 +58,8 @@ pub struct Monitor {
     /// The stall of the hub.
     #[doc(hidden)]
     pub stall: stall::Stall,
+    /// Kafka consumer groups that need attention.
+    pub(crate) consumer_groups: tokio::sync::watch::Sender<Vec<holdfast_node_api::findings::Finding>>,
 }
 
 impl Monitor {
@@ -68,6 +70,7 @@ impl Monitor {
         let link = config.cluster.tls.iter().flat_map(|tls| [&tls.cert, &tls.ca]);
         Self {
             state: Mutex::default(),
+            consumer_groups: Default::default(),
             archive: Arc::new(archive::Archive::new(config.data_dir.join("monitor")).into()),
             certificates: tls.flat_map(|tls| &tls.pairs).map(|(cert, _)| cert).chain(link).cloned().collect(),
             transports: listeners.iter().map(|one| (one.name.clone(), one.kind.name())).collect(),

@@ -18,6 +18,7 @@ use holdfast_node_base::limits::Limits;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::message::Record;
 use holdfast_node_channel::history::{HistoryDensity, HistoryPage, HistoryRequest};
+use holdfast_node_channel::kafka::{GroupRefusal, KafkaQuery};
 use holdfast_node_channel::query::nodes::{AskedBy, NodeAnswers, NodesQuery};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::query::status::{
@@ -185,6 +186,7 @@ fn answer(query: Query, ready: bool) {
         Query::Refusals { reply, .. } => drop(reply.send(Vec::new())),
         Query::Limits { reply } => drop(reply.send(limits().into())),
         Query::ChangeAccess { reply, .. } => drop(reply.send(Err(AccessError::FeatureLevel))),
+        Query::Kafka(query) => answer_kafka(query),
         Query::Integration(_) => unreachable!("the simulated broker has no integrations"),
         Query::Backup(_) => unreachable!("the simulated broker has no store"),
     }
@@ -218,6 +220,15 @@ fn answer_status(query: StatusQuery) {
         StatusQuery::Connections { found, .. } => {
             drop(found.send(ConnectionStatus { cursor: Some(cursor), ..ConnectionStatus::default() }))
         }
+    }
+}
+
+fn answer_kafka(query: KafkaQuery) {
+    match query {
+        KafkaQuery::Listeners(reply) => drop(reply.send(Vec::new())),
+        KafkaQuery::Groups { reply, .. } => drop(reply.send(Vec::new())),
+        KafkaQuery::Group(_, reply) => drop(reply.send(Err(GroupRefusal::Unknown))),
+        KafkaQuery::Change(.., reply) => drop(reply.send(Err(GroupRefusal::Unknown))),
     }
 }
 
@@ -639,7 +650,8 @@ fn the_openapi_description_matches_the_answers() {
                 ("get", "/ca.pem", 404),
             ];
             let known = known
-                || path.contains("/integrations/") && matches!(status, 400 | 404)
+                || ["/integrations/", "/views/", "/groups/"].iter().any(|part| path.contains(part))
+                    && matches!(status, 400 | 404)
                 || refusals
                     .iter()
                     .any(|(own, end, code)| own == method && path.ends_with(end) && *code == status);

@@ -78,6 +78,16 @@ impl Buckets {
         self.buckets.iter().any(Bucket::is_empty)
     }
 
+    /// The tokens that all buckets have.
+    #[doc(hidden)]
+    pub fn available(&self) -> u64 {
+        self.buckets
+            .iter()
+            .map(|bucket| u64::try_from(bucket.level).unwrap_or(0) / bucket.rate.period)
+            .min()
+            .unwrap_or(u64::MAX)
+    }
+
     /// Time until all of them have a token, ms.
     pub fn wait(&self) -> u64 {
         self.buckets.iter().map(Bucket::wait).max().unwrap_or(0)

@@ -16,6 +16,7 @@ mod activity;
 mod counter;
 mod health;
 mod integration;
+pub mod kafka;
 mod process;
 
 mod table;
@@ -73,6 +74,7 @@ impl Metrics {
     /// All series in the text format of Prometheus, with the current figures of the process.
     pub fn render(&self) -> String {
         let mut text = without_ended(&self.handle.render());
+        kafka::render(&mut text);
         process::render(&mut text);
         text
     }

@@ -243,6 +243,28 @@ pub const METRICS: &[Metric] = &[
         "holdfast_log_lost_entries_total",
         "Entries of the log that no replica can read. Their messages are lost.",
     ),
+    level("holdfast_kafka_connections", "Open connections of Kafka clients."),
+    total("holdfast_kafka_errors_total", "Errors that Kafka clients got, and malformed requests, by error."),
+    total("holdfast_kafka_records_total", "Records sent to Kafka consumers, by view."),
+    bytes("holdfast_kafka_bytes_total", Sort::Counter, "Bytes of records sent to Kafka consumers, by view."),
+    total(
+        "holdfast_kafka_skipped_offsets_total",
+        "Offsets that fetches passed because the log no longer had them, by view.",
+    ),
+    level(
+        "holdfast_kafka_group_behind",
+        "Offsets from the first unread record to the end, by group and view.",
+    ),
+    metric(
+        "holdfast_kafka_group_age_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Age of the oldest unread record, by group and view.",
+    ),
+    total(
+        "holdfast_kafka_group_lost_total",
+        "Offsets that were removed before they were committed, by group and view.",
+    ),
     bytes("holdfast_storage_bytes", Sort::Gauge, "Bytes of the data directory."),
     bytes("holdfast_storage_free_bytes", Sort::Gauge, "Free bytes of the data directory's file system."),
     bytes(

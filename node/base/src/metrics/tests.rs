@@ -100,6 +100,7 @@ fn a_scrape_has_every_series_of_the_table_and_no_other() {
         IntegrationMetrics::new("orders").request(RequestOutcome::Success, Duration::from_millis(2));
         count_lost_entries(0);
         set_health();
+        set_kafka();
         count_producer_fences(0);
         count_provider_answer("tokens", "skipped");
         record_authentication(Duration::from_millis(20));
@@ -182,4 +183,14 @@ fn set_health() {
     count_window_commits(0);
     count_order_timeouts(0);
     set_retained_index_bytes(0);
+}
+
+fn set_kafka() {
+    kafka::set_connections(1);
+    kafka::count_error("malformed");
+    kafka::count_fetched("v", 1, 100, 0);
+    kafka::set_group_lags(
+        1,
+        vec![kafka::GroupLag { group: "g".into(), view: "v".into(), behind: 1, age_seconds: 2, lost: 0 }],
+    );
 }

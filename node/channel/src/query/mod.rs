@@ -109,6 +109,9 @@ pub enum Query {
     Backup(BackupQuery),
     /// A query about integrations.
     Integration(IntegrationQuery),
+    /// A query about Kafka consumers.
+    #[doc(hidden)]
+    Kafka(crate::kafka::KafkaQuery),
     /// Sessions in the order of their client ids.
     Clients {
         /// Selects the sessions.

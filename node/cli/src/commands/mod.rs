@@ -4,6 +4,8 @@
 pub mod resources;
 #[doc(hidden)]
 pub mod subscribe;
+#[doc(hidden)]
+pub mod groups;
 pub mod status;
 pub mod nodes;
 pub mod accounts;

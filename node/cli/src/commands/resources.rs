@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::access::{cell, encode, pending, table, with_query};
+use super::groups::GroupCommand;
 use super::integrations::read_settings;
 use super::messages::payload;
 use super::status::columns;
@@ -39,6 +40,28 @@ pub enum ResourceCommand {
         /// The command.
         #[command(subcommand)]
         command: SharedCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Views: Topic Filters that Kafka consumers read as one topic
+    #[command(
+        mut_subcommand("set", |set| set.about("Creates a view, or changes its readers and limits")),
+        mut_subcommand("remove", |remove| remove.about("Removes a view, and all offsets in it"))
+    )]
+    View {
+        /// The command.
+        #[command(subcommand)]
+        command: DocumentCommand,
+        /// The node whose API is used
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// Kafka consumer groups and their lag
+    Group {
+        /// The command.
+        #[command(subcommand)]
+        command: GroupCommand,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
@@ -240,6 +263,8 @@ impl ResourceCommand {
         match self {
             Self::Client { api, .. }
             | Self::Shared { api, .. }
+            | Self::View { api, .. }
+            | Self::Group { api, .. }
             | Self::Provider { api, .. }
             | Self::CertRule { api, .. }
             | Self::Limits { api, .. }
@@ -274,11 +299,19 @@ impl ResourceCommand {
                 )?;
                 format!("{share} continues at {to}")
             }
-            Self::Provider { command, .. } => {
-                command.run(api, "providers", &["name", "kind", "enabled", "position", "roles", "changed"])?
-            }
+            Self::View { command, .. } => command.run(
+                api,
+                "kafka/views",
+                &["name", "topics", "readers", "qos0", "backlog_max", "backlog_age"],
+            )?,
+            Self::Group { command, .. } => command.run(api)?,
+            Self::Provider { command, .. } => command.run(
+                api,
+                "access/providers",
+                &["name", "kind", "enabled", "position", "roles", "changed"],
+            )?,
             Self::CertRule { command, .. } => {
-                command.run(api, "certificates", &["name", "position", "roles", "changed"])?
+                command.run(api, "access/certificates", &["name", "position", "roles", "changed"])?
             }
             Self::Limits { command: LimitsCommand::Show, .. } => {
                 format!("{:#}", api.get::<Value>("/api/v1/access/limits")?)
@@ -375,7 +408,7 @@ impl ClientCommand {
 
 impl DocumentCommand {
     fn run(&self, api: &ApiClient, kind: &str, fields: &[&str]) -> Result<String, CallError> {
-        let path = |name: &str| format!("/api/v1/access/{kind}/{}", encode(name));
+        let path = |name: &str| format!("/api/v1/{kind}/{}", encode(name));
         // The only table of a provider is its method.
         let method = |item: &Value| {
             item.as_object()
@@ -387,8 +420,7 @@ impl DocumentCommand {
         };
         Ok(match self {
             Self::List => {
-                let page =
-                    with_column(api.pages(&format!("/api/v1/access/{kind}"), usize::MAX)?, "kind", method);
+                let page = with_column(api.pages(&format!("/api/v1/{kind}"), usize::MAX)?, "kind", method);
                 table(&with_column(page, "enabled", |item| (item["enabled"] != false).to_string()), fields)
             }
             Self::Show { name } => format!("{:#}", api.get::<Value>(&path(name))?),

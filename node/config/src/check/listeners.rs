@@ -13,15 +13,19 @@ use crate::mistake::{Mistakes, Origin};
 use crate::{ClientCertificates, Listener, ListenerKind, ListenerTls};
 
 /// Each kind with its name. Its address in the short form is `listeners.` and the name.
-const KINDS: [(&str, ListenerKind); 4] = [
+const KINDS: [(&str, ListenerKind); 6] = [
     ("mqtt", ListenerKind::Mqtt),
     ("mqtts", ListenerKind::Mqtts),
     ("ws", ListenerKind::Ws),
     ("wss", ListenerKind::Wss),
+    ("kafka", ListenerKind::Kafka),
+    ("kafkas", ListenerKind::Kafkas),
 ];
 const OF_TLS: [&str; 6] =
     ["tls_record_bytes_max", "cert", "key", "client_certificate", "client_ca", "client_crl"];
 const OF_WEBSOCKET: [&str; 3] = ["path", "forwarded_from", "origins"];
+
+const KAFKA_ADVERTISE: &str = "listeners.kafka_advertise";
 
 /// All listeners of MQTT clients. Adds what is wrong with them to `mistakes`.
 pub(super) fn finish(layers: &Layers, mistakes: &mut Mistakes) -> Vec<Listener> {
@@ -30,13 +34,24 @@ pub(super) fn finish(layers: &Layers, mistakes: &mut Mistakes) -> Vec<Listener> 
         let key = format!("listeners.{name}");
         for address in layers.addresses(&key) {
             let tls = kind.is_secure().then(|| own_tls(layers, "tls", &key, mistakes));
-            listeners.push(Listener { tls, ..Listener::new(name, kind, address) });
+            let advertise = kind
+                .is_kafka()
+                .then(|| advertised(layers, KAFKA_ADVERTISE, &key, address, mistakes))
+                .flatten();
+            listeners.push(Listener { tls, advertise, ..Listener::new(name, kind, address) });
         }
+    }
+    if listeners.iter().filter(|listener| matches!(listener.advertise, Some((_, Some(_))))).count() > 1 {
+        mistakes.add(
+            layers.origin(KAFKA_ADVERTISE),
+            KAFKA_ADVERTISE,
+            "names one port for several listeners; leave the port out",
+        );
     }
     for name in layers.listeners() {
         listeners.extend(Table { layers, name: &name, mistakes }.finish());
     }
-    if listeners.is_empty() && mistakes.0.is_empty() {
+    if listeners.iter().all(|listener| listener.kind.is_kafka()) && mistakes.0.is_empty() {
         let key = "listeners.mqtt";
         mistakes.add(layers.origin(key), key, "is off, and there is no other listener for MQTT clients");
     }
@@ -70,6 +85,49 @@ pub(super) fn own_tls(layers: &Layers, prefix: &str, used_by: &str, mistakes: &m
     }
     let pairs = certs.iter().zip(&keys).map(|(cert, key)| (cert.into(), key.into())).collect();
     ListenerTls { pairs, clients: ClientCertificates::None, record_bytes_max: None }
+}
+
+/// Host and port of the setting `key`, for the Kafka listener that `used_by` binds to `address`.
+fn advertised(
+    layers: &Layers,
+    key: &str,
+    used_by: &str,
+    address: SocketAddr,
+    mistakes: &mut Mistakes,
+) -> Option<(String, Option<u16>)> {
+    let Some(text) = layers.text(key) else {
+        if address.ip().is_unspecified() {
+            mistakes.add(
+                layers.origin(used_by),
+                used_by,
+                format!("Kafka clients cannot be sent to {address}; name the host of this node in {key}"),
+            );
+        }
+        return None;
+    };
+    let found = host_and_port(text);
+    if found.is_none() {
+        mistakes.add(
+            layers.origin(key),
+            key,
+            format!("`{text}` is no address such as node-1.example or 10.0.0.5:9092"),
+        );
+    }
+    found
+}
+
+fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
+    let (host, port) =
+        match text.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']')) {
+            Some((host, port)) => (host, Some(port.parse().ok().filter(|port| *port != 0)?)),
+            None => (text, None),
+        };
+    let host = host.trim_matches(['[', ']']);
+    let is_name = (1..=253).contains(&host.len())
+        && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    host.parse::<std::net::IpAddr>()
+        .map_or(is_name, |ip| !ip.is_unspecified())
+        .then(|| (host.to_owned(), port))
 }
 
 /// One `[listener.NAME]`.
@@ -111,7 +169,10 @@ impl Table<'_> {
                 self.wrong(field, "is missing");
             }
         }
-        if KINDS.into_iter().any(|(name, _)| name == self.name) {
+        // Any listener may be called `kafka` while the short form does not need that name.
+        let has_short_form = !self.layers.addresses("listeners.kafka").is_empty()
+            || !self.layers.addresses("listeners.kafkas").is_empty();
+        if KINDS.into_iter().any(|(name, kind)| name == self.name && (has_short_form || !kind.is_kafka())) {
             self.wrong(
                 "kind",
                 "belongs to a listener with the name of a kind; give the listener another name",
@@ -125,13 +186,21 @@ impl Table<'_> {
             self.layers.address(&self.key("address"))?
         };
         if !kind.is_secure() {
-            self.refuse(&OF_TLS, "mqtts and wss");
+            self.refuse(&OF_TLS, "mqtts and wss, and kafkas");
         }
         if !kind.is_websocket() {
             self.refuse(&OF_WEBSOCKET, "ws and wss");
         }
+        let advertise = if kind.is_kafka() {
+            self.refuse(&["socket", "mount_point"], "of MQTT");
+            advertised(self.layers, &self.key("advertise"), &self.key("address"), address, self.mistakes)
+        } else {
+            self.refuse(&["advertise"], "kafka and kafkas");
+            None
+        };
         let tls = kind.is_secure().then(|| self.tls());
         Some(Listener {
+            advertise,
             tls,
             proxy_from: self.networks("proxy_from"),
             forwarded_from: self.networks("forwarded_from"),
@@ -257,12 +326,17 @@ impl Table<'_> {
 impl ListenerKind {
     /// Whether TLS protects the connection.
     pub fn is_secure(self) -> bool {
-        matches!(self, Self::Mqtts | Self::Wss)
+        matches!(self, Self::Mqtts | Self::Wss | Self::Kafkas)
     }
 
     /// Whether MQTT is spoken over WebSocket.
     pub fn is_websocket(self) -> bool {
         matches!(self, Self::Ws | Self::Wss)
+    }
+
+    /// Whether its clients speak the Kafka protocol.
+    pub fn is_kafka(self) -> bool {
+        matches!(self, Self::Kafka | Self::Kafkas)
     }
 
     /// Its name in settings.
@@ -286,6 +360,7 @@ impl Listener {
             path: None,
             access: ListenerRules::default(),
             connections_max: None,
+            advertise: None,
         }
     }
 

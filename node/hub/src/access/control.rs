@@ -13,7 +13,9 @@ use holdfast_node_access::{
     ClusterSecret, CredentialId, FileAccess, FoundCredential, Policy, Stored, StoredDocument,
 };
 use holdfast_node_base::limits::{LIMITS_SETTING, Limits};
+use holdfast_node_channel::kafka::KafkaEvent;
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::view::load_views;
 use holdfast_node_channel::{AccessChanged, CountClosed, Event, Tally};
 use holdfast_node_state::access::PASSWORDLESS_IN_USE;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessTable, CREDENTIALS_IN_USE};
@@ -92,12 +94,19 @@ impl AccessControl {
         self.stored.set_blocks(documents(table, AccessKind::Block));
         self.stored.set_has_credentials(table.get(AccessKind::Setting, CREDENTIALS_IN_USE).is_some());
         self.stored.has_passwordless = table.get(AccessKind::Setting, PASSWORDLESS_IN_USE).is_some();
+        let views = Arc::new(load_views(table));
+        let views_changed = views != self.integrations.views;
+        workers.send_to_kafka(KafkaEvent::Views(
+            Arc::clone(&views),
+            table.audit(u64::MAX).next().map_or(0, |(version, _)| version),
+        ));
+        self.integrations.views = views;
         self.integrations.load(table, &self.shared);
         if let Some(founding) = meta.founding() {
             self.shared.demand().cluster_id.get_or_init(|| founding.cluster_id.clone());
         }
         let limits_changed = self.load_limits(table);
-        if !self.publish(workers) && limits_changed {
+        if !self.publish(workers) && (limits_changed || views_changed) {
             self.send(None, &[], workers);
         }
     }
@@ -184,6 +193,7 @@ impl AccessControl {
         let change = AccessChanged { number: self.sent, policy, credentials, stale_groups: stale.into() };
         // In the order of the other events: a credential that was found before must not follow its change.
         workers.send_to_all(|| Event::AccessChanged(Box::new(change.clone())));
+        workers.send_to_kafka(Event::AccessChanged(Box::new(change)));
     }
 
     /// Tells the workers what the feature level of the cluster allows.
@@ -239,6 +249,12 @@ impl AccessControl {
             self.files_sent = None;
             tracing::info!("the files of users and rules have changed, and are in force");
         }
+    }
+
+    /// The Kafka thread confirms changes from now on, as a worker does.
+    pub(crate) fn add_kafka(&mut self, meta: &Meta, workers: &mut WorkerQueues) {
+        self.in_force.push(self.sent);
+        self.load(meta, workers);
     }
 
     /// Number of the last change that all workers use.

@@ -14,6 +14,7 @@ use holdfast_node_integration::row::IntegrationRow;
 use holdfast_node_state::access::{AccessChange, AccessKind, AccessOp, AccessRow, AccessTable, AuditRecord};
 use holdfast_node_state::meta::DATABASES_LEVEL;
 use holdfast_node_state::meta::IMPORTS_LEVEL;
+use holdfast_node_state::meta::KAFKA_LEVEL;
 use holdfast_node_state::meta::{
     ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
 };
@@ -88,7 +89,9 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if op.changes.iter().any(needs_level_10) {
+    if op.changes.iter().any(needs_level_12) {
+        KAFKA_LEVEL
+    } else if op.changes.iter().any(needs_level_10) {
         DATABASES_LEVEL
     } else if op.changes.iter().any(needs_level_9) {
         IMPORTS_LEVEL
@@ -103,6 +106,14 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     } else {
         CLIENT_ACTIONS_LEVEL
     }
+}
+
+fn needs_level_12(change: &AccessChange) -> bool {
+    // In a JSON string the quotes would be escaped.
+    let has_field =
+        || change.document.as_ref().is_some_and(|document| document.contains(r#""kafka_groups":"#));
+    change.kind() == AccessKind::View
+        || matches!(change.kind(), AccessKind::Role | AccessKind::Credential) && has_field()
 }
 
 /// Whether the operation changes a credential of a user that the password file has.

@@ -62,7 +62,7 @@ impl EndSamples {
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct MeasureLog {
     #[prost(uint64, tag = "1")]
-    from: u64,
+    pub(crate) from: u64,
 }
 
 /// Answer to [`MeasureLog`].
@@ -73,7 +73,7 @@ pub(crate) struct LogSize {
     end: u64,
     /// Bytes from the offset on, about.
     #[prost(uint64, tag = "2")]
-    bytes: u64,
+    pub(crate) bytes: u64,
     /// The message at the offset is not older than this group time, ms.
     #[prost(uint64, tag = "3")]
     since: u64,
@@ -110,13 +110,13 @@ pub(crate) struct LimitedFloor {
     #[prost(uint32, tag = "1")]
     pub(crate) partition: u32,
     #[prost(uint64, tag = "2")]
-    floor: u64,
+    pub(crate) floor: u64,
     /// Messages before this group time are not kept, ms.
     #[prost(uint64, tag = "3")]
-    older_than: u64,
+    pub(crate) older_than: u64,
     /// Bytes of the log that are kept.
     #[prost(uint64, tag = "4")]
-    bytes_max: u64,
+    pub(crate) bytes_max: u64,
 }
 
 impl LimitedFloor {

@@ -16,6 +16,7 @@ use holdfast_node_channel::demand::IntegrationDemand;
 use holdfast_node_channel::query::integration::{IntegrationFacts, IntegrationQuery};
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
 use holdfast_node_channel::shared_state::SharedState;
+use holdfast_node_channel::view::{ViewQos0, Views};
 use holdfast_node_integration::assignment::StartRun;
 use holdfast_node_integration::row::client_id;
 use holdfast_node_integration::status::Status;
@@ -54,6 +55,8 @@ pub(crate) struct Integrations {
     sampled_at: Duration,
     /// The used part of [`RESERVE_BYTES`].
     reserve_used: usize,
+    /// The views of Kafka consumers. They demand copies and names as integrations do.
+    pub(crate) views: Arc<Views>,
 }
 
 impl Integrations {
@@ -69,6 +72,10 @@ impl Integrations {
             demand.names.extend(filters().filter(|_| settings.needs_names()));
             demand.copies.extend(filters().filter(|_| settings.forwards_qos0));
             demand.events = demand.events.or(settings.events.unwrap_or_default());
+        }
+        for view in self.views.values().map(|view| &view.document) {
+            demand.names.extend(view.topics.iter().filter(|_| view.headers).cloned());
+            demand.copies.extend(view.topics.iter().filter(|_| view.qos0 == ViewQos0::Forward).cloned());
         }
         shared.demand().set_integrations(demand);
     }

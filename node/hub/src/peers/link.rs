@@ -170,6 +170,13 @@ impl Peers {
         self.recent_status(node)?.figures.as_ref()
     }
 
+    /// The Kafka listeners of a node that serves.
+    pub(crate) fn kafka_endpoints(&self, node: NodeId) -> &[holdfast_node_channel::kafka::Endpoint] {
+        self.recent_status(node)
+            .filter(|status| status.serving && !status.stopping)
+            .map_or(&[], |status| &status.kafka)
+    }
+
     /// Whether a node is expected to answer a question of the admin API: it has just connected, or reports its figures.
     pub(crate) fn answers_questions(&self, node: NodeId) -> bool {
         self.is_up(node) && (!self.statuses.contains_key(&node) || self.node_figures(node).is_some())

@@ -8,6 +8,7 @@ use holdfast_log::{Bulk, BulkError, NodeHeartbeat};
 use holdfast_node_base::limits::{QuotaGrant, QuotaReport};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ShareMessage;
+use holdfast_node_channel::kafka::{CallMessage, Endpoint};
 use holdfast_node_channel::shared_state::LeaderView;
 use holdfast_node_channel::sys_topics::Report;
 use holdfast_node_state::session::record::Owner;
@@ -29,7 +30,7 @@ pub(crate) struct PeerMessage {
     /// Kind of the message. `None` is a kind of a later version, which is ignored.
     #[prost(
         oneof = "PeerMessageKind",
-        tags = "1, 2, 3, 8, 10, 11, 13, 14, 15, 30, 31, 40, 41, 42, 43, 44, 70, 80"
+        tags = "1, 2, 3, 8, 10, 11, 13, 14, 15, 30, 31, 40, 41, 42, 43, 44, 70, 80, 120"
     )]
     pub(crate) kind: Option<PeerMessageKind>,
 }
@@ -91,6 +92,9 @@ pub(crate) enum PeerMessageKind {
     /// The answer of the sender's admin thread.
     #[prost(message, tag = "31")]
     Answer(NumberedDocument),
+    /// A call to the coordinator of a consumer group, or its answer.
+    #[prost(message, tag = "120")]
+    Kafka(CallMessage),
 }
 
 /// A question between admin threads, or its answer.
@@ -149,6 +153,9 @@ pub(crate) struct NodeStatus {
     /// Figures of the groups that it leads.
     #[prost(message, repeated, tag = "90")]
     pub(crate) groups: Vec<GroupReport>,
+    /// Its Kafka listeners.
+    #[prost(message, repeated, tag = "100")]
+    pub(crate) kafka: Vec<Endpoint>,
 }
 
 /// Figures of a node.

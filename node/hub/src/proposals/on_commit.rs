@@ -90,6 +90,8 @@ pub(crate) enum OnApplied {
     Subscription(SubscriptionReply),
     /// A change of credentials, with the reply for the operator.
     Access(ChangeAnswer),
+    /// Answer the coordinator of consumer groups.
+    ConsumerGroups(holdfast_node_channel::kafka::WriteReply),
 }
 
 /// Lengths of the runs of equal values.

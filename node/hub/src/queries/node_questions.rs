@@ -32,6 +32,7 @@ pub(crate) struct NodeQuestions {
     /// Questions of the reader threads, which the hub passes on too.
     pub(crate) fetches: Fetches,
     pub(crate) retained_reads: RetainedReads,
+    pub(crate) kafka: crate::kafka::KafkaRelay,
 }
 
 struct OpenQuestion {
@@ -54,6 +55,7 @@ impl NodeQuestions {
             last: first / 2,
             retained_reads: RetainedReads::default(),
             fetches: Fetches::new(first),
+            kafka: Default::default(),
         }
     }
 

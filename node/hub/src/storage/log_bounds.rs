@@ -21,10 +21,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 pub(crate) struct ReadBounds {
     /// The leader holds the log from this offset.
     #[prost(uint64, optional, tag = "1")]
-    hold_offset: Option<u64>,
+    pub(crate) hold_offset: Option<u64>,
     /// The leader holds the log from this group time, ms.
     #[prost(uint64, optional, tag = "2")]
-    hold_time: Option<u64>,
+    pub(crate) hold_time: Option<u64>,
 }
 
 /// Answer to [`ReadBounds`].
@@ -32,9 +32,9 @@ pub(crate) struct ReadBounds {
 pub(crate) struct LogBounds {
     /// First offset that is neither removed nor about to be.
     #[prost(uint64, tag = "1")]
-    first: u64,
+    pub(crate) first: u64,
     #[prost(uint64, tag = "2")]
-    next: u64,
+    pub(crate) next: u64,
 }
 
 impl LeaderQuery for ReadBounds {

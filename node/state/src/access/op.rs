@@ -27,6 +27,8 @@ pub enum AccessKind {
     Credential = 8,
     /// An integration.
     Integration = 9,
+    /// Topic Filters that Kafka consumers read as one topic.
+    View = 10,
 }
 
 impl AccessKind {
@@ -49,6 +51,7 @@ impl AccessKind {
                 | Self::CertificateRule
                 | Self::Block
                 | Self::Integration
+                | Self::View
         )
     }
 
@@ -57,7 +60,7 @@ impl AccessKind {
         match self {
             Self::Provider => 16,
             Self::Setting => 64,
-            Self::Integration => 128,
+            Self::Integration | Self::View => 128,
             Self::Role => 4_096,
             Self::CertificateRule | Self::Administrator | Self::Token | Self::Login => 1_000,
             Self::Block => 10_000,
@@ -75,7 +78,7 @@ impl AccessKind {
         match self {
             Self::Provider => 16 * 1024,
             Self::Role => 64 * 1024,
-            Self::Integration => 32 * 1024,
+            Self::Integration | Self::View => 32 * 1024,
             _ => 4 * 1024,
         }
     }

@@ -15,7 +15,10 @@
 /// | 9 | imports: `first_match`, credentials with rules, with hashes of other brokers or without a password; integrations with `created_at`, a proxy, a raw secret or new settings of Kafka |
 /// | 10 | databases: integrations and providers for them, `when`, `ndjson`, `${time}`, defaults with a type; logins by single sign-on, mass disconnects as events |
 /// | 11 | order across topics: numbers of records, dependencies of entries and wills, offsets ahead of a cursor |
-pub const LEVEL: u32 = 11;
+/// | 12 | Kafka consumers: views, consumer groups, `kafka_groups` of roles |
+pub const LEVEL: u32 = 12;
+/// Feature level from which views and consumer groups exist.
+pub const KAFKA_LEVEL: u32 = 12;
 
 /// Feature level from which on the messages of a connection keep their order across topics.
 pub const ORDER_LEVEL: u32 = 11;

@@ -88,6 +88,7 @@ impl Sessions {
                 self.watermarks.advance(op, changes);
                 Outcome::Done
             }
+            Kind::ConsumerGroups(op) => done_or_stale(self.consumer_groups.apply(op, changes)),
             Kind::ShareJoin(op) => done_or_stale(self.shares.join(op, changes)),
             Kind::ShareLeave(op) => done_or_stale(self.shares.leave(op, changes)),
             Kind::ShareWindow(op) => done_or_stale(self.shares.set_window(op, changes)),

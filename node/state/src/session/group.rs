@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::boots::OwnerBoots;
+use super::consumer_groups::ConsumerGroups;
 use super::offset_vectors::OffsetVectors;
 use super::outbox::Outbox;
 use super::previous_owners::OwnerHistory;
@@ -36,4 +37,7 @@ pub struct Sessions {
     /// Last epoch, incarnation, outbox number or version of a credential.
     pub(super) counter: u64,
     pub(super) access: AccessTable,
+    /// Kafka consumer groups.
+    #[doc(hidden)]
+    pub consumer_groups: ConsumerGroups,
 }

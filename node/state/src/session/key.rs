@@ -14,6 +14,7 @@
 //! | `c` node, big endian | highest closed boot |
 //! | `O` node, boot, sequence, big endian | `EntryOutcomes` that their proposer may still ask for |
 //! | `p`, `q`, `i` node, big endian | `ProducerEpoch`: registered, fenced, closed while it had owners |
+//! | `k`; `g` group; `G` group, 0, view | token of the coordinator, `GroupRow`, `OffsetsRow`: Kafka consumer groups |
 //! | `n` | counter, big endian |
 //! | `z` | `SweepRow`, from feature level 8 on |
 //! | `a` kind, name; `j` version | credentials and audit records, see [`crate::access`] |

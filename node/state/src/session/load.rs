@@ -97,10 +97,7 @@ impl Sessions {
                 row if row.window.share == text()? => self.shares.load(text()?, row),
                 _ => return Err(invalid()),
             },
-            b'u' => {
-                let owners = PreviousOwners::decode(value).map_err(damaged)?;
-                self.previous_owners.load(text()?, owners);
-            }
+            b'u' => self.previous_owners.load(text()?, PreviousOwners::decode(value).map_err(damaged)?),
             b'c' => {
                 let node = u64::from_be_bytes(rest.try_into().map_err(|_| invalid())?);
                 let boot = u64::from_le_bytes(value.try_into().map_err(|_| invalid())?);
@@ -111,6 +108,7 @@ impl Sessions {
                 self.counter = u64::from_be_bytes(value.try_into().map_err(|_| invalid())?)
             }
             &(access::ROW | access::AUDIT) if self.access.load(key, value) => {}
+            _ if self.consumer_groups.load(key, value).is_some() => {}
             _ if self.previous_owners.load_producer(key, value) => {}
             _ => return Err(invalid()),
         }

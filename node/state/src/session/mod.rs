@@ -23,6 +23,7 @@ mod previous_owners;
 pub mod outbox;
 pub mod event;
 pub mod op;
+pub mod consumer_groups;
 mod watermarks;
 pub mod record;
 pub mod order;

@@ -108,7 +108,8 @@ fn client_id(op: &Kind) -> Option<&str> {
         | Kind::ShareWindow(_)
         | Kind::ProducerFenced(_)
         | Kind::RegisterProducer(_)
-        | Kind::Access(_) => return None,
+        | Kind::Access(_)
+        | Kind::ConsumerGroups(_) => return None,
     })
 }
 

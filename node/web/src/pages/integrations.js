@@ -64,9 +64,12 @@ function All() {
     <div class="title">
       <${Title}>Integrations<//>
       <p class="soft">${list.data && sentence(list.data.items)}</p>
-      <button class="primary end" ...${needs('admin')} onClick=${() => location.assign('#/integrations?edit=1')}>
-        New integration
-      </button>
+      <div class="end actions">
+        <a href="#/kafka">Kafka consumers</a>
+        <button class="primary" ...${needs('admin')} onClick=${() => location.assign('#/integrations?edit=1')}>
+          New integration
+        </button>
+      </div>
     </div>
     <${List}
       label="Integrations"

@@ -105,7 +105,8 @@ function Events() {
 function Findings({ findings, last_finding: last }) {
   function entry({ code, level, subject, detail, advice }) {
     const own = { client_behind: 'clients', messages_dropped: 'drops', integration_failing: 'integrations' }[code];
-    const href = own ? link(own, subject) : link(FINDING_PAGES[code] ?? 'cluster');
+    const page = code.startsWith('group_') ? link('kafka', '', { group: subject }) : link(FINDING_PAGES[code] ?? 'cluster');
+    const href = own ? link(own, subject) : page;
     const effects = findings.filter(({ cause }) => cause === code).map((effect) => html`<small>${effect.detail}</small>`);
     return html`<li class="entry">
       <${Dot} level=${level} />

@@ -15,7 +15,7 @@ const ENTRIES = [
   ['Clients', 'g c', ['clients', 'subscriptions', 'shared', 'connect']],
   ['Messages', 'g m', ['messages']],
   ['Topics', 'g t', ['topics']],
-  ['Integrations', 'g i', ['integrations']],
+  ['Integrations', 'g i', ['integrations', 'kafka']],
   ['Access', 'g a', ['access']],
   ['Cluster', 'g l', ['cluster', 'settings']],
   ['Test client', null, ['test']],

@@ -32,10 +32,10 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 
-use crate::authentication::Verifiers;
 use crate::task::{self, Name};
 use crate::worker::{Close, List, Now, Outgoing, Worker};
 use connection::{ConnectionReader, Reader};
+use holdfast_node_authentication::Verifiers;
 use input_budget::InputBudget;
 use layered::{Encoder, Handshakes, Layered};
 use revocation::RevocationCheck;

@@ -13,6 +13,7 @@ use holdfast_node_access::logins::{ProviderReason, Stranger};
 use holdfast_node_access::{
     ClientNames, FoundCredential, Mechanism, Policy, Principal, ProviderAnswer, ScramExchange,
 };
+use holdfast_node_authentication::{GUESSER_INTERVAL, GuessLimit, REFUSAL_INTERVAL};
 use holdfast_node_base::metrics::record_authentication;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::{ConnectionKey, Request, SecretCheck, SecretResult, ServiceCall};
@@ -25,13 +26,7 @@ use super::conn::{AcceptedConnect, PendingAuthentication, Phase, ScramProof};
 use super::connections::Connections;
 use super::refusals;
 use super::renewals::{Renewals, send_auth};
-use crate::authentication::{Attempt, AttemptStep, Login, Recalled};
-
-/// Time from the CONNECT to the refusal, or a multiple of it if the check took longer. Unit: milliseconds.
-const REFUSAL_INTERVAL: u64 = 250;
-/// The same for a client whose address had guessed too often when its CONNECT came. What happens later must not count, because
-/// secrets that come at once are verified in an order that shows which names exist.
-const GUESSER_INTERVAL: u64 = 1_000;
+use holdfast_node_authentication::{Attempt, AttemptStep, Login};
 
 /// Next step for a client that connects.
 #[derive(Debug)]
@@ -120,7 +115,7 @@ impl Authentication {
             stranger(conns, key).is_some_and(|client| conns.env.context.shared.logins.must_wait(client));
         let refusal_interval = if is_guesser { GUESSER_INTERVAL } else { REFUSAL_INTERVAL };
         let since = now.monotonic;
-        let pending = PendingAuthentication { connect, attempt, since, refusal_interval, stranger: None };
+        let pending = PendingAuthentication { connect, attempt, since, refusal_interval };
         self.follow(conns, key, Box::new(pending), step)
     }
 
@@ -216,22 +211,18 @@ impl Authentication {
         step: AttemptStep,
     ) -> ConnectStep {
         let worker = conns.env.context.worker;
-        match recall(conns, key, &mut pending, step) {
+        let (Some(policy), Some(client)) = (conns.policy(key), stranger(conns, key)) else {
+            return ConnectStep::Wait;
+        };
+        let limit = GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.wall };
+        let (step, stranger) = limit.recall(&mut pending.attempt, &policy, step);
+        match step {
             AttemptStep::Accept(principal) => return accept(conns, key, pending, *principal),
             AttemptStep::RefuseBusy => {
                 return ConnectStep::Refuse(pending.connect.pending.version, ReasonCode::ServerBusy);
             }
             AttemptStep::Refuse => {
-                if !pending.attempt.is_held_up()
-                    && pending.attempt.has_guessed()
-                    && let Some(client) = stranger(conns, key)
-                    && pending
-                        .attempt
-                        .guess()
-                        .is_none_or(|guess| conns.env.context.shared.logins.is_new_guess(client, guess))
-                {
-                    conns.env.context.shared.logins.guessed(client);
-                }
+                limit.count_refusal(&pending.attempt);
                 self.refuse_later(conns, key, &pending);
                 return ConnectStep::Wait;
             }
@@ -241,11 +232,10 @@ impl Authentication {
                 conns.env.out.requests.push(Request::FindCredentials { from, user, client_id });
             }
             AttemptStep::Check(secret) => {
-                let stranger = pending.stranger;
                 conns.env.out.secret_checks.push(SecretCheck { worker, connection: key, secret, stranger });
             }
             AttemptStep::Ask(question) => {
-                let (stranger, asked_at) = (pending.stranger, Instant::now());
+                let asked_at = Instant::now();
                 let call = ServiceCall { worker, connection: key, question, stranger, asked_at };
                 conns.env.out.service_calls.push(call);
             }
@@ -325,34 +315,6 @@ fn take_pending(conns: &mut Connections, key: ConnectionKey) -> Option<Box<Pendi
     match conns.get(key).map(|conn| &mut conn.phase) {
         Some(Phase::Authenticating(pending)) => pending.take(),
         _ => None,
-    }
-}
-
-/// Accepts a password that was verified before without another check, here or on another node. If the address of the client
-/// guesses secrets, unknown ones are not looked at. A client whose secret is known need not wait: one of its neighbours may guess.
-fn recall(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    pending: &mut PendingAuthentication,
-    mut step: AttemptStep,
-) -> AttemptStep {
-    let (shared, now) = (Arc::clone(&conns.env.context.shared), conns.env.now);
-    let (Some(policy), Some(client)) = (conns.policy(key), stranger(conns, key)) else { return step };
-    loop {
-        let recalled = match step {
-            // The credentials say what a password is compared with.
-            AttemptStep::FindCredentials if pending.attempt.scram().is_some() => Recalled::Nothing,
-            AttemptStep::Check(_) | AttemptStep::Ask(_) => {
-                pending.attempt.recall(&policy, |digest| shared.logins.was_verified(digest, now.wall))
-            }
-            _ => return step,
-        };
-        pending.stranger = Some(client).filter(|_| recalled == Recalled::Nothing);
-        step = match recalled {
-            Recalled::Password(index) => pending.attempt.checked(&policy, SecretResult::Correct(index)),
-            Recalled::Nothing if shared.logins.must_wait(client) => pending.attempt.hold_up(&policy),
-            Recalled::Nothing | Recalled::Client => return step,
-        };
     }
 }
 

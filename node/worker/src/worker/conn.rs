@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use holdfast_codec::{Limits, Version, decode_fixed_header};
-use holdfast_node_access::logins::Stranger;
 use holdfast_node_access::{ClientCertificate, Mechanism, SecurityContext};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::sockets::{Permit, Sockets};
@@ -13,8 +12,8 @@ use holdfast_node_state::session::op::Attach;
 
 use super::connection_index::Followed;
 use super::delivery_cutoff::DeliveryCutoff;
-use crate::authentication::Attempt;
 use crate::session::{IntegrationClient, Session};
+use holdfast_node_authentication::Attempt;
 
 /// Bytes from which an unfinished packet is gathered instead of being copied with each read.
 const LARGE_BYTES: usize = 16 * 1024;
@@ -185,8 +184,6 @@ pub struct PendingAuthentication {
     pub since: u64,
     /// A refusal is sent after a multiple of this time, ms.
     pub refusal_interval: u64,
-    /// The client, if its secret was never verified.
-    pub stranger: Option<Stranger>,
 }
 
 /// Keep Alive timer of a connection, in whole seconds of the monotonic clock.

@@ -100,7 +100,7 @@ impl Worker {
                 qos0.deliver_sys_topics(conns, &values);
             }
             Event::Subscriptions(question) => status::read_subscriptions(conns, &question),
-            Event::Connections(question) => status::read_connections(conns, tails, &question),
+            Event::Connections(question) => status::read_connections(conns, delivery, &question),
             Event::SlowConsumers(search) => status::find_slow_consumers(conns, tails, &search),
             Event::CountClosed(question) => walks::count_closed(self, question),
             Event::OwnedRetained { connection, tag, found } => self.retained_listed(connection, tag, found),
@@ -111,6 +111,7 @@ impl Worker {
             }
             Event::Feed(request) => self.feeds.handle(conns, request, self.walks.stopping),
             Event::Watch(watch) => delivery.watchers.add(env, subscriptions, *watch),
+            Event::Kafka(_) => unreachable!("only the Kafka thread gets them"),
             Event::Accepted(..) => unreachable!("the driver handles accepted connections"),
             Event::Stop => walks::stop(self),
             event => self.share_event(event),

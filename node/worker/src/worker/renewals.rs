@@ -12,7 +12,7 @@ use holdfast_node_channel::{ConnectionKey, Request};
 
 use super::close::Close;
 use super::connections::Connections;
-use crate::authentication::{Attempt, AttemptStep, Login};
+use holdfast_node_authentication::{Attempt, AttemptStep, Login};
 
 /// The exchanges that are not finished.
 #[derive(Debug, Default)]

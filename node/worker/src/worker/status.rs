@@ -12,6 +12,8 @@ use holdfast_node_channel::{ConnectionKey, CountSubscribers, ReadConnections, Re
 use holdfast_node_state::session::SLOW_BEHIND;
 
 use super::connections::Connections;
+use super::delivery::Delivery;
+use super::delivery::backlogs::rewind_to_unsent;
 use super::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
 use super::watchers;
@@ -55,12 +57,16 @@ pub(super) fn read_subscriptions(conns: &mut Connections, question: &ReadSubscri
 }
 
 /// Describes connections. Those that have ended are left out.
-pub(super) fn read_connections(conns: &mut Connections, tails: &Tails, question: &ReadConnections) {
+pub(super) fn read_connections(conns: &mut Connections, delivery: &Delivery, question: &ReadConnections) {
+    let tails = &delivery.tails;
     for key in &question.connections {
         let Some(mut status) = status(conns, tails, *key) else { continue };
         let session = conns.open_session(*key);
         status.cursor =
             question.cursor.as_ref().map(|wanted| cursor(session, tails, wanted.topic.as_deref()));
+        if let Some(cursor) = &mut status.cursor {
+            rewind_to_unsent(delivery, key.slot, &mut cursor.next);
+        }
         // The receiver may have given up.
         let _ = question.found.send(status);
     }

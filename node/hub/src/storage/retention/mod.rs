@@ -3,6 +3,7 @@
 //! The leader of a partition decides. It asks the leaders of all session groups for their floors, in rounds.
 
 mod reports;
+mod consumer_groups;
 mod floors;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,6 +7,7 @@ use holdfast_log::{GroupId, Term};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_state::session::FloorSearch;
 
+use super::consumer_groups::limited_floors;
 use crate::Hub;
 use crate::groups::group_time::{Now, millis};
 use crate::groups::table::Groups;
@@ -38,7 +39,7 @@ pub(crate) struct FloorReport {
     /// Floor of sessions and shared subscriptions, by the number of the partition.
     #[prost(btree_map = "uint32, uint64", tag = "2")]
     pub(super) floors: BTreeMap<u32, u64>,
-    /// Floors of integrations.
+    /// Floors of integrations and consumer groups.
     #[prost(message, repeated, tag = "3")]
     pub(super) integrations: Vec<LimitedFloor>,
     /// The parts of `floors` that count where a disk is low. Empty: all of it counts.
@@ -73,6 +74,10 @@ impl LeaderQuery for ReadFloors {
             .filter_map(|number| Some((*number, all.get(*number as usize)?.0)))
             .collect();
         let mut integrations = hub.access.integrations.floors(origin.group, now.group, groups);
+        if !Fault::FloorIgnoresGroup.is_in(groups.fault) {
+            let stored = &groups.machines.sessions_of(origin.group).consumer_groups;
+            integrations.extend(limited_floors(stored, &hub.access.integrations.views, now.group));
+        }
         integrations.retain(|one| floors.contains_key(&one.partition));
         let on_low_disk = floors
             .keys()

@@ -7,6 +7,7 @@ pub use super::watermarks::Watermark;
 pub use share_window::{Assignment, ShareWindow};
 pub use subscription_change::{ChangeSubscription, SubscriptionChange, SubscriptionOutcome};
 
+use super::consumer_groups::ConsumerGroupsOp;
 use super::order::WillOrder;
 use super::record::{
     Intent, Owner, PendingRetained, Position, Subscription, TargetSession, WantedEvents, Will, Window,
@@ -31,7 +32,7 @@ pub struct Op {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
     #[prost(
         oneof = "Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 50, 51, 52"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 50, 51, 52, 53"
     )]
     pub kind: Option<Kind>,
 }
@@ -111,6 +112,10 @@ pub enum Kind {
     /// A step of the work that closed boots and deadlines cause. From feature level 8 on.
     #[prost(message, tag = "52")]
     Sweep(Sweep),
+    /// Changes Kafka consumer groups.
+    #[doc(hidden)]
+    #[prost(message, tag = "53")]
+    ConsumerGroups(ConsumerGroupsOp),
 }
 
 /// The session of a bridge at its target, replaced as a whole.

@@ -12,6 +12,9 @@ import { WithPermissionTest } from './permission.js';
 const NOUNS = { credential: 'user', admin: 'administrator', certificate: 'certificate rule' };
 /** Words for the records that are actions, and no changes of a document. */
 const ACTIONS = {
+  group_reset: ({ name }) => `reset the consumer group ${name}`,
+  group_release: ({ name }) => `released the consumer group ${name}`,
+  group_remove: ({ name }) => `removed the consumer group ${name}`,
   subscribe: ({ name, client_id: id }) => `subscribed ${id} to ${name}`,
   unsubscribe: ({ name, client_id: id }) => `unsubscribed ${id} from ${name}`,
   disconnect: ({ name }) => `disconnected ${name}`,

@@ -45,12 +45,12 @@ export const Roles = () =>
   <//>`;
 
 function RoleReader({ stored }) {
-  const { name, rules, patterns, partial, first_match } = stored;
-  return html`<h2 class="name">${name}</h2><${Rules} role=${stored} /><${PermissionTest} role=${{ rules, patterns, partial, first_match }} />`;
+  const { name, rules, patterns, partial, first_match, kafka_groups } = stored;
+  return html`<h2 class="name">${name}</h2><${Rules} role=${stored} /><${PermissionTest} role=${{ rules, patterns, partial, first_match, kafka_groups }} />`;
 }
 
 function RoleEditor(props) {
-  const { name, rules: stored = [], patterns, limits, quotas, mount_point, first_match } = props.stored;
+  const { name, rules: stored = [], patterns, limits, quotas, mount_point, first_match, kafka_groups } = props.stored;
   // A link may propose one more rule.
   const { action, topic = '' } = route.value.query;
   const proposed = action || !name ? [{ effect: 'allow', action: action ?? 'both', topic }] : [];
@@ -83,7 +83,7 @@ function RoleEditor(props) {
 
   return html`
     <${DocumentEditor} ...${props} read=${read} removal="Its users lose its rules at once, its denies too.">
-      ${first_match && html`<${Rules} role=${{ first_match }} />`}
+      ${first_match && html`<${Rules} role=${{ first_match, kafka_groups }} />`}
       ${rules.map(line)}
       <div class="row">
         <small>${'${user}, ${client_id} and ${cn} stand for one level.'}</small>
@@ -107,11 +107,11 @@ function RoleEditor(props) {
           label="As JSON"
           name="more"
           rows="5"
-          initial=${JSON.stringify({ mount_point, limits, quotas, patterns, first_match }, null, 2)}
+          initial=${JSON.stringify({ mount_point, limits, quotas, patterns, first_match, kafka_groups }, null, 2)}
           hint=${'For example {"limits": {"messages_in": ["100/s"]}, "quotas": {"sessions": 5}}'}
         />
       </details>
     <//>
-    <${PermissionTest} role=${{ ...role, patterns, first_match }} />
+    <${PermissionTest} role=${{ ...role, patterns, first_match, kafka_groups }} />
   `;
 }

@@ -191,6 +191,18 @@ pub(in crate::worker) fn complete_window(
     window.next = window.next.iter().map(first_unread).collect();
 }
 
+/// Moves the read position in each partition back to the first record that is loaded or waits for its order.
+pub(in crate::worker) fn rewind_to_unsent(delivery: &Delivery, slot: u32, next: &mut [u64]) {
+    if let Some(own) = delivery.backlogs.all.get(&slot) {
+        let mut unread = own.backlog.unread();
+        (0..).zip(&mut *next).for_each(|(partition, next)| *next = unread(partition, *next).next);
+    }
+    for position in delivery.order.waiting_for(slot) {
+        let next = &mut next[usize::from(position.partition)];
+        *next = position.offset.min(*next);
+    }
+}
+
 /// Lends out the backlog of a session, and drops it if it is no longer needed.
 fn with_backlog<T>(
     conns: &mut Connections,

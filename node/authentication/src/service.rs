@@ -18,9 +18,9 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method as HttpMethod, StatusCode};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::attempt::HELD_UP;
-use super::database_client::DatabaseClient;
-use super::http_client::{HttpClient, TOTAL_MAX, request};
+use crate::attempt::HELD_UP;
+use crate::database_client::DatabaseClient;
+use crate::http_client::{HttpClient, TOTAL_MAX, request};
 
 /// Requests at one time.
 const REQUESTS_MAX: usize = 100;
@@ -191,7 +191,7 @@ fn question_bytes(question: &ServiceQuestion) -> usize {
 
 /// Sends requests.
 #[derive(Default)]
-pub(super) struct Http {
+pub(crate) struct Http {
     /// By name and edition of the provider.
     health: RefCell<HashMap<(Arc<str>, u64), Health>>,
     client: HttpClient,
@@ -200,7 +200,7 @@ pub(super) struct Http {
 
 impl Http {
     /// Asks the service of a provider about a client.
-    pub(super) async fn ask(&self, question: ServiceQuestion, deadline: Instant) -> ProviderAnswer {
+    pub(crate) async fn ask(&self, question: ServiceQuestion, deadline: Instant) -> ProviderAnswer {
         let ServiceQuestion { provider, client_id, user, body } = question;
 
         if !self.may_ask(&provider) {
@@ -242,7 +242,7 @@ impl Http {
     }
 
     /// Reads the key set of a provider, if it has one.
-    pub(super) async fn read_keys(&self, provider: &Provider) -> Result<(), String> {
+    pub(crate) async fn read_keys(&self, provider: &Provider) -> Result<(), String> {
         let Method::Token(tokens) = provider.method() else { return Ok(()) };
         let Some(set) = tokens.key_set() else { return Ok(()) };
         match self.client.get(set.url(), tokens.connection()).await {

@@ -32,13 +32,13 @@ struct Pool {
 }
 
 #[derive(Default)]
-pub(super) struct DatabaseClient {
+pub(crate) struct DatabaseClient {
     pools: RefCell<HashMap<PoolKey, Rc<Pool>>>,
 }
 
 impl DatabaseClient {
     /// The rows for a user name and a client id. The failure is `Refused` if a name does not fit the type of its column.
-    pub(super) async fn query(
+    pub(crate) async fn query(
         &self,
         provider: &Provider,
         database: &Database,
@@ -63,7 +63,7 @@ impl DatabaseClient {
         tokio::time::timeout_at(deadline.into(), pool.query(database, names)).await.unwrap_or_else(late)
     }
 
-    pub(super) fn close_unused(&self) {
+    pub(crate) fn close_unused(&self) {
         self.pools.borrow_mut().retain(|_, pool| pool.used_at.get().elapsed() < IDLE_MAX);
     }
 }

@@ -15,8 +15,8 @@ use holdfast_node_access::{
 use holdfast_node_base::metrics::count_provider_answer;
 use holdfast_node_channel::{Secret, SecretResult, TokenCheck};
 
-use super::candidate::{Candidate, secret_digest};
-use super::step::{AttemptStep, Login, Recalled};
+use crate::candidate::{Candidate, secret_digest};
+use crate::step::{AttemptStep, Login, Recalled};
 
 /// Reason why a password is refused. It does not say which part is wrong: operators may pass it on.
 const UNKNOWN: &str = "unknown name or wrong password";
@@ -27,7 +27,7 @@ const NO_COMMON_NAME: &str =
     "listener.*.user_from_certificate needs a certificate with one Common Name, and no SCRAM";
 
 /// Reason why a secret is not looked at.
-pub(super) const HELD_UP: &str = "too many wrong secrets came from the address of the client";
+pub(crate) const HELD_UP: &str = "too many wrong secrets came from the address of the client";
 
 /// What one provider has said.
 #[derive(Clone, Debug)]
@@ -62,7 +62,8 @@ pub struct Attempt {
     /// Digest of the secret by which the client was accepted.
     digest: Option<Digest>,
     /// The weak hash by which it was accepted, for the pool.
-    pub(crate) rehash: Option<Secret>,
+    #[doc(hidden)]
+    pub rehash: Option<Secret>,
 }
 
 impl fmt::Debug for Attempt {
@@ -154,13 +155,15 @@ impl Attempt {
     }
 
     /// Whether a provider that might have admitted the client has made no check.
-    pub(crate) fn is_undecided(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_undecided(&self) -> bool {
         let has = |result| self.answers.iter().any(|said| said.answer.result() == result);
         (self.is_held_up() || has("unavailable")) && !has("failure")
     }
 
     /// Whether the provider that has accepted the client has verified a password or token.
-    pub(crate) fn has_verified_secret(&self, principal: &Principal) -> bool {
+    #[doc(hidden)]
+    pub fn has_verified_secret(&self, principal: &Principal) -> bool {
         match self.providers.get(self.current).map(|provider| provider.method()) {
             Some(Method::Token(_) | Method::Database(_)) => true,
             Some(Method::Service(service)) => {

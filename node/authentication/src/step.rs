@@ -21,7 +21,7 @@ pub struct Login {
 
 impl Login {
     /// Asks the service or database of a provider about this client.
-    pub(super) fn ask(&self, provider: &Arc<Provider>, body: Vec<u8>) -> AttemptStep {
+    pub(crate) fn ask(&self, provider: &Arc<Provider>, body: Vec<u8>) -> AttemptStep {
         let (provider, client_id) = (Arc::clone(provider), Arc::clone(&self.client_id));
         AttemptStep::Ask(Box::new(ServiceQuestion { provider, client_id, user: self.user.clone(), body }))
     }

@@ -1,15 +1,17 @@
 //! Authentication of clients: the providers that are asked for one client, and the threads that verify secrets.
 
+mod guessing;
 mod trial;
-mod attempt;
 mod pool;
 mod service;
 mod database_client;
 mod http_client;
+mod attempt;
 mod candidate;
 mod step;
 
 pub use attempt::Attempt;
+pub use guessing::{GUESSER_INTERVAL, GuessLimit, REFUSAL_INTERVAL};
 pub use pool::PasswordPool;
 pub use service::{ServiceClient, ServiceThread};
 pub use step::{AttemptStep, Login, Recalled};

@@ -6,8 +6,8 @@ use std::time::Instant;
 use holdfast_node_access::{Method, Names, Provider, ProviderAnswer, Shown};
 use holdfast_node_channel::ServiceQuestion;
 
-use super::http_client::TOTAL_MAX;
-use super::service::Http;
+use crate::http_client::TOTAL_MAX;
+use crate::service::Http;
 
 /// The answer of a provider for tokens, a service or a database. It blocks. `now` is in ms since 1970.
 pub fn try_provider(provider: Provider, client: Shown<'_>, now: u64) -> ProviderAnswer {

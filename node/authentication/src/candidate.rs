@@ -8,11 +8,11 @@ use holdfast_node_access::logins::{DIGEST_BYTES, Digest};
 use holdfast_node_access::{CredentialProof, FoundCredential, Policy, Principal, Proof, Provider};
 use holdfast_node_channel::Secret;
 
-use super::step::Login;
+use crate::step::Login;
 
 /// What a password is compared with.
 #[derive(Debug)]
-pub(super) enum Candidate {
+pub(crate) enum Candidate {
     /// The hash of a user in the password file.
     File(Arc<PasswordHash>),
     /// A stored credential, and the hash of its password. `None`: it is for SCRAM, or has none.
@@ -20,18 +20,18 @@ pub(super) enum Candidate {
 }
 
 impl Candidate {
-    pub(super) fn password(&self) -> Option<&Arc<PasswordHash>> {
+    pub(crate) fn password(&self) -> Option<&Arc<PasswordHash>> {
         match self {
             Self::File(hash) => Some(hash),
             Self::Credential(_, hash) => hash.as_ref(),
         }
     }
-    pub(super) fn with_password(found: FoundCredential) -> Option<Self> {
+    pub(crate) fn with_password(found: FoundCredential) -> Option<Self> {
         let hash = Arc::new(found.password()?);
         Some(Self::Credential(Box::new(found), Some(hash)))
     }
 
-    pub(super) fn admits(&self, login: &Login) -> bool {
+    pub(crate) fn admits(&self, login: &Login) -> bool {
         match self {
             Self::File(_) => true,
             Self::Credential(found, _) => found.admits(&login.client_id),
@@ -39,7 +39,7 @@ impl Candidate {
     }
 
     /// The request to replace a weak hash, which has verified the password of this client.
-    pub(super) fn rehash(&self, login: &Login) -> Option<Secret> {
+    pub(crate) fn rehash(&self, login: &Login) -> Option<Secret> {
         match self {
             Self::Credential(found, Some(hash))
                 if hash.is_weak() && found.password().as_ref() == Some(hash) =>
@@ -51,7 +51,7 @@ impl Candidate {
     }
 
     /// The client that it has admitted.
-    pub(super) fn into_principal(self, login: &Login) -> Principal {
+    pub(crate) fn into_principal(self, login: &Login) -> Principal {
         let by = match (&login.scram, self.password()) {
             (Some(scram), _) => CredentialProof::Scram(scram.mechanism()),
             (None, Some(_)) => CredentialProof::Password,
@@ -68,7 +68,7 @@ impl Candidate {
 }
 
 /// Digest of a password with what verifies it: the candidate, or else the provider.
-pub(super) fn secret_digest(
+pub(crate) fn secret_digest(
     policy: &Policy,
     login: &Login,
     candidate: Option<&Candidate>,
@@ -101,7 +101,7 @@ pub(super) fn secret_digest(
 
 impl Login {
     /// The client whose user name is the Common Name of its certificate.
-    pub(super) fn certificate_user(&self) -> Option<Principal> {
+    pub(crate) fn certificate_user(&self) -> Option<Principal> {
         let user = self
             .certificate
             .as_ref()?

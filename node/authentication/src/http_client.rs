@@ -24,7 +24,7 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 
 /// Time for a whole request, with the wait for its turn.
-pub(super) const TOTAL_MAX: Duration = Duration::from_secs(5);
+pub(crate) const TOTAL_MAX: Duration = Duration::from_secs(5);
 
 /// Bytes of an answer.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
@@ -36,7 +36,7 @@ const REDIRECTS_MAX: usize = 3;
 
 /// Reason why a request has no answer.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RequestError {
+pub(crate) enum RequestError {
     #[error("the service did not answer within {} s", TOTAL_MAX.as_secs())]
     Late,
     #[error("the service cannot be reached: {0} (see `ca` and `proxy` of the provider)")]
@@ -53,7 +53,7 @@ pub(super) enum RequestError {
     Redirect,
 }
 
-pub(super) fn request(method: Method, url: &Uri, body: Bytes) -> Request<Full<Bytes>> {
+pub(crate) fn request(method: Method, url: &Uri, body: Bytes) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = method;
     let path = url.path_and_query().map_or("/", |path| path.as_str());
@@ -70,14 +70,14 @@ pub(super) fn request(method: Method, url: &Uri, body: Bytes) -> Request<Full<By
 }
 
 #[derive(Default)]
-pub(super) struct HttpClient {
+pub(crate) struct HttpClient {
     /// By the authorities that they accept.
     tls: RefCell<HashMap<Option<Box<str>>, Arc<ClientConfig>>>,
 }
 
 impl HttpClient {
     /// Reads an address. It follows redirects that keep scheme, host and port.
-    pub(super) async fn get(
+    pub(crate) async fn get(
         &self,
         url: &Uri,
         connection: &Connection,
@@ -100,7 +100,7 @@ impl HttpClient {
     }
 
     /// Sends a request. A redirect is an answer like any other.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         url: &Uri,
         connection: &Connection,

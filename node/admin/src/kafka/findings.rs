@@ -1,0 +1,60 @@
+//! Consumer groups that have lost messages, or soon will.
+
+use std::sync::Arc;
+
+use holdfast_node_api::findings::{Finding, Level};
+use holdfast_node_api::format::counted;
+use holdfast_node_api::kafka::ViewLag;
+use holdfast_node_channel::kafka::KafkaQuery;
+use holdfast_node_channel::query::Query;
+
+use crate::context::state::ApiState;
+use crate::http::problem::Problem;
+
+/// Findings of each kind, at most.
+const FINDINGS_MAX: usize = 5;
+/// Time for which a loss is a finding, ms.
+const LOSS_AGE_MAX: u64 = 24 * 3_600_000;
+
+/// Renews the findings of the monitor.
+pub(crate) async fn sample_groups(api: Arc<ApiState>) -> Result<(), Problem> {
+    let groups = api.ask(|reply| Query::Kafka(KafkaQuery::Groups { is_fresh: false, reply })).await?;
+    let now = api.monitor.state().sample.time;
+    let lags = || groups.iter().flat_map(|group| group.views.iter().map(|lag| (&*group.id, lag)));
+    let losses = lags().filter(|(_, lag)| lag.last_loss.is_some_and(|time| now < time.0 + LOSS_AGE_MAX));
+    let near = lags().filter(|(_, lag)| lag.near_limit);
+    let findings = losses.map(lost).take(FINDINGS_MAX).chain(near.map(behind).take(FINDINGS_MAX)).collect();
+    api.monitor.consumer_groups.send_replace(findings);
+    Ok(())
+}
+
+fn lost((id, lag): (&str, &ViewLag)) -> Finding {
+    let detail = format!(
+        "Consumer group {id} has lost up to {} of the view {}.",
+        counted(lag.lost, "message"),
+        lag.view
+    );
+    warning(
+        "group_lost",
+        id,
+        detail,
+        "They were removed before it committed them. Raise backlog_max or backlog_age of the view.",
+    )
+}
+
+fn behind((id, lag): (&str, &ViewLag)) -> Finding {
+    let detail =
+        format!("Consumer group {id} has used more than half of its backlog in the view {}.", lag.view);
+    warning("group_behind", id, detail, "Start or add consumers, or remove the group if nobody needs it.")
+}
+
+fn warning(code: &str, id: &str, detail: String, advice: &str) -> Finding {
+    Finding {
+        code: code.into(),
+        level: Level::Warn,
+        subject: id.into(),
+        detail,
+        advice: advice.into(),
+        cause: None,
+    }
+}

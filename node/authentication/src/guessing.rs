@@ -1,0 +1,65 @@
+//! What the secrets that a node has seen before mean for an attempt: known ones pass, and guesses slow their address down.
+
+use holdfast_node_access::Policy;
+use holdfast_node_access::logins::{Logins, Stranger};
+use holdfast_node_channel::SecretResult;
+
+use crate::attempt::Attempt;
+use crate::step::{AttemptStep, Recalled};
+
+/// Time from the first packet to the refusal, or a multiple of it if the check took longer. Unit: milliseconds.
+pub const REFUSAL_INTERVAL: u64 = 250;
+/// The same for a client whose address had guessed too often when it came. What happens later must not count, because
+/// secrets that come at once are verified in an order that shows which names exist.
+pub const GUESSER_INTERVAL: u64 = 1_000;
+
+/// A client that authenticates, and what its node remembers.
+#[derive(Clone, Copy)]
+pub struct GuessLimit<'a> {
+    /// The memory of the node.
+    pub logins: &'a Logins,
+    /// The client.
+    pub client: Stranger,
+    /// Group time, ms.
+    pub now: u64,
+}
+
+impl GuessLimit<'_> {
+    /// Accepts a password that was verified before without another check, here or on another node. If the address of the client
+    /// guesses secrets, unknown ones are not looked at. A client whose secret is known need not wait: one of its neighbours may guess.
+    ///
+    /// Returns the next step, and the client if its secret is unknown.
+    pub fn recall(
+        self,
+        attempt: &mut Attempt,
+        policy: &Policy,
+        mut step: AttemptStep,
+    ) -> (AttemptStep, Option<Stranger>) {
+        loop {
+            let recalled = match step {
+                // The credentials say what a password is compared with.
+                AttemptStep::FindCredentials if attempt.scram().is_some() => Recalled::Nothing,
+                AttemptStep::Check(_) | AttemptStep::Ask(_) => {
+                    attempt.recall(policy, |digest| self.logins.was_verified(digest, self.now))
+                }
+                _ => return (step, None),
+            };
+            step = match recalled {
+                Recalled::Password(index) => attempt.checked(policy, SecretResult::Correct(index)),
+                Recalled::Nothing if self.logins.must_wait(self.client) => attempt.hold_up(policy),
+                Recalled::Nothing => return (step, Some(self.client)),
+                Recalled::Client => return (step, None),
+            };
+        }
+    }
+
+    /// Counts a refused attempt against its address, if it was a new guess.
+    pub fn count_refusal(self, attempt: &Attempt) {
+        if !attempt.is_held_up()
+            && attempt.has_guessed()
+            && attempt.guess().is_none_or(|guess| self.logins.is_new_guess(self.client, guess))
+        {
+            self.logins.guessed(self.client);
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The floors of Kafka consumer groups, each within the limits of its view.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_channel::view::Views;
+use holdfast_node_state::session::consumer_groups::ConsumerGroups;
+
+use crate::integrations::LimitedFloor;
+
+/// The lowest floor of each partition and limit. `now` is group time, ms.
+pub(super) fn limited_floors(
+    stored: &ConsumerGroups,
+    views: &Views,
+    now: u64,
+) -> impl Iterator<Item = LimitedFloor> {
+    let mut lowest = BTreeMap::new();
+    for (name, offsets) in stored.groups.values().flat_map(|group| &group.offsets) {
+        // An unknown view may not have reached this node yet. If it is removed, the coordinator removes its offsets.
+        let view = views.get(name).filter(|view| view.created == offsets.view_created);
+        let (older_than, bytes_max) =
+            view.map_or((0, u64::MAX), |view| (now.saturating_sub(view.backlog_ms), view.backlog_bytes));
+        for (partition, position) in (0..).zip(&offsets.partitions) {
+            let floor = lowest
+                .entry((partition, older_than, position.bytes_max.unwrap_or(bytes_max)))
+                .or_insert(u64::MAX);
+            *floor = position.needed.min(*floor);
+        }
+    }
+    lowest.into_iter().map(|((partition, older_than, bytes_max), floor)| LimitedFloor {
+        partition,
+        floor,
+        older_than,
+        bytes_max,
+    })
+}

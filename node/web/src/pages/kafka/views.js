@@ -1,0 +1,103 @@
+/** Views: Topic Filters that Kafka consumers read as one topic. */
+import { shellWord } from 'lib/addresses.js';
+import { get } from 'lib/api.js';
+import { html } from 'lib/html.js';
+import { useLoad } from 'lib/load.js';
+import { Copy } from 'ui/controls.js';
+import { DocumentEditor, Documents } from 'ui/documents.js';
+import { Check, Field } from 'ui/forms.js';
+import { Notice, State } from 'ui/states.js';
+
+/**
+ * @typedef {{name: string, topics: string[], readers: string[], qos0: string, headers: boolean, backlog_max: string,
+ *   backlog_age: string}} View
+ */
+
+/** @type {import('ui/table.js').Column[]} */
+const COLUMNS = [
+  { title: 'Topic filters', kind: 'mono', cell: ({ topics }) => topics.join(', ') },
+  { title: 'Readers', kind: 'soft', cell: ({ readers }) => (readers ? readers.join(', ') || 'nobody' : 'not named') },
+];
+
+/** @param {string} text */
+const lines = (text) => text.split('\n').map((line) => line.trim()).filter(Boolean);
+
+export const Views = () =>
+  html`<${Documents}
+    target="kafka/views"
+    noun="view"
+    sentence="A view is a Kafka topic. The key of each record is its MQTT topic."
+    columns=${COLUMNS}
+    Editor=${Editor}
+    empty=${html`<${State} title="There is no view yet" text="Consumers read it from the log, so nothing is copied." />`}
+  >
+    <${Command} />
+  <//>`;
+
+/** @param {{stored: Partial<View>}} props */
+function Editor(props) {
+  const { name, topics, readers, qos0, headers = true, backlog_max: size = '10GiB', backlog_age: age = '7d' } = props.stored;
+  /** @param {Record<string, string>} values */
+  const read = (values) => ({
+    topics: topics ?? lines(values.topics),
+    readers: values.readers.trim() || readers ? lines(values.readers) : undefined,
+    qos0: qos0 ?? (values.qos0 ? 'forward' : 'skip'),
+    headers: Boolean(values.headers),
+    backlog_max: values.size,
+    backlog_age: values.age,
+  });
+  return html`
+    <${DocumentEditor} ...${props} read=${read} removal="Its consumers stop, and all groups lose their offsets in it.">
+      <${Field}
+        label="Topic filters"
+        name="topics"
+        rows="2"
+        required
+        readonly=${Boolean(name)}
+        initial=${topics?.join('\n')}
+        hint=${name ? 'They cannot change.' : 'One on each line. They cannot change later.'}
+      />
+      <${Field}
+        label="Readers"
+        name="readers"
+        rows="2"
+        initial=${readers?.join('\n')}
+        hint="One on each line: user:NAME, role:NAME or *. Not needed on loopback without access control."
+      />
+      <div class="fields">
+        <${Field} label="Largest backlog of a group" name="size" initial=${size} required />
+        <${Field} label="Oldest backlog" name="age" initial=${age} required />
+      </div>
+      <${Check} label="Store messages of QoS 0 for it" name="qos0" initial=${qos0 !== 'skip'} disabled=${Boolean(name)} />
+      <${Check} label="Give records the MQTT properties as headers" name="headers" initial=${headers} />
+    <//>
+    ${name && html`<section><${Command} name=${name} readers=${readers} /></section>`}
+  `;
+}
+
+/**
+ * A command that reads a view, or without one lists all.
+ * @param {Partial<View>} props
+ */
+function Command({ name, readers }) {
+  const { data } = useLoad(() => get('kafka/listeners'), []);
+  if (!data) return null;
+  if (!data.items.length) {
+    return html`<${Notice} level="warn" title="No node has a Kafka listener.">Set <code>listeners.kafka</code>, and restart.<//>`;
+  }
+  const [{ host, port, tls }] = data.items;
+  const logsIn = readers && !readers.includes('*');
+  const protocol = `security.protocol=${logsIn ? 'sasl_' : ''}${tls ? 'ssl' : 'plaintext'}`;
+  const mechanism = tls || ['127.0.0.1', '::1', 'localhost'].includes(host) ? 'PLAIN' : 'SCRAM-SHA-256';
+  const command = [
+    `kcat -b ${shellWord(`${host.includes(':') ? `[${host}]` : host}:${port}`)} ${name ? `-C -t ${name} -K ' '` : '-L'}`,
+    (logsIn || tls) && `-X ${protocol}`,
+    logsIn && `-X sasl.mechanism=${mechanism}`,
+    logsIn && '-X sasl.username=NAME -X sasl.password=PASSWORD',
+  ];
+  const text = command.filter(Boolean).join(' \\\n  ');
+  return html`<div class="stack">
+    <div class="row"><h2>${name ? 'Read it' : 'List them'} from a shell</h2><${Copy} text=${text} /></div>
+    <pre tabindex="0">${text}</pre>
+  </div>`;
+}
