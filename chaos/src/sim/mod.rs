@@ -17,6 +17,7 @@ use crate::check;
 use crate::history::{EventKind, History};
 
 mod costs;
+mod kafka;
 mod healthy_nodes;
 mod one_node;
 mod several_nodes;
@@ -158,6 +159,7 @@ impl Sim {
         }
         match (self.scenario, self.nodes) {
             (Scenario::OrderCalm | Scenario::OrderReconnects, _) => healthy_nodes::run(&mut world, self),
+            (Scenario::Kafka, _) => kafka::run(&mut world, self),
             (_, 1) => one_node::run_storm(&mut world, self),
             _ => several_nodes::run_storm(&mut world, self),
         }

@@ -11,6 +11,7 @@ use holdfast_node::channel::{Event, Mailbox, ReadRequest, Request};
 use holdfast_node::clock::Clock;
 use holdfast_node::cluster::link::{Net, SingleNodeNet};
 use holdfast_node::hub::{self, Hub, HubConfig};
+use holdfast_node::kafka::{Service, ServiceConfig};
 use holdfast_node::log::{Reader, Store};
 use holdfast_node::log_reader::LogReader;
 use holdfast_node::routing::Routing;
@@ -54,19 +55,32 @@ impl NodeEnvironment {
             }
         }
     }
+
+    fn kafka(&self, opened: &mut hub::OpenedHub, config: &NodeConfig, seed: u64) -> Service {
+        let inbox = Arc::new(Mailbox::blocking());
+        Service::without_threads(ServiceConfig {
+            node: opened.hub.node(),
+            worker: opened.connect_kafka(Arc::clone(&inbox)),
+            inbox,
+            log: opened.log_access(),
+            route: opened.route,
+            clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
+            clock_offset: Arc::clone(&opened.clock_offset),
+            seed,
+            fault: config.fault,
+        })
+    }
 }
 
 pub(super) struct Node {
     pub(super) hub: Hub,
-    hub_inbox: Arc<Mailbox<Request>>,
-    requests: Vec<Request>,
+    requests: Inbox<Request>,
     hub_tick_at: u64,
     writer: SimWriter,
     /// End of a wait of the hub for the disk. Until then the hub does nothing, and its messages are not seen.
     busy_until: u64,
     catchup: LogReader,
-    reads: Arc<Mailbox<ReadRequest>>,
-    pending_reads: Vec<ReadRequest>,
+    reads: Inbox<ReadRequest>,
     threads: Vec<WorkerThread>,
     environment: NodeEnvironment,
     /// Difference between group time and the monotonic clock, in milliseconds.
@@ -75,6 +89,14 @@ pub(super) struct Node {
     pub(super) open: bool,
     pub(super) reader: Reader,
     pub(super) route: Routing,
+    pub(super) kafka: Option<Service>,
+}
+
+/// The requests for a thread.
+struct Inbox<T> {
+    mailbox: Arc<Mailbox<T>>,
+    /// Those of its next turn.
+    taken: Vec<T>,
 }
 
 impl Node {
@@ -87,13 +109,12 @@ impl Node {
         environment: &NodeEnvironment,
         seed: u64,
     ) -> Result<Node, String> {
-        let store: Arc<dyn Store> = Arc::clone(&environment.disk) as Arc<dyn Store>;
         let hub_inbox = Arc::new(Mailbox::blocking());
         let inboxes: Vec<Arc<Mailbox<Event>>> =
             (0..config.workers).map(|_| Arc::new(Mailbox::blocking())).collect();
         let mut opened = hub::open(HubConfig {
             identity: config.identity.clone(),
-            store,
+            store: Arc::clone(&environment.disk) as Arc<dyn Store>,
             log: config.log.clone(),
             seed,
             founding_key: config.key.clone(),
@@ -139,15 +160,14 @@ impl Node {
         let (threads, writes) = (threads.collect(), opened.hub.detach_writes());
         config.step.into_iter().for_each(|step| opened.hub.set_sweep_step(step as u32));
         Ok(Node {
+            kafka: config.has_kafka.then(|| environment.kafka(&mut opened, config, seed)),
             writer: SimWriter::new(writes, Arc::clone(&environment.disk), seed),
             hub: opened.hub,
-            hub_inbox,
-            requests: Vec::new(),
+            requests: Inbox { mailbox: hub_inbox, taken: Vec::new() },
             hub_tick_at: 0,
             busy_until: 0,
             catchup,
-            reads,
-            pending_reads: Vec::new(),
+            reads: Inbox { mailbox: reads, taken: Vec::new() },
             threads,
             environment: environment.clone(),
             ahead: opened.clock_offset,
@@ -175,7 +195,7 @@ impl Node {
 
     /// Passes a query of an operator to the hub.
     pub(super) fn ask(&self, query: holdfast_node::admin::Query) {
-        self.hub_inbox.send_one(Request::Query(query));
+        self.requests.mailbox.send_one(Request::Query(query));
     }
 
     pub(super) fn workers(&self) -> usize {
@@ -189,12 +209,15 @@ impl Node {
 
     /// Whether the hub has work.
     pub(super) fn hub_due(&mut self) -> bool {
-        fill(&self.hub_inbox, &mut self.requests);
+        fill(&self.requests.mailbox, &mut self.requests.taken);
         let now = self.environment.time.micros();
         let net =
             || self.environment.network.as_ref().is_some_and(|(network, node)| network.has_input(*node, now));
         now >= self.busy_until
-            && (!self.requests.is_empty() || now >= self.hub_tick_at || self.writer.is_due(now) || net())
+            && (!self.requests.taken.is_empty()
+                || now >= self.hub_tick_at
+                || self.writer.is_due(now)
+                || net())
     }
 
     /// Ends a write that is due, and runs one turn of the hub. Returns false if it had no work.
@@ -206,11 +229,11 @@ impl Node {
             return Ok(false);
         }
         let now = self.environment.time.micros();
-        if self.writer.finish(now, &self.hub_inbox) {
+        if self.writer.finish(now, &self.requests.mailbox) {
             return Ok(true);
         }
-        fill(&self.hub_inbox, &mut self.requests);
-        let turned = self.hub.turn(&mut self.requests);
+        fill(&self.requests.mailbox, &mut self.requests.taken);
+        let turned = self.hub.turn(&mut self.requests.taken);
         self.hub_tick_at = now + self.hub.timeout().as_micros() as u64;
         self.writer.hub_turned(now, self.hub.serving().then(|| self.hub.renewal_due_at()));
         self.busy_until = now + self.environment.disk.take_sync_wait();
@@ -220,8 +243,8 @@ impl Node {
 
     /// Whether the log reader has requests.
     pub(super) fn catchup_due(&mut self) -> bool {
-        fill(&self.reads, &mut self.pending_reads);
-        !self.pending_reads.is_empty() || self.catchup.has_events()
+        fill(&self.reads.mailbox, &mut self.reads.taken);
+        !self.reads.taken.is_empty() || self.catchup.has_events()
     }
 
     /// Runs one turn of the log reader. Returns false if it had no requests.
@@ -230,7 +253,7 @@ impl Node {
     /// Description of the error if the reader failed. The node ends then.
     pub(super) fn catchup_turn(&mut self) -> Result<bool, String> {
         let any = self.catchup_due();
-        let turned = self.catchup.turn(&mut self.pending_reads);
+        let turned = self.catchup.turn(&mut self.reads.taken);
         turned.map(|()| any).map_err(|error| holdfast_node::bootstrap::chain(&error))
     }
 
@@ -316,10 +339,10 @@ impl Node {
 
     fn send(&mut self, number: usize, batch: Batch, sockets: &mut Sockets) {
         match batch {
-            Batch::Hub(mut requests) => self.hub_inbox.send(&mut requests),
+            Batch::Hub(mut requests) => self.requests.mailbox.send(&mut requests),
             Batch::Reads(mut reads) => {
                 self.threads[number].reads += reads.len() as u64;
-                self.reads.send(&mut reads);
+                self.reads.mailbox.send(&mut reads);
             }
             Batch::Peer(peer, mut events) => self.threads[peer].inbox.send(&mut events),
             Batch::Write(slot) => self.threads[number].write(slot, sockets),
@@ -419,7 +442,7 @@ impl Node {
             self.threads[number].turn_open = true;
             self.flush(number, sockets);
         }
-        self.hub_inbox.send_one(Request::Stop);
+        self.requests.mailbox.send_one(Request::Stop);
         self.hub.run().map_err(|error| holdfast_node::bootstrap::chain(&error))
     }
 

@@ -41,6 +41,8 @@ pub(super) struct NodeConfig {
     /// Whether the node joins the cluster of the others.
     pub(super) joins: bool,
     pub(super) placement: PlacementSettings,
+    /// Whether the node has its Kafka service.
+    pub(super) has_kafka: bool,
 }
 
 fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
@@ -130,6 +132,7 @@ impl NodeConfig {
             members,
             lease,
             joins: false,
+            has_kafka: false,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],
             placement: PlacementSettings {
                 zone: None,

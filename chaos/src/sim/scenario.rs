@@ -20,6 +20,8 @@ pub enum Scenario {
     OrderReconnects,
     /// The same clients under all faults
     OrderFaults,
+    /// The standard clients, and Kafka consumers in groups.
+    Kafka,
 }
 
 /// Publishers that are made impatient in some simulations. Each scenario has one of them.

@@ -56,7 +56,7 @@ pub(super) struct Conditions {
 impl Conditions {
     /// Whether the publishers are devices with bursts.
     pub(super) fn has_devices(&self) -> bool {
-        self.scenario != Scenario::Standard
+        !matches!(self.scenario, Scenario::Standard | Scenario::Kafka)
     }
 }
 
@@ -84,11 +84,12 @@ impl World {
     pub(super) fn new(sim: &Sim) -> World {
         let (mut seed, nodes) = (Seed::new(sim.seed), usize::from(sim.nodes));
         let mut config = NodeConfig::draw(&mut seed, sim.fault, sim.ignore_local_replicas);
+        config.has_kafka = sim.scenario == Scenario::Kafka;
         let time = Arc::new(Time::default());
         let is_narrow = sim.ignore_local_replicas && seed.below(2) == 0;
         let may_be_full =
             seed.below(2) == 0 && matches!(sim.scenario, Scenario::Standard | Scenario::OrderFaults);
-        let (mut history, clients) = if sim.scenario == Scenario::Standard {
+        let (mut history, clients) = if matches!(sim.scenario, Scenario::Standard | Scenario::Kafka) {
             let mut history = scenario::facts(nodes);
             if is_narrow {
                 scenario::narrow_filters(&mut history);

@@ -63,6 +63,11 @@ const FOUND_AT_ONCE: &[(Fault, &str, u8, u64)] = &[
     (Fault::RevealChangeEarly, "a change of members is revealed early", 5, 1),
     (Fault::LeadWhileStalled, "a stalled node leads", 3, 26),
     (Fault::RenewWhileStalled, "a stalled node has renewed its lease", 3, 26),
+    (Fault::OutOfRangeAtFollower, "a position is reset", 3, 1),
+    (Fault::MarkerTooFar, "a consumer has passed uncommitted offsets", 3, 1),
+    (Fault::CommitOfOldGeneration, "a commit of an old generation counts", 3, 1),
+    (Fault::NeededPassesRecord, "a fetch differs from the log", 3, 1),
+    (Fault::FloorIgnoresGroup, "a fetch differs from the log", 3, 1),
 ];
 /// Faults in code that runs only without a local replica.
 const WITHOUT_REPLICAS: &[Fault] = &[Fault::AcceptFormerFeed];
@@ -78,6 +83,11 @@ fn scenario_of(fault: Fault) -> Scenario {
         | Fault::WillWithoutDependencies => Scenario::OrderCalm,
         Fault::ForgetAhead | Fault::LagsTakeTurns | Fault::MoveHeldBucket => Scenario::OrderReconnects,
         Fault::WatermarkPassesWaiting => Scenario::OrderFaults,
+        Fault::OutOfRangeAtFollower
+        | Fault::MarkerTooFar
+        | Fault::CommitOfOldGeneration
+        | Fault::NeededPassesRecord
+        | Fault::FloorIgnoresGroup => Scenario::Kafka,
         _ => Scenario::Standard,
     }
 }

@@ -1,6 +1,7 @@
 //! Simulations. Their time is virtual, so other work on the machine changes no result.
 
 mod faults;
+mod kafka;
 mod order;
 mod promises;
 
