@@ -29,6 +29,7 @@ CASES = {
     "Dropped": ('holdfast_messages_dropped_total{reason="queue_full"}', "5+0", "5+1"),
     "IntegrationFailing": ('holdfast_integration_state{integration="a",state="retrying"}', "0+0", "1+0"),
     "IntegrationUndelivered": ('holdfast_integration_messages_total{integration="a",result="lost"}', "5+0", "5+1"),
+    "ConsumerGroupLost": ('holdfast_kafka_group_lost_total{group="a",view="b"}', "5+0", "5+1"),
     "FilesNearlyOut": ("holdfast_process_open_fds{}", "10+0", "90+0"),
 }
 OTHERS = {"holdfast_process_max_fds{}": "100+0", 'holdfast_fsync_seconds_bucket{le="1"}': "0+100",

@@ -36,6 +36,7 @@ ROWS = {
     "access/client_ids/kelp": {},
     "access/users/kelp/client_ids/kelp": {},
     "access/blocks/user/weed": {"until": "2999-01-01T00:00:00Z", "reason": "grows"},
+    "kafka/views/kelp": {"topics": ["kelp/#"], "readers": ["*"]},
     "access/providers/kelp": {"basic": {}},
     "access/certificates/kelp": {"common_name": "kelp"},
     "admins/kelp": {"role": "admin", "password": "kelp and seaweed"},

@@ -135,7 +135,7 @@ class Broker:
     def _addresses(self, line):
         self.listeners = found = dict(re.findall(r'\b(mqtts?|wss?|http|cluster)="?([0-9.]+:\d+)', line))
         self.port = int(found["mqtt"].rsplit(":", 1)[1])
-        listed = re.findall(r'\b(mqtts?|wss?)="?([^" ]+)', line)
+        listed = re.findall(r'\b(mqtts?|wss?|kafkas?)="?([^" ]+)', line)
         self.addresses = {kind: [int(address.rsplit(":", 1)[1]) for address in text.split(",")] for kind, text in listed}
         self.http = found.get("http", self.http)
         self.cluster = found.get("cluster", self.cluster)

@@ -12,9 +12,11 @@ import urllib.request
 
 import pytest
 
-from broker import holdfast
+from broker import holdfast, until
 from client import Client
 from cluster import Cluster
+from kafka_clients import LISTENER, put_view
+from kafka_wire import Wire
 
 GRAFANA = pathlib.Path(__file__).parents[3] / "grafana"
 PATIENCE = 90
@@ -140,7 +142,7 @@ def cluster(tmp_path, holdfast_only):
     certs = tmp_path / "certs"
     holdfast("cert", "new", "--nodes", 3, "--out", certs)
     for number, node in enumerate(cluster.nodes, 1):
-        node.config = f'[cluster.tls]\nca = "{certs}/ca.pem"\ncert = "{certs}/node-{number}.pem"\nkey = "{certs}/node-{number}.key"\n'
+        node.config = LISTENER + f'[cluster.tls]\nca = "{certs}/ca.pem"\ncert = "{certs}/node-{number}.pem"\nkey = "{certs}/node-{number}.key"\n'
     try:
         cluster.start()
         yield cluster
@@ -155,12 +157,15 @@ def test_every_query_of_every_panel_and_rule_finds_series(cluster, tmp_path, nam
     # The nodes refuse this address. Failed attempts make the same series as successful ones.
     (tmp_path / "hook.toml").write_text(f'kind = "http"\ntopics = ["{name}/1/#"]\nurl = "http://127.0.0.1:1"\n')
     holdfast("integration", "set", "hook", tmp_path / "hook.toml", "--http", cluster.nodes[0].http)
+    put_view(cluster.nodes[0], "view")
+    wires = [Wire(node) for node in cluster.nodes]
+    until(lambda: any(wire.commit("group", "view", {0: 0}) == {0} for wire in wires))
     load = Load(cluster.nodes, name)
     prometheus = Prometheus(tmp_path, [node.http for node in cluster.nodes], create_token(cluster.nodes[0]))
     try:
-        until = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + PATIENCE
         missing = wanted
-        while missing and time.monotonic() < until:
+        while missing and time.monotonic() < deadline:
             time.sleep(2)
             missing = [(where, expression) for where, expression in missing if not prometheus.finds(expression)]
         assert not missing

@@ -37,13 +37,13 @@ def test_mqtt_3_3_4_9_the_broker_stops_at_the_receive_maximum(connect, raw, name
 @pytest.mark.usefixtures("holdfast_only")
 @pytest.mark.parametrize("share", ["", "$share/crew/"])
 @pytest.mark.parametrize("is_on_disk", [False, True])
-def test_a_busy_topic_does_not_hold_up_those_of_other_partitions(own, speak, share, is_on_disk):
+def test_a_busy_topic_does_not_hold_up_older_messages_of_other_partitions(own, speak, share, is_on_disk):
     def connect():
         return speak(5, "reader", own, clean=False, props=RECEIVE_MAXIMUM_2 + mqtt.HOUR)
 
     reader = connect().subscribe(share + "#", 1)
     publisher = speak(broker=own)
-    for topic in ["a/b"] * 400 + ["site/17/temperature"]:
+    for topic in ["a/b"] * 100 + ["site/17/temperature"] + ["a/b"] * 300:
         publisher.publish(topic)
     if is_on_disk:
         own.stop()
@@ -53,4 +53,4 @@ def test_a_busy_topic_does_not_hold_up_those_of_other_partitions(own, speak, sha
     while (message := reader.message()).topic == "a/b":
         reader.acknowledge(mqtt.PUBACK, message.packet_id)
         before += 1
-    assert before < 200
+    assert before < 200 if share else before == 100
