@@ -99,6 +99,12 @@ struct Inbox<T> {
     taken: Vec<T>,
 }
 
+impl<T> Inbox<T> {
+    fn fill(&mut self) {
+        fill(&self.mailbox, &mut self.taken);
+    }
+}
+
 impl Node {
     /// Starts a node from its disk.
     ///
@@ -209,7 +215,7 @@ impl Node {
 
     /// Whether the hub has work.
     pub(super) fn hub_due(&mut self) -> bool {
-        fill(&self.requests.mailbox, &mut self.requests.taken);
+        self.requests.fill();
         let now = self.environment.time.micros();
         let net =
             || self.environment.network.as_ref().is_some_and(|(network, node)| network.has_input(*node, now));
@@ -232,7 +238,7 @@ impl Node {
         if self.writer.finish(now, &self.requests.mailbox) {
             return Ok(true);
         }
-        fill(&self.requests.mailbox, &mut self.requests.taken);
+        self.requests.fill();
         let turned = self.hub.turn(&mut self.requests.taken);
         self.hub_tick_at = now + self.hub.timeout().as_micros() as u64;
         self.writer.hub_turned(now, self.hub.serving().then(|| self.hub.renewal_due_at()));
@@ -243,7 +249,7 @@ impl Node {
 
     /// Whether the log reader has requests.
     pub(super) fn catchup_due(&mut self) -> bool {
-        fill(&self.reads.mailbox, &mut self.reads.taken);
+        self.reads.fill();
         !self.reads.taken.is_empty() || self.catchup.has_events()
     }
 
