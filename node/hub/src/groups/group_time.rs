@@ -4,6 +4,8 @@
 //! back. So a single clock that is wrong or jumps has no effect; on a single node the only clock decides. A node
 //! that has just started and knows few other clocks continues from the last stamp in its log. Group time also follows
 //! the stamps of applied entries: a leader behind the last stamp would let no deadline pass until it has caught up.
+//!
+//! A node without any stamp starts with its own clock. If the first majority shows that to be far ahead, it steps back once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -85,6 +87,8 @@ struct GroupTime {
     others: BTreeMap<NodeId, (u64, Duration)>,
     /// No stamp is known, so there is no time to continue from.
     unset: bool,
+    /// The highest offset of an applied stamp, until a majority has checked the time of a node that started without one.
+    unchecked: Option<u64>,
     /// Nodes whose clock was reported as wrong.
     reported: BTreeSet<NodeId>,
 }
@@ -98,6 +102,7 @@ impl GroupTime {
             others: BTreeMap::new(),
             reported: BTreeSet::new(),
             unset: last == 0,
+            unchecked: (last == 0).then_some(0),
         }
     }
 
@@ -109,7 +114,9 @@ impl GroupTime {
     /// Notes the stamp of an applied entry.
     fn applied(&mut self, stamp: u64, monotonic: Duration) {
         self.unset &= stamp == 0;
-        self.offset.fetch_max(stamp.saturating_sub(millis(monotonic)), Ordering::Relaxed);
+        let ahead = stamp.saturating_sub(millis(monotonic));
+        self.unchecked = self.unchecked.map(|stamped| stamped.max(ahead));
+        self.offset.fetch_max(ahead, Ordering::Relaxed);
     }
 
     /// Follows the median of the known clocks: that of this node, `own`, and those of the others. Ignores them while
@@ -126,7 +133,12 @@ impl GroupTime {
         clocks.sort_unstable();
         // Of two clocks the one that is behind counts: waiting is safer than deleting early.
         let (median, _) = clocks[(clocks.len() - 1) / 2];
-        self.offset.fetch_max(median, Ordering::Relaxed);
+        let before = self.offset.fetch_max(median, Ordering::Relaxed);
+        if let Some(stamped) = self.unchecked.take_if(|_| clocks.len() > (nodes / 2).max(2))
+            && before > median.max(stamped) + SKEW_MS_MAX
+        {
+            self.offset.store(median.max(stamped), Ordering::Relaxed);
+        }
         self.report_skew(&clocks, median);
     }
 
@@ -224,5 +236,17 @@ mod tests {
         let text = skew_text(NodeId::new(2), HOURS + 62_000, 1_000);
         assert!(text.starts_with("the clock of node 2 is 5h 01m 01s ahead of the others"), "{text}");
         assert!(skew_text(NodeId::new(2), 1_000, 91_000).contains("is 0h 01m 30s behind the others"));
+    }
+
+    #[test]
+    fn a_new_node_gives_up_its_own_clock_if_that_is_ahead_but_no_applied_stamp() {
+        for (stamp, expected) in [(0, HOURS), (2 * HOURS, 2 * HOURS)] {
+            let (mut time, own) = (GroupTime::new(0, SECOND), (NodeId::new(3), 3 * HOURS));
+            time.update(own, SECOND, 3);
+            time.applied(stamp, SECOND);
+            (1..3).for_each(|node| time.receive_clock(NodeId::new(node), HOURS, SECOND));
+            time.update(own, SECOND, 3);
+            assert_eq!(time.now(SECOND), expected);
+        }
     }
 }
