@@ -93,7 +93,7 @@ impl Cluster {
         // Like a worker, it takes tokens until it has enough or there are none.
         let mut wanted = node.load * TICK / 1_000;
         while wanted > 0 {
-            let tokens = node.total.take(now);
+            let tokens = node.total.take(1, now);
             let used = tokens.min(wanted);
             node.total.give_back(tokens - used);
             self.passed.extend((0..used).map(|_| now));

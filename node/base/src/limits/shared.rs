@@ -64,7 +64,19 @@ impl SharedLimits {
 
     /// Takes all tokens of a total that this node has now. The caller gives back what it does not use in this turn.
     pub fn take_total(&self, kind: TotalKind, now: u64) -> u64 {
-        self.totals()[kind as usize].take(now)
+        self.take_total_part(kind, 1, now)
+    }
+
+    /// As [`SharedLimits::take_total`], for one of so many parts of them, rounded up.
+    #[doc(hidden)]
+    pub fn take_total_part(&self, kind: TotalKind, parts: u64, now: u64) -> u64 {
+        self.totals()[kind as usize].take(parts, now)
+    }
+
+    /// Takes `count` tokens of a total if this node has so many. Returns how many it had.
+    #[doc(hidden)]
+    pub fn take_total_exactly(&self, kind: TotalKind, count: u64, now: u64) -> u64 {
+        self.totals()[kind as usize].take_exactly(count, now)
     }
 
     /// Gives tokens back.

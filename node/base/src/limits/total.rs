@@ -53,22 +53,43 @@ impl NodeTotal {
         f64::from(quota) / f64::from(WHOLE) * FILL
     }
 
-    /// Takes all tokens that there are. The caller gives back what it does not use in this turn.
-    pub(super) fn take(&mut self, now: u64) -> u64 {
+    /// Takes one of so many parts of the tokens, rounded up. The caller gives back what it does not use in this turn.
+    pub(super) fn take(&mut self, parts: u64, now: u64) -> u64 {
         if self.rates.is_empty() {
             return u64::MAX;
         }
+        let tokens = self.refill(now).div_ceil(parts);
+        self.spend(tokens);
+        tokens
+    }
+
+    /// Takes `count` tokens if there are so many. Returns how many there were.
+    pub(super) fn take_exactly(&mut self, count: u64, now: u64) -> u64 {
+        if self.rates.is_empty() {
+            return u64::MAX;
+        }
+        let tokens = self.refill(now);
+        self.spend(if count <= tokens { count } else { 0 });
+        tokens
+    }
+
+    /// Returns the tokens that there are now.
+    fn refill(&mut self, now: u64) -> u64 {
         let (part, passed) = (self.part(now), now.saturating_sub(self.refilled_at) as f64);
-        self.refilled_at = now;
+        // Each thread has the time at which its turn began.
+        self.refilled_at = now.max(self.refilled_at);
         for (rate, level) in self.rates.0.iter().zip(&mut self.levels) {
             let speed = rate.amount as f64 / rate.period as f64 * part;
             *level = (*level + speed * passed).min((speed * BURST).max(1.0));
         }
-        let tokens = self.levels.iter().copied().fold(f64::INFINITY, f64::min).floor();
-        self.levels.iter_mut().for_each(|level| *level -= tokens);
-        self.missed |= tokens < 1.0;
-        self.used += tokens as u64;
-        tokens as u64
+        let tokens = self.levels.iter().copied().fold(f64::INFINITY, f64::min) as u64;
+        self.missed |= tokens == 0;
+        tokens
+    }
+
+    fn spend(&mut self, tokens: u64) {
+        self.levels.iter_mut().for_each(|level| *level -= tokens as f64);
+        self.used += tokens;
     }
 
     pub(super) fn give_back(&mut self, tokens: u64) {

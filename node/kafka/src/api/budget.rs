@@ -83,12 +83,11 @@ impl Budget {
 
     /// Takes tokens of the cluster's rate, if it has so many. Returns how many it had.
     fn take_tokens(&self, count: u64) -> u64 {
-        let limits = self.shared.limits();
-        let tokens = limits.take_total(TotalKind::MessagesOut, self.clock.monotonic().as_millis() as u64);
-        if tokens < u64::MAX {
-            limits.give_back_total(TotalKind::MessagesOut, tokens.checked_sub(count).unwrap_or(tokens));
-        }
-        tokens
+        self.shared.limits().take_total_exactly(
+            TotalKind::MessagesOut,
+            count,
+            self.clock.monotonic().as_millis() as u64,
+        )
     }
 
     /// The largest page that fits. The first record of an answer may exceed the limits of its client.

@@ -8,6 +8,9 @@ use holdfast_node_base::limits::TotalKind;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::shared_state::SharedState;
 
+/// A worker takes one of so many parts of the tokens at once. The others need theirs while its turn lasts.
+const PARTS: u64 = 64;
+
 /// Tokens of the totals for this turn, and the connections that wait for more.
 #[derive(Debug)]
 pub(super) struct ClusterTotals {
@@ -40,7 +43,7 @@ impl ClusterTotals {
 
     fn has_token_in(&mut self, now: u64) -> bool {
         if self.tokens_in == 0 {
-            self.tokens_in = self.shared.limits().take_total(TotalKind::MessagesIn, now);
+            self.tokens_in = self.shared.limits().take_total_part(TotalKind::MessagesIn, PARTS, now);
         }
         self.tokens_in > 0
     }
@@ -79,7 +82,7 @@ impl ClusterTotals {
     /// Whether a message may be sent to a client.
     pub(super) fn may_send(&mut self, now: u64) -> bool {
         if self.tokens_out == 0 {
-            self.tokens_out = self.shared.limits().take_total(TotalKind::MessagesOut, now);
+            self.tokens_out = self.shared.limits().take_total_part(TotalKind::MessagesOut, PARTS, now);
         }
         self.tokens_out > 0
     }
@@ -174,10 +177,25 @@ mod tests {
 
     #[test]
     fn tokens_that_are_not_used_come_back() {
-        let mut totals = totals(r#"{"cluster": {"messages_in": ["1000/s"]}}"#);
+        let mut totals = totals(r#"{"cluster": {"messages_in": ["10000/s"]}}"#);
         assert!(totals.try_publish(key(1), 1_000));
         totals.give_back();
-        let left = totals.shared.limits().take_total(TotalKind::MessagesIn, 1_000);
-        assert!((60..75).contains(&left), "{left}");
+        let mut other = ClusterTotals::new(Arc::clone(&totals.shared));
+        assert_eq!((0..).take_while(|_| other.try_publish(key(2), 1_000)).count(), 696, "of a burst of 697");
+    }
+
+    #[test]
+    fn a_worker_in_its_turn_leaves_tokens_for_the_others() {
+        let shared = totals(r#"{"cluster": {"messages_out": ["10000/s"]}}"#).shared;
+        assert!((0..64).all(|_| ClusterTotals::new(Arc::clone(&shared)).may_send(1_000)));
+    }
+
+    #[test]
+    fn a_worker_with_an_older_time_makes_no_tokens() {
+        let limits = totals(r#"{"cluster": {"messages_out": ["10/s"]}}"#).shared;
+        assert_eq!(
+            [1_000, 500, 1_000].map(|now| limits.limits().take_total(TotalKind::MessagesOut, now)),
+            [1, 0, 0]
+        );
     }
 }
