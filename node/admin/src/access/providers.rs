@@ -10,7 +10,7 @@ use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
 
-use super::rows::{ListQuery, Stored, list_rows};
+use super::rows::{ListQuery, Stored, list_rows, show_row};
 use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked_id};
@@ -89,7 +89,7 @@ async fn list(
 }
 
 async fn get_one(State(api): Shared, id: Id) -> Result<Versioned<Stored<ProviderDocument>>, Problem> {
-    show(&api, PROVIDER, id).await
+    show_row(&api, PROVIDER, id, missing).await
 }
 
 async fn put(
@@ -122,7 +122,7 @@ async fn list_rules(
 }
 
 async fn get_rule(State(api): Shared, id: Id) -> Result<Versioned<Stored<CertificateRuleDocument>>, Problem> {
-    show(&api, RULE, id).await
+    show_row(&api, RULE, id, missing).await
 }
 
 async fn put_rule(
@@ -143,12 +143,6 @@ async fn delete_rule(
     Preconditions(headers): Preconditions,
 ) -> Result<AccessAnswer, Problem> {
     store(&api, &author, (RULE, id), &headers, None).await
-}
-
-async fn show<T>(api: &ApiState, kind: AccessKind, id: Id) -> Result<Versioned<Stored<T>>, Problem> {
-    let name = checked_id(id)?;
-    let row = api.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
-    Ok(Versioned::new(row.version, Stored::of(&row)))
 }
 
 /// Stores or deletes a row.

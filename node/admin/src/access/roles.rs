@@ -9,7 +9,7 @@ use holdfast_node_api::rights::{ADMIN, VIEWER};
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
 
-use super::rows::{ListQuery, Stored, list_rows};
+use super::rows::{ListQuery, Stored, list_rows, show_row};
 use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
@@ -53,9 +53,7 @@ async fn list(
 }
 
 async fn get_one(State(api): Shared, id: Id) -> Result<Versioned<Stored<RoleDocument>>, Problem> {
-    let name = checked_id(id)?;
-    let row = api.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
-    Ok(Versioned::new(row.version, Stored::of(&row)))
+    show_row(&api, KIND, id, missing).await
 }
 
 async fn put(
@@ -70,7 +68,10 @@ async fn put(
     StoredRole::new(&role, 0).map_err(|fault| Problem::bad_request(fault.to_string()))?;
     let text = serde_json::to_string(&role).expect("it has no maps");
     if text.len() > KIND.document_bytes_max() {
-        return Err(Problem::bad_request("the role is larger than 64 KiB".into()));
+        return Err(Problem::bad_request(format!(
+            "the role is larger than {} KiB",
+            KIND.document_bytes_max() / 1024
+        )));
     }
     let change = AccessChange::new(KIND, name, Some(text)).expecting(expected_version(&headers)?);
     api.change(Some(&author), vec![change]).await

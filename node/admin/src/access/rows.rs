@@ -14,9 +14,10 @@ use serde_json::{Map, Value};
 use utoipa::openapi::{AllOfBuilder, RefOr, Schema};
 use utoipa::{IntoParams, PartialSchema, ToSchema};
 
-use crate::context::input::{Url, checked, page_query};
+use crate::context::input::{Id, Url, checked, checked_id, page_query};
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
+use crate::http::typed::Versioned;
 
 /// Rows that a search asks the broker for at once.
 const SEARCHED_MAX: usize = 1_000;
@@ -115,4 +116,16 @@ impl<T: ToSchema> ToSchema for Stored<T> {
         T::schemas(schemas);
         RowFields::schemas(schemas);
     }
+}
+
+/// One row with its version. `missing` makes the answer for a name that has none.
+pub(crate) async fn show_row<T>(
+    api: &ApiState,
+    kind: AccessKind,
+    id: Id,
+    missing: fn(&str) -> Problem,
+) -> Result<Versioned<Stored<T>>, Problem> {
+    let name = checked_id(id)?;
+    let row = api.row(kind, &name).await?.ok_or_else(|| missing(&name))?;
+    Ok(Versioned::new(row.version, Stored::of(&row)))
 }

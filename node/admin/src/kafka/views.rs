@@ -13,7 +13,7 @@ use holdfast_node_channel::view::{View, ViewDocument};
 use holdfast_node_state::access::AccessOutcome;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
 
-use crate::access::rows::{ListQuery, Stored, list_rows};
+use crate::access::rows::{ListQuery, Stored, list_rows, show_row};
 use crate::auth::changes::expected_version;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, Url, checked_body, checked_id};
@@ -55,9 +55,7 @@ async fn list(
 }
 
 async fn get_one(State(api): Shared, id: Id) -> Result<Versioned<Stored<ViewDocument>>, Problem> {
-    let name = checked_id(id)?;
-    let row = api.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
-    Ok(Versioned::new(row.version, Stored::of(&row)))
+    show_row(&api, KIND, id, missing).await
 }
 
 async fn put(
@@ -71,7 +69,10 @@ async fn put(
     let view = View::new(&name, checked_body(view)?, 0).map_err(Problem::bad_request)?.document;
     let text = serde_json::to_string(&view).expect("it has no maps");
     if text.len() > KIND.document_bytes_max() {
-        return Err(Problem::bad_request("the view is larger than 32 KiB".into()));
+        return Err(Problem::bad_request(format!(
+            "the view is larger than {} KiB",
+            KIND.document_bytes_max() / 1024
+        )));
     }
     if view.readers.is_none()
         && api.ask(|reply| Query::Policy { reply }).await?.is_some_and(|policy| policy.controls_access())
