@@ -34,6 +34,7 @@ mod host;
 mod owner;
 mod node;
 mod worker_thread;
+mod inbox;
 mod writer;
 mod net;
 mod raft;

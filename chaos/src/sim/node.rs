@@ -20,10 +20,11 @@ use holdfast_node::worker::{Now, Outgoing, WorkerContext};
 
 use super::clock::{SimClock, Time};
 use super::disk::SimDisk;
+use super::inbox::Inbox;
 use super::net::{SimNet, SimNetwork};
 use super::node_config::{NodeConfig, REPLICAS};
 use super::socket::Socket;
-use super::worker_thread::{Batch, Sockets, WorkerThread, fill};
+use super::worker_thread::{Batch, Sockets, WorkerThread};
 use super::writer::SimWriter;
 
 /// Interval of the timers of workers and hub, in microseconds.
@@ -92,19 +93,6 @@ pub(super) struct Node {
     pub(super) kafka: Option<Service>,
 }
 
-/// The requests for a thread.
-struct Inbox<T> {
-    mailbox: Arc<Mailbox<T>>,
-    /// Those of its next turn.
-    taken: Vec<T>,
-}
-
-impl<T> Inbox<T> {
-    fn fill(&mut self) {
-        fill(&self.mailbox, &mut self.taken);
-    }
-}
-
 impl Node {
     /// Starts a node from its disk.
     ///
@@ -169,11 +157,11 @@ impl Node {
             kafka: config.has_kafka.then(|| environment.kafka(&mut opened, config, seed)),
             writer: SimWriter::new(writes, Arc::clone(&environment.disk), seed),
             hub: opened.hub,
-            requests: Inbox { mailbox: hub_inbox, taken: Vec::new() },
+            requests: Inbox::new(hub_inbox),
             hub_tick_at: 0,
             busy_until: 0,
             catchup,
-            reads: Inbox { mailbox: reads, taken: Vec::new() },
+            reads: Inbox::new(reads),
             threads,
             environment: environment.clone(),
             ahead: opened.clock_offset,
@@ -268,7 +256,7 @@ impl Node {
         let (now, busy) = (self.environment.time.micros(), self.busy_until);
         let thread = &mut self.threads[number];
         thread.take_events(now >= busy);
-        !thread.events.is_empty()
+        !thread.inbox.taken.is_empty()
             || !thread.batches.is_empty()
             || thread.turn_open
             || now >= thread.ticked_at + TICK_MICROS
@@ -296,12 +284,12 @@ impl Node {
             self.end_turn(number);
         } else {
             thread.take_events(now >= busy);
-            if thread.events.is_empty() && thread.turn_open {
+            if thread.inbox.taken.is_empty() && thread.turn_open {
                 self.end_turn(number);
             } else {
-                let any = !thread.events.is_empty();
+                let any = !thread.inbox.taken.is_empty();
                 thread.turn_open |= any;
-                thread.events.drain(..).for_each(|event| thread.worker.event(event));
+                thread.inbox.taken.drain(..).for_each(|event| thread.worker.event(event));
                 return any;
             }
         }
@@ -350,7 +338,7 @@ impl Node {
                 self.threads[number].reads += reads.len() as u64;
                 self.reads.mailbox.send(&mut reads);
             }
-            Batch::Peer(peer, mut events) => self.threads[peer].inbox.send(&mut events),
+            Batch::Peer(peer, mut events) => self.threads[peer].inbox.mailbox.send(&mut events),
             Batch::Write(slot) => self.threads[number].write(slot, sockets),
         }
     }

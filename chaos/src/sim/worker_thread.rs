@@ -7,6 +7,7 @@ use holdfast_node::channel::{ConnectionKey, Event, Mailbox, ReadRequest, Request
 use holdfast_node::metrics::Counters;
 use holdfast_node::worker::{List, Worker, WorkerContext, WorkerCounters};
 
+use super::inbox::Inbox;
 use super::node_config::NodeConfig;
 use super::socket::Socket;
 
@@ -23,9 +24,7 @@ pub(super) enum Batch {
 
 pub(super) struct WorkerThread {
     pub(super) worker: Worker,
-    pub(super) inbox: Arc<Mailbox<Event>>,
-    /// Events that were taken from the inbox and not handled yet.
-    pub(super) events: Vec<Event>,
+    pub(super) inbox: Inbox<Event>,
     pub(super) batches: VecDeque<Batch>,
     pub(super) turn_open: bool,
     pub(super) ticked_at: u64,
@@ -41,11 +40,10 @@ impl WorkerThread {
         let mut worker =
             Worker::new(context, Arc::clone(&config.settings), WorkerCounters::new(Counters::new()));
         config.step.into_iter().for_each(|step| worker.set_step(step));
-        let (events, batches, slots) = (Vec::new(), VecDeque::new(), Vec::new());
+        let (batches, slots) = (VecDeque::new(), Vec::new());
         Self {
             worker,
-            inbox,
-            events,
+            inbox: Inbox::new(inbox),
             batches,
             turn_open: false,
             ticked_at: 0,
@@ -58,7 +56,7 @@ impl WorkerThread {
     /// Takes new events from the inbox, if the hub is not waiting for its disk.
     pub(super) fn take_events(&mut self, ready: bool) {
         if ready {
-            fill(&self.inbox, &mut self.events);
+            self.inbox.fill();
         }
     }
 
@@ -112,11 +110,4 @@ impl WorkerThread {
         }
         self.turn_open = true;
     }
-}
-
-/// Appends all items of a mailbox to `into`.
-pub(super) fn fill<T>(mailbox: &Mailbox<T>, into: &mut Vec<T>) {
-    let mut fresh = Vec::new();
-    mailbox.take(&mut fresh);
-    into.append(&mut fresh);
 }
