@@ -53,6 +53,12 @@ impl<T: Copy + Eq + Hash> Exact<T> {
         }
     }
 
+    /// Whether a filter has this hash.
+    #[inline]
+    pub(super) fn has_hash(&self, hash: u64) -> bool {
+        self.table.find(hash, |slot| slot.hash == hash).is_some()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.table.is_empty()
     }

@@ -98,9 +98,20 @@ impl<T: Copy + Eq + Hash> Trie<T> {
         if !self.exact.is_empty() {
             self.exact.matches(self.hasher.hash_one(topic), topic, out);
         }
-        if self.nodes.len() > 1 || !self.nodes[ROOT as usize].rest.is_empty() {
+        if self.has_wildcards() {
             self.walk(topic, out);
         }
+    }
+
+    /// A quick test. `false`: no filter matches the topic.
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_match(&self, topic: &str) -> bool {
+        self.has_wildcards() || self.exact.has_hash(self.hasher.hash_one(topic))
+    }
+
+    fn has_wildcards(&self) -> bool {
+        self.nodes.len() > 1 || !self.nodes[ROOT as usize].rest.is_empty()
     }
 
     /// Subscriptions: pairs of filter and value.

@@ -39,11 +39,15 @@ pub(super) struct SubscriptionIndex {
     /// Place of the last topic in the cache. Messages often repeat it, and a comparison is cheaper than a hash.
     last: usize,
     found: Vec<u64>,
+    /// An empty list that all topics without receivers share.
+    nobody: Rc<[Receiver]>,
     /// Number of changes of rights.
     forgotten: u64,
 }
 
 struct Cached {
+    /// Of the topic. It tells most others apart without a look at their text.
+    hash: usize,
     topic: Box<str>,
     version: u64,
     receivers: Rc<[Receiver]>,
@@ -208,11 +212,17 @@ impl SubscriptionIndex {
 
     #[inline(never)]
     fn find_receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
+        // Each worker sees the topics of a whole fleet, and those of the others would push its own out of the cache.
+        if !self.trie.may_match(topic) {
+            return Matches { receivers: Rc::clone(&self.nobody), broadcast: None, version: self.version() };
+        }
         let version = self.trie.version();
         let code = hash(topic.as_bytes()) as usize;
         let [small, large] = [CACHE_ENTRIES + code % SMALL_ENTRIES, code % CACHE_ENTRIES];
         for at in [small, large] {
-            if let Some(receivers) = self.cached(at, topic) {
+            if matches!(self.cache.get(at), Some(Some(cached)) if cached.hash == code)
+                && let Some(receivers) = self.cached(at, topic)
+            {
                 self.last = at;
                 return receivers;
             }
@@ -246,7 +256,7 @@ impl SubscriptionIndex {
         }
         self.last = if topic.len() + size_of_val(&*receivers) <= SMALL_BYTES { small } else { large };
         self.cache[self.last] =
-            Some(Cached { topic: topic.into(), version, receivers: Rc::clone(&receivers) });
+            Some(Cached { hash: code, topic: topic.into(), version, receivers: Rc::clone(&receivers) });
         Matches { receivers, broadcast: None, version: self.version() }
     }
 }
