@@ -64,6 +64,7 @@ impl Entry {
     }
 
     /// The offset after the last record of this entry.
+    #[inline]
     pub fn end(&self) -> Offset {
         self.base.after(self.count)
     }

@@ -107,6 +107,7 @@ impl Via {
     }
 
     /// The value of a [`Via::code`].
+    #[inline]
     pub fn from_code(code: u64) -> Option<Self> {
         if code & 1 == 0 { (code >> 1).try_into().ok().map(Self::Log) } else { Some(Self::Router(code >> 1)) }
     }
@@ -143,6 +144,7 @@ pub struct Dependency {
 
 impl Dependency {
     /// The point that a record waits for, if any.
+    #[inline]
     pub fn needed(self, awaits: Awaits) -> Option<PathPoint> {
         let pending = match (awaits, self.path.via) {
             (Awaits::Nothing, _) | (Awaits::Routers, Via::Log(_)) => return None,
@@ -171,15 +173,29 @@ impl Dependency {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Dependencies<'a>(pub &'a [u8]);
 
+impl Dependencies<'_> {
+    #[inline(always)]
+    fn next_number(&mut self) -> Option<u64> {
+        match *self.0 {
+            [] => None,
+            [small @ 0..0x80, ref rest @ ..] => {
+                self.0 = rest;
+                Some(small.into())
+            }
+            _ => decode_varint(&mut self.0).ok(),
+        }
+    }
+}
+
 impl Iterator for Dependencies<'_> {
     type Item = Dependency;
 
+    #[inline]
     fn next(&mut self) -> Option<Dependency> {
-        let mut number = || if self.0.is_empty() { None } else { decode_varint(&mut self.0).ok() };
         Some(Dependency {
-            path: Path { sender: number()?, via: Via::from_code(number()?)? },
-            committed: PathPoint { boot: number()?, sequence: number()? },
-            pending: number()?,
+            path: Path { sender: self.next_number()?, via: Via::from_code(self.next_number()?)? },
+            committed: PathPoint { boot: self.next_number()?, sequence: self.next_number()? },
+            pending: self.next_number()?,
         })
     }
 }

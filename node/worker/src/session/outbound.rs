@@ -23,6 +23,10 @@ use super::{DeliveryWindow, Lag, WindowCommit};
 
 /// Packet Identifiers that one commit reserves at least. A crash makes them unusable for a while.
 const BLOCK: u64 = 4_096;
+/// Windows for which one commit reserves identifiers. A fast reader has to wait if it uses half of them during the next commit.
+const BLOCK_WINDOWS: u64 = 32;
+/// Half of all identifiers. The other half is for the owner after a crash.
+const BLOCK_MAX: u64 = 32_768;
 /// Largest window of a durable session, whose session group stores the flights again and again.
 const DURABLE_WINDOW_MAX: u16 = 4_096;
 
@@ -175,7 +179,7 @@ impl Outbound {
 
     /// Number of Packet Identifiers that one commit reserves.
     fn block(&self) -> u64 {
-        BLOCK.max(8 * u64::from(self.window.size()))
+        (BLOCK_WINDOWS * u64::from(self.window.size())).clamp(BLOCK, BLOCK_MAX)
     }
 
     /// Whether the next free identifier is reserved. Identifiers in flight are skipped, at most all of them.

@@ -65,7 +65,7 @@ pub(super) fn read_connections(conns: &mut Connections, delivery: &Delivery, que
         status.cursor =
             question.cursor.as_ref().map(|wanted| cursor(session, tails, wanted.topic.as_deref()));
         if let Some(cursor) = &mut status.cursor {
-            rewind_to_unsent(delivery, key.slot, &mut cursor.next);
+            rewind_to_unsent(delivery, session, key.slot, &mut cursor.next);
         }
         // The receiver may have given up.
         let _ = question.found.send(status);

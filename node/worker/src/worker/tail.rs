@@ -27,7 +27,8 @@ pub(super) struct Tails {
 /// Tail of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    entries: VecDeque<Arc<Entry>>,
+    /// Each with its end, so that a search loads no entry.
+    entries: VecDeque<(u64, Arc<Entry>)>,
     /// Next offset. Every session has the messages below it, or lags.
     next: u64,
     /// From this offset on, everything that the feed has brought is in memory.
@@ -66,7 +67,7 @@ impl Tails {
     /// The feed of a partition continues at `next`, after a gap.
     pub(super) fn restart(&mut self, partition: Partition, next: u64) {
         let old = std::mem::replace(&mut self.partitions[partition.index()], Tail::at(next));
-        self.bytes -= old.entries.iter().map(|entry| memory(entry)).sum::<u64>();
+        self.bytes -= old.entries.iter().map(|(_, entry)| memory(entry)).sum::<u64>();
     }
 
     /// No further record below `next` has matched the interest of this node.
@@ -96,12 +97,12 @@ impl Tails {
         let tail = &mut self.partitions[partition.index()];
         debug_assert_eq!(tail.next, entry.base.get(), "entries come without gaps");
         tail.next = entry.end().get();
-        tail.entries.push_back(entry);
+        tail.entries.push_back((tail.next, entry));
         while self.bytes > self.bytes_max {
             self.evict = (self.evict + 1) % self.partitions.len();
-            if let Some(old) = self.partitions[self.evict].entries.pop_front() {
+            if let Some((end, old)) = self.partitions[self.evict].entries.pop_front() {
                 self.bytes -= memory(&old);
-                self.partitions[self.evict].first = old.end().get();
+                self.partitions[self.evict].first = end;
             }
         }
     }
@@ -127,7 +128,7 @@ impl Tail {
     }
 
     fn at_or_after(&self, offset: u64) -> Option<&Arc<Entry>> {
-        self.entries.get(self.entries.partition_point(|entry| entry.end().get() <= offset))
+        Some(&self.entries.get(self.entries.partition_point(|(end, _)| *end <= offset))?.1)
     }
 }
 

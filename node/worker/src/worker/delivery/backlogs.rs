@@ -169,7 +169,7 @@ pub(in crate::worker) fn complete_window(
     window: &mut Window,
 ) {
     let mut live: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
-    for position in delivery.order.waiting_for(slot).filter(|_| session.client.integration.is_none()) {
+    for position in waiting_in_worker(delivery, session, slot) {
         live.entry(position.partition).or_default().push(position.offset);
     }
     let mut of_backlog = delivery.backlogs.all.get(&slot).map(|own| own.backlog.unread());
@@ -192,15 +192,25 @@ pub(in crate::worker) fn complete_window(
 }
 
 /// Moves the read position in each partition back to the first record that is loaded or waits for its order.
-pub(in crate::worker) fn rewind_to_unsent(delivery: &Delivery, slot: u32, next: &mut [u64]) {
+pub(in crate::worker) fn rewind_to_unsent(
+    delivery: &Delivery,
+    session: &Session,
+    slot: u32,
+    next: &mut [u64],
+) {
     if let Some(own) = delivery.backlogs.all.get(&slot) {
         let mut unread = own.backlog.unread();
         (0..).zip(&mut *next).for_each(|(partition, next)| *next = unread(partition, *next).next);
     }
-    for position in delivery.order.waiting_for(slot) {
+    for position in waiting_in_worker(delivery, session, slot) {
         let next = &mut next[usize::from(position.partition)];
         *next = position.offset.min(*next);
     }
+}
+
+/// The records that a session lacks because they wait for their order. An integration gets them as they arrive.
+fn waiting_in_worker(delivery: &Delivery, session: &Session, slot: u32) -> impl Iterator<Item = LogPosition> {
+    delivery.order.waiting_for(slot).filter(|_| session.client.integration.is_none())
 }
 
 /// Lends out the backlog of a session, and drops it if it is no longer needed.

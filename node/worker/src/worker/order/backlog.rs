@@ -17,6 +17,7 @@ use super::WAIT_MAX;
 use super::live::{LiveOrder, Source};
 use super::loaded::{Condition, Loaded, index_of};
 use super::pages::Pages;
+use super::prefetch::{RECORD_BYTES, prefetch};
 use super::reader::{BacklogReader, Merge, Stop};
 use super::reorder::{Key, Ticket};
 use super::unread::Unread;
@@ -304,6 +305,7 @@ impl Backlog {
             let Some(entry) = self.next_entry(reader, at) else { continue };
             let Lag { partition, next, .. } = reader.state().0[at];
             if !self.loaded.reorder.is_empty() || !dependencies(&entry.payload).0.is_empty() {
+                prefetch(&entry.payload, PASS_RECORDS * RECORD_BYTES);
                 self.loaded.see(partition, &entry, false);
             }
             let wanted = records_from(&entry, next)

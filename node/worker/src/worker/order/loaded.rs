@@ -197,6 +197,7 @@ impl Loaded {
     #[inline]
     pub(super) fn remove(&mut self, ticket: Ticket) {
         let LoadedRecord { run, .. } = self.reorder.remove(ticket);
+        self.reorder.upcoming().for_each(|record| record.run.source.prefetch(record.start));
         if Rc::strong_count(&run) == 1 {
             self.bytes -= run.bytes();
         }

@@ -8,6 +8,7 @@ mod reader;
 mod loaded;
 mod pages;
 mod live;
+mod prefetch;
 mod progress;
 mod reorder;
 mod unread;

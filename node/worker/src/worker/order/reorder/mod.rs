@@ -26,6 +26,9 @@ const NONE: Ticket = u64::MAX;
 /// Unused places that the collections keep.
 const SPARE: usize = 4_096;
 
+/// Records that [`Reorder::upcoming`] names at once.
+const UPCOMING: usize = 8;
+
 /// The place of a record among those of its publisher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
@@ -314,6 +317,14 @@ impl<T> Reorder<T> {
             self.chain.iter().for_each(|(queue, _)| self.queues[*queue].blocked_in = self.pass);
             self.cut_chain(0);
         }
+    }
+
+    /// The records that will probably leave next. Only one of [`UPCOMING`] calls for a publisher names any.
+    #[inline]
+    pub(super) fn upcoming(&self) -> impl Iterator<Item = &T> {
+        let records = self.chain.last().map(|(queue, _)| &self.queues[*queue].records);
+        let records = records.filter(|records| records.len() % UPCOMING == 0).into_iter();
+        records.flat_map(|records| records.iter().take(UPCOMING)).filter_map(|(_, ticket)| self.get(*ticket))
     }
 
     /// The next queue of this pass that has records and is not known to be blocked.
