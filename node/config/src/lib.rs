@@ -426,6 +426,8 @@ pub struct Storage {
     pub tail_cache_age: Duration,
     /// Time for which publishes wait for others to share their sync; zero: they do not.
     pub commit_interval: Duration,
+    /// Bytes that a flush of the log gives the disk at once.
+    pub flush_step_bytes: u64,
     /// Time without progress of the hub after which the process ends.
     pub stall_timeout: Duration,
     /// Whether writes are synced before they are acknowledged.

@@ -114,6 +114,7 @@ pub(super) fn store_config(config: &Config, open_files_max: usize) -> RocksConfi
         open_files_max,
         sync: config.storage.fsync == Fsync::Always,
         log_memtable_bytes: memory.memtable,
+        flush_step_bytes: config.storage.flush_step_bytes,
         wal_bytes_max: 3 * memory.memtable as u64,
         state_memtable_bytes: 4 * memory.state_flush,
         block_cache_bytes: memory.block_cache,

@@ -31,7 +31,7 @@ use errors::{io_error, store_error};
 use open::FolderLock;
 pub use open::create_dir_synced;
 pub use options::RocksConfig;
-use wal::SyncedFile;
+use wal::{SyncedFile, WalShrinker};
 use write_buffer::WriteBuffer;
 
 /// Bytes that RocksDB adds to an operation in a batch, and bytes of the header of a batch, at most.
@@ -59,6 +59,7 @@ pub struct RocksStore {
     /// Locked during a write of the log. Only the last write may be unsynced, or a start could not tell a power cut from damage.
     synced: Mutex<SyncedFile>,
     torn_files: Vec<PathBuf>,
+    _shrinker: WalShrinker,
     /// The last field, so it is released after the databases are closed.
     lock: FolderLock,
 }
@@ -299,7 +300,6 @@ impl Store for RocksStore {
         assert!(batch.ops().iter().all(|op| op.space().in_log()), "only log spaces go to the log half");
         let mut options = WriteOptions::default();
         options.set_sync(sync && self.sync);
-        options.set_memtable_insert_hint_per_batch(true);
         self.log.write_opt(self.translate(batch), &options).map_err(|error| self.fatal(&error))?;
         if sync
             && self.sync

@@ -11,7 +11,7 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
 use super::errors::{io_error, store_error};
-use super::wal::{SyncedFile, WalCheck};
+use super::wal::{SyncedFile, WalCheck, WalShrinker};
 use super::{RocksConfig, RocksStore, options, unfinished_blobs};
 use crate::store::{Space, StoreError};
 
@@ -106,6 +106,7 @@ impl RocksStore {
             blob_gc_cutoff: Mutex::new(0.0),
             blob_file_bytes: config.log_memtable_bytes as u64,
             torn_files,
+            _shrinker: WalShrinker::start(log_path.clone()).map_err(|error| io_error(&log_path, &error))?,
             lock,
         })
     }

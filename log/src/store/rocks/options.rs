@@ -7,6 +7,10 @@ use rocksdb::{
 
 use super::super::Space;
 
+/// A key of the log begins with five bytes of kind and group, and lies next to the last one with those. So the memtable
+/// remembers that place and need not search.
+const INSERT_HINTS: &str = "memtable_insert_with_hint_prefix_extractor=fixed:5";
+
 /// Settings of the two databases. Unit: bytes, unless stated otherwise.
 #[derive(Clone, Debug)]
 pub struct RocksConfig {
@@ -36,6 +40,8 @@ pub struct RocksConfig {
     pub open_files_max: usize,
     /// Threads that flush and compact. Default 2.
     pub background_jobs: i32,
+    /// What a flush or compaction of the log gives the disk at once. Default 256 KiB.
+    pub flush_step_bytes: u64,
 }
 
 impl Default for RocksConfig {
@@ -50,6 +56,7 @@ impl Default for RocksConfig {
             sync: true,
             open_files_max: 512,
             background_jobs: 2,
+            flush_step_bytes: 256 * 1024,
         }
     }
 }
@@ -69,7 +76,7 @@ pub(super) fn cache(config: &RocksConfig) -> Cache {
 }
 
 pub(super) fn log(config: &RocksConfig) -> Options {
-    let mut options = common(config);
+    let mut options = common(paced(config.flush_step_bytes), config);
     // Nearly all files are of the log.
     options.set_max_open_files(open_files(config.open_files_max / 4 * 3));
     // The default mode would silently drop what follows a damaged record, which was acknowledged.
@@ -81,7 +88,8 @@ pub(super) fn log(config: &RocksConfig) -> Options {
 }
 
 pub(super) fn state(config: &RocksConfig) -> Options {
-    let mut options = common(config);
+    let mut options = common(Options::default(), config);
+    options.set_bytes_per_sync(MIB as u64);
     options.set_max_open_files(open_files(config.open_files_max / 4));
     // Without a write-ahead log, only an atomic flush keeps all spaces at one point.
     options.set_atomic_flush(true);
@@ -89,7 +97,7 @@ pub(super) fn state(config: &RocksConfig) -> Options {
 }
 
 pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
-    let mut entry = space(cache);
+    let mut entry = space(parsed(INSERT_HINTS), cache);
     entry.set_write_buffer_size(config.log_memtable_bytes);
     entry.set_max_write_buffer_number(4);
     entry.set_level_zero_file_num_compaction_trigger(config.log_level0_files);
@@ -106,18 +114,18 @@ pub(super) fn log_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamil
     entry.set_target_file_size_base(config.log_memtable_bytes as u64);
     // Payloads are opaque and often compressed already; whoever packs entries may compress them once.
     entry.set_compression_type(DBCompressionType::None);
-    let mut meta = space(cache);
+    let mut meta = space(parsed(INSERT_HINTS), cache);
     meta.set_write_buffer_size(8 * MIB);
     vec![default_space(), described(Space::Entry, entry), described(Space::Meta, meta)]
 }
 
 pub(super) fn state_spaces(config: &RocksConfig, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
-    let mut state = space(cache);
+    let mut state = space(Options::default(), cache);
     state.set_write_buffer_size(config.state_memtable_bytes);
     state.set_compression_type(DBCompressionType::Lz4);
     // A start reads all rows, and a compaction that the last process has left would share the disk. The first flush ends this.
     state.set_disable_auto_compactions(true);
-    let mut side = space(cache);
+    let mut side = space(Options::default(), cache);
     side.set_write_buffer_size(config.state_memtable_bytes);
     side.set_compression_type(DBCompressionType::Lz4);
     vec![default_space(), described(Space::State, state), described(Space::Side, side)]
@@ -128,8 +136,7 @@ fn open_files(tables: usize) -> i32 {
     i32::try_from(tables + 10).unwrap_or(i32::MAX)
 }
 
-fn common(config: &RocksConfig) -> Options {
-    let mut options = Options::default();
+fn common(mut options: Options, config: &RocksConfig) -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);
@@ -137,7 +144,6 @@ fn common(config: &RocksConfig) -> Options {
     // to read ahead.
     options.set_advise_random_on_open(false);
     options.set_max_background_jobs(config.background_jobs);
-    options.set_bytes_per_sync(MIB as u64);
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 * MIB);
     options.set_stats_dump_period_sec(0);
@@ -145,14 +151,26 @@ fn common(config: &RocksConfig) -> Options {
     options
 }
 
-fn space(cache: &Cache) -> Options {
+/// A flush or compaction waits for the disk after each step, so a sync finds little in the disk's queue.
+fn paced(step_bytes: u64) -> Options {
+    let mut options = parsed("strict_bytes_per_sync=true");
+    options.set_bytes_per_sync(step_bytes);
+    options.set_writable_file_max_buffer_size(step_bytes.min(MIB as u64));
+    options
+}
+
+fn space(mut options: Options, cache: &Cache) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size(16 * 1024);
     table.set_format_version(6);
-    let mut options = Options::default();
     options.set_block_based_table_factory(&table);
     options
+}
+
+/// For options that the bindings have no method for.
+fn parsed(text: &str) -> Options {
+    Options::default().get_options_from_string(text).expect("RocksDB knows these options")
 }
 
 /// The default column family, which RocksDB requires. It stays empty.

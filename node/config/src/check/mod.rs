@@ -230,6 +230,7 @@ fn storage(layers: &Layers, workers: usize, memory_max: u64) -> Option<Storage> 
         memory,
         retained_index_bytes: given("storage.retained_index_bytes")?.unwrap_or(memory_max / 4),
         tail_cache_age: layers.time("storage.tail_cache_age")?,
+        flush_step_bytes: layers.number("storage.flush_step_bytes")?,
         commit_interval: layers.time("storage.commit_interval")?,
         stall_timeout: layers.time("storage.stall_timeout")?,
         fsync: if always { Fsync::Always } else { Fsync::UnsafeNone },

@@ -6,6 +6,7 @@
 
 mod manifest;
 mod record_file;
+mod shrinker;
 mod synced;
 
 #[cfg(test)]
@@ -18,6 +19,7 @@ use super::errors::io_error;
 use crate::store::StoreError;
 use manifest::Manifest;
 use record_file::InvalidTail;
+pub(super) use shrinker::WalShrinker;
 pub(super) use synced::SyncedFile;
 
 /// The result of the check.
