@@ -24,8 +24,10 @@ CFLAGS="$c_flags -Wno-builtin-macro-redefined -D__DATE__=__VERSION__ -D__TIME__=
 HOLDFAST_GIT_HASH=$(git rev-parse --short=12 HEAD) HOLDFAST_RUSTC=$(rustc -V | cut -d' ' -f2)
 export CARGO_TARGET_DIR ROCKSDB_LIB_DIR CFLAGS CXXFLAGS HOLDFAST_GIT_HASH HOLDFAST_RUSTC
 scripts/rocksdb.sh
-cargo build --release --locked -p holdfast-node --bin holdfast --target "$rust_target" \
-    --config "target.$rust_target.rustflags=[$flags]" --config 'profile.release.debug=false' --config 'profile.release.strip="symbols"'
+# Optimising the program as a whole takes minutes on one core, and merges what several crates have compiled.
+cargo rustc --release --locked -p holdfast-node --bin holdfast --target "$rust_target" \
+    --config "target.$rust_target.rustflags=[$flags]" --config 'profile.release.debug=false' --config 'profile.release.strip="symbols"' \
+    -- -C lto=fat
 cp "$build/$rust_target/release/holdfast" "$program"
 for path in "$root" "$cargo_home" "$rust"; do
     if grep -aoF -m 3 "$path/" "$program" >&2; then
