@@ -122,6 +122,16 @@ fn a_durable_session_stops_where_its_reserved_identifiers_end() {
 }
 
 #[test]
+fn a_larger_window_reserves_more_identifiers_but_never_more_than_half() {
+    let reserved = [100, 400, 4_096].map(|size| {
+        let mut outbound = Outbound::resume(size, &window(4_096));
+        outbound.window = DeliveryWindow::grown(size);
+        outbound.record(std::iter::empty(), |_| 0, false).reserved
+    });
+    assert_eq!(reserved, [4_096, 12_800, 32_768]);
+}
+
+#[test]
 fn identifiers_in_flight_do_not_lead_beyond_what_is_reserved() {
     let flights = (1..=4_096).map(|id| recorded(id, 0, Stage::Released)).collect();
     let window = Window { flights, ..window(65_535 + 4_096) };
