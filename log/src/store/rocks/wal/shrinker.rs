@@ -72,13 +72,13 @@ impl OpenFiles {
         }
     }
 
-    /// Does one step, if the oldest file is deleted.
+    /// Does one step, if a file is deleted.
     fn shorten_deleted(&mut self) -> bool {
-        let Some(oldest) = self.0.first_entry().filter(|oldest| !oldest.key().exists()) else { return false };
-        let nameless = oldest.get().metadata().ok().filter(|metadata| metadata.nlink() == 0);
+        let Some((path, file)) = self.0.iter().find(|(path, _)| !path.exists()) else { return false };
+        let nameless = file.metadata().ok().filter(|metadata| metadata.nlink() == 0);
         let rest = nameless.and_then(|metadata| metadata.len().checked_sub(STEP_BYTES));
-        if rest.is_none_or(|rest| oldest.get().set_len(rest).is_err()) {
-            oldest.remove();
+        if rest.is_none_or(|rest| file.set_len(rest).is_err()) {
+            self.0.remove(&path.clone());
         }
         true
     }
@@ -93,7 +93,7 @@ mod tests {
         let (folder, mut files, bytes) =
             (tempfile::tempdir().unwrap(), OpenFiles::default(), 2 * STEP_BYTES + 1);
         let path = |name| folder.path().join(name);
-        let made = ["1.log", "2.log", "3.log", "0.blob"].map(|name| File::create(path(name)).unwrap());
+        let made = ["1.log", "2.log", "10.log", "0.blob"].map(|name| File::create(path(name)).unwrap());
         made.iter().for_each(|file| file.set_len(bytes).unwrap());
         files.open_new(folder.path());
         assert!(!files.shorten_deleted());
@@ -101,6 +101,6 @@ mod tests {
         ["1.log", "2.log", "0.blob"].into_iter().for_each(|name| std::fs::remove_file(path(name)).unwrap());
         assert_eq!((0..).take_while(|_| files.shorten_deleted()).count(), 4);
         assert_eq!(made.map(|file| file.metadata().unwrap().len()), [bytes, 1, bytes, bytes]);
-        assert_eq!(Vec::from_iter(files.0.into_keys()), [path("3.log")]);
+        assert_eq!(Vec::from_iter(files.0.into_keys()), [path("10.log")]);
     }
 }
