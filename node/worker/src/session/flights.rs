@@ -51,6 +51,7 @@ impl Flights {
     }
 
     /// Adds a flight, whose identifier must be free. Returns its number.
+    #[inline(always)]
     pub(super) fn push(&mut self, flight: Flight) -> u64 {
         let (id, number) = (flight.packet_id, self.next_number());
         if self.by_id.is_none() && !self.queue.is_empty() && steps(self.newest, id) != 1 {
@@ -90,6 +91,7 @@ impl Flights {
     }
 
     /// Removes the flight with this number.
+    #[inline(always)]
     pub(super) fn remove(&mut self, number: u64) -> Option<Flight> {
         let at = usize::try_from(number.checked_sub(self.base)?).ok()?;
         let flight = self.queue.get_mut(at)?.take()?;

@@ -259,6 +259,7 @@ impl Session {
     }
 
     /// Whether messages to the client depend on no topic alias, mount point, rate limit, or new subscription.
+    #[inline]
     pub fn is_direct(&self) -> bool {
         self.requests.unstarted == 0
             && self.outbound.first_retained().is_none()

@@ -12,8 +12,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use holdfast_codec::PacketId;
+use holdfast_codec::{PacketId, Qos, SubscribeOptions};
 use holdfast_log::Entry;
+use holdfast_node_base::message::Record;
 use holdfast_node_channel::{Assign, RetainedHit};
 use holdfast_node_state::session::record::{self, Position, Stage, Window};
 
@@ -171,6 +172,7 @@ impl Outbound {
     }
 
     /// Whether another message may be sent.
+    #[inline]
     pub fn has_room(&mut self) -> bool {
         self.window.has_room(self.flights.len(), self.flights.bytes())
             && self.resend.is_empty()
@@ -178,17 +180,20 @@ impl Outbound {
     }
 
     /// Number of Packet Identifiers that one commit reserves.
+    #[inline]
     fn block(&self) -> u64 {
         (BLOCK_WINDOWS * u64::from(self.window.size())).clamp(BLOCK, BLOCK_MAX)
     }
 
     /// Whether the next free identifier is reserved. Identifiers in flight are skipped, at most all of them.
+    #[inline]
     fn next_reserved(&self) -> bool {
         self.counter + (self.flights.len() as u64) < self.reserved || self.next_free().0 < self.reserved
     }
 
     /// The next value of `counter` whose identifier is free, and that identifier. There is one, because the window is
     /// smaller than the number of identifiers.
+    #[inline]
     fn next_free(&self) -> (u64, u16) {
         let mut counter = self.counter;
         loop {
@@ -201,12 +206,20 @@ impl Outbound {
     }
 
     /// Whether half of the reserved identifiers are used, so that more are to be reserved.
+    #[inline]
     pub fn needs_reservation(&self) -> bool {
         let asked = self.commit.reserving.map_or(self.reserved, |(_, reserved)| reserved);
         self.reserved != u64::MAX && self.counter + self.block() / 2 > asked
     }
 
+    /// Whether the next regular commit has a further change anyway, and none is needed before it.
+    #[inline]
+    pub(crate) fn is_change_noted(&self) -> bool {
+        self.commit.changed && self.commit.listed && !self.commit.urgent && !self.needs_reservation()
+    }
+
     /// Takes a free Packet Identifier. The caller has checked [`Outbound::has_room`].
+    #[inline]
     pub fn take_id(&mut self) -> PacketId {
         let (counter, id) = self.next_free();
         self.counter = counter + 1;
@@ -214,11 +227,13 @@ impl Outbound {
     }
 
     /// Takes a message into flight. Returns its number.
+    #[inline]
     pub fn push(&mut self, flight: Flight) -> u64 {
         self.flights.push(flight)
     }
 
     /// The flight with this Packet Identifier.
+    #[inline]
     pub fn by_id(&mut self, packet_id: u16) -> Option<&mut Flight> {
         self.flights.get(self.flights.number(packet_id)?)
     }
@@ -230,6 +245,7 @@ impl Outbound {
 
     /// Whether the PUBLISH of the last flight waits for a commit. Later ones wait too, because messages are sent again in the
     /// order in which they were sent first [MQTT-4.6.0-1].
+    #[inline]
     pub fn last_flight_waits(&self) -> bool {
         matches!(self.flights.last(), Some(Flight { step: Step::Committing(_), .. }))
     }
@@ -246,6 +262,7 @@ impl Outbound {
         self.flights.get(number)
     }
 
+    #[inline]
     fn forget_resend(&mut self, number: u64) {
         if let Ok(place) = self.resend.binary_search(&number) {
             self.resend.remove(place);
@@ -253,6 +270,7 @@ impl Outbound {
     }
 
     /// Finishes a flight that the client has acknowledged or need not. `now` is the monotonic time, ms.
+    #[inline]
     pub fn finish(&mut self, packet_id: u16, now: u64) -> Option<Flight> {
         let number = self.flights.number(packet_id)?;
         self.forget_resend(number);
@@ -430,6 +448,30 @@ impl Outbound {
 }
 
 impl Flight {
+    /// The flight of a record of the log whose PUBLISH is sent now.
+    #[inline]
+    pub(crate) fn published(
+        packet_id: PacketId,
+        (partition, offset): (u16, u64),
+        record: &Record<'_>,
+        options: SubscribeOptions,
+    ) -> Self {
+        Self {
+            packet_id: packet_id.get(),
+            partition,
+            exactly_once: options.qos == Qos::ExactlyOnce,
+            offset,
+            bytes: u32::try_from(record.topic.len() + record.payload.len()).unwrap_or(u32::MAX),
+            step: Step::Published,
+            source: None,
+            retained: None,
+            share: None,
+            options: options.to_u8(),
+            replayed: false,
+            is_unsent: false,
+        }
+    }
+
     fn record(&self) -> record::Flight {
         let stage = match self.step {
             Step::Committing(_) | Step::Published => Stage::Published,

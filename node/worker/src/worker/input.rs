@@ -11,7 +11,7 @@ use holdfast_node_state::session::op::Kind;
 use super::authentication::ConnectStep;
 use super::client_topics::{resolve_filters, with_filters};
 use super::conn::AcceptedConnect;
-use super::delivery::broadcasts;
+use super::delivery::{broadcasts, take_direct_pubacks};
 use super::delivery_cutoff::DeliveryCutoff;
 use super::walks;
 use super::{
@@ -109,6 +109,8 @@ impl Worker {
                     };
                     if let Err(close) = handled {
                         self.close(key, close);
+                    } else if matches!(packet, Packet::PubAck(_)) {
+                        used += take_direct_pubacks(&mut self.conns, key, &bytes[used..]);
                     }
                 }
                 Err(violation) => {

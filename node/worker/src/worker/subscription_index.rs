@@ -92,6 +92,7 @@ pub(super) struct Receiver {
 
 impl Receiver {
     /// One subscription of the session in `slot`.
+    #[inline]
     pub(super) fn of(slot: u32, subscription: &Subscription, authorized: AuthorizedDelivery) -> Self {
         let options = subscription.options;
         Self {
@@ -316,9 +317,22 @@ pub(super) fn receiver_in_slot(
     position: LogPosition,
 ) -> Option<Receiver> {
     let ignore_filters = Fault::IgnoreFilter.is_in(conns.env.settings.fault);
+    receiver_of_session((slot, conns.session_at(slot)?), record, position, ignore_filters)
+}
+
+/// As [`receiver_in_slot`]. `ignore_filters` is a planted fault.
+#[inline(always)]
+pub(super) fn receiver_of_session(
+    (slot, session): (u32, &Session),
+    record: &Record<'_>,
+    position: LogPosition,
+    ignore_filters: bool,
+) -> Option<Receiver> {
     // A flight has no offset here. It may name a queued message, which has no recipient then.
     let is_of_flight = position.offset == u64::MAX && record.extension.is_queued();
-    let session = conns.session_at(slot).filter(|session| is_of_flight || session.reads(record))?;
+    if !(is_of_flight || session.reads(record)) {
+        return None;
+    }
     let mut receiver: Option<Receiver> = None;
     for subscription in session.plain_subscriptions() {
         let Some(starts) = &subscription.starts else { continue };

@@ -15,6 +15,7 @@ mod shared_reads;
 mod restore;
 mod integration_queue;
 mod holds;
+mod direct_qos1;
 mod output;
 mod qos0_queues;
 mod large_outputs;
@@ -48,6 +49,7 @@ use qos0_queues::Qos0Queues;
 
 pub(super) use assigned::{TAG_ASSIGNED, assigned_read};
 pub(super) use catch_up::CatchUp;
+pub(super) use direct_qos1::take_direct_pubacks;
 pub(super) use holds::{check_holds, replays_changed};
 pub(super) use log_replay::{hold_newer_messages, log_page, positions};
 pub(super) use resend::{TAG_RESEND, resends_read};
@@ -264,6 +266,20 @@ impl Delivery {
 
     /// Offers a message to one session.
     fn offer(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) -> Offer {
+        if self.send_direct_qos1(conns, receiver, message) {
+            Offer::Done
+        } else {
+            self.check_and_send(conns, receiver, message)
+        }
+    }
+
+    #[inline(never)]
+    fn check_and_send(
+        &mut self,
+        conns: &mut Connections,
+        receiver: &Receiver,
+        message: Message<'_>,
+    ) -> Offer {
         let Message { record, origin, .. } = message;
         if receiver.authorized.is_none() {
             return Offer::Done;
@@ -330,18 +346,8 @@ impl Delivery {
         if let (Some(packet_id), Origin::Log(from)) = (packet_id, origin) {
             let options = SubscribeOptions { retain_as_published: retain, ..SubscribeOptions::new(qos) };
             let flight = Flight {
-                packet_id: packet_id.get(),
-                partition: from.position.partition,
-                exactly_once: qos == Qos::ExactlyOnce,
-                offset: from.position.offset,
-                bytes: u32::try_from(record.topic.len() + record.payload.len()).unwrap_or(u32::MAX),
-                step: Step::Published,
-                source: None,
-                retained: None,
-                replayed: false,
-                is_unsent: false,
                 share: receiver.share.clone(),
-                options: options.to_u8(),
+                ..Flight::published(packet_id, from.position.into(), record, options)
             };
             if !start_flight(conns, receiver.slot, flight, || Source::Entry(Arc::clone(from.entry))) {
                 return;

@@ -21,7 +21,7 @@ use crate::worker::connections::Connections;
 use crate::worker::environment::Environment;
 use crate::worker::order::{BacklogReader, LiveOrder};
 use crate::worker::origin::{Message, Origin};
-use crate::worker::subscription_index::receiver_in_slot;
+use crate::worker::subscription_index::receiver_of_session;
 use crate::worker::subscription_index::{Receiver, live_receiver};
 use crate::worker::tail::TailRead;
 
@@ -96,21 +96,24 @@ impl BacklogReader for SessionReader<'_> {
 
     #[inline]
     fn offer(&mut self, record: &Record<'_>, origin: Origin<'_>) -> bool {
-        let slot = self.slot;
+        let (slot, budget, ignores_filters) =
+            (self.slot, self.budget, Fault::IgnoreFilter.is_in(self.conns.env.settings.fault));
+        let session = self.session();
         let receiver = match origin.position() {
-            Some(_) if self.budget == 0 || self.session().may_match_unstarted(record.topic) => return false,
-            Some(position) => receiver_in_slot(self.conns, slot, record, position),
-            None => live_receiver(self.session(), slot, record.topic),
+            Some(_) if budget == 0 || session.may_match_unstarted(record.topic) => return false,
+            Some(position) => receiver_of_session((slot, session), record, position, ignores_filters),
+            None => live_receiver(session, slot, record.topic),
         };
-        let Some(receiver) = receiver else { return true };
+        let Some(receiver) = &receiver else { return true };
+        let must_wait = follows_unwritten(session, receiver, record);
         let Some(expiry) = self.conns.env.expiry_left(record, origin.stamp()) else {
             message_dropped(self.conns, slot, Dropped::Expired, record.topic);
             count_expired(self.conns, slot);
             return true;
         };
         self.delivery.encoded.clear();
-        let is_done = !follows_unwritten(self.session(), &receiver, record)
-            && self.delivery.offer(self.conns, &receiver, Message { record, expiry, origin }) == Offer::Done;
+        let is_done = !must_wait
+            && self.delivery.offer(self.conns, receiver, Message { record, expiry, origin }) == Offer::Done;
         self.budget = self.budget.saturating_sub(is_done.into());
         is_done
     }

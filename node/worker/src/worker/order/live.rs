@@ -56,7 +56,7 @@ impl Source {
     }
 
     /// The record that begins at a byte. `offset` is its own, if it is stored.
-    #[inline]
+    #[inline(always)]
     pub(super) fn record(&self, start: u32, offset: u64) -> (Record<'_>, Origin<'_>) {
         let origin = match self {
             Self::Log(partition, entry) => {
@@ -296,7 +296,7 @@ impl LiveOrder {
     #[inline]
     pub(in crate::worker) fn remove(&mut self, ticket: Ticket, record: LiveRecord) {
         self.reorder.remove(ticket);
-        self.reorder.upcoming().for_each(|(record, _)| record.source.prefetch(record.start));
+        self.reorder.visit_upcoming(|(record, _)| record.source.prefetch(record.start));
         if let Source::Log(partition, _) = *record.source {
             let offsets = &mut self.offsets[usize::from(partition)];
             while offsets.pop_front_if(|(_, ticket)| self.reorder.get(*ticket).is_none()).is_some() {}

@@ -72,7 +72,7 @@ pub(super) struct LoadedRecord {
 }
 
 impl LoadedRecord {
-    #[inline]
+    #[inline(always)]
     pub(super) fn decode(&self) -> (Record<'_>, Origin<'_>) {
         self.run.source.record(self.start, self.position.map_or(0, |position| position.offset))
     }
@@ -175,7 +175,7 @@ impl Loaded {
         self.passed.seen.retain(|path, _| path.via != Via::Log(partition));
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, key: Key, run: &Rc<Run>, start: u32, position: Option<LogPosition>) {
         if Rc::strong_count(run) == 1 {
             self.bytes += run.bytes();
@@ -194,10 +194,10 @@ impl Loaded {
             .next(|key, record| self.passed.is_complete(&record.run, lags) && is_free(key, record.position))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn remove(&mut self, ticket: Ticket) {
         let LoadedRecord { run, .. } = self.reorder.remove(ticket);
-        self.reorder.upcoming().for_each(|record| record.run.source.prefetch(record.start));
+        self.reorder.visit_upcoming(|record| record.run.source.prefetch(record.start));
         if Rc::strong_count(&run) == 1 {
             self.bytes -= run.bytes();
         }

@@ -9,7 +9,6 @@ pub(super) const RECORD_BYTES: usize = 3 * LINE_BYTES;
 /// Loads the first `bytes_max` of some bytes.
 #[inline]
 pub(super) fn prefetch(bytes: &[u8], bytes_max: usize) {
-    std::hint::black_box(
-        bytes[..bytes.len().min(bytes_max)].iter().step_by(LINE_BYTES).fold(0, |sum, byte| sum ^ byte),
-    );
+    let lines = (0..bytes_max / LINE_BYTES).map_while(|line| bytes.get(line * LINE_BYTES));
+    std::hint::black_box(lines.fold(0, |sum, byte| sum ^ byte));
 }

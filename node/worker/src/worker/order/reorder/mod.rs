@@ -26,7 +26,7 @@ const NONE: Ticket = u64::MAX;
 /// Unused places that the collections keep.
 const SPARE: usize = 4_096;
 
-/// Records that [`Reorder::upcoming`] names at once.
+/// Records that [`Reorder::visit_upcoming`] visits at once.
 const UPCOMING: usize = 8;
 
 /// The place of a record among those of its publisher.
@@ -49,7 +49,7 @@ pub(super) struct Key {
 }
 
 impl Key {
-    #[inline]
+    #[inline(always)]
     pub(super) fn of(record: &Record<'_>, is_stored: bool) -> Self {
         let (rank, topic) =
             (Rank { epoch: record.epoch, order: record.order }, FixedState::default().hash_one(record.topic));
@@ -241,7 +241,7 @@ impl<T> Reorder<T> {
     }
 
     /// Adds a record. The caller begins a new pass before it takes the next one.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, key: Key, value: T) -> Ticket {
         let ticket = self.tickets().end;
         let queue = match self
@@ -319,12 +319,14 @@ impl<T> Reorder<T> {
         }
     }
 
-    /// The records that will probably leave next. Only one of [`UPCOMING`] calls for a publisher names any.
+    /// Visits the records that will probably leave next. Only one of [`UPCOMING`] calls for a publisher visits any.
     #[inline]
-    pub(super) fn upcoming(&self) -> impl Iterator<Item = &T> {
-        let records = self.chain.last().map(|(queue, _)| &self.queues[*queue].records);
-        let records = records.filter(|records| records.len() % UPCOMING == 0).into_iter();
-        records.flat_map(|records| records.iter().take(UPCOMING)).filter_map(|(_, ticket)| self.get(*ticket))
+    pub(super) fn visit_upcoming(&self, visit: impl Fn(&T)) {
+        if let Some(records) = self.chain.last().map(|(queue, _)| &self.queues[*queue].records)
+            && records.len() % UPCOMING == 0
+        {
+            records.iter().take(UPCOMING).filter_map(|(_, ticket)| self.get(*ticket)).for_each(visit);
+        }
     }
 
     /// The next queue of this pass that has records and is not known to be blocked.
@@ -387,7 +389,7 @@ impl<T> Reorder<T> {
     }
 
     /// Lets the record leave that [`Reorder::next`] has named.
-    #[inline]
+    #[inline(always)]
     pub(super) fn remove(&mut self, ticket: Ticket) -> T {
         let previous = self.waiting_from(self.known(ticket).previous).unwrap_or(NONE);
         let place = &mut self.places[(ticket - self.first) as usize];

@@ -1,0 +1,151 @@
+//! Short ways for QoS 1 to a client without limits, aliases or replays. They look up its session once, and do exactly what
+//! the general ways would do.
+
+use holdfast_codec::{PacketKind, Qos, SubscribeOptions};
+use holdfast_node_channel::ConnectionKey;
+
+use super::Delivery;
+use super::large_outputs::{LARGE_BYTES, content_bytes};
+use crate::session::Flight;
+use crate::worker::conn::{List, Phase};
+use crate::worker::connections::Connections;
+use crate::worker::encoded::{ClientForm, PublishForm};
+use crate::worker::origin::Message;
+use crate::worker::subscription_index::Receiver;
+
+/// Bytes of a PUBLISH beside topic and content, at most: fixed header, two lengths, Packet Identifier and expiry.
+const HEAD_BYTES_MAX: usize = 5 + 2 + 4 + 2 + 5;
+
+/// Fixed header of a PUBACK without reason and properties, in all versions. MQTT 5.0, 3.4.2.1.
+const PUBACK_HEADER: [u8; 2] = [0x40, 2];
+
+impl Delivery {
+    /// Sends a stored message. Returns false if it has to take the general way.
+    #[inline(always)]
+    pub(super) fn send_direct_qos1(
+        &mut self,
+        conns: &mut Connections,
+        receiver: &Receiver,
+        message: Message<'_>,
+    ) -> bool {
+        let (Message { record, expiry, origin }, qos) = (message, Qos::AtLeastOnce);
+        let is_plain = receiver.qos.min(record.qos) == qos
+            && !(record.retain || receiver.no_local)
+            && receiver.ids.is_empty()
+            && receiver.share.is_none()
+            && content_bytes(record) <= LARGE_BYTES;
+        let (true, Some(authorized), Some(position)) = (is_plain, receiver.authorized, origin.position())
+        else {
+            return false;
+        };
+        let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
+        let fits = !conn.is_output_full(env.settings.out_bytes_max)
+            && HEAD_BYTES_MAX + record.topic.len() + content_bytes(record) <= client.packet_max as usize;
+        let Phase::Open(session) = &mut conn.phase else { return false };
+        if !(fits
+            && session.is_direct()
+            && !session.outbound.last_flight_waits()
+            && session.outbound.has_room())
+        {
+            return false;
+        }
+        let packet_id = session.outbound.take_id();
+        session.outbound.push(Flight::published(
+            packet_id,
+            position.into(),
+            record,
+            SubscribeOptions::new(qos),
+        ));
+        let form = PublishForm {
+            qos,
+            retain: false,
+            dup: false,
+            expiry,
+            ids: &[],
+            packet_id: Some(packet_id),
+            authorized,
+        };
+        let before = conn.output.len();
+        self.encoded.write(
+            &mut conn.output,
+            record,
+            form,
+            ClientForm { version: client.version, alias: None, packet_max: u32::MAX },
+        );
+        env.counters.message_out(qos, conn.output.len() - before);
+        conn.delivered = conn.delivered.wrapping_add(1);
+        let is_noted = !session.durable() || session.outbound.is_change_noted();
+        if !(is_noted && conn.listed.has(List::Output)) {
+            conns.window_changed(receiver.slot);
+            conns.mark_output(receiver.slot);
+        }
+        true
+    }
+}
+
+/// Handles the PUBACKs at the front of `bytes`, up to the first one that needs the general way. Returns their length.
+pub(in crate::worker) fn take_direct_pubacks(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    bytes: &[u8],
+) -> usize {
+    let Some((conn, _, env)) = conns.direct_receiver(key.slot) else { return 0 };
+    let Some(session) = conn.session() else { return 0 };
+    let mut used = 0;
+    for packet @ [first, length, id @ ..] in bytes.as_chunks::<4>().0 {
+        let id = u16::from_be_bytes(*id);
+        let is_plain =
+            |flight: &mut Flight| flight.packet_id == id && !flight.exactly_once && flight.share.is_none();
+        if [*first, *length] != PUBACK_HEADER || !session.outbound.by_id(id).is_some_and(is_plain) {
+            break;
+        }
+        session.outbound.finish(id, env.now.monotonic);
+        env.counters.packet_in(PacketKind::PubAck, packet.len());
+        used += packet.len();
+    }
+    if used > 0 {
+        conns.window_changed(key.slot);
+        conns.schedule_catch_up(key.slot);
+    }
+    used
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_codec::{PacketId, Version};
+    use holdfast_node_base::message::Record;
+
+    use super::*;
+
+    #[test]
+    fn a_run_of_pubacks_ends_before_all_that_needs_a_closer_look() {
+        // That of QoS 2, a repeated one, identifier 0, one with a reason, a part, and a PUBREC.
+        let others: [&[u8]; 6] = [
+            &[0x40, 2, 0, 3],
+            &[0x40, 2, 0, 1],
+            &[0x40, 2, 0, 0],
+            &[0x40, 3, 0, 4, 16],
+            &[0x40, 2, 0],
+            &[0x50, 2, 0, 4],
+        ];
+        for other in others {
+            let mut conns = Connections::sample();
+            let key = conns.add_client("reader", Version::V5, 0);
+            conns.find_direct(key);
+            for id in [65_535, 1, 2, 3, 4] {
+                let options =
+                    SubscribeOptions::new(if id == 3 { Qos::ExactlyOnce } else { Qos::AtLeastOnce });
+                let (id, record) = (PacketId::new(id).unwrap(), Record::sample("t", b""));
+                conns.open_session(key).outbound.push(Flight::published(id, (0, 0), &record, options));
+            }
+            assert_eq!(
+                take_direct_pubacks(&mut conns, key, &[&[0x40, 2, 0, 2, 0x40, 2, 0, 1], other].concat()),
+                8
+            );
+            assert_eq!(
+                Vec::from_iter(conns.open_session(key).outbound.flights().map(|flight| flight.packet_id)),
+                [65_535, 3, 4]
+            );
+        }
+    }
+}
