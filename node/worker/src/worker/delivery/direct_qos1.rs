@@ -4,12 +4,11 @@
 use holdfast_codec::{PacketKind, Qos, SubscribeOptions};
 use holdfast_node_channel::ConnectionKey;
 
-use super::Delivery;
 use super::large_outputs::{LARGE_BYTES, content_bytes};
 use crate::session::Flight;
 use crate::worker::conn::{List, Phase};
 use crate::worker::connections::Connections;
-use crate::worker::encoded::{ClientForm, PublishForm};
+use crate::worker::encoded::{ClientForm, EncodedPublishes, PublishForm};
 use crate::worker::origin::Message;
 use crate::worker::subscription_index::Receiver;
 
@@ -19,68 +18,57 @@ const HEAD_BYTES_MAX: usize = 5 + 2 + 4 + 2 + 5;
 /// Fixed header of a PUBACK without reason and properties, in all versions. MQTT 5.0, 3.4.2.1.
 const PUBACK_HEADER: [u8; 2] = [0x40, 2];
 
-impl Delivery {
-    /// Sends a stored message. Returns false if it has to take the general way.
-    #[inline(always)]
-    pub(super) fn send_direct_qos1(
-        &mut self,
-        conns: &mut Connections,
-        receiver: &Receiver,
-        message: Message<'_>,
-    ) -> bool {
-        let (Message { record, expiry, origin }, qos) = (message, Qos::AtLeastOnce);
-        let is_plain = receiver.qos.min(record.qos) == qos
-            && !(record.retain || receiver.no_local)
-            && receiver.ids.is_empty()
-            && receiver.share.is_none()
-            && content_bytes(record) <= LARGE_BYTES;
-        let (true, Some(authorized), Some(position)) = (is_plain, receiver.authorized, origin.position())
-        else {
-            return false;
-        };
-        let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
-        let fits = !conn.is_output_full(env.settings.out_bytes_max)
-            && HEAD_BYTES_MAX + record.topic.len() + content_bytes(record) <= client.packet_max as usize;
-        let Phase::Open(session) = &mut conn.phase else { return false };
-        if !(fits
-            && session.is_direct()
-            && !session.outbound.last_flight_waits()
-            && session.outbound.has_room())
-        {
-            return false;
-        }
-        let packet_id = session.outbound.take_id();
-        session.outbound.push(Flight::published(
-            packet_id,
-            position.into(),
-            record,
-            SubscribeOptions::new(qos),
-        ));
-        let form = PublishForm {
-            qos,
-            retain: false,
-            dup: false,
-            expiry,
-            ids: &[],
-            packet_id: Some(packet_id),
-            authorized,
-        };
-        let before = conn.output.len();
-        self.encoded.write(
-            &mut conn.output,
-            record,
-            form,
-            ClientForm { version: client.version, alias: None, packet_max: u32::MAX },
-        );
-        env.counters.message_out(qos, conn.output.len() - before);
-        conn.delivered = conn.delivered.wrapping_add(1);
-        let is_noted = !session.durable() || session.outbound.is_change_noted();
-        if !(is_noted && conn.listed.has(List::Output)) {
-            conns.window_changed(receiver.slot);
-            conns.mark_output(receiver.slot);
-        }
-        true
+/// Sends a stored message. Returns false if it has to take the general way.
+#[inline(always)]
+pub(super) fn send_direct_qos1(
+    conns: &mut Connections,
+    encoded: &mut EncodedPublishes,
+    receiver: &Receiver,
+    message: Message<'_>,
+) -> bool {
+    let (Message { record, expiry, origin }, qos) = (message, Qos::AtLeastOnce);
+    let is_plain = receiver.qos.min(record.qos) == qos
+        && !(record.retain || receiver.no_local)
+        && receiver.ids.is_empty()
+        && receiver.share.is_none()
+        && content_bytes(record) <= LARGE_BYTES;
+    let (true, Some(authorized), Some(position)) = (is_plain, receiver.authorized, origin.position()) else {
+        return false;
+    };
+    let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
+    let fits = !conn.is_output_full(env.settings.out_bytes_max)
+        && HEAD_BYTES_MAX + record.topic.len() + content_bytes(record) <= client.packet_max as usize;
+    let Phase::Open(session) = &mut conn.phase else { return false };
+    if !(fits && session.is_direct() && !session.outbound.last_flight_waits() && session.outbound.has_room())
+    {
+        return false;
     }
+    let packet_id = session.outbound.take_id();
+    session.outbound.push(Flight::published(packet_id, position.into(), record, SubscribeOptions::new(qos)));
+    let form = PublishForm {
+        qos,
+        retain: false,
+        dup: false,
+        expiry,
+        ids: &[],
+        packet_id: Some(packet_id),
+        authorized,
+    };
+    let before = conn.output.len();
+    encoded.write(
+        &mut conn.output,
+        record,
+        form,
+        ClientForm { version: client.version, alias: None, packet_max: u32::MAX },
+    );
+    env.counters.message_out(qos, conn.output.len() - before);
+    conn.delivered = conn.delivered.wrapping_add(1);
+    let is_noted = !session.durable() || session.outbound.is_change_noted();
+    if !(is_noted && conn.listed.has(List::Output)) {
+        conns.window_changed(receiver.slot);
+        conns.mark_output(receiver.slot);
+    }
+    true
 }
 
 /// Handles the PUBACKs at the front of `bytes`, up to the first one that needs the general way. Returns their length.

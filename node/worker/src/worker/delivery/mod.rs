@@ -266,7 +266,7 @@ impl Delivery {
 
     /// Offers a message to one session.
     fn offer(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) -> Offer {
-        if self.send_direct_qos1(conns, receiver, message) {
+        if direct_qos1::send_direct_qos1(conns, &mut self.encoded, receiver, message) {
             Offer::Done
         } else {
             self.check_and_send(conns, receiver, message)
