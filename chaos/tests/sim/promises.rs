@@ -19,8 +19,8 @@ const REGRESSIONS: [u64; 8] = [1265, 1911, 2782, 13020, 14424, 20125, 24395, 242
 /// clock as group time (the next four); a former owner handed a session over; two connections were served; a message
 /// whose refusal was lost came after later ones; a node that did not hear of a takeover served on; the former
 /// connection of a member of a shared subscription replaced its later one; the simulation did not repeat a read after the
-/// repair of its entry.
-const REGRESSIONS_OF_SEVERAL: [u64; 17] = [
+/// repair of its entry; a router forwarded QoS 0 that was given up while its link was broken.
+const REGRESSIONS_OF_SEVERAL: [u64; 18] = [
     12,
     24,
     33,
@@ -38,6 +38,7 @@ const REGRESSIONS_OF_SEVERAL: [u64; 17] = [
     30_217,
     430_713,
     12_250_573,
+    5_730_022,
 ];
 /// Seeds that once failed over four nodes: drains at the same time left no node that could undo them; the last node that
 /// was not drained died.

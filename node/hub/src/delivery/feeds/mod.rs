@@ -27,13 +27,13 @@ use holdfast_log::{Entry, GroupId, NodeId, Offset};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Via;
 use holdfast_node_base::message::records;
-use holdfast_node_base::metrics::Direction;
+use holdfast_node_base::metrics::{Direction, Dropped};
 use holdfast_node_base::routing::{Cover, Partition, Routing};
 use holdfast_node_channel::shared_state::{SharedState, Unwanted};
 use holdfast_node_channel::{FilterChange, Qos0Batch};
 
 use super::interest::{LocalInterest, PartitionLeader, RemoteInterest};
-use super::qos0::Qos0Exchange;
+use super::qos0::{Qos0Exchange, count_dropped};
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::feed_message::{FeedBatch, FeedBatches, FeedMessage, FeedMessageKind, InterestUpdate};
@@ -296,8 +296,13 @@ pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let now = clock.now();
     let is_awaited = frame.batches.iter().any(|batch| !batch.dependencies.is_empty());
+    let is_overtaken = feeds.paths.is_overtaken(from, &frame.marks);
     for batch in frame.batches {
         peers.traffic.forwarded(Direction::In, batch.count);
+        if is_overtaken && !batch.to_leader {
+            count_dropped(groups.leaders.shared(), Dropped::LeaderMoved, batch.count);
+            continue;
+        }
         let Some(partition) = groups.route.numbered(batch.partition) else {
             tracing::warn!(%from, "dropped a QoS 0 batch for unknown partition {}", batch.partition);
             continue;

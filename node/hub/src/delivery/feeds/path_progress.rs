@@ -27,6 +27,9 @@ const QUESTION_LIFE: Duration = Duration::from_secs(2);
 /// Time without progress after which the question of a worker is dropped. Its records have long gone on.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// Time for which the batches of a skipped round are dropped. It is longer than any message waits for an earlier one.
+const SKIPPED_LIFE: Duration = Duration::from_secs(10);
+
 /// Points that wait for their records. Further ones are dropped, and asked for again.
 const EARLY_MAX: usize = 4_096;
 
@@ -40,6 +43,8 @@ pub(crate) struct PathProgress {
     early: Vec<EarlyPoint>,
     of_workers: BTreeMap<Path, Question>,
     of_nodes: BTreeMap<(NodeId, Path), Question>,
+    /// Rounds that were given up with the link to their router. It may still forward them, until it reports their end.
+    skipped: BTreeMap<Path, Question>,
 }
 
 /// A point that may have come before its records.
@@ -76,7 +81,16 @@ impl PathProgress {
     /// All batches of a round have come, behind so many deferred ones.
     pub(super) fn round_ended(&mut self, path: Path, point: PathPoint, after: u64, is_awaited: bool) {
         raise(&mut self.rounds, path, point);
+        if self.skipped.get(&path).is_some_and(|question| question.wanted <= point) {
+            self.skipped.remove(&path);
+        }
         self.add_early(EarlyPoint { path, point, after, is_awaited });
+    }
+
+    /// Whether a frame of a router with these marks may have batches that later messages have passed.
+    pub(super) fn is_overtaken(&self, router: NodeId, marks: &[PathMark]) -> bool {
+        let is_named = |path: &Path| marks.is_empty() || marks.iter().any(|mark| mark.path() == Some(*path));
+        self.skipped.keys().any(|path| path.via == Via::Router(router.get()) && is_named(path))
     }
 
     fn add_early(&mut self, point: EarlyPoint) {
@@ -215,9 +229,16 @@ pub(super) fn answer_workers(
             }
             (Via::Log(_), None) => question.wanted,
             _ if told >= question.wanted || paths.early.iter().any(|early| early.path == path) => told,
-            (Via::Router(router), _)
-                if is_lost(router) || router == groups.node.get() && is_lost(path.sender) =>
-            {
+            (Via::Router(router), _) if is_lost(router) => {
+                let skipped = paths.skipped.entry(path).or_default();
+                *skipped = Question {
+                    wanted: question.wanted.max(skipped.wanted),
+                    since: now,
+                    ..Question::default()
+                };
+                question.wanted
+            }
+            (Via::Router(router), _) if router == groups.node.get() && is_lost(path.sender) => {
                 question.wanted
             }
             (Via::Router(router), _)
@@ -250,7 +271,10 @@ fn leads_no_partition(node: u64, groups: &Groups) -> bool {
 pub(super) fn ask_nodes(feeds: &mut PartitionFeeds, groups: &Groups, peers: &mut Peers, now: Duration) {
     let mut questions: BTreeMap<NodeId, PathMarks> = BTreeMap::new();
     let gets_notices = feeds.paths.of_workers.is_empty() || groups.has_all_partitions(groups.node);
-    for (path, question) in &mut feeds.paths.of_workers {
+    feeds.paths.skipped.retain(|_, question| now < question.since + SKIPPED_LIFE);
+    let is_back = |path: &Path| matches!(path.via, Via::Router(router) if peers.is_up(NodeId::new(router)));
+    let skipped = feeds.paths.skipped.iter_mut().filter(|(path, _)| is_back(path));
+    for (path, question) in skipped.chain(&mut feeds.paths.of_workers) {
         let node = match (path.via, partition_of(*path, groups)) {
             (Via::Router(router), _) => Some(NodeId::new(router)).filter(|router| *router != groups.node),
             (_, Some(partition)) => groups.leaders.leader(partition.group()).filter(|leader| {
