@@ -13,6 +13,7 @@ use super::dialer;
 use super::handshake::{self, IdentifiedConnection};
 use super::hello::Purpose;
 use super::peer::PeerState;
+use super::queue::Queue;
 use super::shared::{HANDSHAKES_MAX, Shared};
 use super::stream::ConnectionFailure;
 use super::tls::{Credentials, FileVersions};
@@ -27,6 +28,9 @@ pub(super) async fn run(
     check: Duration,
     mut file_versions: FileVersions,
 ) {
+    let announcer = Arc::clone(&shared);
+    tokio::spawn(async move { announcer.inbox.announce().await });
+    tokio::spawn(flush_queues(Arc::clone(&shared)));
     let mut checks = interval(check);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -45,6 +49,14 @@ pub(super) async fn run(
     }
     shared.endpoint.close(quinn::VarInt::from_u32(CloseCode::Leaving as u32), b"the node stops");
     let _heard = timeout(CLOSE_TIMEOUT, shared.endpoint.wait_idle()).await;
+}
+
+/// Wakes all writers with queued frames together, so that these share packets.
+async fn flush_queues(shared: Arc<Shared>) {
+    loop {
+        shared.flush.notified().await;
+        shared.peers().values().flat_map(|peer| &peer.state.queues).for_each(Queue::notify);
+    }
 }
 
 /// Settings for incoming connections.

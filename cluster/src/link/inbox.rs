@@ -7,14 +7,14 @@ use tokio::sync::Notify;
 
 use super::net::Incoming;
 
-/// Callback for the arrival of an item in an empty inbox. It runs on any thread and with locks held, so it may
-/// only send a signal and must not call the link.
+/// Callback for the arrival of an item in an empty inbox. It runs on the thread of the link, so it may only send a signal.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// Inbox of a link.
 pub(super) struct Inbox {
     unread: Mutex<Unread>,
     room: Notify,
+    filled: Notify,
     wake: Wake,
 }
 
@@ -26,7 +26,7 @@ struct Unread {
 
 impl Inbox {
     pub(super) fn new(wake: Wake) -> Self {
-        Self { unread: Mutex::default(), room: Notify::new(), wake }
+        Self { unread: Mutex::default(), room: Notify::new(), filled: Notify::new(), wake }
     }
 
     /// Appends an item. `bytes` is its size for the limit.
@@ -38,6 +38,14 @@ impl Inbox {
             unread.items.len() == 1
         };
         if first {
+            self.filled.notify_one();
+        }
+    }
+
+    /// Wakes the reader for new items. As a task it runs after those of the streams, so the reader gets all frames of a packet at once.
+    pub(super) async fn announce(&self) {
+        loop {
+            self.filled.notified().await;
             (self.wake)();
         }
     }

@@ -205,10 +205,7 @@ impl Link {
     /// Wakes the thread of the link once for all queued frames.
     pub fn flush_queued(&self) {
         if self.has_queued.swap(false, Ordering::AcqRel) {
-            let shared = Arc::clone(&self.shared);
-            self.runtime.spawn(async move {
-                shared.peers().values().flat_map(|peer| &peer.state.queues).for_each(queue::Queue::notify);
-            });
+            self.shared.flush.notify_one();
         }
     }
 

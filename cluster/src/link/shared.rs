@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_log::NodeId;
 use quinn::crypto::rustls::QuicClientConfig;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 use tracing::{debug, warn};
 
@@ -26,6 +26,8 @@ pub(super) struct Shared {
     pub endpoint: quinn::Endpoint,
     pub certificates: Certificates,
     pub inbox: Inbox,
+    /// Notified when frames were queued without a wake-up of their writers.
+    pub flush: Notify,
     pub handshakes: Arc<Semaphore>,
     local_node: Mutex<LocalNode>,
     client: Mutex<Arc<QuicClientConfig>>,
@@ -56,6 +58,7 @@ impl Shared {
             endpoint,
             certificates,
             inbox,
+            flush: Notify::new(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             local_node: Mutex::new(local_node),
             client: Mutex::new(client),
