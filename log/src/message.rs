@@ -25,6 +25,9 @@ use raft::eraftpb;
 use crate::envelope::verify;
 use crate::id::{GroupId, Index, NodeId, ReplicaId, Term};
 
+/// Bytes of an append that is made of several. With larger ones the number of messages does not matter.
+const MERGED_BYTES_MAX: usize = 16 * 1024;
+
 /// Raft message from one replica to another. [`Effects`](crate::Effects) say whether it may leave before the
 /// sync.
 #[derive(Clone, Debug, PartialEq)]
@@ -127,9 +130,40 @@ impl Message {
         }
     }
 
+    /// Whether it is an append, with or without entries.
+    #[doc(hidden)]
+    pub fn is_append(&self) -> bool {
+        self.raft.get_msg_type() == eraftpb::MessageType::MsgAppend
+    }
+
     /// Whether it is an append with entries, which the receiver has to write.
     pub fn has_entries(&self) -> bool {
-        self.raft.get_msg_type() == eraftpb::MessageType::MsgAppend && !self.raft.entries.is_empty()
+        self.is_append() && !self.raft.entries.is_empty()
+    }
+
+    /// Joins small appends that continue each other, so that the follower handles and answers one. The messages for each replica
+    /// keep their order.
+    #[doc(hidden)]
+    pub fn merge_appends(messages: &mut Vec<Self>) {
+        if messages.iter().filter(|message| message.has_entries()).count() > 1 {
+            messages.sort_by_key(|message| (message.group, message.raft.to));
+            messages.dedup_by(|next, first| first.absorb(next));
+        }
+    }
+
+    /// Takes over the content of an append that begins where this one ends. Returns whether it did.
+    fn absorb(&mut self, next: &mut Self) -> bool {
+        let route = |message: &Self| (message.group, message.raft.from, message.raft.to, message.raft.term);
+        let continues = self.is_append()
+            && next.has_entries()
+            && route(self) == route(next)
+            && self.raft.entries.last().is_some_and(|last| last.index == next.raft.index)
+            && self.encoded_len() + next.encoded_len() <= MERGED_BYTES_MAX;
+        if continues {
+            next.raft.take_entries().into_iter().for_each(|entry| self.raft.entries.push(entry));
+            (self.raft.commit, self.sender) = (next.raft.commit, next.sender);
+        }
+        continues
     }
 
     /// Index and term of the entry before the sender's log, if the message says that the receiver needs a
@@ -381,6 +415,41 @@ mod tests {
             }
             let _either = Message::decode(damaged.into());
             let _either = Message::decode(bytes.into());
+        }
+    }
+
+    /// An append for a replica with `count` entries behind `index`, which is also its commit index.
+    fn append((to, index, count): (u64, u64, u64)) -> Message {
+        let mut append = message();
+        (append.raft.to, append.raft.index, append.raft.commit) = (to, index, index);
+        append.raft.entries =
+            (index + 1..=index + count).map(|index| eraftpb::Entry { index, ..Default::default() }).collect();
+        append
+    }
+
+    #[test]
+    fn appends_that_continue_each_other_become_one_with_the_last_commit_index() {
+        let mut messages = [(2, 4, 1), (3, 4, 1), (2, 5, 2), (2, 7, 1)].map(append).into();
+        Message::merge_appends(&mut messages);
+        let mut merged = append((2, 4, 4));
+        merged.raft.commit = 7;
+        assert_eq!(messages, [merged, append((3, 4, 1))]);
+    }
+
+    #[test]
+    fn appends_stay_apart_with_a_gap_a_repeat_another_receiver_or_term_or_many_bytes() {
+        let (mut later_term, other_group) =
+            (append((2, 5, 1)), Message { group: GroupId::new(8), ..append((2, 5, 1)) });
+        later_term.raft.term += 1;
+        for next in [(2, 6, 1), (2, 4, 1), (3, 5, 1), (2, 5, 1_000)]
+            .map(append)
+            .into_iter()
+            .chain([later_term, other_group])
+        {
+            let mut messages = vec![append((2, 4, 1)), next];
+            let before = messages.clone();
+            Message::merge_appends(&mut messages);
+            assert_eq!(messages, before);
         }
     }
 }

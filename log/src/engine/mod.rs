@@ -372,8 +372,13 @@ impl Engine {
 
     /// Whether a turn has work to do.
     pub fn is_busy(&self) -> bool {
+        self.writes.is_due() || self.has_output()
+    }
+
+    /// The same, apart from a write that is due.
+    #[doc(hidden)]
+    pub fn has_output(&self) -> bool {
         self.groups.is_any_busy()
-            || self.writes.is_due()
             || self.released < self.writes.synced()
             || !self.heartbeats.outgoing.is_empty()
             || self.transfers.is_busy()

@@ -4,7 +4,11 @@
 
 use std::time::Duration;
 
+use holdfast_log::{GroupId, NodeId};
+use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{PublishBatch, Request};
+
+use crate::lockstep::Lockstep;
 
 /// Bytes of records that fill a write well enough.
 const HELD_BYTES_MAX: usize = 256 * 1024;
@@ -20,11 +24,12 @@ pub(crate) struct CommitInterval {
     has_urgent: bool,
     /// Whether entries of another node have come in this turn.
     has_peer_entries: bool,
+    pub(crate) lockstep: Lockstep,
 }
 
 impl CommitInterval {
     pub(crate) fn new(length: Duration) -> Self {
-        Self { length, ..Self::default() }
+        Self { length, lockstep: Lockstep::new(length), ..Self::default() }
     }
 
     pub(crate) fn hold(&mut self, batch: PublishBatch) {
@@ -42,9 +47,22 @@ impl CommitInterval {
         self.ends_at.saturating_sub(now)
     }
 
-    /// Entries of another node will be written. Late in an interval that ends it, so nodes come to share their syncs.
-    pub(crate) fn peer_entries_arrived(&mut self) {
+    /// Another node has proposed an entry. Records late in an interval end it, so nodes come to share their syncs.
+    pub(crate) fn proposal_arrived(&mut self, from: NodeId, group: GroupId, now: Duration) {
+        if Partition::of_group(group).is_none() {
+            return self.lockstep.end();
+        }
         self.has_peer_entries = true;
+        self.lockstep.proposal_arrived(from, now);
+    }
+
+    /// The same for the entries of a leader.
+    pub(crate) fn append_arrived(&mut self, from: NodeId, group: GroupId, now: Duration) {
+        if Partition::of_group(group).is_none() {
+            return self.lockstep.end();
+        }
+        self.has_peer_entries = true;
+        self.lockstep.append_arrived(from, now);
     }
 
     /// The publishes that have to be handled before this request.
@@ -58,7 +76,9 @@ impl CommitInterval {
             Request::Publish(_)
             | Request::AwaitPaths(..)
             | Request::ShareMessage { .. }
-            | Request::Written(..) => true,
+            | Request::Written(..)
+            | Request::ShareWindow(_)
+            | Request::Delivery(_) => true,
             _ => false,
         };
         if is_independent || self.is_empty() { Vec::new() } else { self.release(now()) }
@@ -74,6 +94,11 @@ impl CommitInterval {
     }
 
     fn release(&mut self, now: Duration) -> Vec<PublishBatch> {
+        if self.has_urgent || self.left(now) > self.length / 2 {
+            self.lockstep.suspend(now);
+        } else {
+            self.lockstep.begin(now);
+        }
         (self.ends_at, self.held_bytes, self.has_urgent) = (now + self.length, 0, false);
         std::mem::take(&mut self.held)
     }
@@ -82,7 +107,6 @@ impl CommitInterval {
 #[cfg(test)]
 mod tests {
     use holdfast_node_base::message::{EntryFlags, PackedRecords};
-    use holdfast_node_base::routing::Partition;
 
     use super::*;
 
@@ -128,7 +152,7 @@ mod tests {
     fn entries_of_another_node_end_the_second_half_of_an_interval_even_if_nothing_is_held() {
         let mut interval = holding(batch(false, 1));
         let released = [1, 2, 5].map(|at| {
-            interval.peer_entries_arrived();
+            interval.append_arrived(NodeId::new(2), Partition::new(0).group(), at * MS);
             interval.release_due(at * MS, false).len()
         });
         assert_eq!((released, interval.left(5 * MS)), ([0, 1, 0], 4 * MS));

@@ -10,6 +10,7 @@
 mod open;
 mod requests;
 mod committed;
+mod replication;
 mod query_kinds;
 mod queries;
 mod kafka;
@@ -27,13 +28,14 @@ mod peers;
 mod groups;
 mod worker_queues;
 mod commit_interval;
+mod lockstep;
 mod stop_phase;
 
 use std::collections::VecDeque;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use holdfast_log::{Effects, GroupId, LogWrite, Refusal};
+use holdfast_log::{GroupId, LogWrite, Refusal};
 use holdfast_node_base::metrics::set_retained_index_bytes;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::Query;
@@ -43,7 +45,6 @@ use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::record::Owner;
 
 use access::control::AccessControl;
-use delivery::commit_waiters::send_raft_messages;
 use delivery::feeds::{self, PartitionFeeds};
 use delivery::sys_topics::SysTopicsPublisher;
 use delivery::{barriers, fetches};
@@ -209,8 +210,12 @@ impl Hub {
         let (now, interval) = (self.clock.monotonic(), &self.workers.interval);
         let events = self.serving.as_ref().and_then(|serving| serving.outbox.events_due_at());
         let barriers = self.serving.as_ref().and_then(|serving| serving.barriers.due_at());
-        let timeout =
-            events.into_iter().chain(barriers).min().map_or(TICK, |due| due.saturating_sub(now).min(TICK));
+        let timeout = events
+            .into_iter()
+            .chain(barriers)
+            .chain(interval.lockstep.due_at(now))
+            .min()
+            .map_or(TICK, |due| due.saturating_sub(now).min(TICK));
         if interval.is_empty() { timeout } else { timeout.min(interval.left(now)) }
     }
 
@@ -296,7 +301,7 @@ impl Hub {
                 }
                 other => other.map_err(HubError::Refused)?,
             };
-            if round > 0 && !new && !self.groups.engine.is_busy() {
+            if round > 0 && !new && !replication::is_busy(&self.groups, &self.workers.interval.lockstep) {
                 return Ok(());
             }
             self.commit_and_apply()?;
@@ -318,34 +323,10 @@ impl Hub {
         serving.proposals.send(self.clock.now(), serving.takeovers.gate(), &mut self.groups, &mut self.peers)
     }
 
-    /// Sends the messages of the engine, and begins the next write of the log.
-    fn send_and_write(&mut self, effects: &mut Effects) -> Result<(), HubError> {
-        let start = self.clock.monotonic();
-        self.groups.engine.collect(effects)?;
-        effects.send_after.append(&mut effects.send_now);
-        send_raft_messages(&self.groups, &mut self.peers, &mut self.feeds, &mut effects.send_after);
-        self.peers.send_heartbeats(&mut effects.heartbeats);
-        self.peers.send_bulk(&mut effects.bulk);
-        if !self.groups.engine.is_writing() {
-            self.groups.leaders.shared().liveness.count_commit();
-        }
-        let Some(writer) = &self.groups.writer else {
-            self.groups.engine.commit(effects)?;
-            send_raft_messages(&self.groups, &mut self.peers, &mut self.feeds, &mut effects.send_after);
-            return Ok(());
-        };
-        if let Some(write) = self.groups.engine.take_write() {
-            self.groups.latencies.append.record(self.clock.monotonic() - start);
-            self.maintenance.busy.writing_since = Some(start);
-            writer.send(write).expect("the writer ends after the hub");
-        }
-        Ok(())
-    }
-
     /// Writes the log and applies committed entries. They may lead to new proposals.
     fn commit_and_apply(&mut self) -> Result<(), HubError> {
         let mut effects = std::mem::take(&mut self.groups.effects);
-        self.send_and_write(&mut effects)?;
+        replication::send_and_write(self, &mut effects)?;
         let start = self.clock.monotonic();
         if let Some((group, fault)) = effects.stopped.first() {
             return Err(HubError::Stopped { group: *group, fault: fault.to_string() });

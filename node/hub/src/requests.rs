@@ -318,7 +318,11 @@ impl Hub {
                         Ok(message) => {
                             self.peers.traffic.raft(message.kind(), Direction::In, size);
                             if message.has_entries() {
-                                self.workers.interval.peer_entries_arrived();
+                                self.workers.interval.append_arrived(
+                                    from,
+                                    message.group(),
+                                    self.peers.received_at,
+                                );
                             }
                             self.groups.engine.step(message);
                         }

@@ -46,7 +46,7 @@ pub(crate) struct Peers {
     statuses: BTreeMap<NodeId, (NodeStatus, Duration)>,
     status_sent_at: Duration,
     /// Time of the last call of [`Peers::receive`].
-    received_at: Duration,
+    pub(crate) received_at: Duration,
     incoming: Vec<Incoming>,
     answer_non_member: NonMemberAnswer,
 }

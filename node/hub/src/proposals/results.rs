@@ -19,7 +19,7 @@ use crate::peers::result_queue::{GroupResult, ProposalResults};
 
 /// Appends a proposal of another node. It gets the group time of this node.
 pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Proposal, wants_result: bool) {
-    hub.workers.interval.peer_entries_arrived();
+    hub.workers.interval.proposal_arrived(from, proposal.group, hub.peers.received_at);
     proposal.stamp = Stamp::new(hub.clock.now().group);
     let Proposal { group, node, seq, .. } = proposal;
     let boot = BootEpoch::new(producer_of(&proposal).boot);

@@ -1,0 +1,186 @@
+//! Keeps the nodes in step after a commit interval, so that each sends one round of appends and syncs once.
+//!
+//! The intervals of all nodes end together. A leader then holds its appends until the other nodes have proposed, and its write until
+//! they have appended. It waits only for those that did so in the last interval. To Raft that is a slower network and disk.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use holdfast_log::{Message, NodeId};
+
+/// Proposals of one node in quick succession, from which on a client there is taken to wait for each commit.
+const URGENT_STREAK: u32 = 2;
+
+/// The waits of one node. Times are monotonic.
+#[derive(Debug, Default)]
+pub(crate) struct Lockstep {
+    /// `storage.commit_interval`.
+    interval: Duration,
+    /// The end of the last interval, while anything is held.
+    began_at: Option<Duration>,
+    /// Nothing is held before this time.
+    urgent_until: Duration,
+    peers: BTreeMap<NodeId, Arrivals>,
+    appends: Vec<Message>,
+}
+
+/// When another node last sent entries of partitions.
+#[derive(Debug, Default)]
+struct Arrivals {
+    proposed_at: Option<Duration>,
+    appended_at: Option<Duration>,
+    /// Turns in a row whose proposals came within half an interval of the last.
+    streak: u32,
+}
+
+impl Lockstep {
+    pub(crate) fn new(interval: Duration) -> Self {
+        Self { interval, ..Self::default() }
+    }
+
+    /// An interval has ended.
+    pub(crate) fn begin(&mut self, now: Duration) {
+        // Waits never follow each other without a write between them.
+        self.began_at = (self.began_at.is_none() && now >= self.urgent_until).then_some(now);
+    }
+
+    /// Something has to be written that does not wait for intervals.
+    pub(crate) fn end(&mut self) {
+        self.began_at = None;
+    }
+
+    /// A client may be waiting for each commit.
+    pub(crate) fn suspend(&mut self, now: Duration) {
+        (self.began_at, self.urgent_until) = (None, now + self.interval);
+    }
+
+    /// `now` is the same for all proposals of a turn.
+    pub(crate) fn proposal_arrived(&mut self, from: NodeId, now: Duration) {
+        let peer = self.peers.entry(from).or_default();
+        if let Some(last) = peer.proposed_at.replace(now).filter(|last| *last < now) {
+            peer.streak = if now < last + self.interval / 2 { peer.streak.saturating_add(1) } else { 0 };
+            if peer.streak >= URGENT_STREAK {
+                self.suspend(now);
+            }
+        }
+    }
+
+    pub(crate) fn append_arrived(&mut self, from: NodeId, now: Duration) {
+        self.peers.entry(from).or_default().appended_at = Some(now);
+    }
+
+    /// The end of a wait of `length`, if it is ahead and a node that took part in the last interval has not in this one.
+    fn wait_until(
+        &self,
+        now: Duration,
+        length: Duration,
+        last: fn(&Arrivals) -> Option<Duration>,
+    ) -> Option<Duration> {
+        let began_at = self.began_at.filter(|at| now < *at + length)?;
+        let ages = self.interval / 4..self.interval * 3 / 2;
+        self.peers
+            .values()
+            .filter_map(last)
+            .any(|at| ages.contains(&began_at.saturating_sub(at)))
+            .then_some(began_at + length)
+    }
+
+    fn appends_wait_until(&self, now: Duration) -> Option<Duration> {
+        self.wait_until(now, self.interval / 8, |peer| peer.proposed_at)
+    }
+
+    fn write_waits_until(&self, now: Duration) -> Option<Duration> {
+        self.appends_wait_until(now)
+            .or_else(|| self.wait_until(now, self.interval / 4, |peer| peer.appended_at))
+    }
+
+    /// Takes the appends out of `messages` while they have to wait, and puts them back in front afterwards.
+    pub(crate) fn hold_or_release(&mut self, now: Duration, messages: &mut Vec<Message>) {
+        if self.appends_wait_until(now).is_some() {
+            return self.appends.extend(messages.extract_if(.., |message| message.is_append()));
+        }
+        if !self.appends.is_empty() {
+            messages.splice(..0, self.appends.drain(..));
+        }
+        if self.write_waits_until(now).is_none() {
+            self.end();
+        }
+    }
+
+    /// Whether the write has to wait, as of the last [`Lockstep::hold_or_release`].
+    pub(crate) fn holds_write(&self) -> bool {
+        self.began_at.is_some()
+    }
+
+    /// The time at which something that is held has to leave.
+    pub(crate) fn due_at(&self, now: Duration) -> Option<Duration> {
+        let until =
+            if self.appends.is_empty() { self.write_waits_until(now) } else { self.appends_wait_until(now) };
+        self.holds_write().then(|| until.unwrap_or(now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// An interval has ended at 116 ms. Nodes 2 and 3 took part in the one before.
+    fn begun() -> Lockstep {
+        let mut lockstep = Lockstep::new(16 * MS);
+        for node in [2, 3].map(NodeId::new) {
+            lockstep.proposal_arrived(node, 100 * MS);
+            lockstep.append_arrived(node, 101 * MS);
+        }
+        lockstep.begin(116 * MS);
+        lockstep
+    }
+
+    /// Whether appends and the write wait in a turn.
+    fn waits(lockstep: &mut Lockstep, at: u32) -> (bool, bool) {
+        lockstep.hold_or_release(at * MS, &mut Vec::new());
+        (lockstep.appends_wait_until(at * MS).is_some(), lockstep.holds_write())
+    }
+
+    #[test]
+    fn appends_wait_for_all_proposals_and_the_write_for_all_appends() {
+        let mut lockstep = begun();
+        let steps = [Lockstep::proposal_arrived, Lockstep::append_arrived].map(|arrive| {
+            [2, 3].map(|node| {
+                arrive(&mut lockstep, NodeId::new(node), 117 * MS);
+                waits(&mut lockstep, 117)
+            })
+        });
+        assert_eq!(steps, [[(true, true), (false, true)], [(false, true), (false, false)]]);
+    }
+
+    #[test]
+    fn a_silent_node_costs_a_quarter_of_an_interval_once() {
+        let mut lockstep = begun();
+        assert_eq!([117, 118].map(|at| waits(&mut lockstep, at)), [(true, true), (false, true)]);
+        assert_eq!(lockstep.due_at(118 * MS), Some(120 * MS));
+        assert_eq!((waits(&mut lockstep, 120), lockstep.due_at(120 * MS)), ((false, false), None));
+        lockstep.begin(132 * MS);
+        assert_eq!(waits(&mut lockstep, 132), (false, false));
+    }
+
+    #[test]
+    fn nothing_waits_while_a_node_proposes_in_quick_succession() {
+        let mut lockstep = begun();
+        let held = [116, 116, 117, 118].map(|at| {
+            lockstep.proposal_arrived(NodeId::new(2), at * MS);
+            waits(&mut lockstep, at).1
+        });
+        lockstep.begin(124 * MS);
+        assert_eq!((held, waits(&mut lockstep, 124).1), ([true, true, true, false], false));
+    }
+
+    #[test]
+    fn a_late_turn_that_ends_the_next_interval_does_not_hold_the_write_again() {
+        let mut lockstep = begun();
+        lockstep.proposal_arrived(NodeId::new(2), 116 * MS);
+        lockstep.begin(132 * MS);
+        assert_eq!(waits(&mut lockstep, 132), (false, false));
+    }
+}
