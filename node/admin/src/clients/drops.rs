@@ -94,7 +94,9 @@ pub(super) fn in_words(reason: &str) -> &'static str {
         "retention_gap" => "retention removed messages before the subscriber read them",
         "disconnected" => "the subscriber was not connected, and QoS 0 is not stored",
         "no_leader" => "the partition had no leader, and QoS 0 does not wait",
-        "leader_moved" => "the leader of the partition changed while QoS 0 was under way",
+        "leader_moved" => {
+            "the leader of the partition changed, or the link to it broke, while QoS 0 was under way"
+        }
         "queue_full" => "a node was overloaded, and QoS 0 does not wait",
         "session_ended" => "a member of a shared subscription ended its session while it held the message",
         "reserved_topic" => "the topic is reserved for the broker",

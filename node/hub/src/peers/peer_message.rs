@@ -262,6 +262,9 @@ pub(crate) struct Qos0Batch {
     /// Encoded as in an entry.
     #[prost(bytes = "bytes", tag = "9")]
     pub(crate) dependencies: Bytes,
+    /// The node of their publishers; 0 on the way to the leader.
+    #[prost(uint64, tag = "10")]
+    pub(crate) sender: u64,
 }
 
 /// The term of a session group.

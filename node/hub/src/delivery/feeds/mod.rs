@@ -25,8 +25,8 @@ use std::time::Duration;
 use holdfast_cluster::link::Lane;
 use holdfast_log::{Entry, GroupId, NodeId, Offset};
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::message::Via;
 use holdfast_node_base::message::records;
+use holdfast_node_base::message::{Path, Via};
 use holdfast_node_base::metrics::{Direction, Dropped};
 use holdfast_node_base::routing::{Cover, Partition, Routing};
 use holdfast_node_channel::shared_state::{SharedState, Unwanted};
@@ -156,7 +156,13 @@ impl PartitionFeeds {
         self.sources.report_soon(partition, node);
     }
 
-    fn forward_to_interested(&mut self, batch: &Qos0Batch, groups: &Groups, peers: &mut Peers) {
+    fn forward_to_interested(
+        &mut self,
+        sender: NodeId,
+        batch: &Qos0Batch,
+        groups: &Groups,
+        peers: &mut Peers,
+    ) {
         let Qos0Batch { partition, lead, stamp, .. } = *batch;
         for selected in self.remote.select(partition, lead.term(), &batch.bytes) {
             let after = self.qos0_after(partition, selected.node, groups);
@@ -169,6 +175,7 @@ impl PartitionFeeds {
                     terms,
                     after,
                     dependencies: batch.order.dependencies.clone(),
+                    sender: sender.get(),
                     ..routed
                 },
                 peers,
@@ -296,10 +303,9 @@ pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos
     let Hub { feeds, groups, peers, workers, clock, .. } = hub;
     let now = clock.now();
     let is_awaited = frame.batches.iter().any(|batch| !batch.dependencies.is_empty());
-    let is_overtaken = feeds.paths.is_overtaken(from, &frame.marks);
     for batch in frame.batches {
         peers.traffic.forwarded(Direction::In, batch.count);
-        if is_overtaken && !batch.to_leader {
+        if feeds.paths.is_overtaken(Path { sender: batch.sender, via: Via::Router(from.get()) }) {
             count_dropped(groups.leaders.shared(), Dropped::LeaderMoved, batch.count);
             continue;
         }
@@ -311,7 +317,7 @@ pub(crate) fn receive_qos0(hub: &mut Hub, from: NodeId, frame: peer_message::Qos
         let Some(batch) = feeds.qos0.accept(partition, batch, now.group, groups) else { continue };
         if batch.lead.is_local() {
             after = feeds.qos0_after(partition, groups.node, groups);
-            feeds.forward_to_interested(&batch, groups, peers);
+            feeds.forward_to_interested(from, &batch, groups, peers);
         }
         let sink = &feeds.sinks[partition.index()];
         if sink.follows_replica() && !feeds.qos0.may_wait_for_replica() {

@@ -87,10 +87,9 @@ impl PathProgress {
         self.add_early(EarlyPoint { path, point, after, is_awaited });
     }
 
-    /// Whether a frame of a router with these marks may have batches that later messages have passed.
-    pub(super) fn is_overtaken(&self, router: NodeId, marks: &[PathMark]) -> bool {
-        let is_named = |path: &Path| marks.is_empty() || marks.iter().any(|mark| mark.path() == Some(*path));
-        self.skipped.keys().any(|path| path.via == Via::Router(router.get()) && is_named(path))
+    /// Whether later messages may have passed the next batch on a path.
+    pub(super) fn is_overtaken(&self, path: Path) -> bool {
+        self.skipped.contains_key(&path)
     }
 
     fn add_early(&mut self, point: EarlyPoint) {
@@ -110,6 +109,11 @@ impl PathProgress {
 fn raise(points: &mut BTreeMap<Path, PathPoint>, path: Path, point: PathPoint) {
     let known = points.entry(path).or_default();
     *known = point.max(*known);
+}
+
+fn skip_round(skipped: &mut BTreeMap<Path, Question>, path: Path, point: PathPoint, since: Duration) {
+    let question = skipped.entry(path).or_default();
+    *question = Question { wanted: point.max(question.wanted), since, ..Question::default() };
 }
 
 /// The partition of a log, if the cluster has it.
@@ -230,12 +234,7 @@ pub(super) fn answer_workers(
             (Via::Log(_), None) => question.wanted,
             _ if told >= question.wanted || paths.early.iter().any(|early| early.path == path) => told,
             (Via::Router(router), _) if is_lost(router) => {
-                let skipped = paths.skipped.entry(path).or_default();
-                *skipped = Question {
-                    wanted: question.wanted.max(skipped.wanted),
-                    since: now,
-                    ..Question::default()
-                };
+                skip_round(&mut paths.skipped, path, question.wanted, now);
                 question.wanted
             }
             (Via::Router(router), _) if router == groups.node.get() && is_lost(path.sender) => {
@@ -292,5 +291,25 @@ pub(super) fn ask_nodes(feeds: &mut PartitionFeeds, groups: &Groups, peers: &mut
     }
     for (node, marks) in questions {
         send(peers, node, Lane::Rpc, FeedMessageKind::Await(marks));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_path_of_a_skipped_round_is_overtaken_and_only_until_that_round_ends() {
+        let [skipped, other] = [1, 2].map(|sender| Path { sender, via: Via::Router(3) });
+        let (mut paths, round) = (PathProgress::default(), |sequence| PathPoint { boot: 1, sequence });
+        for sequence in [7, 5] {
+            skip_round(&mut paths.skipped, skipped, round(sequence), Duration::ZERO);
+        }
+        assert!(!paths.is_overtaken(other));
+        let overtaken = [(other, 9), (skipped, 6), (skipped, 7)].map(|(path, sequence)| {
+            paths.round_ended(path, round(sequence), 0, false);
+            paths.is_overtaken(skipped)
+        });
+        assert_eq!(overtaken, [true, true, false]);
     }
 }

@@ -108,7 +108,7 @@ pub(super) fn finish(
             }
         }
         if batch.lead.is_local() {
-            feeds.forward_to_interested(&batch, groups, peers);
+            feeds.forward_to_interested(groups.node, &batch, groups, peers);
         } else {
             feeds.qos0.forward_to_leader(batch, &groups.leaders, peers);
         }
