@@ -102,7 +102,7 @@ impl Worker {
                         limiter.received(rest[0], taken);
                     }
                     self.conns.env.counters.packet_in(packet.kind(), taken);
-                    // Most packets are publishes, so they take a short way.
+                    // Most packets are publishes, so they take a fast path.
                     let handled = match packet {
                         Packet::Publish(publish) => self.publish(key, publish),
                         packet => self.handle_packet(key, packet, version),

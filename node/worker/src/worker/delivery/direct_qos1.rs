@@ -1,24 +1,24 @@
-//! Short ways for QoS 1 to a client without limits, aliases or replays. They look up its session once, and do exactly what
-//! the general ways would do.
+//! Fast paths for QoS 1 to a client without limits, aliases or replays. They look up its session once, and do exactly what
+//! the general paths would do.
 
-use holdfast_codec::{PacketKind, Qos, SubscribeOptions};
+use holdfast_codec::{PacketId, PacketKind, Qos, SubscribeOptions};
+use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
 use super::large_outputs::{LARGE_BYTES, content_bytes};
+use super::output::append_direct;
 use crate::session::Flight;
+use crate::worker::client_events::message_dropped;
 use crate::worker::conn::{List, Phase};
 use crate::worker::connections::Connections;
-use crate::worker::encoded::{ClientForm, EncodedPublishes, PublishForm};
+use crate::worker::encoded::{EncodedPublishes, PublishForm};
 use crate::worker::origin::Message;
 use crate::worker::subscription_index::Receiver;
-
-/// Bytes of a PUBLISH beside topic and content, at most: fixed header, two lengths, Packet Identifier and expiry.
-const HEAD_BYTES_MAX: usize = 5 + 2 + 4 + 2 + 5;
 
 /// Fixed header of a PUBACK without reason and properties, in all versions. MQTT 5.0, 3.4.2.1.
 const PUBACK_HEADER: [u8; 2] = [0x40, 2];
 
-/// Sends a stored message. Returns false if it has to take the general way.
+/// Sends a stored message. Returns false if it has to take the general path.
 #[inline(always)]
 pub(super) fn send_direct_qos1(
     conns: &mut Connections,
@@ -36,15 +36,15 @@ pub(super) fn send_direct_qos1(
         return false;
     };
     let Some((conn, client, env)) = conns.direct_receiver(receiver.slot) else { return false };
-    let fits = !conn.is_output_full(env.settings.out_bytes_max)
-        && HEAD_BYTES_MAX + record.topic.len() + content_bytes(record) <= client.packet_max as usize;
+    let is_full = conn.is_output_full(env.settings.out_bytes_max);
     let Phase::Open(session) = &mut conn.phase else { return false };
-    if !(fits && session.is_direct() && !session.outbound.last_flight_waits() && session.outbound.has_room())
-    {
+    debug_assert!(session.is_direct(), "the connection follows each change of its session");
+    if is_full || session.outbound.last_flight_waits() || !session.outbound.has_room() {
         return false;
     }
     let packet_id = session.outbound.take_id();
     session.outbound.push(Flight::published(packet_id, position.into(), record, SubscribeOptions::new(qos)));
+    let is_noted = !session.durable() || session.outbound.is_change_noted();
     let form = PublishForm {
         qos,
         retain: false,
@@ -54,24 +54,25 @@ pub(super) fn send_direct_qos1(
         packet_id: Some(packet_id),
         authorized,
     };
-    let before = conn.output.len();
-    encoded.write(
-        &mut conn.output,
-        record,
-        form,
-        ClientForm { version: client.version, alias: None, packet_max: u32::MAX },
-    );
-    env.counters.message_out(qos, conn.output.len() - before);
-    conn.delivered = conn.delivered.wrapping_add(1);
-    let is_noted = !session.durable() || session.outbound.is_change_noted();
-    if !(is_noted && conn.listed.has(List::Output)) {
+    if !append_direct((conn, client, env), encoded, record, form) {
+        drop_too_large(conns, receiver.slot, packet_id, record.topic);
+    } else if !(is_noted && conn.listed.has(List::Output)) {
         conns.window_changed(receiver.slot);
         conns.mark_output(receiver.slot);
     }
     true
 }
 
-/// Handles the PUBACKs at the front of `bytes`, up to the first one that needs the general way. Returns their length.
+/// Treats a message that is larger than the client accepts as delivered [MQTT-3.1.2-25].
+#[cold]
+fn drop_too_large(conns: &mut Connections, slot: u32, packet_id: PacketId, topic: &str) {
+    let (key, now) = (conns.key_at(slot), conns.env.now.monotonic);
+    conns.open_session(key).outbound.finish(packet_id.get(), now);
+    conns.window_changed(slot);
+    message_dropped(conns, slot, Dropped::PacketTooLarge, topic);
+}
+
+/// Handles the PUBACKs at the front of `bytes`, up to the first one that needs the general path. Returns their length.
 pub(in crate::worker) fn take_direct_pubacks(
     conns: &mut Connections,
     key: ConnectionKey,
@@ -100,7 +101,7 @@ pub(in crate::worker) fn take_direct_pubacks(
 
 #[cfg(test)]
 mod tests {
-    use holdfast_codec::{PacketId, Version};
+    use holdfast_codec::Version;
     use holdfast_node_base::message::Record;
 
     use super::*;

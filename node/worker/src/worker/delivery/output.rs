@@ -9,9 +9,10 @@ use super::Delivery;
 use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::qos0_queues::QueuedMessage;
 use crate::worker::client_events::message_dropped;
-use crate::worker::conn::{List, Phase};
+use crate::worker::conn::{Conn, DirectReceiver, List, Phase};
 use crate::worker::connections::Connections;
-use crate::worker::encoded::{ClientForm, PublishForm, encode_directly};
+use crate::worker::encoded::{ClientForm, EncodedPublishes, PublishForm, encode_directly};
+use crate::worker::environment::Environment;
 use crate::worker::origin::Message;
 use crate::worker::subscription_index::Receiver;
 
@@ -42,11 +43,7 @@ impl Delivery {
         let retain = receiver.retain_as_published && record.retain;
         let (qos, packet_id) = (Qos::AtMostOnce, None);
         let form = PublishForm { qos, retain, dup: false, expiry, ids: &[], packet_id, authorized };
-        let client = ClientForm { version: client.version, alias: None, packet_max: client.packet_max };
-        let before = conn.output.len();
-        if self.encoded.write(&mut conn.output, record, form, client) {
-            env.counters.message_out(qos, conn.output.len() - before);
-            conn.delivered = conn.delivered.wrapping_add(1);
+        if append_direct((conn, client, env), &mut self.encoded, record, form) {
             conns.mark_output(receiver.slot);
         } else {
             message_dropped(conns, receiver.slot, Dropped::PacketTooLarge, record.topic);
@@ -201,6 +198,24 @@ impl Delivery {
         self.encoded.clear();
         self.append_publish(conns, slot, &record, form);
     }
+}
+
+/// Appends a PUBLISH for a [`Connections::direct_receiver`], and counts it. Returns false if it is larger than the client accepts.
+#[inline(always)]
+pub(super) fn append_direct(
+    (conn, client, env): (&mut Conn, DirectReceiver, &mut Environment),
+    encoded: &mut EncodedPublishes,
+    record: &Record<'_>,
+    form: PublishForm<'_>,
+) -> bool {
+    let client = ClientForm { version: client.version, alias: None, packet_max: client.packet_max };
+    let before = conn.output.len();
+    let fits = encoded.write(&mut conn.output, record, form, client);
+    if fits {
+        env.counters.message_out(form.qos, conn.output.len() - before);
+        conn.delivered = conn.delivered.wrapping_add(1);
+    }
+    fits
 }
 
 /// Counts a message for the rate limits of its receiver and of the cluster.
