@@ -111,7 +111,7 @@ impl<'a> Record<'a> {
     /// Appends the record to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        out.reserve(64 + self.topic.len() + self.properties.len() + self.payload.len());
+        out.reserve(32 + self.topic.len() + self.properties.len() + self.payload.len());
         let flags = (self.qos as u8)
             | if self.retain { RETAIN } else { 0 }
             | if self.expiry.is_some() { EXPIRY } else { 0 }
@@ -161,7 +161,7 @@ impl<'a> Record<'a> {
     }
 
     /// As [`Record::decode`]. Records often repeat the topic of the one before, which is known to be UTF-8.
-    #[inline]
+    #[inline(always)]
     pub fn decode_after(bytes: &'a [u8], last_topic: &'a str) -> Option<(Self, &'a [u8])> {
         let (len, bytes) = take_u32(bytes)?;
         if bytes.len() < len as usize {
@@ -171,7 +171,7 @@ impl<'a> Record<'a> {
         Some((Self::decode_body(body, last_topic)?, rest))
     }
 
-    #[inline]
+    #[inline(always)]
     fn decode_body(body: &'a [u8], last_topic: &'a str) -> Option<Self> {
         let (head, mut body) = body.split_first_chunk::<15>()?;
         let flags = head[0];

@@ -15,6 +15,7 @@ use std::time::Duration;
 use holdfast_cluster::founding::SKEW_MS_MAX;
 use holdfast_log::NodeId;
 use holdfast_node_base::clock::{Clock, apart};
+use smallvec::SmallVec;
 
 /// Age at which the last known clock of another node no longer counts.
 const CLOCK_AGE_MAX: Duration = Duration::from_secs(60);
@@ -124,7 +125,7 @@ impl GroupTime {
     fn update(&mut self, own: (NodeId, u64), monotonic: Duration, nodes: usize) {
         self.others.retain(|_, (_, reported)| monotonic.saturating_sub(*reported) < CLOCK_AGE_MAX);
         let ahead = own.1.saturating_sub(millis(monotonic));
-        let mut clocks: Vec<(u64, NodeId)> =
+        let mut clocks: SmallVec<[(u64, NodeId); 8]> =
             self.others.iter().map(|(node, (ahead, _))| (*ahead, *node)).collect();
         clocks.push((ahead, own.0));
         if clocks.len() <= nodes / 2 && !self.unset {

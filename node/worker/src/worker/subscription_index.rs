@@ -70,7 +70,7 @@ pub(super) enum SlotSet {
 }
 
 /// One receiver of a message. Overlapping subscriptions of a session are one receiver.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Receiver {
     /// Slot of the connection, or index of the shared subscription.
     pub(super) slot: u32,
@@ -251,7 +251,12 @@ impl SubscriptionIndex {
             };
         }
         self.found.sort_unstable();
-        let receivers: Rc<[Receiver]> = merge(&self.found, topic, conns).into();
+        let merged = merge(&self.found, topic, conns);
+        // The topics of a fan-in share one list, which stays in the processor's cache.
+        let receivers = match self.cache.get(self.last) {
+            Some(Some(last)) if *last.receivers == *merged => Rc::clone(&last.receivers),
+            _ => merged.into(),
+        };
         if self.cache.is_empty() {
             self.cache.resize_with(CACHE_ENTRIES + SMALL_ENTRIES, || None);
         }

@@ -38,7 +38,8 @@ impl TopicCounts {
         if time / INTERVAL != self.interval {
             (self.interval, self.messages) = (time / INTERVAL, 0);
         }
-        Some(std::mem::replace(&mut self.batch, TopicBatch::new(time)))
+        let next = self.batch.successor(time);
+        Some(std::mem::replace(&mut self.batch, next))
     }
 }
 

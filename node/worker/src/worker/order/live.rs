@@ -296,7 +296,9 @@ impl LiveOrder {
     #[inline]
     pub(in crate::worker) fn remove(&mut self, ticket: Ticket, record: LiveRecord) {
         self.reorder.remove(ticket);
-        self.reorder.visit_upcoming(|(record, _)| record.source.prefetch(record.start));
+        if let Some((record, _)) = self.reorder.upcoming() {
+            record.source.prefetch(record.start);
+        }
         if let Source::Log(partition, _) = *record.source {
             let offsets = &mut self.offsets[usize::from(partition)];
             while offsets.pop_front_if(|(_, ticket)| self.reorder.get(*ticket).is_none()).is_some() {}

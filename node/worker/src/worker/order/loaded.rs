@@ -197,7 +197,9 @@ impl Loaded {
     #[inline(always)]
     pub(super) fn remove(&mut self, ticket: Ticket) {
         let LoadedRecord { run, .. } = self.reorder.remove(ticket);
-        self.reorder.visit_upcoming(|record| record.run.source.prefetch(record.start));
+        if let Some(record) = self.reorder.upcoming() {
+            record.run.source.prefetch(record.start);
+        }
         if Rc::strong_count(&run) == 1 {
             self.bytes -= run.bytes();
         }

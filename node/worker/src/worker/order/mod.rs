@@ -8,9 +8,9 @@ mod reader;
 mod loaded;
 mod pages;
 mod live;
-mod prefetch;
 mod progress;
 mod reorder;
+mod prefetch;
 mod unread;
 
 pub(super) use backlog::Backlog;

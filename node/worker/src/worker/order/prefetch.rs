@@ -1,14 +1,21 @@
-//! Brings records into the processor's cache before their turn. Sorted records lie all over many entries, and the processor
-//! waits for several independent loads no longer than for one.
+//! Brings records into the processor's cache before their turn: sorted records lie all over many entries.
+
+use prefetch_index::prefetch_index;
 
 const LINE_BYTES: usize = 64;
 
-/// Bytes of a small record.
-pub(super) const RECORD_BYTES: usize = 3 * LINE_BYTES;
+/// Bytes of the cache lines that a small record touches.
+pub(super) const RECORD_BYTES: usize = 4 * LINE_BYTES;
 
-/// Loads the first `bytes_max` of some bytes.
-#[inline]
+/// Begins to load the first `bytes_max` of some bytes.
+#[inline(always)]
 pub(super) fn prefetch(bytes: &[u8], bytes_max: usize) {
-    let lines = (0..bytes_max / LINE_BYTES).map_while(|line| bytes.get(line * LINE_BYTES));
-    std::hint::black_box(lines.fold(0, |sum, byte| sum ^ byte));
+    (0..bytes_max.min(bytes.len()).div_ceil(LINE_BYTES))
+        .for_each(|line| prefetch_index(bytes, line * LINE_BYTES));
+}
+
+/// Begins to load both ends of a value.
+#[inline(always)]
+pub(super) fn prefetch_value<T>(value: &T) {
+    (0..2).for_each(|at| prefetch_index(std::slice::from_ref(value), at));
 }

@@ -17,6 +17,8 @@ use foldhash::fast::{FixedState, RandomState};
 use holdfast_node_base::message::{Order, Record};
 use slab::Slab;
 
+use super::prefetch::prefetch_value;
+
 /// Counts the records of one [`Reorder`] as they come.
 pub(super) type Ticket = u64;
 
@@ -26,8 +28,8 @@ const NONE: Ticket = u64::MAX;
 /// Unused places that the collections keep.
 const SPARE: usize = 4_096;
 
-/// Records that [`Reorder::visit_upcoming`] visits at once.
-const UPCOMING: usize = 8;
+/// Records by which [`Reorder::upcoming`] looks ahead.
+const LOOKAHEAD: usize = 2;
 
 /// The place of a record among those of its publisher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +69,8 @@ pub(super) struct Reorder<T> {
     queue_of: HashMap<u64, usize, RandomState>,
     /// The last stored record of each topic. It may have left.
     last_of_topic: HashMap<u64, Ticket, RandomState>,
+    /// The first record that is not in `last_of_topic` yet, and lacks its [`Place::previous`].
+    unlinked: Ticket,
     /// All queues. The first `unvisited` are still to be looked at in this pass.
     turns: VecDeque<usize>,
     unvisited: usize,
@@ -158,7 +162,18 @@ fn place_by_number(records: &mut [(Rank, Ticket)], lowest: Rank, highest: Rank) 
 impl<T> Default for Reorder<T> {
     fn default() -> Self {
         let (places, queues, queue_of, last_of_topic, turns, chain) = Default::default();
-        Self { places, first: 0, queues, queue_of, last_of_topic, turns, unvisited: 0, pass: 0, chain }
+        Self {
+            places,
+            first: 0,
+            unlinked: 0,
+            queues,
+            queue_of,
+            last_of_topic,
+            turns,
+            unvisited: 0,
+            pass: 0,
+            chain,
+        }
     }
 }
 
@@ -234,10 +249,25 @@ impl<T> Reorder<T> {
 
     /// Whether a complete record may have to wait. Otherwise it need not be pushed.
     #[inline]
-    pub(super) fn concerns(&self, key: &Key) -> bool {
-        self.has_publisher(key.publisher)
-            || key.is_stored
-                && self.last_of_topic.get(&key.topic).is_some_and(|last| self.waiting_from(*last).is_some())
+    pub(super) fn concerns(&mut self, key: &Key) -> bool {
+        if self.has_publisher(key.publisher) {
+            return true;
+        }
+        self.link_topics();
+        key.is_stored
+            && self.last_of_topic.get(&key.topic).is_some_and(|last| self.waiting_from(*last).is_some())
+    }
+
+    /// Gives the new records their predecessors. In one loop the processor waits for several look-ups at once.
+    fn link_topics(&mut self) {
+        let (start, end) = (self.unlinked, self.tickets().end);
+        for (ticket, place) in (start..).zip(self.places.range_mut((start - self.first) as usize..)) {
+            if place.key.is_stored {
+                place.previous =
+                    std::mem::replace(self.last_of_topic.entry(place.key.topic).or_insert(NONE), ticket);
+            }
+        }
+        self.unlinked = end;
     }
 
     /// Adds a record. The caller begins a new pass before it takes the next one.
@@ -256,17 +286,13 @@ impl<T> Reorder<T> {
             }),
         };
         self.queues[queue].push(key.rank, ticket);
-        let previous = if key.is_stored {
-            std::mem::replace(self.last_of_topic.entry(key.topic).or_insert(NONE), ticket)
-        } else {
-            NONE
-        };
-        self.places.push_back(Place { key, queue, previous, value: Some(value) });
+        self.places.push_back(Place { key, queue, previous: NONE, value: Some(value) });
         ticket
     }
 
     /// Begins to look at all records anew.
     pub(super) fn begin_pass(&mut self) {
+        self.link_topics();
         self.cut_chain(0);
         (self.pass, self.unvisited) = (self.pass + 1, self.turns.len());
         if self.last_of_topic.len() > 2 * self.places.len() + SPARE {
@@ -277,13 +303,14 @@ impl<T> Reorder<T> {
     /// Frees the memory of a burst that is over.
     pub(super) fn free_memory(&mut self) {
         if self.is_empty() && self.places.capacity() > SPARE {
-            *self = Self { first: self.first, ..Self::default() };
+            *self = Self { first: self.first, unlinked: self.first, ..Self::default() };
         }
     }
 
     /// The next record of this pass that may leave. It stays until it is removed.
     #[inline]
     pub(super) fn next(&mut self, is_complete: impl Fn(&Key, &T) -> bool) -> Option<Ticket> {
+        debug_assert_eq!(self.unlinked, self.tickets().end, "a pass has begun since the last record came");
         loop {
             let Some(&(queue, awaited)) = self.chain.last() else {
                 let queue = self.next_queue()?;
@@ -319,14 +346,14 @@ impl<T> Reorder<T> {
         }
     }
 
-    /// Visits the records that will probably leave next. Only one of [`UPCOMING`] calls for a publisher visits any.
-    #[inline]
-    pub(super) fn visit_upcoming(&self, visit: impl Fn(&T)) {
-        if let Some(records) = self.chain.last().map(|(queue, _)| &self.queues[*queue].records)
-            && records.len() % UPCOMING == 0
-        {
-            records.iter().take(UPCOMING).filter_map(|(_, ticket)| self.get(*ticket)).for_each(visit);
+    /// A record that will probably leave soon. The place of a later one is prefetched.
+    #[inline(always)]
+    pub(super) fn upcoming(&self) -> Option<&T> {
+        let records = &self.queues[self.chain.last()?.0].records;
+        if let Some((_, later)) = records.get(2 * LOOKAHEAD) {
+            prefetch_value(self.known(*later));
         }
+        self.get(records.get(LOOKAHEAD)?.1)
     }
 
     /// The next queue of this pass that has records and is not known to be blocked.
