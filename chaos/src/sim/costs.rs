@@ -87,7 +87,7 @@ impl CostsArgs {
             " --- |".repeat(7)
         )?;
         for &nodes in &self.nodes {
-            let mut cluster = Cluster::found(self, nodes.into()).map_err(io::Error::other)?;
+            let mut cluster = Cluster::found(self, nodes.into(), false).map_err(io::Error::other)?;
             for (name, act, answers) in PHASES {
                 let (began, before) = (cluster.time.micros(), cluster.counts());
                 cluster
@@ -111,7 +111,7 @@ impl CostsArgs {
 }
 
 impl Cluster {
-    fn found(args: &CostsArgs, count: usize) -> Result<Self, String> {
+    fn found(args: &CostsArgs, count: usize, is_fleet: bool) -> Result<Self, String> {
         let (mut seed, time) = (Seed::new(1), Arc::new(Time::default()));
         let mut config = NodeConfig::draw(&mut seed, None, false);
         (config.identity.partitions, config.identity.session_groups) = (args.partitions, args.session_groups);
@@ -122,8 +122,9 @@ impl Cluster {
             outstanding_bytes_max: 1 << 24,
             ..(*config.settings).clone()
         });
-        let configs = NodeConfig { log: Default::default(), workers: 1, step: None, ..config.clone() }
-            .of_cluster(count, &mut seed);
+        let configs =
+            NodeConfig { log: Default::default(), workers: 1, step: None, is_fleet, ..config.clone() }
+                .of_cluster(count, &mut seed);
         let members = configs[count - 1].members.clone();
         let settings = NetworkSettings { idle_micros: 10_000_000, lane_bytes_max: 1 << 24, delay: (200, 50) };
         let (network, mut nodes) = (Arc::new(SimNetwork::new(count, settings, seed.branch())), Vec::new());
@@ -213,13 +214,13 @@ impl Cluster {
                 return Err(format!("{} answers are missing", wanted - self.answers));
             }
             devices.by_ref().take(self.devices.div_ceil(ARRIVAL_STEPS)).for_each(|device| act(self, device));
-            self.step()?;
+            self.step(STEP_MICROS)?;
         }
         Ok(())
     }
 
-    fn step(&mut self) -> Result<(), String> {
-        self.time.advance(STEP_MICROS);
+    fn step(&mut self, micros: u64) -> Result<(), String> {
+        self.time.advance(micros);
         self.network.update(self.time.micros());
         let senders = self
             .sockets
@@ -255,5 +256,27 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nodes_of_a_fleet_sync_about_once_in_a_commit_interval() {
+        let args = CostsArgs { nodes: Vec::new(), partitions: 16, session_groups: 1, clients: 0 };
+        let mut cluster = Cluster::found(&args, 3, true).unwrap();
+        let syncs = |cluster: &Cluster| cluster.nodes.iter().map(Node::syncs).sum::<u64>() / 3;
+        let (before, answered) = (syncs(&cluster), cluster.answers);
+        // 100 intervals of 40 ms.
+        for message in 0..8_000 {
+            cluster.publish_to(message);
+            cluster.step(500).unwrap();
+        }
+        let count = syncs(&cluster) - before;
+        assert!((100..150).contains(&count), "{count} syncs of each node");
+        cluster.run_phase(|_, _| {}, 0).unwrap();
+        assert_eq!(cluster.answers - answered, 8_000);
     }
 }

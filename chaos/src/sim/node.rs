@@ -36,6 +36,11 @@ const COMMIT_INTERVALS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(4
 /// Time between two publications of the `$SYS` topics.
 const SYS_INTERVAL: Duration = Duration::from_secs(10);
 
+fn commit_interval(config: &NodeConfig, seed: u64) -> Duration {
+    let [.., longest] = COMMIT_INTERVALS;
+    if config.is_fleet { longest } else { COMMIT_INTERVALS[seed as usize % COMMIT_INTERVALS.len()] }
+}
+
 /// Clock, disk and network of a node.
 #[derive(Clone)]
 pub(super) struct NodeEnvironment {
@@ -77,6 +82,8 @@ pub(super) struct Node {
     pub(super) hub: Hub,
     requests: Inbox<Request>,
     hub_tick_at: u64,
+    /// See [`NodeConfig::is_fleet`].
+    is_fleet: bool,
     writer: SimWriter,
     /// End of a wait of the hub for the disk. Until then the hub does nothing, and its messages are not seen.
     busy_until: u64,
@@ -119,7 +126,7 @@ impl Node {
             inbox: Arc::clone(&hub_inbox),
             workers: inboxes.clone(),
             flush_on_thread: false,
-            commit_interval: COMMIT_INTERVALS[seed as usize % COMMIT_INTERVALS.len()],
+            commit_interval: commit_interval(config, seed),
             fsync: "always".to_owned(),
             level: LEVEL,
             fault: config.fault,
@@ -159,6 +166,7 @@ impl Node {
             hub: opened.hub,
             requests: Inbox::new(hub_inbox),
             hub_tick_at: 0,
+            is_fleet: config.is_fleet,
             busy_until: 0,
             catchup,
             reads: Inbox::new(reads),
@@ -201,6 +209,12 @@ impl Node {
         self.threads.iter().map(|thread| thread.reads).sum()
     }
 
+    /// Synced writes of the log writer.
+    #[cfg(test)]
+    pub(super) fn syncs(&self) -> u64 {
+        self.writer.syncs
+    }
+
     /// Whether the hub has work.
     pub(super) fn hub_due(&mut self) -> bool {
         self.requests.fill();
@@ -227,6 +241,11 @@ impl Node {
             return Ok(true);
         }
         self.requests.fill();
+        for request in &mut self.requests.taken {
+            if let Request::Publish(batch) = request {
+                batch.is_urgent &= !self.is_fleet;
+            }
+        }
         let turned = self.hub.turn(&mut self.requests.taken);
         self.hub_tick_at = now + self.hub.timeout().as_micros() as u64;
         self.writer.hub_turned(now, self.hub.serving().then(|| self.hub.renewal_due_at()));

@@ -43,6 +43,8 @@ pub(super) struct NodeConfig {
     pub(super) placement: PlacementSettings,
     /// Whether the node has its Kafka service.
     pub(super) has_kafka: bool,
+    /// Whether the few publishers stand for many that seldom send: none is urgent, and all nodes have the same commit interval.
+    pub(super) is_fleet: bool,
 }
 
 fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
@@ -133,6 +135,7 @@ impl NodeConfig {
             lease,
             joins: false,
             has_kafka: false,
+            is_fleet: false,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],
             placement: PlacementSettings {
                 zone: None,

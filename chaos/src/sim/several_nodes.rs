@@ -69,6 +69,9 @@ pub(super) fn run_storm(world: &mut World, sim: &Sim) {
     if sim.scenario == Scenario::OrderFaults && sim.seed.is_multiple_of(4) {
         crash_behind_slow_link(world);
     }
+    if sim.scenario == Scenario::Standard && sim.ignore_local_replicas && sim.seed % 4 == 1 {
+        subscribe_behind_former_leader(world);
+    }
     let rates = FaultRates::draw(world, sim.steps);
     let (mut rot, mut targeted) = (Rot::draw(sim), TargetedFaults::draw(sim));
     let mut operator = Operator::draw(sim);
@@ -129,6 +132,31 @@ fn crash_behind_slow_link(world: &mut World) {
     stay_calm(world);
     world.counts.add("crashes behind a slow link");
     world.crash(host);
+}
+
+/// Leaders change while most subscribers are away, so the former ones lack their filters. Then each link is slow in turn, and
+/// what a former leader sends overtakes the records of the present one.
+fn subscribe_behind_former_leader(world: &mut World) {
+    for at in 0..world.clients.len() {
+        if matches!(world.clients[at].role, Role::Subscriber(_)) && world.seed.below(4) > 0 {
+            world.disconnect(at, true, true);
+            world.clients[at].reconnect_at = world.now() + 3 * CALM_MICROS;
+        }
+    }
+    stay_calm(world);
+    let (nodes, network) = (world.hosts.len(), world.network.clone().expect("there are several nodes"));
+    let former = world.seed.below(nodes as u64) as usize;
+    world.isolate(1 << former, world.now() + CALM_MICROS);
+    (0..3).for_each(|_| stay_calm(world));
+    for (from, to) in [(1, 2), (2, 1), (0, 1), (0, 2)] {
+        let link = ((former + from) % nodes, (former + to) % nodes);
+        network.slow_down(link, world.now() + CALM_MICROS, (CALM_MICROS / 10, 0));
+        (0..4 * scenario::PUBLISHERS_COUNT).for_each(|turn| {
+            world.publish(turn % scenario::PUBLISHERS_COUNT);
+        });
+        stay_calm(world);
+    }
+    world.counts.add("subscriptions behind a former leader");
 }
 
 fn stay_calm(world: &mut World) {

@@ -85,6 +85,7 @@ impl World {
         let (mut seed, nodes) = (Seed::new(sim.seed), usize::from(sim.nodes));
         let mut config = NodeConfig::draw(&mut seed, sim.fault, sim.ignore_local_replicas);
         config.has_kafka = sim.scenario == Scenario::Kafka;
+        config.is_fleet = nodes > 1 && sim.seed % 5 == 4;
         let time = Arc::new(Time::default());
         let is_narrow = sim.ignore_local_replicas && seed.below(2) == 0;
         let may_be_full =

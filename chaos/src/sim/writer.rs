@@ -22,6 +22,7 @@ pub(super) struct SimWriter {
     seed: Seed,
     renewal_due_at: Option<Duration>,
     in_flight: Option<InFlight>,
+    pub(super) syncs: u64,
 }
 
 /// Times are in microseconds.
@@ -37,7 +38,7 @@ struct InFlight {
 impl SimWriter {
     pub(super) fn new(writes: Receiver<LogWrite>, disk: Arc<SimDisk>, seed: u64) -> Self {
         disk.set_stalled(false);
-        Self { writes, disk, seed: Seed::new(seed), renewal_due_at: None, in_flight: None }
+        Self { writes, disk, seed: Seed::new(seed), renewal_due_at: None, in_flight: None, syncs: 0 }
     }
 
     pub(super) fn is_due(&self, now: u64) -> bool {
@@ -51,6 +52,7 @@ impl SimWriter {
         else {
             return false;
         };
+        self.syncs += 1;
         let finished = self.disk.without_delay(|| write.run());
         hub.send_one(Request::Written(Box::new(finished), Duration::from_micros(ends_at - began_at)));
         self.seed.below(4) == 0
