@@ -18,6 +18,8 @@ pub(crate) struct Lockstep {
     interval: Duration,
     /// The end of the last interval, while anything is held.
     began_at: Option<Duration>,
+    /// Whether [`Lockstep::end`] was called in this turn.
+    is_ending: bool,
     /// Nothing is held before this time.
     urgent_until: Duration,
     peers: BTreeMap<NodeId, Arrivals>,
@@ -44,9 +46,9 @@ impl Lockstep {
         self.began_at = (self.began_at.is_none() && now >= self.urgent_until).then_some(now);
     }
 
-    /// Something has to be written that does not wait for intervals.
+    /// Something has to be written that does not wait for intervals. That also holds for one that ends later in this turn.
     pub(crate) fn end(&mut self) {
-        self.began_at = None;
+        self.is_ending = true;
     }
 
     /// A client may be waiting for each commit.
@@ -96,14 +98,23 @@ impl Lockstep {
 
     /// Takes the appends out of `messages` while they have to wait, and puts them back in front afterwards.
     pub(crate) fn hold_or_release(&mut self, now: Duration, messages: &mut Vec<Message>) {
+        if std::mem::take(&mut self.is_ending) {
+            self.began_at = None;
+        }
         if self.appends_wait_until(now).is_some() {
-            return self.appends.extend(messages.extract_if(.., |message| message.is_append()));
+            for message in std::mem::take(messages) {
+                // A commit notice waits only behind entries: without them its follower would reject it.
+                let waits = message.has_entries()
+                    || message.is_append() && self.appends.iter().any(|held| held.group() == message.group());
+                if waits { self.appends.push(message) } else { messages.push(message) }
+            }
+            return;
         }
         if !self.appends.is_empty() {
             messages.splice(..0, self.appends.drain(..));
         }
         if self.write_waits_until(now).is_none() {
-            self.end();
+            self.began_at = None;
         }
     }
 
@@ -182,5 +193,13 @@ mod tests {
         lockstep.proposal_arrived(NodeId::new(2), 116 * MS);
         lockstep.begin(132 * MS);
         assert_eq!(waits(&mut lockstep, 132), (false, false));
+    }
+
+    #[test]
+    fn an_entry_of_another_group_is_not_held_by_an_interval_that_ends_in_its_turn() {
+        let mut lockstep = Lockstep { began_at: None, ..begun() };
+        lockstep.end();
+        lockstep.begin(116 * MS);
+        assert_eq!(waits(&mut lockstep, 116), (false, false));
     }
 }

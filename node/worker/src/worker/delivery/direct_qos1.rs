@@ -69,6 +69,7 @@ fn drop_too_large(conns: &mut Connections, slot: u32, packet_id: PacketId, topic
     let (key, now) = (conns.key_at(slot), conns.env.now.monotonic);
     conns.open_session(key).outbound.finish(packet_id.get(), now);
     conns.window_changed(slot);
+    conns.schedule_catch_up(slot);
     message_dropped(conns, slot, Dropped::PacketTooLarge, topic);
 }
 
