@@ -417,6 +417,11 @@ impl History {
         messages.iter().any(|message| self.sent(*message).is_some_and(|at| self.disk_was_full(at)))
     }
 
+    /// Has to follow new events if the history was checked before: the times of messages are cached.
+    pub(crate) fn forget_times(&mut self) {
+        self.times.take();
+    }
+
     fn times(&self) -> Times {
         let mut times = Times::default();
         for event in &self.events {

@@ -186,6 +186,7 @@ impl Sim {
         // If a promise of Raft is broken, the cluster may never become quiet.
         let is_of_raft = |found: &check::Violation| RAFT_PROMISES.contains(&found.promise);
         let broken = check::all(&world.recorder.history).iter().any(is_of_raft);
+        world.recorder.history.forget_times();
         let incomplete = broken || !world.failures.is_empty();
         if !incomplete {
             self.drain(&mut world);
