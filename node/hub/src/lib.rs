@@ -59,6 +59,7 @@ use proposals::results;
 use queries::cluster_view::ClusterView;
 use queries::node_questions::NodeQuestions;
 use queries::{gauges, list};
+use replication::Replication;
 use serving::Serving;
 use sessions::session_limit::{self, NewSessions};
 use sessions::{takeover_driver, watermarks};
@@ -326,7 +327,10 @@ impl Hub {
     /// Writes the log and applies committed entries. They may lead to new proposals.
     fn commit_and_apply(&mut self) -> Result<(), HubError> {
         let mut effects = std::mem::take(&mut self.groups.effects);
-        replication::send_and_write(self, &mut effects)?;
+        let Self { groups, peers, feeds, workers, maintenance, clock, .. } = self;
+        let parts =
+            Replication { groups, peers, feeds, lockstep: &mut workers.interval.lockstep, maintenance };
+        replication::send_and_write(parts, clock, &mut effects)?;
         let start = self.clock.monotonic();
         if let Some((group, fault)) = effects.stopped.first() {
             return Err(HubError::Stopped { group: *group, fault: fault.to_string() });

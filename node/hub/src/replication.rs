@@ -3,16 +3,31 @@
 use holdfast_log::{Effects, Message};
 use holdfast_node_base::routing::Partition;
 
-use crate::Hub;
 use crate::delivery::commit_waiters::send_raft_messages;
+use crate::delivery::feeds::PartitionFeeds;
 use crate::groups::error::HubError;
+use crate::groups::group_time::HubClock;
 use crate::groups::table::Groups;
 use crate::lockstep::Lockstep;
+use crate::peers::link::Peers;
+use crate::storage::maintenance::Maintenance;
+
+/// The parts of the hub that the output passes through.
+pub(crate) struct Replication<'a> {
+    pub(crate) groups: &'a mut Groups,
+    pub(crate) peers: &'a mut Peers,
+    pub(crate) feeds: &'a mut PartitionFeeds,
+    pub(crate) lockstep: &'a mut Lockstep,
+    pub(crate) maintenance: &'a mut Maintenance,
+}
 
 /// Sends the messages of the engine, and begins the next write of the log.
-pub(crate) fn send_and_write(hub: &mut Hub, effects: &mut Effects) -> Result<(), HubError> {
-    let Hub { groups, peers, feeds, workers, clock, maintenance, .. } = hub;
-    let (start, lockstep) = (clock.monotonic(), &mut workers.interval.lockstep);
+pub(crate) fn send_and_write(
+    parts: Replication<'_>,
+    clock: &HubClock,
+    effects: &mut Effects,
+) -> Result<(), HubError> {
+    let (Replication { groups, peers, feeds, lockstep, maintenance }, start) = (parts, clock.monotonic());
     groups.engine.collect(effects)?;
     effects.send_after.append(&mut effects.send_now);
     let is_urgent = |message: &Message| message.is_append() && Partition::of_group(message.group()).is_none();
