@@ -73,15 +73,6 @@ impl TopicBatch {
         Self { second: time / 1_000, ..Self::default() }
     }
 
-    /// As [`TopicBatch::new`], with room for as many topics as this one has.
-    #[doc(hidden)]
-    pub fn successor(&self, time: u64) -> Self {
-        Self {
-            topics: HashMap::with_capacity_and_hasher(self.topics.len(), RandomState::default()),
-            ..Self::new(time)
-        }
-    }
-
     /// Whether its second is over at this group time.
     pub fn is_over(&self, time: u64) -> bool {
         time / 1_000 > self.second

@@ -38,8 +38,7 @@ impl TopicCounts {
         if time / INTERVAL != self.interval {
             (self.interval, self.messages) = (time / INTERVAL, 0);
         }
-        let next = self.batch.successor(time);
-        Some(std::mem::replace(&mut self.batch, next))
+        Some(std::mem::replace(&mut self.batch, TopicBatch::new(time)))
     }
 }
 
