@@ -4,6 +4,7 @@ import json
 import re
 import time
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from broker import until
@@ -147,6 +148,20 @@ def test_a_user_without_the_right_to_create_is_told_the_way_out(node, db, name):
     node.wait_error(name, "exactly_once = false")
     save(node, db, name, url=guest, exactly_once=False).wait_counts(delivered=1, dead_letter=1)
     assert db.rows("TABLE t") == [(1,)]
+
+
+def test_a_table_that_another_transaction_creates_at_the_same_time_is_used(node, db, name):
+    db.sql("CREATE TABLE t (n int); DROP TABLE IF EXISTS holdfast_replays")
+    with ThreadPoolExecutor() as pool:
+        # It commits when the node waits for it.
+        other = pool.submit(db.sql, """BEGIN; SET LOCAL statement_timeout = '1min';
+            CREATE TABLE holdfast_replays (cluster text, integration text, message text,
+                                           PRIMARY KEY (cluster, integration, message));
+            DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$;
+            COMMIT""")
+        until(lambda: db.rows("SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
+        assert node.steps(name, settings=document(db))["positions"] is None
+        other.result()
 
 
 def test_each_mistake_is_named_and_tls_is_verified(node, db, name):

@@ -109,15 +109,19 @@ impl PositionTables<'_> {
         columns: &str,
     ) -> Result<(), Failure> {
         if self.query::<bool>(connection, "SELECT to_regclass($4) IS NULL", &[(&table, Type::TEXT)]).await?
-            == [true]
+            != [true]
         {
-            connection
-                .execute(&format!(
-                    "CREATE TABLE IF NOT EXISTS {table} (cluster text, integration text, {columns})"
-                ))
-                .await?;
+            return Ok(());
         }
-        Ok(())
+        let create =
+            format!("CREATE TABLE IF NOT EXISTS {table} (cluster text, integration text, {columns})");
+        match connection.execute(&format!("SAVEPOINT creation; {create}")).await {
+            // IF NOT EXISTS fails if another transaction creates the table at the same time. A second attempt finds that table.
+            Err(failure) if failure.kind == FailureKind::Misconfigured => {
+                connection.execute(&format!("ROLLBACK TO creation; {create}")).await
+            }
+            result => result,
+        }
     }
 
     /// Moves the offsets, and locks them until the transaction ends.
