@@ -1,5 +1,7 @@
 """No user takes the memory of the nodes: quotas of roles over three nodes, and a node near its limit."""
 
+import re
+
 import pytest
 import raw as mqtt
 from access_api import add_user, attempt, enter, findings, granted, metric, store
@@ -53,6 +55,12 @@ def test_a_user_has_so_many_retained_messages_and_bytes(nodes):
     until(lambda: store(second, "r/4", retain=True) == 0)
 
 
+def restart_with_memory_max(node, size):
+    node.config = re.sub('memory_max = ".*"', f'memory_max = "{size}"', node.config)
+    node.stop()
+    node.start()
+
+
 def test_near_the_memory_limit_of_one_node_all_refuse_new_state_and_go_on_serving(tmp_path):
     limits = 'memory_max = "160MiB"\nstorage.retained_index_bytes = "1GiB"'
     with running_cluster(tmp_path, lambda node: limits if node.directory.name == "node-0" else "") as nodes:
@@ -66,8 +74,15 @@ def test_near_the_memory_limit_of_one_node_all_refuse_new_state_and_go_on_servin
         bursts = (b"".join(mqtt.publish(f"r/{at}/{one:04000}", b"x", version=5, retain=True) for one in range(25))
                   for at in range(3_000))
         assert any(store(filler.send(burst), "r/0", retain=True) == EXCEEDED for burst in bursts)
-        assert findings(large)["memory_low"]["level"] == "bad" and metric(small, "holdfast_memory_low") == 1
+        # Freed buffers may relieve the node at any time. It stays low only under a limit that the topics alone reach.
+        restart_with_memory_max(small, "1GiB")
+        until(lambda: store(filler, "r/0", retain=True) == 0)
+        while metric(small, "holdfast_retained_index_bytes") < 0.8 * (64 << 20):
+            assert store(filler.send(next(bursts)), "r/0", retain=True) == 0
+        restart_with_memory_max(small, "64MiB")
         until(lambda: all("memory_low" in findings(node) for node in nodes.values()))
+        until(lambda: store(filler, "r/0", retain=True) == EXCEEDED)
+        assert findings(large)["memory_low"]["level"] == "bad" and metric(small, "holdfast_memory_low") == 1
         known, visitor = enter(large, "known", durable=True), enter(small, "visitor").subscribe("t", 1)
         assert [granted(client, topic) for client in (known, visitor) for topic in ("new", "a/" * 100)] == [0, EXCEEDED] * 2
         assert [store(filler, "t"), store(filler, "r/0", b"", retain=True)] == [0, 0]
