@@ -166,6 +166,30 @@ mod tests {
         assert_eq!(steps, [[(true, true), (false, true)], [(false, true), (false, false)]]);
     }
 
+    const APPEND: u8 = 3;
+    const HEARTBEAT: u8 = 8;
+
+    /// A message of Raft's type `kind` with so many empty entries.
+    fn message(kind: u8, group: u8, entries: u8) -> Message {
+        let mut bytes = vec![0; 112 + 21 * usize::from(entries)];
+        (bytes[0], bytes[1], bytes[4], bytes[108]) = (2, kind, group, entries);
+        Message::decode(bytes.into()).unwrap()
+    }
+
+    #[test]
+    fn only_entries_and_the_commit_notices_behind_them_wait_and_they_leave_first() {
+        let mut lockstep = begun();
+        let (entries, notice) = (message(APPEND, 1, 1), message(APPEND, 1, 0));
+        let (other_notice, heartbeat) = (message(APPEND, 2, 0), message(HEARTBEAT, 1, 0));
+        let mut messages =
+            [&notice, &entries, &other_notice, &heartbeat, &notice].map(Message::clone).to_vec();
+        lockstep.hold_or_release(117 * MS, &mut messages);
+        assert_eq!(messages, [notice.clone(), other_notice, heartbeat]);
+        let mut messages = vec![message(APPEND, 1, 2)];
+        lockstep.hold_or_release(118 * MS, &mut messages);
+        assert_eq!(messages, [entries, notice, message(APPEND, 1, 2)]);
+    }
+
     #[test]
     fn a_silent_node_costs_a_quarter_of_an_interval_once() {
         let mut lockstep = begun();
