@@ -31,6 +31,8 @@ pub(super) struct Checker {
     pub(super) logs: BTreeMap<i32, (Records, u64)>,
     /// By group and partition.
     pub(super) commits: BTreeMap<(&'static str, i32), Vec<Commit>>,
+    /// The offset at which a group was last told to continue, by group and partition.
+    resumed: BTreeMap<(&'static str, i32), Option<u64>>,
     pub(super) failures: Vec<String>,
     pub(super) fetched: u64,
 }
@@ -67,6 +69,7 @@ impl Checker {
 
     /// A group has been told where it continues.
     pub(super) fn check_offset(&mut self, key: (&'static str, i32), offset: Option<u64>, asked_at: u64) {
+        self.resumed.insert(key, offset);
         let commits = self.commits.entry(key).or_default();
         let acknowledged =
             || commits.iter().filter(|commit| commit.acknowledged_at.is_some_and(|at| at < asked_at));
@@ -86,13 +89,15 @@ impl Checker {
         }
     }
 
-    /// Whether a group has committed all records of the view.
+    /// Whether a group has committed all records of the view. If the answer to its last commit is lost, only OffsetFetch shows that.
     pub(super) fn has_finished(&self, group: &'static str) -> bool {
         self.logs.iter().all(|(partition, (known, _))| {
-            let mut commits = self.commits.get(&(group, *partition)).into_iter().flatten();
-            known.keys().next_back().is_none_or(|last| {
-                commits.any(|commit| commit.acknowledged_at.is_some() && commit.offset > *last)
-            })
+            let key = (group, *partition);
+            let commits = self.commits.get(&key).into_iter().flatten();
+            let mut stored = commits
+                .filter_map(|commit| commit.acknowledged_at.map(|_| commit.offset))
+                .chain(self.resumed.get(&key).copied().flatten());
+            known.keys().next_back().is_none_or(|last| stored.any(|offset| offset > *last))
         })
     }
 }
