@@ -169,10 +169,16 @@ mod tests {
     const APPEND: u8 = 3;
     const HEARTBEAT: u8 = 8;
 
-    /// A message of Raft's type `kind` with so many empty entries.
+    /// A message of Raft's type `kind` with so many empty entries, in the frame of `log/src/message.rs`.
     fn message(kind: u8, group: u8, entries: u8) -> Message {
-        let mut bytes = vec![0; 112 + 21 * usize::from(entries)];
-        (bytes[0], bytes[1], bytes[4], bytes[108]) = (2, kind, group, entries);
+        const VERSION: u8 = 2;
+        const GROUP_AT: usize = 4;
+        const ENTRIES_AT: usize = 108;
+        const HEADER_BYTES: usize = 112;
+        const ENTRY_HEADER_BYTES: usize = 21;
+        let mut bytes = vec![VERSION, kind];
+        bytes.resize(HEADER_BYTES + ENTRY_HEADER_BYTES * usize::from(entries), 0);
+        (bytes[GROUP_AT], bytes[ENTRIES_AT]) = (group, entries);
         Message::decode(bytes.into()).unwrap()
     }
 
