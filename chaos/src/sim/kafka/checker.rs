@@ -101,3 +101,22 @@ impl Checker {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_without_an_answer_counts_once_the_group_resumes_there() {
+        let (mut checker, key) = (Checker::default(), ("group", 0));
+        checker.logs.insert(0, (Records::from([(6, Default::default())]), 9));
+        let commit = |offset| Commit { offset, generation: 1, sent_at: 10, acknowledged_at: None };
+        checker.commits.insert(key, vec![commit(6), commit(7)]);
+        let finished = [None, Some(6), Some(7)].map(|resumed| {
+            checker.check_offset(key, resumed, 20);
+            checker.has_finished("group")
+        });
+        assert_eq!((finished, checker.has_finished("other")), ([false, false, true], false));
+        assert_eq!(checker.failures, Vec::<String>::new());
+    }
+}
