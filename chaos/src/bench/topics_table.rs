@@ -32,10 +32,15 @@ pub(super) const TOPICS_TABLE: &[Workload] = &[
         name: "64 topics: backlog 100,000",
         kind: LoadKind::Backlog,
         setup: Setup::Default,
-        adjust: |load, quick| {
-            (load.qos, load.topics, load.publishers) = (1, TOPICS, Some(50));
-            load.messages = Some(if quick { 20_000 } else { 100_000 });
-        },
+        adjust: |load, quick| backlog(load, if quick { 20_000 } else { 100_000 }),
+        figures: BACKLOG,
+    },
+    // It exceeds the tails of a worker, so the drain reads the log.
+    Workload {
+        name: "64 topics: backlog 1,000,000",
+        kind: LoadKind::Backlog,
+        setup: Setup::Default,
+        adjust: |load, quick| backlog(load, if quick { 20_000 } else { 1_000_000 }),
         figures: BACKLOG,
     },
 ];
@@ -43,4 +48,9 @@ pub(super) const TOPICS_TABLE: &[Workload] = &[
 fn acknowledged(load: &mut LoadArgs, quick: bool) {
     windowed(load, quick);
     load.topics = TOPICS;
+}
+
+fn backlog(load: &mut LoadArgs, messages: u64) {
+    (load.qos, load.topics, load.publishers) = (1, TOPICS, Some(50));
+    load.messages = Some(messages);
 }
