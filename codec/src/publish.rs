@@ -2,6 +2,8 @@
 
 use std::num::NonZeroU16;
 
+use ascii::AsciiStr;
+
 use crate::id::PacketId;
 use crate::kind::{PacketKind, Side};
 use crate::limits::Limits;
@@ -86,7 +88,9 @@ impl<'a> Publish<'a> {
             (packet_id, rest) = (Some(PacketId::new(u16::from_be_bytes(*id))?), behind);
         }
         let payload = if version == Version::V5 { rest.strip_prefix(&[0])? } else { rest };
-        let topic = str::from_utf8(topic).ok()?;
+        // For a short name, the check for ASCII costs a fraction of that for UTF-8.
+        let topic =
+            AsciiStr::from_ascii(topic).map(AsciiStr::as_str).or_else(|_| str::from_utf8(topic)).ok()?;
         topic::check_name(topic, limits).ok()?;
         let (retain, properties) = (flags & RETAIN != 0, PublishProperties::default());
         Some(Self { dup: false, qos, retain, topic, packet_id, properties, payload })
@@ -211,6 +215,7 @@ pub fn publish_len(version: Version, head: &PublishHead<'_>, payload_len: usize)
 ///
 /// # Panics
 /// If the topic is longer than 65_535 bytes, or the packet exceeds the maximum size of the protocol.
+#[inline]
 pub fn encode_publish(
     out: &mut Vec<u8>,
     version: Version,

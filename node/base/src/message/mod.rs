@@ -27,6 +27,7 @@ mod order;
 #[cfg(test)]
 mod tests;
 
+use ascii::AsciiStr;
 use holdfast_codec::Qos;
 
 pub use entry::{EntryFlags, Records, append_dependencies, assemble, dependencies, records};
@@ -206,9 +207,7 @@ impl<'a> Record<'a> {
         };
         let (topic_len, body) = take_u16(body)?;
         let topic_len = usize::from(topic_len);
-        let topic = body.get(..topic_len)?;
-        let topic =
-            if topic == last_topic.as_bytes() { last_topic } else { std::str::from_utf8(topic).ok()? };
+        let topic = topic_text(body.get(..topic_len)?, last_topic)?;
         let mut body = body.get(topic_len..)?;
         let properties = if flags & PROPERTIES != 0 {
             let (len, rest) = take_u32(body)?;
@@ -237,6 +236,16 @@ impl<'a> Record<'a> {
 /// Lower half of an owner epoch, as in records.
 pub fn low_epoch(epoch: u64) -> u32 {
     u32::try_from(epoch & 0xffff_ffff).expect("masked")
+}
+
+/// The topic of a record as text. For a short one, the check for ASCII costs a fraction of that for UTF-8.
+#[inline(always)]
+fn topic_text<'a>(topic: &'a [u8], last_topic: &'a str) -> Option<&'a str> {
+    // Topics of one length mostly differ at their end.
+    if topic.last() == last_topic.as_bytes().last() && topic == last_topic.as_bytes() {
+        return Some(last_topic);
+    }
+    AsciiStr::from_ascii(topic).map_or_else(|_| std::str::from_utf8(topic).ok(), |text| Some(text.as_str()))
 }
 
 #[inline]

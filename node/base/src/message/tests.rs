@@ -80,3 +80,15 @@ fn every_combination_of_names_is_decoded() {
         );
     }
 }
+
+#[test]
+fn a_topic_is_any_utf_8_and_is_not_taken_for_a_similar_last_one() {
+    let last = "plant/1/temperature";
+    for topic in [last, "plant/2/temperature", "plant/1/temp\u{e9}ature", "\u{1f321}"] {
+        let mut bytes = Vec::new();
+        Record { topic, payload: b"", ..record() }.encode(&mut bytes);
+        assert_eq!(Record::decode_after(&bytes, last).unwrap().0.topic, topic);
+        *bytes.last_mut().unwrap() = 0xff;
+        assert_eq!(Record::decode_after(&bytes, last), None, "{topic}");
+    }
+}
