@@ -72,6 +72,7 @@ impl Positions {
     }
 
     /// The next offset of a partition, if it has a position.
+    #[inline]
     pub fn get(&self, partition: u32) -> Option<u64> {
         let at = match self.base.get(partition as usize) {
             Some(position) if position.partition == partition => partition as usize,

@@ -2,10 +2,15 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use prefetch_index::prefetch_index;
+
 use super::Flight;
 
 /// Packet Identifiers that there are: 1 to 65535.
 const IDS: u32 = 65_535;
+
+/// Places by which both ends of the queue are prefetched. A full window does not stay in the processor's cache.
+const LOOKAHEAD: usize = 8;
 
 /// Queue of flights. Each has a number, which counts on from the first of the session.
 ///
@@ -70,6 +75,9 @@ impl Flights {
             self.queue.reserve_exact(1);
         }
         self.queue.push_back(Some(flight));
+        let (front, back) = self.queue.as_slices();
+        let newest = if back.is_empty() { front } else { back };
+        prefetch_index(newest, newest.len() + LOOKAHEAD);
         number
     }
 
@@ -93,13 +101,26 @@ impl Flights {
     /// Removes the flight with this number.
     #[inline(always)]
     pub(super) fn remove(&mut self, number: u64) -> Option<Flight> {
-        let at = usize::try_from(number.checked_sub(self.base)?).ok()?;
-        let flight = self.queue.get_mut(at)?.take()?;
+        self.remove_with(number, Option::take)?
+    }
+
+    /// As [`Flights::remove`], without the copy of the flight.
+    #[inline(always)]
+    pub(super) fn discard(&mut self, number: u64) {
+        self.remove_with(number, |place| *place = None);
+    }
+
+    #[inline(always)]
+    fn remove_with<T>(&mut self, number: u64, empty: impl FnOnce(&mut Option<Flight>) -> T) -> Option<T> {
+        let place = self.queue.get_mut(usize::try_from(number.checked_sub(self.base)?).ok()?)?;
+        let &Flight { packet_id, bytes, .. } = place.as_ref()?;
+        let removed = empty(place);
         self.open -= 1;
-        self.bytes -= flight.bytes as usize;
+        self.bytes -= bytes as usize;
         if let Some(by_id) = &mut self.by_id {
-            by_id.remove(&flight.packet_id);
+            by_id.remove(&packet_id);
         }
+        prefetch_index(self.queue.as_slices().0, LOOKAHEAD);
         while let Some(None) = self.queue.front() {
             self.queue.pop_front();
             self.base += 1;
@@ -107,7 +128,7 @@ impl Flights {
         if self.queue.is_empty() {
             self.by_id = None;
         }
-        Some(flight)
+        Some(removed)
     }
 
     /// Sets the length of the record of a flight. Unit: bytes.

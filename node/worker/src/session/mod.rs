@@ -147,6 +147,7 @@ impl Subscription {
     }
 
     /// The filter without `$share/name/`.
+    #[inline]
     pub fn plain(&self) -> &str {
         &self.filter[self.filter_at..]
     }

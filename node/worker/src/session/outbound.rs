@@ -264,7 +264,9 @@ impl Outbound {
 
     #[inline]
     fn forget_resend(&mut self, number: u64) {
-        if let Ok(place) = self.resend.binary_search(&number) {
+        if !self.resend.is_empty()
+            && let Ok(place) = self.resend.binary_search(&number)
+        {
             self.resend.remove(place);
         }
     }
@@ -276,6 +278,22 @@ impl Outbound {
         self.forget_resend(number);
         self.window.finished(number, self.flights.next_number(), now);
         self.flights.remove(number)
+    }
+
+    /// As [`Outbound::finish`], but only a flight of QoS 1 that no dispatcher waits for. Returns whether it was one.
+    #[inline(always)]
+    pub(crate) fn finish_plain(&mut self, packet_id: u16, now: u64) -> bool {
+        let Some(number) = self.flights.number(packet_id) else { return false };
+        let is_plain = |flight: &mut Flight| {
+            flight.packet_id == packet_id && !flight.exactly_once && flight.share.is_none()
+        };
+        if !self.flights.get(number).is_some_and(is_plain) {
+            return false;
+        }
+        self.forget_resend(number);
+        self.window.finished(number, self.flights.next_number(), now);
+        self.flights.discard(number);
+        true
     }
 
     /// Sets the length of the record of a flight. Unit: bytes.

@@ -97,7 +97,7 @@ impl EncodedPublishes {
 
     /// Appends the PUBLISH to `out`. Returns false, and appends nothing, if the packet is larger than the client
     /// accepts [MQTT-3.1.2-24].
-    #[inline]
+    #[inline(always)]
     pub(super) fn write(
         &mut self,
         out: &mut Vec<u8>,
@@ -107,8 +107,20 @@ impl EncodedPublishes {
     ) -> bool {
         let is_first = !std::mem::replace(&mut self.is_written, true);
         if is_first || !form.ids.is_empty() || client.alias.is_some() || form.dup {
-            return encode_directly(out, record, form, client);
+            encode_directly(out, record, form, client)
+        } else {
+            self.write_copy(out, record, form, client)
         }
+    }
+
+    #[inline]
+    fn write_copy(
+        &mut self,
+        out: &mut Vec<u8>,
+        record: &Record<'_>,
+        form: PublishForm<'_>,
+        client: ClientForm,
+    ) -> bool {
         let at = usize::from(form.qos.get()) * 4
             + usize::from(form.retain) * 2
             + usize::from(client.version == Version::V5);
@@ -137,7 +149,7 @@ impl EncodedPublishes {
     }
 }
 
-#[inline]
+#[inline(always)]
 pub(super) fn encode_directly(
     out: &mut Vec<u8>,
     record: &Record<'_>,

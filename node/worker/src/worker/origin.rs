@@ -62,15 +62,36 @@ pub(super) struct Message<'a> {
     pub(super) origin: Origin<'a>,
 }
 
-/// The records of an entry from an offset on, each with its offset and the bytes that begin with it.
+/// Records of an entry, each with its offset and the bytes that begin with it.
+pub(super) struct OffsetRecords<'a> {
+    offset: u64,
+    rest: &'a [u8],
+    last_topic: &'a str,
+}
+
+impl<'a> Iterator for OffsetRecords<'a> {
+    type Item = (u64, Record<'a>, &'a [u8]);
+
+    /// Inlined, so that a record is not copied from one iterator to the next.
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.rest.is_empty() {
+            return None;
+        }
+        let (offset, bytes) = (self.offset, self.rest);
+        let (record, rest) =
+            Record::decode_after(bytes, self.last_topic).expect("a committed record was encoded whole");
+        *self = Self { offset: offset + 1, rest, last_topic: record.topic };
+        Some((offset, record, bytes))
+    }
+}
+
+/// The records of an entry from an offset on.
 #[inline]
-pub(super) fn records_from(entry: &Entry, from: u64) -> impl Iterator<Item = (u64, Record<'_>, &[u8])> {
+pub(super) fn records_from(entry: &Entry, from: u64) -> OffsetRecords<'_> {
     let (base, mut walk) = (entry.base.get(), records(&entry.payload));
     walk.skip_records(from.saturating_sub(base));
-    (from.max(base)..).map_while(move |offset| {
-        let bytes = walk.rest();
-        Some((offset, walk.next()?, bytes))
-    })
+    OffsetRecords { offset: from.max(base), rest: walk.rest(), last_topic: "" }
 }
 
 impl Origin<'_> {

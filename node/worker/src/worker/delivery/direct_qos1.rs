@@ -84,12 +84,9 @@ pub(in crate::worker) fn take_direct_pubacks(
     let mut used = 0;
     for packet @ [first, length, id @ ..] in bytes.as_chunks::<4>().0 {
         let id = u16::from_be_bytes(*id);
-        let is_plain =
-            |flight: &mut Flight| flight.packet_id == id && !flight.exactly_once && flight.share.is_none();
-        if [*first, *length] != PUBACK_HEADER || !session.outbound.by_id(id).is_some_and(is_plain) {
+        if [*first, *length] != PUBACK_HEADER || !session.outbound.finish_plain(id, env.now.monotonic) {
             break;
         }
-        session.outbound.finish(id, env.now.monotonic);
         env.counters.packet_in(PacketKind::PubAck, packet.len());
         used += packet.len();
     }

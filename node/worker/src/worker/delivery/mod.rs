@@ -265,6 +265,7 @@ impl Delivery {
     }
 
     /// Offers a message to one session.
+    #[inline(always)]
     fn offer(&mut self, conns: &mut Connections, receiver: &Receiver, message: Message<'_>) -> Offer {
         if direct_qos1::send_direct_qos1(conns, &mut self.encoded, receiver, message) {
             Offer::Done

@@ -93,7 +93,7 @@ impl Backlog {
     pub(in crate::worker) fn unread(&self) -> impl FnMut(u16, u64) -> Unread {
         let mut loaded: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
         let positions: Vec<_> =
-            self.loaded.reorder.iter().filter_map(|(_, record)| record.position).collect();
+            self.loaded.reorder.iter().filter_map(|(_, record)| record.position()).collect();
         for run in positions.chunk_by(|one, other| one.partition == other.partition) {
             loaded.entry(run[0].partition).or_default().extend(run.iter().map(|position| position.offset));
         }
@@ -121,7 +121,7 @@ impl Backlog {
         self.qos0.retain(|(ticket, _)| self.loaded.reorder.get(*ticket).is_some());
         for ((key, record), (ticket, _)) in self.loaded.clear().into_iter().zip(&mut self.qos0) {
             *ticket = self.loaded.reorder.tickets().end;
-            self.loaded.push(key, &record.run, 0, None);
+            self.loaded.push(key, &record.run, 0, 0);
         }
     }
 
@@ -163,7 +163,7 @@ impl Backlog {
         let run = self.loaded.new_run(source, Condition::Tails { tails, was_held });
         let now = reader.worker().0.now.monotonic;
         self.qos0.push_back((self.loaded.reorder.tickets().end, now));
-        self.loaded.push(Key::of(record, false), &run, 0, None);
+        self.loaded.push(Key::of(record, false), &run, 0, 0);
         if self.is_qos0_overdue(now) {
             self.overtake(reader);
         }
@@ -326,34 +326,34 @@ impl Backlog {
         let keeps_topics = !Fault::ReorderRetained.is_in(env.settings.fault);
         self.is_overtaken &= entry.stamp.get() + NEAR < env.now.wall;
         let (mut runs, mut loaded, mut refused) = ([None, None, None, None], 0, None);
-        for (offset, record, bytes) in records_from(&entry, next).take_while(|(offset, ..)| *offset < end) {
+        for (offset, record, bytes) in records_from(&entry, next) {
+            if offset >= end {
+                break;
+            }
             if self.pages.is_ahead(partition, offset) {
                 continue;
             }
             let (position, awaits, live) =
                 (LogPosition::new(partition, offset), record.order.awaits(), &*reader.worker().1);
             let passes = merge == Merge::Partitions || self.loaded.reorder.is_empty() && live.passes(&record);
-            let must_wait = |key: &Key| {
-                awaits != Awaits::Nothing
-                    || self.loaded.reorder.concerns(key)
-                    || !merge.is_free(live, key, Some(position))
+            let mut follows_waiting = || {
+                let key = Key::of(&record, keeps_topics);
+                self.loaded.reorder.concerns(&key) || !merge.is_free(live, &key, Some(position))
             };
-            match (!passes).then(|| Key::of(&record, keeps_topics)).filter(must_wait) {
-                Some(key) if reader.wants(&record) => {
+            if !passes && (awaits != Awaits::Nothing || follows_waiting()) {
+                if reader.wants(&record) {
                     let run = runs[awaits as usize].get_or_insert_with(|| {
                         let (source, (env, live)) =
                             (Source::Log(partition, Arc::clone(&entry)), reader.worker());
                         let condition = Condition::of_entry(env, live, &source, awaits);
                         self.loaded.new_run(source, condition)
                     });
-                    self.loaded.push(key, run, run.source.start_of(bytes), Some(position));
+                    self.loaded.push(Key::of(&record, keeps_topics), run, run.source.start_of(bytes), offset);
                     loaded += 1;
                 }
-                None if !reader.offer(&record, Origin::Log(LogRecord { position, entry: &entry })) => {
-                    refused = Some(offset);
-                    break;
-                }
-                _ => {}
+            } else if !reader.offer(&record, Origin::Log(LogRecord { position, entry: &entry })) {
+                refused = Some(offset);
+                break;
             }
         }
         if refused.is_none() && end == entry.end().get() && !self.loaded.reorder.is_empty() {
@@ -399,7 +399,7 @@ impl Backlog {
                 .loaded
                 .reorder
                 .iter()
-                .map(|(_, record)| live.ticket_of(record.position?))
+                .map(|(_, record)| live.ticket_of(record.position()?))
                 .collect::<Option<Vec<_>>>()
         {
             lags.clear();

@@ -159,13 +159,18 @@ impl LiveOrder {
     }
 
     #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.reorder.is_empty()
+    }
+
+    #[inline]
     pub(in crate::worker) fn has_publisher(&self, publisher: u64) -> bool {
         self.reorder.has_publisher(publisher)
     }
 
     #[inline]
     pub(super) fn has_earlier(&self, key: &Key) -> bool {
-        !self.reorder.is_empty() && self.reorder.has_earlier(key)
+        self.reorder.has_earlier(key)
     }
 
     /// Begins to wait for the dependencies of a source.
@@ -301,7 +306,9 @@ impl LiveOrder {
         }
         if let Source::Log(partition, _) = *record.source {
             let offsets = &mut self.offsets[usize::from(partition)];
-            while offsets.pop_front_if(|(_, ticket)| self.reorder.get(*ticket).is_none()).is_some() {}
+            if offsets.pop_front_if(|(_, first)| *first == ticket).is_some() {
+                while offsets.pop_front_if(|(_, ticket)| self.reorder.get(*ticket).is_none()).is_some() {}
+            }
         }
         self.bytes -= Rc::into_inner(record.source).map_or(0, |source| source.bytes().len());
     }

@@ -66,15 +66,22 @@ impl Run {
 #[derive(Clone, Debug)]
 pub(super) struct LoadedRecord {
     pub(super) run: Rc<Run>,
-    pub(super) start: u32,
-    /// `None`: it is of QoS 0.
-    pub(super) position: Option<LogPosition>,
+    start: u32,
+    /// It means nothing for QoS 0.
+    offset: u64,
 }
 
 impl LoadedRecord {
     #[inline(always)]
     pub(super) fn decode(&self) -> (Record<'_>, Origin<'_>) {
-        self.run.source.record(self.start, self.position.map_or(0, |position| position.offset))
+        self.run.source.record(self.start, self.offset)
+    }
+
+    /// `None`: it is of QoS 0.
+    #[inline]
+    pub(super) fn position(&self) -> Option<LogPosition> {
+        let Source::Log(partition, _) = self.run.source else { return None };
+        Some(LogPosition::new(partition, self.offset))
     }
 }
 
@@ -176,11 +183,11 @@ impl Loaded {
     }
 
     #[inline(always)]
-    pub(super) fn push(&mut self, key: Key, run: &Rc<Run>, start: u32, position: Option<LogPosition>) {
+    pub(super) fn push(&mut self, key: Key, run: &Rc<Run>, start: u32, offset: u64) {
         if Rc::strong_count(run) == 1 {
             self.bytes += run.bytes();
         }
-        self.reorder.push(key, LoadedRecord { run: Rc::clone(run), start, position });
+        self.reorder.push(key, LoadedRecord { run: Rc::clone(run), start, offset });
     }
 
     /// The next record of the pass whose turn it is. `is_free` has the last word.
@@ -191,7 +198,7 @@ impl Loaded {
         is_free: impl Fn(&Key, Option<LogPosition>) -> bool,
     ) -> Option<Ticket> {
         self.reorder
-            .next(|key, record| self.passed.is_complete(&record.run, lags) && is_free(key, record.position))
+            .next(|key, record| self.passed.is_complete(&record.run, lags) && is_free(key, record.position()))
     }
 
     #[inline(always)]
@@ -224,7 +231,7 @@ impl Loaded {
         let old = std::mem::replace(self, Self { last_run: self.last_run, ..Self::default() });
         old.reorder
             .iter()
-            .filter(|(_, record)| record.position.is_none())
+            .filter(|(_, record)| record.position().is_none())
             .map(|(key, record)| (key, record.clone()))
             .collect()
     }

@@ -22,10 +22,10 @@ pub(in crate::worker) enum Merge {
 
 impl Merge {
     /// Whether neither a record nor an earlier one of its publisher is still to come from the worker.
-    #[inline]
+    #[inline(always)]
     pub(super) fn is_free(self, live: &LiveOrder, key: &Key, position: Option<LogPosition>) -> bool {
         let waits = |position| matches!(self, Self::Session(_)) && live.ticket_of(position).is_some();
-        !live.has_earlier(key) && !position.is_some_and(waits)
+        live.is_empty() || !live.has_earlier(key) && !position.is_some_and(waits)
     }
 }
 

@@ -103,7 +103,7 @@ struct Queue {
 }
 
 impl Queue {
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, rank: Rank, ticket: Ticket) {
         let rank = if rank.epoch == 0 { self.highest } else { rank };
         if rank < self.highest {
@@ -146,7 +146,7 @@ impl Queue {
 /// Sorts records without comparing them, if they are of one connection and their numbers are distinct and dense.
 fn place_by_number(records: &mut [(Rank, Ticket)], lowest: Rank, highest: Rank) -> bool {
     let distance = |rank: Rank| rank.order.number().wrapping_sub(lowest.order.number()) as usize;
-    if records.len() < 32 || lowest.epoch != highest.epoch || distance(highest) > 4 * records.len() {
+    if records.len() < 8 || lowest.epoch != highest.epoch || distance(highest) > 8 * records.len() {
         return false;
     }
     let mut places = vec![(lowest, NONE); distance(highest) + 1];
