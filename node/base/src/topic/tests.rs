@@ -106,6 +106,23 @@ proptest! {
     }
 
     #[test]
+    fn topics_with_a_deciding_prefix_match_alike(
+        filters in prop::collection::vec(filter(), 0..4), one in topic(), rests in prop::collection::vec(topic(), 20)
+    ) {
+        let mut trie = Trie::new();
+        for (filter, value) in filters.iter().zip(0_u64..) {
+            trie.insert(filter, value);
+        }
+        let matching = |topic: &str| Vec::from_iter(filters.iter().map(|filter| model_matches(filter, topic)));
+        if let Some(prefix) = trie.deciding_prefix(&one) {
+            let others = rests.iter().flat_map(|rest| [format!("{prefix}{rest}"), rest.clone()]);
+            for other in others.chain(filters.iter().cloned()).filter(|other| trie.is_decided_by(prefix, other)) {
+                prop_assert_eq!(matching(&other), matching(&one), "{} {}", prefix, other);
+            }
+        }
+    }
+
+    #[test]
     fn seek_skips_no_match(filter in filter(), topics in prop::collection::btree_set(topic(), 0..60)) {
         let map: BTreeMap<String, ()> = topics.into_iter().map(|topic| (topic, ())).collect();
         let range = FilterRange::new(&filter);
@@ -133,6 +150,21 @@ proptest! {
         let between = name > after && next.is_none_or(|next| name < next);
         prop_assert!(!(between && model_matches(&filter, &name)));
     }
+}
+
+#[test]
+fn a_prefix_decides_where_no_filter_looks_further() {
+    let mut trie = Trie::new();
+    trie.insert("#", 0_u64);
+    assert_eq!(["a/b", "$a/b"].map(|topic| trie.deciding_prefix(topic)), [Some(""), None]);
+    for filter in ["fleet/+/#", "plant/+/alarm", "other/exact"] {
+        trie.insert(filter, 0);
+    }
+    assert_eq!(
+        ["fleet/7/a/b", "fleet/7", "plant/7/speed", "other/a", "other/exact"]
+            .map(|topic| trie.deciding_prefix(topic)),
+        [Some("fleet/7/"), None, None, Some("other/"), None]
+    );
 }
 
 #[test]

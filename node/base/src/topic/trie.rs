@@ -110,6 +110,35 @@ impl<T: Copy + Eq + Hash> Trie<T> {
         self.has_wildcards() || self.exact.has_hash(self.hasher.hash_one(topic))
     }
 
+    /// The first levels of a topic with their separators, if no filter looks at the further ones. Each topic for which
+    /// [`Trie::is_decided_by`] this prefix holds has the same matches.
+    #[doc(hidden)]
+    pub fn deciding_prefix<'a>(&self, topic: &'a str) -> Option<&'a str> {
+        let (mut here, mut start) = (vec![ROOT], 0);
+        let looks_further =
+            |id: &u32| self.nodes[*id as usize].plus != NONE || self.nodes[*id as usize].children > 0;
+        while here.iter().any(looks_further) {
+            let (level, _) = topic[start..].split_once('/')?;
+            here = here
+                .into_iter()
+                .flat_map(|id| [self.step(id, "+"), self.step(id, level)])
+                .flatten()
+                .collect();
+            here.dedup();
+            start += level.len() + 1;
+        }
+        Some(&topic[..start]).filter(|prefix| self.is_decided_by(prefix, topic))
+    }
+
+    /// Whether a [`Trie::deciding_prefix`] holds for a topic.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_decided_by(&self, prefix: &str, topic: &str) -> bool {
+        topic.starts_with(prefix)
+            && !topic.starts_with('$')
+            && (self.exact.is_empty() || !self.exact.has_hash(self.hasher.hash_one(topic)))
+    }
+
     fn has_wildcards(&self) -> bool {
         self.nodes.len() > 1 || !self.nodes[ROOT as usize].rest.is_empty()
     }
@@ -135,14 +164,14 @@ impl<T: Copy + Eq + Hash> Trie<T> {
     fn walk(&self, topic: &str, out: &mut Vec<T>) {
         // [MQTT-4.7.2-1]
         let mut wild = !topic.starts_with('$');
-        let (mut here, mut below): (SmallVec<[u32; 16]>, SmallVec<[u32; 16]>) = Default::default();
+        let [mut here, mut below] = [&mut SmallVec::<[u32; 16]>::new(), &mut SmallVec::new()];
         here.push(ROOT);
         let mut start = 0;
         loop {
             let rest = &topic.as_bytes()[start..];
             let end = start + rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
             let part = self.part(topic, start, end);
-            for id in here.drain(..) {
+            for &id in &*here {
                 let node = &self.nodes[id as usize];
                 if wild {
                     node.rest.append_to(out);
@@ -156,14 +185,15 @@ impl<T: Copy + Eq + Hash> Trie<T> {
                     below.push(child);
                 }
             }
-            std::mem::swap(&mut here, &mut below);
+            here.clear();
+            (here, below) = (below, here);
             if end == topic.len() || here.is_empty() {
                 break;
             }
             wild = true;
             start = end + 1;
         }
-        for id in here {
+        for &id in &*here {
             let node = &self.nodes[id as usize];
             node.rest.append_to(out);
             node.here.append_to(out);

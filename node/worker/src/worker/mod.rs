@@ -36,6 +36,7 @@ mod rights;
 mod watchers;
 mod subscriptions;
 mod subscription_index;
+mod fan_in;
 mod filter_counts;
 mod client_events;
 mod drop_samples;

@@ -13,6 +13,7 @@ use holdfast_node_channel::sys_topics::reads_sys_topics;
 use smallvec::SmallVec;
 
 use super::connections::Connections;
+use super::fan_in::FanIn;
 use super::origin::LogPosition;
 use crate::session::Session;
 use crate::session::Subscription;
@@ -38,6 +39,7 @@ pub(super) struct SubscriptionIndex {
     cache: Vec<Option<Cached>>,
     /// Place of the last topic in the cache. Messages often repeat it, and a comparison is cheaper than a hash.
     last: usize,
+    fan_in: FanIn,
     found: Vec<u64>,
     /// An empty list that all topics without receivers share.
     nobody: Rc<[Receiver]>,
@@ -198,7 +200,23 @@ impl SubscriptionIndex {
     /// The receivers of messages to `topic`, without sessions whose clients may not read it.
     #[inline]
     pub(super) fn receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
-        self.cached(self.last, topic).unwrap_or_else(|| self.find_receivers(topic, conns))
+        self.cached(self.last, topic).unwrap_or_else(|| self.receivers_of_other(topic, conns))
+    }
+
+    /// As [`SubscriptionIndex::receivers`], for another topic than the last one of the cache.
+    #[inline(never)]
+    fn receivers_of_other(&mut self, topic: &str, conns: &mut Connections) -> Matches {
+        let version = self.version();
+        let receivers = if self.trie.may_match(topic) {
+            self.fan_in.receivers(&self.trie, version, topic, conns)
+        } else {
+            // Each worker sees the topics of a whole fleet, and those of the others would push its own out of the cache.
+            Some(Rc::clone(&self.nobody))
+        };
+        match receivers {
+            Some(receivers) => Matches { receivers, broadcast: None, version },
+            None => self.find_receivers(topic, conns),
+        }
     }
 
     #[inline]
@@ -211,12 +229,8 @@ impl SubscriptionIndex {
         })
     }
 
-    #[inline(never)]
+    #[inline]
     fn find_receivers(&mut self, topic: &str, conns: &mut Connections) -> Matches {
-        // Each worker sees the topics of a whole fleet, and those of the others would push its own out of the cache.
-        if !self.trie.may_match(topic) {
-            return Matches { receivers: Rc::clone(&self.nobody), broadcast: None, version: self.version() };
-        }
         let version = self.trie.version();
         let code = hash(topic.as_bytes()) as usize;
         let [small, large] = [CACHE_ENTRIES + code % SMALL_ENTRIES, code % CACHE_ENTRIES];
@@ -263,7 +277,14 @@ impl SubscriptionIndex {
         self.last = if topic.len() + size_of_val(&*receivers) <= SMALL_BYTES { small } else { large };
         self.cache[self.last] =
             Some(Cached { hash: code, topic: topic.into(), version, receivers: Rc::clone(&receivers) });
-        Matches { receivers, broadcast: None, version: self.version() }
+        let matches = Matches { receivers, broadcast: None, version: self.version() };
+        self.fan_in.note_miss(&self.trie, topic, self.found.len(), &matches);
+        matches
+    }
+
+    #[cfg(test)]
+    pub(super) fn fan_in(&self) -> &FanIn {
+        &self.fan_in
     }
 }
 
@@ -338,20 +359,16 @@ pub(super) fn receiver_of_session(
     if !(is_of_flight || session.reads(record)) {
         return None;
     }
-    let mut receiver: Option<Receiver> = None;
-    for subscription in session.plain_subscriptions() {
-        let Some(starts) = &subscription.starts else { continue };
-        let start = starts.get(position.partition.into()).unwrap_or(0);
-        if position.offset < start || !ignore_filters && !subscription.matches(record.topic) {
-            continue;
-        }
-        match &mut receiver {
-            Some(receiver) => receiver.merge(subscription),
-            None => {
-                let authorized = session.client.authorize(record.topic)?;
-                receiver = Some(Receiver::of(slot, subscription, authorized));
-            }
-        }
-    }
-    receiver
+    let mut matching = session.plain_subscriptions().filter(|subscription| {
+        subscription.starts.as_ref().is_some_and(|starts| {
+            position.offset >= starts.get(position.partition.into()).unwrap_or(0)
+                && (ignore_filters || subscription.matches(record.topic))
+        })
+    });
+    let (first, authorized) = (matching.next()?, session.client.authorize(record.topic)?);
+    // Without a merge it is built in its place.
+    let Some(second) = matching.next() else { return Some(Receiver::of(slot, first, authorized)) };
+    let mut receiver = Receiver::of(slot, first, authorized);
+    std::iter::once(second).chain(matching).for_each(|further| receiver.merge(further));
+    Some(receiver)
 }
