@@ -77,6 +77,7 @@ impl Flights {
         self.queue.push_back(Some(flight));
         let (front, back) = self.queue.as_slices();
         let newest = if back.is_empty() { front } else { back };
+        // A place that is still unused. A prefetch may name any address.
         prefetch_index(newest, newest.len() + LOOKAHEAD);
         number
     }

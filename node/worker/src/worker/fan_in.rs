@@ -38,17 +38,15 @@ impl FanIn {
         matches: &Matches,
     ) {
         self.misses += 1;
-        // A subscription without a receiver of its own may lack the right to this topic only.
-        let is_plain =
-            (1..=SUBSCRIPTIONS_MAX).contains(&subscriptions) && subscriptions == matches.receivers.len();
-        if self.misses >= MISSES && is_plain {
-            *self = Self {
-                prefix: trie.deciding_prefix(topic).map(str::to_owned),
-                receivers: Rc::clone(&matches.receivers),
-                version: matches.version,
-                last_topic: topic.to_owned(),
-                misses: 0,
-            };
+        // With fewer receivers than subscriptions, some overlap, or one is denied this topic and may get the others.
+        let is_complete = subscriptions == matches.receivers.len();
+        if self.misses < MISSES || !is_complete || !(1..=SUBSCRIPTIONS_MAX).contains(&subscriptions) {
+            return;
+        }
+        self.misses = 0;
+        if let Some(prefix) = trie.deciding_prefix(topic) {
+            (self.prefix, self.last_topic) = (Some(prefix.to_owned()), topic.to_owned());
+            (self.receivers, self.version) = (Rc::clone(&matches.receivers), matches.version);
         }
     }
 
@@ -143,5 +141,18 @@ mod tests {
         conns.session_at(0).unwrap().client = client("topic read other\n");
         index.forget_receivers();
         assert_eq!(slots(&mut index, &mut conns, &last), [0; 0]);
+    }
+
+    #[test]
+    fn a_reader_that_is_denied_the_topic_at_which_it_would_begin_gets_the_later_ones() {
+        let (mut index, mut conns) = (SubscriptionIndex::default(), Connections::sample());
+        subscribe(&mut index, &mut conns, "fleet/#", "topic read #\n");
+        subscribe(&mut index, &mut conns, "fleet/#", &format!("topic read #\ntopic deny fleet/d{MISSES}\n"));
+        index.insert_share("fleet/#", 7);
+        for device in 1..2 * MISSES {
+            let expected: &[u32] = if device == MISSES { &[0, 7] } else { &[0, 1, 7] };
+            assert_eq!(slots(&mut index, &mut conns, &format!("fleet/d{device}")), expected, "{device}");
+        }
+        assert_eq!(index.fan_in().last_topic, format!("fleet/d{}", 2 * MISSES - 1));
     }
 }

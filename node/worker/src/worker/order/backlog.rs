@@ -121,7 +121,7 @@ impl Backlog {
         self.qos0.retain(|(ticket, _)| self.loaded.reorder.get(*ticket).is_some());
         for ((key, record), (ticket, _)) in self.loaded.clear().into_iter().zip(&mut self.qos0) {
             *ticket = self.loaded.reorder.tickets().end;
-            self.loaded.push(key, &record.run, 0, 0);
+            self.loaded.push_qos0(key, &record.run);
         }
     }
 
@@ -163,7 +163,7 @@ impl Backlog {
         let run = self.loaded.new_run(source, Condition::Tails { tails, was_held });
         let now = reader.worker().0.now.monotonic;
         self.qos0.push_back((self.loaded.reorder.tickets().end, now));
-        self.loaded.push(Key::of(record, false), &run, 0, 0);
+        self.loaded.push_qos0(Key::of(record, false), &run);
         if self.is_qos0_overdue(now) {
             self.overtake(reader);
         }

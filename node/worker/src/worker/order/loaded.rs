@@ -67,7 +67,7 @@ impl Run {
 pub(super) struct LoadedRecord {
     pub(super) run: Rc<Run>,
     start: u32,
-    /// It means nothing for QoS 0.
+    /// Its offset in the partition; 0 for QoS 0, which has none.
     offset: u64,
 }
 
@@ -188,6 +188,11 @@ impl Loaded {
             self.bytes += run.bytes();
         }
         self.reorder.push(key, LoadedRecord { run: Rc::clone(run), start, offset });
+    }
+
+    /// Adds the only record of a run of QoS 0.
+    pub(super) fn push_qos0(&mut self, key: Key, run: &Rc<Run>) {
+        self.push(key, run, 0, 0);
     }
 
     /// The next record of the pass whose turn it is. `is_free` has the last word.
