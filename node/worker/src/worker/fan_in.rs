@@ -7,7 +7,7 @@ use std::rc::Rc;
 use holdfast_node_base::topic::{Trie, is_same};
 
 use super::connections::Connections;
-use super::subscription_index::{Matches, Receiver};
+use super::receiver::{Matches, Receiver};
 
 /// Topics that were not in the cache, after which the last of them stands for a fan-in.
 const MISSES: usize = 512;

@@ -37,6 +37,7 @@ mod watchers;
 mod subscriptions;
 mod subscription_index;
 mod fan_in;
+mod receiver;
 mod filter_counts;
 mod client_events;
 mod drop_samples;

@@ -1,12 +1,8 @@
 //! The receivers of a message: a trie of the worker's subscriptions, with a cache for topics in use.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use holdfast_codec::Qos;
-use holdfast_node_access::AuthorizedDelivery;
-use holdfast_node_base::fault::Fault;
-use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::hash;
 use holdfast_node_base::topic::{Trie, is_same};
 use holdfast_node_channel::sys_topics::reads_sys_topics;
@@ -14,9 +10,7 @@ use smallvec::SmallVec;
 
 use super::connections::Connections;
 use super::fan_in::FanIn;
-use super::origin::LogPosition;
-use crate::session::Session;
-use crate::session::Subscription;
+use super::receiver::{Matches, Receiver, SlotSet};
 
 /// Topics whose receivers are kept; a power of two.
 const CACHE_ENTRIES: usize = 1_024;
@@ -53,70 +47,6 @@ struct Cached {
     topic: Box<str>,
     version: u64,
     receivers: Rc<[Receiver]>,
-}
-
-/// The receivers of a message.
-pub(super) struct Matches {
-    pub(super) receivers: Rc<[Receiver]>,
-    /// The sessions of a broadcast. `receivers` has only shared subscriptions then.
-    pub(super) broadcast: Option<SlotSet>,
-    /// The [`SubscriptionIndex::version`] for which they hold.
-    pub(super) version: u64,
-}
-
-/// Slots among which some sessions are.
-#[derive(Clone, Debug)]
-pub(super) enum SlotSet {
-    Listed(Vec<u32>),
-    Below(u32),
-}
-
-/// One receiver of a message. Overlapping subscriptions of a session are one receiver.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Receiver {
-    /// Slot of the connection, or index of the shared subscription.
-    pub(super) slot: u32,
-    /// Whether it is a shared subscription.
-    pub(super) shared: bool,
-    /// Largest QoS of the subscriptions.
-    pub(super) qos: Qos,
-    /// Whether all of them have No Local.
-    pub(super) no_local: bool,
-    /// Whether one of them has Retain As Published.
-    pub(super) retain_as_published: bool,
-    /// Their Subscription Identifiers [MQTT-3.3.4-3].
-    pub(super) ids: SmallVec<[u32; 2]>,
-    /// The shared subscription that assigned the message, for a member's session.
-    pub(super) share: Option<Arc<str>>,
-    /// Proof that the client may receive the message; `None` for a shared subscription.
-    pub(super) authorized: Option<AuthorizedDelivery>,
-}
-
-impl Receiver {
-    /// One subscription of the session in `slot`.
-    #[inline]
-    pub(super) fn of(slot: u32, subscription: &Subscription, authorized: AuthorizedDelivery) -> Self {
-        let options = subscription.options;
-        Self {
-            slot,
-            shared: false,
-            qos: options.qos,
-            no_local: options.no_local,
-            retain_as_published: options.retain_as_published,
-            ids: subscription.id.map_or_else(Default::default, |id| std::iter::once(id).collect()),
-            share: None,
-            authorized: Some(authorized),
-        }
-    }
-
-    /// Adds another subscription of the session that matches.
-    pub(super) fn merge(&mut self, subscription: &Subscription) {
-        let options = subscription.options;
-        self.qos = self.qos.max(options.qos);
-        self.no_local &= options.no_local;
-        self.retain_as_published |= options.retain_as_published;
-        self.ids.extend(subscription.id);
-    }
 }
 
 impl SubscriptionIndex {
@@ -323,52 +253,4 @@ fn merge(found: &[u64], topic: &str, conns: &mut Connections) -> Vec<Receiver> {
         }
     }
     receivers
-}
-
-/// A session as the receiver of a live message: what [`merge`] would give for it.
-pub(super) fn live_receiver(session: &Session, slot: u32, topic: &str) -> Option<Receiver> {
-    let mut matching = session.plain_subscriptions().filter(|one| one.matches(topic));
-    let mut receiver = Receiver::of(slot, matching.next()?, session.client.authorize(topic)?);
-    matching.for_each(|subscription| receiver.merge(subscription));
-    Some(receiver)
-}
-
-/// The session in `slot` as a receiver of a logged message, by its own filters and starts; `None`: no subscription matches, or
-/// its client may not read the topic.
-#[inline]
-pub(super) fn receiver_in_slot(
-    conns: &mut Connections,
-    slot: u32,
-    record: &Record<'_>,
-    position: LogPosition,
-) -> Option<Receiver> {
-    let ignore_filters = Fault::IgnoreFilter.is_in(conns.env.settings.fault);
-    receiver_of_session((slot, conns.session_at(slot)?), record, position, ignore_filters)
-}
-
-/// As [`receiver_in_slot`]. `ignore_filters` is a planted fault.
-#[inline(always)]
-pub(super) fn receiver_of_session(
-    (slot, session): (u32, &Session),
-    record: &Record<'_>,
-    position: LogPosition,
-    ignore_filters: bool,
-) -> Option<Receiver> {
-    // A flight has no offset here. It may name a queued message, which has no recipient then.
-    let is_of_flight = position.offset == u64::MAX && record.extension.is_queued();
-    if !(is_of_flight || session.reads(record)) {
-        return None;
-    }
-    let mut matching = session.plain_subscriptions().filter(|subscription| {
-        subscription.starts.as_ref().is_some_and(|starts| {
-            position.offset >= starts.get(position.partition.into()).unwrap_or(0)
-                && (ignore_filters || subscription.matches(record.topic))
-        })
-    });
-    let (first, authorized) = (matching.next()?, session.client.authorize(record.topic)?);
-    // Without a merge it is built in its place.
-    let Some(second) = matching.next() else { return Some(Receiver::of(slot, first, authorized)) };
-    let mut receiver = Receiver::of(slot, first, authorized);
-    std::iter::once(second).chain(matching).for_each(|further| receiver.merge(further));
-    Some(receiver)
 }

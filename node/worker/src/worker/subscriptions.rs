@@ -14,7 +14,7 @@ use super::connections::Connections;
 use super::environment::Environment;
 use super::filter_counts::FilterCounts;
 use super::read_partitions::ReadPartitions;
-use super::subscription_index::Matches;
+use super::receiver::Matches;
 use super::subscription_index::SubscriptionIndex;
 use crate::session::Subscription;
 

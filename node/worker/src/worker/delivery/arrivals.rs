@@ -12,8 +12,8 @@ use super::{Audience, Delivery, broadcasts};
 use crate::worker::connections::Connections;
 use crate::worker::order::{Arrival, Source};
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin, records_from};
+use crate::worker::receiver::Matches;
 use crate::worker::shared::Dispatcher;
-use crate::worker::subscription_index::Matches;
 
 /// Handles the next entry of a local partition.
 pub(in crate::worker) fn receive_entry(

@@ -17,8 +17,8 @@ use super::{Delivery, Offer};
 use crate::session::{Flight, Session};
 use crate::worker::connections::Connections;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
+use crate::worker::receiver::Receiver;
 use crate::worker::shared::Finished;
-use crate::worker::subscription_index::Receiver;
 use crate::worker::tail::Tails;
 
 /// Tag of reads for assigned messages.

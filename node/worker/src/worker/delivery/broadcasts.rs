@@ -18,7 +18,7 @@ use super::backlogs::{self, LagStart};
 use super::session_reader::reads;
 use crate::worker::connections::Connections;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
-use crate::worker::subscription_index::{SlotSet, live_receiver};
+use crate::worker::receiver::{SlotSet, live_receiver};
 
 /// Unfinished broadcasts, and their bytes. Beyond either the oldest is finished in one turn, which slows the publishers down.
 const OPEN_MAX: usize = 256;

@@ -13,7 +13,7 @@ use crate::worker::conn::{List, Phase};
 use crate::worker::connections::Connections;
 use crate::worker::encoded::{EncodedPublishes, PublishForm};
 use crate::worker::origin::Message;
-use crate::worker::subscription_index::Receiver;
+use crate::worker::receiver::Receiver;
 
 /// Fixed header of a PUBACK without reason and properties, in all versions. MQTT 5.0, 3.4.2.1.
 const PUBACK_HEADER: [u8; 2] = [0x40, 2];

@@ -14,8 +14,8 @@ use crate::worker::close::Close;
 use crate::worker::connections::Connections;
 use crate::worker::encoded::PublishForm;
 use crate::worker::origin::LogPosition;
+use crate::worker::receiver::receiver_in_slot;
 use crate::worker::shared::Finished;
-use crate::worker::subscription_index::receiver_in_slot;
 
 impl Delivery {
     pub(in crate::worker) fn puback(

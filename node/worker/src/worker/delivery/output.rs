@@ -14,7 +14,7 @@ use crate::worker::connections::Connections;
 use crate::worker::encoded::{ClientForm, EncodedPublishes, PublishForm, encode_directly};
 use crate::worker::environment::Environment;
 use crate::worker::origin::Message;
-use crate::worker::subscription_index::Receiver;
+use crate::worker::receiver::Receiver;
 
 impl Delivery {
     /// Writes a QoS 0 message to a client that needs nothing of its session. Returns false if it needs that.

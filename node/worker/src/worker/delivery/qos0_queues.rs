@@ -14,7 +14,7 @@ use crate::worker::conn::List;
 use crate::worker::connections::Connections;
 use crate::worker::encoded::{EncodedPublishes, SharedRecord};
 use crate::worker::origin::{Message, Origin};
-use crate::worker::subscription_index::Receiver;
+use crate::worker::receiver::Receiver;
 
 /// Limits of one queue. Further messages are dropped, so that a reader that is always too slow does not get ever older ones.
 const MESSAGES_MAX: usize = 10_000;

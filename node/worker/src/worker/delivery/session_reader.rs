@@ -21,8 +21,7 @@ use crate::worker::connections::Connections;
 use crate::worker::environment::Environment;
 use crate::worker::order::{BacklogReader, LiveOrder};
 use crate::worker::origin::{Message, Origin};
-use crate::worker::subscription_index::receiver_of_session;
-use crate::worker::subscription_index::{Receiver, live_receiver};
+use crate::worker::receiver::{Receiver, live_receiver, receiver_of_session};
 use crate::worker::tail::TailRead;
 
 /// Messages that one session gets in one turn at most, so that the other sessions get their share.

@@ -21,7 +21,7 @@ use super::progress::{Progress, Wait};
 use super::reorder::{Key, Reorder, Ticket};
 use crate::worker::environment::Environment;
 use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
-use crate::worker::subscription_index::{Matches, Receiver};
+use crate::worker::receiver::{Matches, Receiver};
 
 /// Bytes that wait in one worker. Beyond them the oldest waits are given up.
 const BYTES_MAX: usize = 64 << 20;

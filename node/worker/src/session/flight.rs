@@ -1,0 +1,111 @@
+//! One message of QoS 1 or 2 on its way to the client.
+
+use std::sync::Arc;
+
+use holdfast_codec::{PacketId, Qos, SubscribeOptions};
+use holdfast_log::Entry;
+use holdfast_node_base::message::Record;
+use holdfast_node_channel::RetainedHit;
+use holdfast_node_state::session::record::{self, Stage};
+
+/// State of a flight.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// PUBLISH waits for this commit: that of QoS 2, or of QoS 1 behind it.
+    Committing(u64),
+    /// PUBLISH was sent.
+    Published,
+    /// QoS 2: PUBREC came; PUBREL waits for a commit.
+    Releasing {
+        /// Number of the commit.
+        commit: u64,
+        /// Place of the PUBREC among those that wait for the same commit.
+        order: u32,
+    },
+    /// PUBREL was sent.
+    Released,
+    /// PUBCOMP came; the dispatcher of the shared subscription must record it first.
+    RecordingDone,
+}
+
+/// A message of QoS 1 or 2 that is not finished.
+#[derive(Debug)]
+pub struct Flight {
+    /// Packet Identifier.
+    pub packet_id: u16,
+    /// Partition.
+    pub partition: u16,
+    /// Whether it is sent at QoS 2.
+    pub exactly_once: bool,
+    /// Offset.
+    pub offset: u64,
+    /// Length of its record, bytes; 0: it was sent by an earlier owner.
+    pub bytes: u32,
+    /// State.
+    pub step: Step,
+    /// The message itself while its PUBLISH waits for a commit.
+    pub source: Option<Source>,
+    /// Topic, when it is a retained message.
+    pub retained: Option<Box<str>>,
+    /// The shared subscription that assigned it.
+    pub share: Option<Arc<str>>,
+    /// Subscription Options with which it is sent, as one byte.
+    pub options: u8,
+    /// Whether it belongs to a replay of the log.
+    pub replayed: bool,
+    /// Whether it was imported from a queue, and never sent.
+    pub is_unsent: bool,
+}
+
+/// Source of a message that waits for its commit.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// An entry of the log; the flight's offset says which record.
+    Entry(Arc<Entry>),
+    /// A retained message.
+    Retained(Box<RetainedHit>),
+}
+
+impl Flight {
+    /// The flight of a record of the log whose PUBLISH is sent now.
+    #[inline]
+    pub(crate) fn published(
+        packet_id: PacketId,
+        (partition, offset): (u16, u64),
+        record: &Record<'_>,
+        options: SubscribeOptions,
+    ) -> Self {
+        Self {
+            packet_id: packet_id.get(),
+            partition,
+            exactly_once: options.qos == Qos::ExactlyOnce,
+            offset,
+            bytes: u32::try_from(record.topic.len() + record.payload.len()).unwrap_or(u32::MAX),
+            step: Step::Published,
+            source: None,
+            retained: None,
+            share: None,
+            options: options.to_u8(),
+            replayed: false,
+            is_unsent: false,
+        }
+    }
+
+    pub(super) fn record(&self) -> record::Flight {
+        let stage = match self.step {
+            Step::Committing(_) | Step::Published => Stage::Published,
+            Step::Releasing { .. } | Step::Released | Step::RecordingDone => Stage::Released,
+        };
+        record::Flight {
+            packet_id: u32::from(self.packet_id),
+            partition: u32::from(self.partition),
+            offset: self.offset,
+            qos: if self.exactly_once { 2 } else { 1 },
+            stage: stage.into(),
+            retained: self.retained.as_deref().map(str::to_owned),
+            share: self.share.as_deref().map(str::to_owned),
+            replayed: self.replayed,
+            is_unsent: self.is_unsent,
+        }
+    }
+}
