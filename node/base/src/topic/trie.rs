@@ -124,13 +124,14 @@ impl<T: Copy + Eq + Hash> Trie<T> {
                 .flat_map(|id| [self.step(id, "+"), self.step(id, level)])
                 .flatten()
                 .collect();
+            // A level `+` would find each child twice.
             here.dedup();
             start += level.len() + 1;
         }
         Some(&topic[..start]).filter(|prefix| self.is_decided_by(prefix, topic))
     }
 
-    /// Whether a [`Trie::deciding_prefix`] holds for a topic.
+    /// Whether a [`Trie::deciding_prefix`] holds for a topic. Never for a `$` topic, or one that an exact filter may match.
     #[doc(hidden)]
     #[inline]
     pub fn is_decided_by(&self, prefix: &str, topic: &str) -> bool {

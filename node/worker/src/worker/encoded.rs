@@ -113,6 +113,7 @@ impl EncodedPublishes {
         }
     }
 
+    /// As [`EncodedPublishes::write`], with a copy of the packet of the same shape, which is encoded once.
     #[inline]
     fn write_copy(
         &mut self,

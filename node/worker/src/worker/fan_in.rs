@@ -9,7 +9,7 @@ use holdfast_node_base::topic::{Trie, is_same};
 use super::connections::Connections;
 use super::receiver::{Matches, Receiver};
 
-/// Topics that were not in the cache, after which the last of them stands for a fan-in.
+/// Misses of the cache between two attempts to take the prefix of the missed topic as that of a fan-in.
 const MISSES: usize = 512;
 /// Subscriptions of a fan-in at most. The rights of each are checked for each topic.
 const SUBSCRIPTIONS_MAX: usize = 4;

@@ -118,7 +118,7 @@ pub(super) fn receiver_of_session(
         })
     });
     let (first, authorized) = (matching.next()?, session.client.authorize(record.topic)?);
-    // Without a merge it is built in its place.
+    // Mostly one matches. This return builds its receiver where the caller keeps it, which saves a copy.
     let Some(second) = matching.next() else { return Some(Receiver::of(slot, first, authorized)) };
     let mut receiver = Receiver::of(slot, first, authorized);
     std::iter::once(second).chain(matching).for_each(|further| receiver.merge(further));
