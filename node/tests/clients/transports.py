@@ -224,7 +224,11 @@ def test_a_websocket_behind_a_proxy(secure):
 def test_a_client_that_does_not_read_may_go_on_publishing(secure):
     """It gets what it publishes itself, and reads nothing until it has sent all."""
     client, _ = open_websocket(secure.addresses["ws"][0], client_id="deaf")
-    client.sendall(frame(raw.subscribe("to-myself")))
+    # The messages of a new subscription wait for its retained ones, also after the SUBACK. PINGRESP does not.
+    first, heard = raw.publish("to-myself", b"first"), b""
+    client.sendall(frame(raw.subscribe("to-myself") + first))
+    while not heard.endswith(first):
+        heard += client.recv(4096) or pytest.fail("the broker has closed the connection")
     payload = raw.publish("to-myself", b"x" * 60_000)
     large = b"\x82\xfe" + len(payload).to_bytes(2, "big") + bytes(4) + payload
     for _ in range(500):
