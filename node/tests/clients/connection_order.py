@@ -152,6 +152,27 @@ def test_a_backlog_is_in_order_with_receive_maximum_1_and_reconnects_and_qos_2_c
     assert_in_order(session.payloads, devices)
 
 
+def test_a_backlog_of_many_pages_is_in_order_while_its_session_subscribes_to_more(nodes, name):
+    """Its 58 MB exceed the tails of a worker, so the session reads the log."""
+    session, devices, payloads = SlowSubscriber(name), devices_on(nodes[:3], f"{name}/old"), []
+    session.connect(nodes[0]).subscribe(f"{name}/old/#", 1).send(GOODBYE).end()
+    for _ in range(25):
+        burst_together(devices, 24, size=32_000)
+    client = session.connect(nodes[-1])
+    for label in range(3, 6):
+        payloads += [take(client).payload for _ in range(150)]
+        # While this one is not acknowledged, the SUBACK is the next packet.
+        held = client.message()
+        client.subscribe(f"{name}/{label}/#", 1)
+        devices.append(Device(nodes[0], f"{name}/{label}", label))
+        burst_together(devices, 16)
+        client.acknowledge(mqtt.PUBACK, held.packet_id)
+        payloads.append(held.payload)
+    payloads += [take(client).payload for _ in range(total(devices) - len(payloads))]
+    assert_in_order(payloads, devices)
+    client.close()
+
+
 class Pool:
     """Members of a shared subscription that hold their messages. `key` maps label and number of a message to its key."""
 

@@ -76,11 +76,11 @@ class Device:
         self.root, self.label = root, label
         self.sent = self.unfinished = 0
 
-    def burst(self, count, levels=(1,)):
-        """Sends messages in one write. They take the QoS `levels` in turn."""
+    def burst(self, count, levels=(1,), size=0):
+        """Sends messages in one write. They take the QoS `levels` in turn, and spaces fill them to `size` bytes."""
         packets = []
         for number in range(self.sent, self.sent + count):
-            qos, payload = levels[number % len(levels)], b"%d %d" % (self.label, number)
+            qos, payload = levels[number % len(levels)], (b"%d %d" % (self.label, number)).ljust(size)
             packets.append(mqtt.publish(f"{self.root}/{number % TOPICS}", payload, qos, number % 60_000 + 1, version=5))
             self.unfinished += qos > 0
         self.sent += count
@@ -104,9 +104,9 @@ def devices_on(nodes, root, count=3):
     return [Device(nodes[label % len(nodes)], root, label) for label in range(max(count, len(nodes)))]
 
 
-def burst_together(devices, count, levels=(1,)):
+def burst_together(devices, count, levels=(1,), size=0):
     for device in devices:
-        device.burst(count, levels)
+        device.burst(count, levels, size)
     for device in devices:
         device.finish()
 

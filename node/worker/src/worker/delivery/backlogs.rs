@@ -23,6 +23,9 @@ const BYTES_SPARING: usize = 16 << 20;
 /// Bytes above which no session without room keeps records, and QoS 0 does not wait.
 const BYTES_MAX: usize = 64 << 20;
 
+/// Bytes of the other backlogs above which a session does not read ahead. Those keep the worker busy while it waits.
+const OTHERS_BYTES_MAX: usize = 4 << 20;
+
 /// Milliseconds between two looks at all backlogs.
 const CHECK_INTERVAL: u64 = 250;
 
@@ -106,6 +109,10 @@ impl Backlogs {
         tails: &Tails,
         answer: &ReadAnswer,
     ) -> Range<u64> {
+        // A read-ahead may outlast its backlog.
+        if lags.is_empty() && !self.all.contains_key(&slot) {
+            return 0..0;
+        }
         let mut own = self.take(slot);
         let lost = own.backlog.add_page(lags, tails, answer, self.bytes > BYTES_SPARING);
         self.put(slot, own);
@@ -242,10 +249,16 @@ pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: 
         .session_at(slot)
         .filter(|session| session.outbound.holds_qos0 || !session.outbound.lags.is_empty());
     let Some(merge) = session.map(|session| merge_of(session, slot)) else { return true };
+    let all_bytes = delivery.backlogs.bytes;
     let (stop, budget) = with_backlog(conns, delivery, slot, |own, reader| {
+        let has_memory = all_bytes - own.backlog.bytes() <= OTHERS_BYTES_MAX;
         let (before, stop) = (reader.budget, own.backlog.read(reader, merge));
         own.full_since =
             (stop == Stop::Full).then(|| own.full_since.filter(|_| reader.budget == before).unwrap_or(now));
+        // Only now: a session that finds few messages passes a page at once, and may share its next read.
+        if stop == Stop::Full && has_memory {
+            own.backlog.read_ahead(|from| reader.read_ahead(from));
+        }
         (stop, reader.budget)
     });
     conns.window_changed(slot);

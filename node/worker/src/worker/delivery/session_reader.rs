@@ -19,8 +19,8 @@ use crate::session::Session;
 use crate::worker::client_events::message_dropped;
 use crate::worker::connections::Connections;
 use crate::worker::environment::Environment;
-use crate::worker::order::{BacklogReader, LiveOrder};
-use crate::worker::origin::{Message, Origin};
+use crate::worker::order::{BacklogReader, LiveOrder, ReadAhead, TAG_READ_AHEAD};
+use crate::worker::origin::{LogPosition, Message, Origin};
 use crate::worker::receiver::{Receiver, live_receiver, receiver_of_session};
 use crate::worker::tail::TailRead;
 
@@ -42,6 +42,19 @@ pub(super) struct SessionReader<'a> {
 impl<'a> SessionReader<'a> {
     pub(super) fn new(conns: &'a mut Connections, delivery: &'a mut Delivery, slot: u32) -> Self {
         Self { conns, delivery, slot, budget: TURN_MESSAGES_MAX }
+    }
+
+    /// Asks the log reader for a page before a lag has come to it, unless the tail has those entries.
+    pub(super) fn read_ahead(&mut self, from: LogPosition) -> Option<ReadAhead> {
+        let lag = Lag { next: from.offset, ..*self.session().outbound.lag(from.partition)? };
+        let offsets = from.offset..self.delivery.tails.next(from.partition);
+        if offsets.is_empty() || !matches!(self.tail(&lag), TailRead::Missing) {
+            return None;
+        }
+        let tag = TAG_READ_AHEAD | self.conns.env.next_request();
+        let request = ReadRequest { tag, ..read_request(self.conns, self.slot, from) };
+        self.conns.env.out.reads.push(request);
+        Some(ReadAhead { tag, offsets })
     }
 
     #[inline]
@@ -131,17 +144,12 @@ pub(super) fn follows_unwritten(session: &Session, receiver: &Receiver, record: 
 /// Moves the lag at an index of a session on, or lets it wait for a read.
 fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32, at: usize) {
     let (key, route) = (conns.key_at(slot), conns.env.context.route);
-    let session = conns.open_session(key);
-    let Lag { partition: number, next: from, .. } = session.outbound.lags[at];
-    let (partition, tail) = (Partition::new(number), delivery.tails.next(number));
-    let filters = session
-        .plain_subscriptions()
-        .map(|one| one.plain())
-        .filter(|filter| route.covers(filter).contains(partition));
-    let filters: Arc<[String]> = filters.map(str::to_owned).collect();
-    let is_shared = from < tail && filters.iter().all(|filter| route.covers(filter) == Cover::All);
+    let Lag { partition, next: from, .. } = conns.open_session(key).outbound.lags[at];
+    let request = read_request(conns, slot, LogPosition::new(partition, from));
+    let tail = delivery.tails.next(partition);
+    let is_shared = from < tail && request.filters.iter().all(|filter| route.covers(filter) == Cover::All);
     let plan = if is_shared {
-        delivery.shared_reads.plan(conns, key, (number, Arc::clone(&filters)), from)
+        delivery.shared_reads.plan(conns, key, (partition, Arc::clone(&request.filters)), from)
     } else {
         Plan::Read(0)
     };
@@ -151,16 +159,29 @@ fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32,
         Plan::Wait | Plan::Read(_) => (lag.reading, lag.requested_to) = (true, u64::MAX),
     }
     if let Plan::Read(tag) = plan {
-        let (worker, connection) = (conns.env.context.worker, Some(key));
-        conns.env.out.reads.push(ReadRequest {
-            worker,
-            connection,
-            tag,
-            partition,
-            from,
-            filters,
-            offsets: Vec::new(),
-        });
+        conns.env.out.reads.push(ReadRequest { tag, ..request });
+    }
+}
+
+/// The request for the next page of a session, without a tag.
+fn read_request(conns: &mut Connections, slot: u32, from: LogPosition) -> ReadRequest {
+    let (key, route, partition) =
+        (conns.key_at(slot), conns.env.context.route, Partition::new(from.partition));
+    let filters = conns
+        .open_session(key)
+        .plain_subscriptions()
+        .map(|one| one.plain())
+        .filter(|filter| route.covers(filter).contains(partition))
+        .map(str::to_owned)
+        .collect();
+    ReadRequest {
+        worker: conns.env.context.worker,
+        connection: Some(key),
+        tag: 0,
+        partition,
+        from: from.offset,
+        filters,
+        offsets: Vec::new(),
     }
 }
 

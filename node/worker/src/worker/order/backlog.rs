@@ -18,6 +18,7 @@ use super::live::{LiveOrder, Source};
 use super::loaded::{Condition, Loaded, index_of};
 use super::pages::Pages;
 use super::prefetch::{RECORD_BYTES, prefetch};
+use super::read_ahead::{Purpose, ReadAhead, ReadAheads};
 use super::reader::{BacklogReader, Merge, Stop};
 use super::reorder::{Key, Ticket};
 use super::unread::Unread;
@@ -29,8 +30,8 @@ use crate::worker::tail::{TailRead, Tails};
 const LOADED_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes of loaded records from which on a reader loads no more while the oldest of them waits for the hub.
-const READ_AHEAD_BYTES: usize = 256 << 10;
-/// Bytes of the pages of one reader, and of one page at least.
+const BLOCKED_BYTES_MAX: usize = 256 << 10;
+/// Bytes of the pages of one reader, and of one page at least. Read-ahead adds up to a half.
 const PAGES_BYTES: usize = 8 << 20;
 const PAGE_BYTES_MIN: usize = 16 << 10;
 
@@ -44,6 +45,7 @@ const NEAR: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Backlog {
     pages: Pages,
+    read_aheads: ReadAheads,
     loaded: Loaded,
     /// Time since which it waits for the log reader.
     reading_since: Option<u64>,
@@ -117,7 +119,7 @@ impl Backlog {
             (lag.next, lag.requested_to, lag.head, lag.loaded) = (next, next, Head::Unknown, 0);
             self.pages.set_ahead(lag.partition, ahead);
         }
-        self.pages.forget_entries();
+        self.forget_pages();
         self.qos0.retain(|(ticket, _)| self.loaded.reorder.get(*ticket).is_some());
         for ((key, record), (ticket, _)) in self.loaded.clear().into_iter().zip(&mut self.qos0) {
             *ticket = self.loaded.reorder.tickets().end;
@@ -141,6 +143,7 @@ impl Backlog {
     /// Frees the memory of the entries that the reader has not come to.
     pub(in crate::worker) fn forget_pages(&mut self) {
         self.pages.forget_entries();
+        self.read_aheads.cancel();
     }
 
     /// Keeps a QoS 0 record until the reader has passed the tails of this moment.
@@ -191,6 +194,15 @@ impl Backlog {
     ) -> Range<u64> {
         let (partition, share) =
             (answer.partition.get(), if is_sparing { 0 } else { PAGES_BYTES / lags.len().max(1) });
+        let bytes_max = share.max(PAGE_BYTES_MIN);
+        match self.read_aheads.finish(answer) {
+            Purpose::Awaited => {}
+            Purpose::NextPage(offsets) => {
+                self.pages.append(answer, offsets, bytes_max);
+                return 0..0;
+            }
+            Purpose::Cancelled => return 0..0,
+        }
         let Some(lag) = lags.iter_mut().find(|lag| lag.partition == partition) else { return 0..0 };
         (lag.reading, lag.head, self.reading_since) = (false, Head::Unknown, None);
         if lag.requested_to <= lag.next {
@@ -200,10 +212,18 @@ impl Backlog {
         lag.next = lag.next.max(answer.truncated);
         // Entries that this worker has not received yet come through its tail.
         let end = tails.next(partition).min(lag.requested_to);
-        let entries =
-            answer.entries.iter().filter(|entry| entry.end().get() > lag.next && entry.base.get() < end);
-        self.pages.insert(partition, entries, answer.through.min(end), share.max(PAGE_BYTES_MIN));
+        self.pages.insert(answer, lag.next..end, bytes_max);
         lost
+    }
+
+    /// Requests the pages behind those that run low.
+    pub(in crate::worker) fn read_ahead(
+        &mut self,
+        mut request: impl FnMut(LogPosition) -> Option<ReadAhead>,
+    ) {
+        for end in self.pages.take_low() {
+            self.read_aheads.start(end.partition, || request(end));
+        }
     }
 
     /// Gives a reader records for as long as it has room, and ends the lags that reach their tails.
@@ -230,7 +250,7 @@ impl Backlog {
                 pass_at = loaded + (4 * self.loaded.reorder.publishers()).max(PASS_RECORDS) as u64;
             }
             let Some(at) = oldest else { return self.finish(reader, merge) };
-            if self.loaded.bytes() > READ_AHEAD_BYTES && self.loaded.awaits_paths() {
+            if self.loaded.bytes() > BLOCKED_BYTES_MAX && self.loaded.awaits_paths() {
                 return Stop::Blocked;
             }
             if self.loaded.bytes() > LOADED_BYTES_MAX {
@@ -285,7 +305,9 @@ impl Backlog {
                     TailRead::Entry(entry) => return Some(Arc::clone(entry)),
                     TailRead::End => Head::End,
                     TailRead::Missing => {
-                        reader.request_read(at);
+                        if !self.read_aheads.wait(&mut reader.state().0[at]) {
+                            reader.request_read(at);
+                        }
                         continue;
                     }
                 }

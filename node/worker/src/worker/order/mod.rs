@@ -7,14 +7,19 @@ mod backlog;
 mod reader;
 mod loaded;
 mod pages;
+mod read_ahead;
 mod live;
 mod progress;
 mod reorder;
 mod prefetch;
 mod unread;
 
+#[cfg(test)]
+mod tests;
+
 pub(super) use backlog::Backlog;
 pub(super) use live::{Arrival, LiveOrder, Source};
+pub(super) use read_ahead::{ReadAhead, TAG_READ_AHEAD};
 pub(super) use reader::{BacklogReader, Merge, Stop};
 pub(super) use unread::Unread;
 

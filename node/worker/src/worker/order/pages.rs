@@ -5,6 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use holdfast_log::Entry;
+use holdfast_node_channel::ReadAnswer;
+
+use crate::worker::origin::LogPosition;
 
 /// By partition.
 #[derive(Debug, Default)]
@@ -15,11 +18,39 @@ pub(super) struct Pages {
 }
 
 /// The rest of an answer of the log reader.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Page {
     entries: VecDeque<Arc<Entry>>,
     /// No other entry below this offset is for the reader.
     through: u64,
+    bytes: usize,
+    /// Bytes below which the next page is due; 0: it was due before.
+    low_bytes: usize,
+}
+
+impl Page {
+    /// Adds the first entries that an answer has within some offsets, until they have `bytes_max`. Returns their bytes.
+    fn extend(&mut self, answer: &ReadAnswer, offsets: Range<u64>, bytes_max: usize) -> usize {
+        let is_within =
+            |entry: &&Arc<Entry>| entry.end().get() > offsets.start && entry.base.get() < offsets.end;
+        let mut bytes = 0;
+        self.through = answer.through.min(offsets.end);
+        for entry in answer.entries.iter().filter(is_within) {
+            if bytes >= bytes_max {
+                self.through = entry.base.get();
+                break;
+            }
+            bytes += bytes_of(entry);
+            self.entries.push_back(Arc::clone(entry));
+        }
+        (self.bytes, self.low_bytes) = (self.bytes + bytes, bytes / 2);
+        bytes
+    }
+
+    /// The offset at which the next page begins. The last entry may reach beyond what was searched.
+    fn end(&self) -> u64 {
+        self.entries.back().map_or(0, |last| last.end().get()).max(self.through)
+    }
 }
 
 fn bytes_of(entry: &Arc<Entry>) -> usize {
@@ -31,26 +62,30 @@ impl Pages {
         self.bytes
     }
 
-    /// Keeps the first of some entries, until they have `bytes_max`.
-    pub(super) fn insert<'a>(
-        &mut self,
-        partition: u16,
-        entries: impl Iterator<Item = &'a Arc<Entry>>,
-        through: u64,
-        bytes_max: usize,
-    ) {
-        let (mut page, mut bytes) = (Page { entries: VecDeque::new(), through }, 0);
-        for entry in entries {
-            if bytes >= bytes_max {
-                page.through = entry.base.get();
-                break;
-            }
-            bytes += bytes_of(entry);
-            page.entries.push_back(Arc::clone(entry));
+    /// Replaces the page of a partition by the first entries that an answer has within some offsets.
+    pub(super) fn insert(&mut self, answer: &ReadAnswer, offsets: Range<u64>, bytes_max: usize) {
+        let mut page = Page::default();
+        self.bytes += page.extend(answer, offsets, bytes_max);
+        self.bytes -= self.pages.insert(answer.partition.get(), page).map_or(0, |old| old.bytes);
+    }
+
+    /// Continues the page that ends where the offsets begin. An answer with a gap is dropped: the reader has to get the page
+    /// first, and then learns of the gap by its own read.
+    pub(super) fn append(&mut self, answer: &ReadAnswer, offsets: Range<u64>, bytes_max: usize) {
+        if let Some(page) = self.pages.get_mut(&answer.partition.get())
+            && page.end() == offsets.start
+            && answer.truncated <= offsets.start
+        {
+            self.bytes += page.extend(answer, offsets, bytes_max);
         }
-        self.bytes += bytes;
-        self.bytes -=
-            self.pages.insert(partition, page).map_or(0, |old| old.entries.iter().map(bytes_of).sum());
+    }
+
+    /// The ends of the pages of which the reader has passed a half, each once.
+    pub(super) fn take_low(&mut self) -> impl Iterator<Item = LogPosition> {
+        self.pages.iter_mut().filter(|(_, page)| page.bytes < page.low_bytes).map(|(partition, page)| {
+            page.low_bytes = 0;
+            LogPosition::new(*partition, page.end())
+        })
     }
 
     pub(super) fn forget_entries(&mut self) {
@@ -62,6 +97,7 @@ impl Pages {
         let page = self.pages.get_mut(&partition)?;
         while let Some(passed) = page.entries.pop_front_if(|entry| entry.end().get() <= *next) {
             self.bytes -= bytes_of(&passed);
+            page.bytes -= bytes_of(&passed);
         }
         let entry = page.entries.front().cloned();
         if entry.is_none() {

@@ -1,0 +1,78 @@
+//! Open reads of the pages that a reader will need next. A merge stands still while one partition has no page.
+//!
+//! Invariant: a partition has at most one, and one that a lag waits for stays until its answer has come.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use holdfast_node_channel::ReadAnswer;
+
+use crate::session::Lag;
+
+/// Marks the tag of a read-ahead.
+pub(in crate::worker) const TAG_READ_AHEAD: u64 = 1 << 62;
+
+/// A read that begins at the end of a page.
+#[derive(Debug)]
+pub(in crate::worker) struct ReadAhead {
+    pub(in crate::worker) tag: u64,
+    /// Ends at the tail of the time of the request, because later subscriptions start there or behind it.
+    pub(in crate::worker) offsets: Range<u64>,
+}
+
+/// What an answer of the log reader is for.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A lag waits for it.
+    Awaited,
+    /// It continues a page, within these offsets.
+    NextPage(Range<u64>),
+    /// Its read was cancelled.
+    Cancelled,
+}
+
+/// By partition.
+#[derive(Debug, Default)]
+pub(super) struct ReadAheads(BTreeMap<u16, OpenRead>);
+
+#[derive(Debug)]
+struct OpenRead {
+    read: ReadAhead,
+    is_awaited: bool,
+}
+
+impl ReadAheads {
+    /// Makes a request, unless one is open in the partition.
+    pub(super) fn start(&mut self, partition: u16, request: impl FnOnce() -> Option<ReadAhead>) {
+        if !self.0.contains_key(&partition)
+            && let Some(read) = request()
+        {
+            self.0.insert(partition, OpenRead { read, is_awaited: false });
+        }
+    }
+
+    /// Lets a lag wait for the read that begins at its offset. Returns false if there is none.
+    pub(super) fn wait(&mut self, lag: &mut Lag) -> bool {
+        let open = self.0.get_mut(&lag.partition).filter(|open| open.read.offsets.start == lag.next);
+        let Some(open) = open else { return false };
+        (open.is_awaited, lag.reading, lag.requested_to) = (true, true, open.read.offsets.end);
+        true
+    }
+
+    /// Cancels the reads that no lag waits for.
+    pub(super) fn cancel(&mut self) {
+        self.0.retain(|_, open| open.is_awaited);
+    }
+
+    /// Ends the read of an answer, which may also be that of a lag's own request.
+    pub(super) fn finish(&mut self, answer: &ReadAnswer) -> Purpose {
+        if answer.tag & TAG_READ_AHEAD == 0 {
+            return Purpose::Awaited;
+        }
+        match self.0.extract_if(.., |_, open| open.read.tag == answer.tag).next() {
+            Some((_, OpenRead { is_awaited: true, .. })) => Purpose::Awaited,
+            Some((_, OpenRead { read, .. })) => Purpose::NextPage(read.offsets),
+            None => Purpose::Cancelled,
+        }
+    }
+}
