@@ -13,7 +13,7 @@ use super::close::Close;
 use super::connections::Connections;
 
 /// The topic of a PUBLISH; `None`: the one that it names.
-#[inline]
+#[inline(always)]
 pub(super) fn resolve_topic(
     conns: &mut Connections,
     key: ConnectionKey,

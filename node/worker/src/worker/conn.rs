@@ -395,7 +395,7 @@ impl Conn {
     }
 
     /// Whether reading is paused: an answer must be sent first, or be read by the client.
-    #[inline]
+    #[inline(always)]
     pub fn reads_paused(&self) -> bool {
         let waits = match &self.phase {
             Phase::Authenticating(pending) => {

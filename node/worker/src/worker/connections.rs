@@ -120,7 +120,14 @@ impl Connections {
     /// The connection with this key, if it still exists.
     #[inline]
     pub(super) fn get(&mut self, key: ConnectionKey) -> Option<&mut Conn> {
-        self.slots.get_mut(key.slot as usize).filter(|conn| conn.generation == key.generation)
+        self.get_with_env(key).map(|(conn, _)| conn)
+    }
+
+    /// As [`Connections::get`], with the environment.
+    #[inline]
+    pub(super) fn get_with_env(&mut self, key: ConnectionKey) -> Option<(&mut Conn, &mut Environment)> {
+        let conn = self.slots.get_mut(key.slot as usize).filter(|conn| conn.generation == key.generation)?;
+        Some((conn, &mut self.env))
     }
 
     /// Users and rules for the listener of a connection. `None`: none are configured.

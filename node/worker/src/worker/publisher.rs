@@ -12,10 +12,10 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
-use smallvec::SmallVec;
 
 use super::client_topics::resolve_topic;
 use super::close::Close;
+use super::conn::Phase;
 use super::connections::Connections;
 use super::environment::Environment;
 use super::numbering::Numbering;
@@ -23,7 +23,7 @@ use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
 use super::publish_checks::{check_limits, report_forbidden};
 use super::qos0::Qos0Path;
 use super::{client_events, refusals, retained_limits};
-use crate::session::{Ack, DeferredPublish, ReadyAck};
+use crate::session::{Ack, DeferredPublish};
 use crate::session::{Inbound, UsedPath};
 
 /// Publishes that are not acknowledged.
@@ -199,7 +199,7 @@ impl Publisher {
     }
 
     /// Sends the record of a PUBLISH on its way to the log.
-    #[inline]
+    #[inline(always)]
     fn store(
         &mut self,
         conns: &mut Connections,
@@ -270,6 +270,7 @@ impl Publisher {
     }
 
     /// Puts a record into the batch of its partition, or defers it behind earlier publishes.
+    #[inline(always)]
     pub(super) fn publish_logged(
         &mut self,
         conns: &mut Connections,
@@ -317,7 +318,7 @@ impl Publisher {
         self.add_record(partition, deferred.flags, waiter, |batch| record.encode(batch));
     }
 
-    #[inline]
+    #[inline(always)]
     fn number_logged(&mut self, inbound: &mut Inbound, partition: Partition) -> Order {
         let (order, paths) = self.numbering.next(inbound, UsedPath::Log(partition.get()));
         self.depend_on(partition, paths);
@@ -341,6 +342,7 @@ impl Publisher {
         partition.inspect(|partition| self.batches[partition.index()].waiting.push(key)).is_some()
     }
 
+    #[inline(always)]
     pub(super) fn add_record(
         &mut self,
         partition: Partition,
@@ -453,23 +455,27 @@ impl Publisher {
 
     /// Sends the acknowledgements that wait for no earlier one.
     fn acknowledge(&mut self, conns: &mut Connections, key: ConnectionKey) -> Result<(), Close> {
-        let second = conns.env.second();
-        let Some(session) = conns.session(key) else { return Ok(()) };
-        session.inbound.paths.settled(second);
-        let version = session.version;
-        let mut refused_before_v5 = false;
-        let mut acks: SmallVec<[ReadyAck; 32]> = SmallVec::new();
+        let Some((conn, env)) = conns.get_with_env(key) else { return Ok(()) };
+        let Phase::Open(session) = &mut conn.phase else { return Ok(()) };
+        session.inbound.paths.settled(env.second());
+        let (version, out) = (session.version, &mut conn.output);
+        let (before, mut refused_before_v5) = (out.len(), false);
         while let Some(ready) = session.inbound.next_ack() {
-            refused_before_v5 |= ready.reason.is_error() && version < Version::V5;
-            acks.push(ready);
+            if ready.reason.is_error() && version < Version::V5 {
+                refused_before_v5 = true;
+                continue;
+            }
+            let kind = if ready.ack == Ack::PubRec { AckKind::PubRec } else { AckKind::PubAck };
+            let packet_id = PacketId::new(ready.packet_id).expect("QoS 1 and 2 have one");
+            let start = out.len();
+            encode_ack(out, version, kind, packet_id, ready.reason);
+            env.counters.packet_out(out[start], out.len() - start);
         }
         if session.inbound.committing.is_none() && !session.inbound.deferred.is_empty() {
             self.deferring.push(key);
         }
-        for ready in acks.iter().filter(|ready| !ready.reason.is_error() || version == Version::V5) {
-            let kind = if ready.ack == Ack::PubRec { AckKind::PubRec } else { AckKind::PubAck };
-            let packet_id = PacketId::new(ready.packet_id).expect("QoS 1 and 2 have one");
-            conns.write(key, |out| encode_ack(out, version, kind, packet_id, ready.reason));
+        if out.len() > before {
+            conns.mark_output(key.slot);
         }
         if refused_before_v5 {
             let reason = "its message was refused, and MQTT 3 cannot be told so (storage.bytes_max, storage.reserve_bytes, memory_max, \
