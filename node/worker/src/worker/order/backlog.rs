@@ -31,7 +31,7 @@ const LOADED_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes of loaded records from which on a reader loads no more while the oldest of them waits for the hub.
 const BLOCKED_BYTES_MAX: usize = 256 << 10;
-/// Bytes of the pages of one reader, and of one page at least. Read-ahead adds up to a half.
+/// Bytes of the pages of one reader, and of one page at least. Read-ahead adds up to a half, or one entry for each page.
 const PAGES_BYTES: usize = 8 << 20;
 const PAGE_BYTES_MIN: usize = 16 << 10;
 

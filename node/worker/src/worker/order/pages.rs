@@ -24,8 +24,8 @@ struct Page {
     /// No other entry below this offset is for the reader.
     through: u64,
     bytes: usize,
-    /// Bytes below which the next page is due; 0: it was due before.
-    low_bytes: usize,
+    /// Bytes below which the next page is due; `None`: it was due before, or the last answer was empty.
+    low_bytes: Option<usize>,
 }
 
 impl Page {
@@ -43,7 +43,7 @@ impl Page {
             bytes += bytes_of(entry);
             self.entries.push_back(Arc::clone(entry));
         }
-        (self.bytes, self.low_bytes) = (self.bytes + bytes, bytes / 2);
+        (self.bytes, self.low_bytes) = (self.bytes + bytes, (bytes > 0).then_some(bytes / 2));
         bytes
     }
 
@@ -80,11 +80,11 @@ impl Pages {
         }
     }
 
-    /// The ends of the pages of which the reader has passed a half, each once.
+    /// The ends of the pages in which the reader has passed the middle or come to the last entry, each once.
     pub(super) fn take_low(&mut self) -> impl Iterator<Item = LogPosition> {
-        self.pages.iter_mut().filter(|(_, page)| page.bytes < page.low_bytes).map(|(partition, page)| {
-            page.low_bytes = 0;
-            LogPosition::new(*partition, page.end())
+        self.pages.iter_mut().filter_map(|(partition, page)| {
+            page.low_bytes.take_if(|low| page.bytes < *low || page.entries.len() == 1)?;
+            Some(LogPosition::new(*partition, page.end()))
         })
     }
 
