@@ -22,6 +22,8 @@ SETTINGS = """
 partitions = 8
 session_groups = 1
 workers = 2
+# At full size one client reconnects more often than the default allows.
+limits.connects.client_id = "1000/10s"
 mqtt.shared_strategy = "hash_topic"
 mqtt.shared_strategies = ["workers=sticky", "clients=hash_clientid"]
 """
