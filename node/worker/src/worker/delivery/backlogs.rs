@@ -255,7 +255,7 @@ pub(super) fn read_lags(conns: &mut Connections, delivery: &mut Delivery, slot: 
         let (before, stop) = (reader.budget, own.backlog.read(reader, merge));
         own.full_since =
             (stop == Stop::Full).then(|| own.full_since.filter(|_| reader.budget == before).unwrap_or(now));
-        // Only now: a session that finds few messages passes a page at once, and may share its next read.
+        // Only a full session reads ahead. One that finds few messages passes a page at once, and may share its next read.
         if stop == Stop::Full && has_memory {
             own.backlog.read_ahead(|from| reader.read_ahead(from));
         }

@@ -140,7 +140,7 @@ impl Backlog {
         follows && !self.is_overtaken
     }
 
-    /// Frees the memory of the entries that the reader has not come to.
+    /// Frees the memory of the entries that the reader has not come to, and cancels the read-aheads that no lag waits for.
     pub(in crate::worker) fn forget_pages(&mut self) {
         self.pages.forget_entries();
         self.read_aheads.cancel();

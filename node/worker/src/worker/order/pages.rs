@@ -17,14 +17,14 @@ pub(super) struct Pages {
     bytes: usize,
 }
 
-/// The rest of an answer of the log reader.
+/// The rest of an answer of the log reader, and of the read-aheads that continue it.
 #[derive(Debug, Default)]
 struct Page {
     entries: VecDeque<Arc<Entry>>,
     /// No other entry below this offset is for the reader.
     through: u64,
     bytes: usize,
-    /// Bytes below which the next page is due; `None`: it was due before, or the last answer was empty.
+    /// Low watermark: below it the reader reads ahead. `None`: [`Pages::take_low`] has returned the page, or the last answer was empty.
     low_bytes: Option<usize>,
 }
 

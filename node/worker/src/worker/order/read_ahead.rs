@@ -64,7 +64,7 @@ impl ReadAheads {
         self.0.retain(|_, open| open.is_awaited);
     }
 
-    /// Ends the read of an answer, which may also be that of a lag's own request.
+    /// Removes the read-ahead that an answer belongs to. The answer to any other read is always awaited.
     pub(super) fn finish(&mut self, answer: &ReadAnswer) -> Purpose {
         if answer.tag & TAG_READ_AHEAD == 0 {
             return Purpose::Awaited;
