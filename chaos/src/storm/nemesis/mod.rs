@@ -11,9 +11,11 @@ mod loss;
 mod one_way;
 mod partition;
 mod pause;
+mod pause_all;
 mod rolling_restart;
 mod slow_link;
 mod stampede;
+mod two_down;
 
 use std::io;
 use std::time::Duration;
@@ -38,7 +40,7 @@ pub(super) struct Nemesis {
 }
 
 /// All kinds of faults.
-pub(super) const ALL: [Nemesis; 14] = [
+pub(super) const ALL: [Nemesis; 16] = [
     Nemesis {
         name: "kill",
         description: "a node is killed with SIGKILL and restarted",
@@ -123,6 +125,18 @@ pub(super) const ALL: [Nemesis; 14] = [
         unavailable: |_| None,
         inject: stampede::inject,
     },
+    Nemesis {
+        name: "pause-all",
+        description: "all nodes are frozen together and resumed",
+        unavailable: needs_pause,
+        inject: pause_all::inject,
+    },
+    Nemesis {
+        name: "two-down",
+        description: "two nodes of at least five are killed together and restarted",
+        unavailable: needs_five_nodes,
+        inject: two_down::inject,
+    },
 ];
 
 /// The fault with this name.
@@ -138,6 +152,10 @@ fn needs_restart(cluster: &Cluster) -> Option<String> {
 fn needs_pause(cluster: &Cluster) -> Option<String> {
     let can_all = cluster.nodes().iter().all(|node| node.can_pause());
     (!can_all).then(|| "requires --hook-pause and --hook-resume".to_owned())
+}
+
+fn needs_five_nodes(cluster: &Cluster) -> Option<String> {
+    if cluster.founders() < 5 { Some("requires five nodes".to_owned()) } else { needs_restart(cluster) }
 }
 
 fn needs_leaders(cluster: &Cluster) -> Option<String> {
