@@ -97,7 +97,7 @@ release-test *args:
     @scripts/tools.sh containers
     {{env}} scripts/release-test.sh {{args}}
 
-# Upgrade three and five nodes of an earlier commit or tag to this one under load, one after the other
+# Upgrade three and five nodes of earlier commits or tags to this one under load (default: 80d465c and ca304a1e)
 upgrade-test *commit: rocksdb
     @scripts/tools.sh test
     {{env}} scripts/upgrade-test.sh {{commit}}

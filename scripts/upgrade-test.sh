@@ -2,12 +2,16 @@
 # Tries a rolling upgrade under load: three and five nodes of an earlier commit become nodes of this one, and one goes back in
 # between. Run it through scripts/env.sh.
 #
-#   scripts/upgrade-test.sh [COMMIT]    a commit or tag (default: the last release)
+#   scripts/upgrade-test.sh [COMMIT...]    commits or tags (default: the releases that upgrade node by node)
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 (cd "$root" && cargo build --workspace --bins --examples)
-HOLDFAST_OLD=$("$root/scripts/build-commit.sh" "${1:-80d465c}")
-export HOLDFAST_OLD HOLDFAST_NEW="$CARGO_TARGET_DIR/debug/holdfast"
+[ $# -gt 0 ] || set -- 80d465c ca304a1e
+export HOLDFAST_NEW="$CARGO_TARGET_DIR/debug/holdfast"
 export PYTHONPATH="$root/.tools/python:$root/node/tests/clients" PYTHONDONTWRITEBYTECODE=1
 cd "$root/packaging/upgrade"
-python3 -m pytest -p no:cacheprovider -q -s .
+for commit in "$@"; do
+    echo "upgrade from $commit"
+    old=$("$root/scripts/build-commit.sh" "$commit")
+    HOLDFAST_OLD=$old python3 -m pytest -p no:cacheprovider -q -s .
+done

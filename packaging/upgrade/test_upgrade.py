@@ -151,6 +151,8 @@ def test_kafka_views_and_rights_wait_for_the_last_old_node(tmp_path):
     try:
         cluster.start()
         *others, last = cluster.nodes
+        if max(node["feature_level"] for node in last.get("/api/v1/cluster")[2]["nodes"]) >= 12:
+            pytest.skip("the old version has views")
         for node in others:
             restart(node, NEW)
             for path, body in changes.items():

@@ -1,10 +1,14 @@
 """What a release has stored opens whole. The archives in node/tests/released_data were written by this file:
 
     HOLDFAST_BIN=$(scripts/env.sh scripts/build-commit.sh COMMIT) PYTHONPATH=.tools/python python3 FILE COMMIT
+
+RocksDB stores the host name, so run that under `unshare --uts`, after `hostname localhost`.
 """
 
+import os
 import pathlib
 import shutil
+import struct
 import subprocess
 import sys
 import tarfile
@@ -13,14 +17,16 @@ import time
 
 import pytest
 import raw as mqtt
+import released_levels
 from access_api import EVERYTHING, add_user, enter, findings, store
 from broker import Broker, binary, call, until
+from stalls import Disk
 
 from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 ARCHIVES = pathlib.Path(__file__).parents[1] / "released_data"
-CONFIG = "partitions = 4\nsession_groups = 2\nallow_anonymous = true\n"
+CONFIG = "partitions = 4\nsession_groups = 2\nallow_anonymous = true\n" + released_levels.SESSIONS_STAY
 FOR_EVER, NO_LOCAL, CONTENT_TYPE = b"\x11\xff\xff\xff\xff", 4, b"\x03\0\x04kelp"
 # The first part is in the flushed state, and the second only in the log of a node that was killed.
 PARTS = ("flushed", "logged")
@@ -96,8 +102,22 @@ def check(node, part):
     assert (message.payload, message.retain, message.properties) == (bytes(5000), True, [(3, b"kelp")])
 
 
-def unpack(commit, directory):
-    subprocess.run(["tar", "-xzf", ARCHIVES / f"{commit}.tar.gz", "-C", directory], check=True)
+@pytest.fixture
+def unpack(monkeypatch, tmp_path):
+    disk = Disk(tmp_path)
+    disk.environment["LD_PRELOAD"] += " " + os.environ.get("LD_PRELOAD", "")
+
+    def run(commit, directory):
+        subprocess.run(["tar", "-xzf", ARCHIVES / f"{commit}.tar.gz", "-C", directory], check=True)
+        if commit in ("4ffbf04", "80d465c"):
+            # Their sessions expire after seven days, so the clocks of the nodes show an hour after the archive was written.
+            written = (directory / "single/data/IDENTITY").stat().st_mtime
+            with disk.faults.open("r+b") as file:
+                file.write(struct.pack("q", int((written + 3600 - time.time()) * 1e9)))
+            for name, value in disk.environment.items():
+                monkeypatch.setenv(name, value)
+
+    return run
 
 
 def contents(directory):
@@ -114,13 +134,24 @@ def check_single_node(directory):
             node.kill()
 
 
-@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c"])
-def test_the_directory_of_a_release_opens_whole(tmp_path, commit):
+@pytest.mark.parametrize("commit", ["4ffbf04", "80d465c", "ca304a1e"])
+def test_the_directory_of_a_release_opens_whole(tmp_path, unpack, commit):
     unpack(commit, tmp_path)
     check_single_node(tmp_path / "single")
 
 
-def test_a_stored_deny_with_an_unknown_placeholder_denies_and_is_named(tmp_path):
+def test_the_stored_forms_of_the_feature_levels_6_to_12_keep_their_meaning(tmp_path, unpack):
+    unpack("ca304a1e", tmp_path)
+    node = released_levels.node_in(tmp_path / "levels")
+    for part in PARTS:
+        node.start()
+        try:
+            released_levels.check(node, part)
+        finally:
+            node.kill()
+
+
+def test_a_stored_deny_with_an_unknown_placeholder_denies_and_is_named(tmp_path, unpack):
     unpack("80d465c", tmp_path)
     node = Broker(tmp_path / "single")
     node.start()
@@ -132,7 +163,7 @@ def test_a_stored_deny_with_an_unknown_placeholder_denies_and_is_named(tmp_path)
         node.stop()
 
 
-def test_a_kill_at_any_step_of_the_conversion_loses_nothing_and_changes_no_old_file(tmp_path):
+def test_a_kill_at_any_step_of_the_conversion_loses_nothing_and_changes_no_old_file(tmp_path, unpack):
     # It kills the program before the rename with the number $KILL_AT, also one of RocksDB.
     source = """#include <fcntl.h>\n#include <signal.h>\n#include <stdio.h>\n#include <stdlib.h>
         int rename(const char *from, const char *to) {
@@ -146,7 +177,7 @@ def test_a_kill_at_any_step_of_the_conversion_loses_nothing_and_changes_no_old_f
         step += 1
         unpack("4ffbf04", tmp_path)
         before = contents(data)
-        killer = {"LD_PRELOAD": tmp_path / "kill.so", "KILL_AT": str(step)}
+        killer = os.environ | {"LD_PRELOAD": f"{tmp_path}/kill.so {os.environ['LD_PRELOAD']}", "KILL_AT": str(step)}
         code = subprocess.run([binary(), "convert", "--data-dir", data], env=killer).returncode
         check_single_node(data.parent)
         assert contents(data / "layout-1") == before, step
@@ -154,7 +185,7 @@ def test_a_kill_at_any_step_of_the_conversion_loses_nothing_and_changes_no_old_f
     assert code == 0 and step > 10
 
 
-def test_a_cluster_of_layout_1_is_converted_from_a_majority_and_the_other_nodes_join(tmp_path):
+def test_a_cluster_of_layout_1_is_converted_from_a_majority_and_the_other_nodes_join(tmp_path, unpack):
     unpack("4ffbf04", tmp_path)
     cluster = Cluster(tmp_path)
     # The first node was stopped before the second part.
@@ -197,6 +228,14 @@ def write_archive(commit, directory):
         held += fill(cluster.nodes, PARTS[1])
         for node in cluster.nodes:
             node.kill()
+    if commit not in ("4ffbf04", "80d465c"):
+        node = released_levels.node_in(directory / "levels")
+        for part, end in zip(PARTS, (node.stop, node.kill), strict=True):
+            node.start()
+            try:
+                held += released_levels.fill(node, part)
+            finally:
+                end()
     with tarfile.open(ARCHIVES / f"{commit}.tar.gz", "w:gz") as archive:
         for path in sorted(directory.glob("*/data/**/*")):
             if path.is_file() and not path.name.startswith(("LOG", "OPTIONS", "operator.key")):
