@@ -12,6 +12,8 @@ mod start_counter;
 mod identity;
 #[doc(hidden)]
 pub mod files;
+#[doc(hidden)]
+pub mod time;
 
 pub use deprecated::*;
 pub use identity::{ClusterRecord, FORMAT, Identity, IdentityError, Member};

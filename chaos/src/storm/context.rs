@@ -23,6 +23,8 @@ pub(super) struct StormContext<'a> {
     pub(super) addresses: NodeAddresses,
     /// Time that a node has to serve after its start.
     pub(super) recovery_timeout: Duration,
+    /// Whether the present round has only one kind of fault.
+    pub(super) is_single_fault: AtomicBool,
     fault_log: Mutex<FaultLog>,
     aborted: AtomicBool,
     kills: AtomicU32,
@@ -70,6 +72,7 @@ impl<'a> StormContext<'a> {
             addresses: NodeAddresses::new(addresses),
             recovery_timeout,
             fault_log: Mutex::default(),
+            is_single_fault: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
             kills: AtomicU32::new(0),
         }

@@ -218,6 +218,7 @@ impl StormRun<'_> {
     fn inject(&mut self, round: &Round) -> io::Result<()> {
         let (context, duration) = (self.context, round.duration);
         let mut seed = round.seed.clone();
+        context.is_single_fault.store(round.nemeses.len() == 1, Ordering::Relaxed);
         thread::scope(|scope| {
             let injections: Vec<_> = round
                 .nemeses

@@ -22,6 +22,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCer
 use super::cert::{node_of_dns_name, node_of_uri};
 use super::hello::AllowedNodes;
 use crate::files::pem;
+use crate::time::TlsDate;
 
 /// Source of the link's certificates.
 #[derive(Clone, Debug)]
@@ -182,14 +183,14 @@ fn credentials(
     key: PrivateKeyDer<'static>,
     (of_server, of_client): Verifiers,
 ) -> Result<Credentials, TlsError> {
-    let mut client = rustls::ClientConfig::builder_with_provider(provider())
+    let mut client = rustls::ClientConfig::builder_with_details(provider(), Arc::new(TlsDate))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(of_server)
         .with_client_auth_cert(chain.clone(), key.clone_key())?;
     client.alpn_protocols = vec![ALPN.to_vec()];
     client.resumption = Resumption::disabled();
-    let mut server = rustls::ServerConfig::builder_with_provider(provider())
+    let mut server = rustls::ServerConfig::builder_with_details(provider(), Arc::new(TlsDate))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(of_client)
         .with_single_cert(chain, key)?;

@@ -2,8 +2,10 @@
 //!
 //! Hub, workers and state machines take the time as an argument, so that the same code runs on virtual time.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use holdfast_cluster::time::{BUILD_DATE, ClusterTime, DAY_MS};
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcDateTime};
 
@@ -13,12 +15,27 @@ pub trait Clock: Send + Sync {
     fn monotonic(&self) -> Duration;
     /// Milliseconds since 1970. Can jump in both directions.
     fn wall(&self) -> u64;
+    /// The earliest wall time of a clock that is set.
+    #[doc(hidden)]
+    fn set_from(&self) -> u64 {
+        0
+    }
+    /// Takes the time of the cluster from the hub. The machine's clock shares it with the whole process.
+    #[doc(hidden)]
+    fn share(&self, _time: &Arc<ClusterTime>) {}
 }
 
 /// Text for the difference between two clocks, such as `1h 02m 03s`.
 pub fn apart(ms: u64) -> String {
     let seconds = ms / 1_000;
     format!("{}h {:02}m {:02}s", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+}
+
+/// Text for a jump of a clock, such as `jumped 1h 02m 03s back`.
+pub fn jump_text(ahead_ms: i64) -> String {
+    let rounded = ahead_ms.unsigned_abs() + 500;
+    let size = if rounded < 3 * DAY_MS { apart(rounded) } else { format!("{} days", rounded / DAY_MS) };
+    format!("jumped {size} {}", if ahead_ms < 0 { "back" } else { "ahead" })
 }
 
 /// Parses a time as in RFC 3339. Unit: ms since 1970.
@@ -69,5 +86,13 @@ impl Clock for SystemClock {
     fn wall(&self) -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX).saturating_add_signed(self.off)
+    }
+
+    fn set_from(&self) -> u64 {
+        BUILD_DATE
+    }
+
+    fn share(&self, time: &Arc<ClusterTime>) {
+        Arc::clone(time).install(self.start);
     }
 }

@@ -15,3 +15,4 @@ pub mod metrics;
 pub mod topic;
 
 pub use holdfast_cluster::files::{pem, text};
+pub use holdfast_cluster::time as cluster_time;

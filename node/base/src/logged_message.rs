@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use holdfast_cluster::time::stamp_of;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::parse_rfc_3339;
@@ -50,13 +51,13 @@ impl HistoryPosition {
     }
 }
 
-/// Parses a time before now such as `-1h`, or a time as in RFC 3339. Unit: ms since 1970.
+/// Parses a time before now such as `-1h`, or a time as in RFC 3339. `now` and the result are group time, ms since 1970.
 pub fn parse_time(text: &str, now: u64) -> Option<u64> {
     if let Some(ago) = text.strip_prefix('-') {
         let ago = u64::try_from(duration(ago)?.as_millis()).ok()?;
         return Some(now.saturating_sub(ago));
     }
-    parse_rfc_3339(text)
+    parse_rfc_3339(text).map(stamp_of)
 }
 
 impl fmt::Display for HistoryPosition {

@@ -10,6 +10,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use holdfast_log::GroupId;
 use holdfast_node_access::logins::Logins;
 use holdfast_node_access::{Policy, Secrets};
+use holdfast_node_base::cluster_time::ClusterTime;
 use holdfast_node_base::limits::SharedLimits;
 use holdfast_node_base::metrics::NodeTotals;
 use holdfast_node_base::routing::{META, Partition, Routing};
@@ -104,6 +105,9 @@ pub struct SharedState {
     /// The lease, and the progress of the hub.
     #[doc(hidden)]
     pub liveness: Liveness,
+    /// Group time and the date.
+    #[doc(hidden)]
+    pub time: Arc<ClusterTime>,
     /// Whether new state is refused.
     #[doc(hidden)]
     pub memory: MemoryPressure,
@@ -162,6 +166,7 @@ impl SharedState {
             limits: SharedLimits::default(),
             demand: SharedDemand::default(),
             liveness: Liveness::default(),
+            time: Arc::default(),
             memory: MemoryPressure::default(),
             retained_usages: RetainedUsages::default(),
             allows_level_7: AtomicBool::new(false),

@@ -24,7 +24,7 @@ use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::queries::subscription_changes;
 use crate::serving::Serving;
 use crate::sessions::takeover_driver as takeover;
-use crate::{Hub, access, credentials};
+use crate::{Hub, access, clock_jumps, credentials};
 
 impl Hub {
     /// Applies a committed entry and informs those who wait for it.
@@ -34,6 +34,9 @@ impl Hub {
         self.clock.applied(entry.stamp.get());
         let (applied, changes) = self.groups.machines.apply(committed)?;
         self.groups.engine.persist(group, index, changes)?;
+        if group == META {
+            clock_jumps::follow_meta(&mut self.clock, &self.groups, entry.term);
+        }
         let now = self.clock.now();
         self.peers.results.applied(group, entry.proposer);
         let (tag, settled_after) = match self.serving.as_mut().filter(|_| self.groups.is_local(group)) {
@@ -75,6 +78,11 @@ impl Hub {
                     self.access_changed(group, outcome, reply);
                 }
             }
+            Applied::Meta(MetaOutcome::DateOffsets { ahead_ms: Some(ahead_ms) }) => {
+                clock_jumps::log(ahead_ms);
+                // A block that seemed to be over may apply again, also to clients that have connected meanwhile.
+                self.access.load(self.groups.meta(), &mut self.workers);
+            }
             Applied::Meta(outcome) => self.meta_applied(outcome, tag),
             Applied::BootClosed(node, boot) => {
                 self.boot_closed(group, node, boot);
@@ -96,6 +104,7 @@ impl Hub {
             self.groups.load_snapshot(group)?;
             self.feeds.group_changed(group);
             if group == META {
+                self.clock.load_offsets(self.groups.meta().date_offsets(), false);
                 self.lease.cluster.load(self.groups.meta(), self.clock.monotonic());
                 self.access.load(self.groups.meta(), &mut self.workers);
                 self.update_peers();
@@ -271,7 +280,7 @@ impl Hub {
             // After the founding this node can request its boot epoch.
             MetaOutcome::Done => self.lease.request_again(),
             // The caller handles it.
-            MetaOutcome::Access(_) | MetaOutcome::Placement => {}
+            MetaOutcome::Access(_) | MetaOutcome::Placement | MetaOutcome::DateOffsets { .. } => {}
             MetaOutcome::MemberChanged(node) => self.member_changed(node),
             MetaOutcome::LastServingMember(node) => answer = Err(last_serving_member_refusal(node)),
             MetaOutcome::NoBoot { node, nonce, state } => {
@@ -404,6 +413,7 @@ impl Hub {
             tracing::debug!(%group, term = %role.term, "this node leads a group");
             self.peers.traffic.election_won(group_kind(group));
             if group == META {
+                self.clock.load_offsets(self.groups.meta().date_offsets(), false);
                 self.lease.cluster.restart(now);
             }
             self.start_leader_duties(group);

@@ -10,6 +10,7 @@
 mod open;
 mod requests;
 mod committed;
+mod clock_jumps;
 mod replication;
 mod query_kinds;
 mod queries;
@@ -226,7 +227,7 @@ impl Hub {
     /// As [`Hub::run`].
     pub fn turn(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
         let start = self.clock.monotonic();
-        self.clock.update(self.groups.node, self.groups.meta().count());
+        clock_jumps::follow_clocks(&mut self.clock, &self.groups, self.serving.as_mut());
         self.receive_from_peers()?;
         // After a pause of the process, no request may be answered under the old lease.
         self.check_lease();

@@ -181,6 +181,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
     // Group time continues from the last stamp in the log, whatever the clock says now.
     let last = groups.statuses().map(|status| status.stamp.get()).max().unwrap_or(0);
     let now = config.clock.monotonic();
+    let clock = HubClock::new(config.clock, Arc::clone(&shared.time), last, groups.meta().date_offsets());
     let mut lease = BootLease::new(config.lease, single_node, config.seed);
     lease.cluster.load(groups.meta(), now);
     let subscribe_time_max = subscribe_time_max(single_node, config.lease);
@@ -198,7 +199,7 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         groups,
         peers: Peers::new(node, config.seed, config.net, single_node, config.answer_non_member),
         workers: WorkerQueues::new(config.inbox, config.workers),
-        clock: HubClock::new(config.clock, last),
+        clock,
         lease,
         serving: None,
         nodes: ClusterNodes::new(local, config.members, PlacementPlanner::new(config.placement)),

@@ -414,7 +414,7 @@ impl Hub {
     fn receive_status(&mut self, from: NodeId, mut status: NodeStatus) {
         leadership::receive_announcement(self, from, &std::mem::take(&mut status.leads));
         let now = self.clock.now();
-        self.clock.receive_clock(from, status.wall);
+        self.clock.receive_clock(from, status.wall, status.group_time);
         self.groups.receive_reports(std::mem::take(&mut status.groups));
         if let Some(report) = status.report.take() {
             self.sys_topics.receive(from, report, now);
@@ -433,6 +433,7 @@ impl Hub {
         let (now, boot) = (self.clock.now(), self.boot());
         let status = NodeStatus {
             wall: self.clock.wall(),
+            group_time: self.clock.settled_time(),
             leads: self.groups.leaders.announcement(),
             full: self.maintenance.space.is_full(),
             slow: self.maintenance.syncs.is_slow(),

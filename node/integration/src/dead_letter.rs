@@ -4,6 +4,7 @@
 //! message and failure. They are always the last ones, so a publisher cannot forge them.
 
 use holdfast_codec::{Property, Qos, RawProperties};
+use holdfast_node_base::cluster_time::{date_of, stamp_of};
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::{ExtensionFields, Record};
 use holdfast_node_base::routing::{Partition, Routing};
@@ -41,7 +42,7 @@ impl DeadLetter {
             MessageId { partition: message.partition.get(), offset: message.offset }.text(cluster),
             record.qos.get().to_string(),
             record.retain.to_string(),
-            message.stamp.to_string(),
+            date_of(message.stamp).to_string(),
             failure.reason.chars().filter(|one| !one.is_control()).take(ERROR_MAX).collect(),
             failure.status.map(|status| status.to_string()).unwrap_or_default(),
             attempts.to_string(),
@@ -92,7 +93,7 @@ pub fn original(record: &Record<'_>) -> Option<LoggedMessage> {
     let all = RawProperties::new(record.properties);
     let all: Vec<Property<'_>> = all.iter().collect();
     let (own, added) = all.split_last_chunk::<{ PROPERTIES.len() }>()?;
-    let [topic, id, qos, retain, stamp, ..] = added.each_ref().map(|property| match property {
+    let [topic, id, qos, retain, date, ..] = added.each_ref().map(|property| match property {
         Property::UserProperty(_, value) => *value,
         _ => "",
     });
@@ -102,7 +103,7 @@ pub fn original(record: &Record<'_>) -> Option<LoggedMessage> {
     let (mut properties, mut bytes) = (Vec::new(), Vec::new());
     own.iter().for_each(|property| property.encode(&mut properties));
     Record { topic, qos, retain, properties: &properties, ..*record }.encode(&mut bytes);
-    Some(LoggedMessage { partition, offset, stamp: stamp.parse().ok()?, record: bytes.into() })
+    Some(LoggedMessage { partition, offset, stamp: stamp_of(date.parse().ok()?), record: bytes.into() })
 }
 
 /// Whether a dead letter, or its retry, is of the integration that was created at these offsets.

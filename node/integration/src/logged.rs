@@ -1,6 +1,7 @@
 //! Messages of the log as integrations see them.
 
 use holdfast_codec::Qos;
+use holdfast_node_base::cluster_time::date_of;
 use holdfast_node_base::events::EventKind;
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::Record;
@@ -23,7 +24,7 @@ pub fn for_target(message: &LoggedMessage) -> Message<'_> {
     let Record { topic, payload, properties, qos, retain, extension, .. } = message.record();
     Message {
         id: MessageId { partition: message.partition.get(), offset: message.offset },
-        timestamp: message.stamp,
+        timestamp: date_of(message.stamp),
         topic,
         payload,
         properties,

@@ -92,6 +92,11 @@ impl Context {
         self.timers.now() + self.config.clock_offset.load(Ordering::Relaxed)
     }
 
+    /// The date by which tokens, certificates and blocks are judged. Unit: ms since 1970.
+    pub(crate) fn date(&self) -> u64 {
+        self.config.log.shared.time.date_at(self.timers.now()).unwrap_or_else(|| self.group_time())
+    }
+
     /// Whether the node still serves under a boot epoch, by the clock of this thread.
     pub(crate) fn serves(&self, boot: u64) -> bool {
         boot != 0

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use holdfast_node_base::clock::Clock;
+use holdfast_node_base::cluster_time::{date_of, group_time, stamp_of};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::history::{
@@ -132,14 +133,15 @@ impl HistoryReader {
     async fn density(&self, step: Option<u64>) -> Result<HistoryDensity, HistoryError> {
         let logs = self.ask_all(&FindOldest).await?;
         let complete_since = logs.iter().filter_map(|log| log.cut_at).max();
-        let now = self.clock.wall();
-        let oldest = logs.iter().filter_map(|log| log.time).min().unwrap_or(now);
+        // Steps begin at round dates.
+        let now = date_of(group_time());
+        let oldest = logs.iter().filter_map(|log| log.time).min().map_or(now, date_of);
         let fitting = || STEPS.into_iter().find(|step| now.saturating_sub(oldest) / step < FITTING_MAX);
         let step = step.or_else(fitting).unwrap_or(24 * HOUR);
         let last = now / step;
         let first = (oldest / step).clamp(last.saturating_sub(STEPS_MAX), last);
-        // The last step has all the rest: group time may be ahead of the clock of this node.
-        let times: Vec<u64> = (first..=last).map(|at| at * step).chain([u64::MAX]).collect();
+        // The last step has all the rest: another node may be a little ahead.
+        let times: Vec<u64> = (first..=last).map(|at| stamp_of(at * step)).chain([u64::MAX]).collect();
         let mut bounds = vec![0; times.len()];
         let budget = DENSITY_BYTES / logs.iter().filter(|log| log.time.is_some()).count().max(1) as u64;
         for offsets in self.ask_all(&OffsetsAt { times, step, budget }).await? {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_node_api::answer::Time;
 use holdfast_node_base::clock::Clock;
+use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_base::metrics::MessageResult;
 use holdfast_node_base::routing::dispatcher;
 use holdfast_node_channel::query::Query;
@@ -80,7 +81,7 @@ impl Run {
 
     /// Adds a failure to the last errors of the status.
     pub(crate) fn record_failure(&self, failure: &Failure) {
-        self.assignment.status.failure(failure, self.context.clock.wall());
+        self.assignment.status.failure(failure, group_time());
     }
 
     /// Shows in the status that messages wait because of a failure, until the monotonic time `retry_at`.
@@ -89,7 +90,7 @@ impl Run {
         self.assignment.status.lock().waiting = Some(Waiting {
             is_misconfigured: failure.kind == FailureKind::Misconfigured,
             reason: failure.reason.clone(),
-            next_attempt: delay.map(|delay| self.context.clock.wall() + delay),
+            next_attempt: delay.map(|delay| group_time() + delay),
         });
     }
 
@@ -130,7 +131,7 @@ impl Run {
         // Dead letters of dead letters could multiply.
         let is_first = !letter.message.record().topic.starts_with(TOPIC_PREFIX);
         if is_first && settings.schedule.dead_letter == DeadLetterAction::Publish {
-            self.publish(letter.encode(name, cluster, Time(self.context.clock.wall()).to_string())).await;
+            self.publish(letter.encode(name, cluster, Time(group_time()).to_string())).await;
         }
         status.count(MessageResult::DeadLetter, 1);
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node_base::cluster_time::TlsDate;
 use holdfast_node_base::pem;
 use holdfast_node_config::{ClientCertificates, ListenerTls};
 use holdfast_node_worker::driver::transport::{ClientVerifier, TlsConfig, TlsFiles, limit_records};
@@ -130,7 +131,8 @@ fn configuration(files: &ListenerTls) -> Result<TlsFiles, CertificateError> {
     let keys = files.pairs.iter().map(|(cert, key)| pair(cert, key));
     let resolver = Arc::new(BySni(keys.collect::<Result<_, _>>()?));
     // TLS 1.2 and 1.3. No early data: it could be replayed.
-    let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let builder = ServerConfig::builder_with_details(provider, Arc::new(TlsDate))
+        .with_safe_default_protocol_versions()?;
     let mut clients = None;
     let mut config = match &files.clients {
         ClientCertificates::None => {

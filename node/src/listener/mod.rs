@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use holdfast_node_access::logins::{ProviderReason, RefusedClient};
 use holdfast_node_base::clock::Clock;
+use holdfast_node_base::cluster_time::group_time;
 use holdfast_node_base::metrics::{Connect, Limited};
 use holdfast_node_base::networks::Networks;
 use holdfast_node_channel::shared_state::SharedState;
@@ -49,10 +50,10 @@ pub(crate) struct Rules {
 
 impl Rules {
     fn refuse(&self, peer: SocketAddr, result: Connect, reason: ProviderReason) {
-        let AcceptRate { shared, clock } = &self.rate;
+        let shared = &self.rate.shared;
         shared.totals().add_refused(result);
         let client = RefusedClient { client_id: String::new(), user: None, address: peer.ip() };
-        shared.logins.report(&self.name, client, vec![reason], clock.wall());
+        shared.logins.report(&self.name, client, vec![reason], group_time());
     }
 }
 

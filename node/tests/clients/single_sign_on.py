@@ -110,6 +110,6 @@ def test_state_nonce_audience_issuer_expiry_and_signature_are_checked(tmp_path):
         with with_sso(tmp_path, issuer) as (node, _):
             assert log_in() == 200 and log_in(groups=["IT"]) == log_in(groups=None) == 403
             for change in [{"state": "0" * 64}, {"nonce": "0" * 64}, {"aud": "other"}, {"aud": ["holdfast", "other"]},
-                           {"azp": "other"}, {"iss": issuer + "/x"}, {"exp": 1}, {"key": "other"}, {"alg": "none"},
+                           {"azp": "other"}, {"iss": issuer + "/x"}, {"exp": 1}, {"nbf": 1 << 40}, {"key": "other"}, {"alg": "none"},
                            {"alg": "HS256"}, *({name: None} for name in ("nonce", "aud", "iss", "exp", "sub"))]:
                 assert log_in(**change) == 401, change

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_node_access::ClientCertificate;
+use holdfast_node_base::cluster_time::TlsDate;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::{CertificateError, RootCertStore};
 use webpki::{CertRevocationList, EndEntityCert, KeyUsage};
@@ -152,7 +153,7 @@ impl ClientAuthorities {
         let (leaf, others) = chain.split_first()?;
         let parsed = parse(leaf).ok()?;
         let mut names = vec![common_name(parsed.subject())];
-        for step in self.path(leaf, others, UnixTime::now()).ok()? {
+        for step in self.path(leaf, others, TlsDate::now()).ok()? {
             names.push(common_name(parse(&step.certificate).ok()?.issuer()));
         }
         // Who signed a subject with several Common Names may have checked any of them.

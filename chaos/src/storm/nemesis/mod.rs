@@ -97,7 +97,7 @@ pub(super) const ALL: [Nemesis; 16] = [
     },
     Nemesis {
         name: "clock",
-        description: "a wall clock jumps",
+        description: "one wall clock jumps, or all do",
         unavailable: needs_injection,
         inject: clock::inject,
     },

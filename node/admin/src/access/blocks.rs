@@ -5,7 +5,7 @@ use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_access::{Block, BlockKind};
-use holdfast_node_api::answer::Time;
+use holdfast_node_api::answer::{Date, Time};
 use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::clock::parse_rfc_3339;
@@ -78,7 +78,8 @@ pub(super) struct StoredBlock {
     kind: String,
     value: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    until: Option<Time>,
+    #[schema(value_type = Option<Time>)]
+    until: Option<Date>,
     #[serde(skip_serializing_if = "String::is_empty")]
     reason: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -136,7 +137,7 @@ fn item(row: &AccessDocument) -> StoredBlock {
     StoredBlock {
         kind: kind.to_owned(),
         value: value.to_owned(),
-        until: until.map(Time),
+        until: until.map(Date),
         reason,
         discard_will,
         version: row.version,

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use holdfast_node_access::RoleDocument;
 use holdfast_node_access::{Credential, CredentialId};
-use holdfast_node_api::answer::Time;
+use holdfast_node_api::answer::{Date, Time};
 use holdfast_node_channel::query::AccessDocument;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use serde::Serialize;
@@ -51,7 +51,8 @@ struct ShownSecret {
     #[schema(required)]
     kind: Option<String>,
     scram: Vec<String>,
-    changed: Time,
+    #[schema(value_type = Time)]
+    changed: Date,
 }
 
 impl ShownCredential {
@@ -82,7 +83,7 @@ impl ShownCredential {
         let kind = kind.or(no_password.then_some("none")).map(str::to_owned);
         let scram = scram.into_iter().map(|keys| keys.mechanism).collect();
         Some(Self {
-            secret: Some(ShownSecret { kind, scram, changed: Time(secret_changed) }),
+            secret: Some(ShownSecret { kind, scram, changed: Date(secret_changed) }),
             roles: Some(roles),
             rules,
             client_ids: Some(client_ids),

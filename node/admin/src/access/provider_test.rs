@@ -10,13 +10,13 @@ use holdfast_node_access::{
     Provider, ProviderAnswer, ProviderDocument, ScramKeys, Shown,
 };
 use holdfast_node_api::rights::ADMIN;
+use holdfast_node_base::cluster_time;
 use holdfast_node_channel::query::Query;
 use holdfast_node_state::access::{AccessKind, AuditedAction, Author};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
@@ -85,7 +85,7 @@ async fn test(
                 .access
                 .try_provider
                 .ok_or_else(|| Problem::bad_request("this node cannot test such a provider".to_owned()))?;
-            blocking(move || ask(provider, client.shown(), now_ms())).await?
+            blocking(move || ask(provider, client.shown(), cluster_time::date())).await?
         }
     };
     let mut shown = ProviderTestResult {

@@ -8,13 +8,14 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use holdfast_node_api::rights::{AdminRole, Least, METRICS, Rights, VIEWER};
 use holdfast_node_api::secret::{SecretDigest, generate_secret};
+use holdfast_node_base::cluster_time;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::auth::changes::document_change;
-use crate::auth::requester::{AdministratorDocument, COOKIE, LoginDocument, Proof, Requester, now_ms};
+use crate::auth::requester::{AdministratorDocument, COOKIE, LoginDocument, Proof, Requester};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::context::state::ApiState;
@@ -143,7 +144,7 @@ async fn login(
         administrator: name.clone(),
         sso: None,
         password: SecretDigest::of(&found.password).to_hex(),
-        expires: now_ms() + u64::try_from(LOGIN_TIME.as_millis()).unwrap_or(u64::MAX),
+        expires: cluster_time::date() + u64::try_from(LOGIN_TIME.as_millis()).unwrap_or(u64::MAX),
     };
     let rights = Rights { role: found.role, payloads: found.payloads };
     store_login(&api, &cookie, &stored, rights).await?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_node_api::secret::SecretDigest;
+use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::{pem, text};
 use holdfast_node_config::oidc::{Oidc, is_protected};
 use jsonwebtoken::jwk::Jwk;
@@ -201,8 +202,17 @@ impl IdentityProvider {
         validation.set_issuer(&[&self.settings.issuer]);
         validation.set_audience(&[client_id]);
         validation.set_required_spec_claims(&["iss", "aud", "exp"]);
-        validation.validate_nbf = true;
+        // The library would judge the times by the clock of this machine.
+        validation.validate_exp = false;
         let claims: Value = jsonwebtoken::decode(token, &key, &validation).map_err(invalid)?.claims;
+        let now = (date() / 1_000) as f64;
+        let leeway = validation.leeway as f64;
+        if claims["exp"].as_f64().is_none_or(|end| end + leeway < now) {
+            return Err("the ID token has expired".to_owned());
+        }
+        if claims.get("nbf").is_some_and(|start| start.as_f64().is_none_or(|start| now + leeway < start)) {
+            return Err("the ID token is not valid yet".to_owned());
+        }
         if claims.get("azp").map_or(one_or_many(&claims["aud"]).len() > 1, |party| party != client_id) {
             return Err("the ID token is for another client".to_owned());
         }

@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_api::rights::Least;
 use holdfast_node_api::secret::generate_secret;
+use holdfast_node_base::cluster_time;
 use holdfast_node_config::oidc::Oidc;
 use holdfast_node_state::access::{AuditedAction, Author};
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,6 @@ use utoipa::ToSchema;
 
 use super::login::{Identity, LOGIN_TIME, SetCookie, set_cookie, store_login};
 use super::oidc::{IdentityProvider, derived};
-use crate::auth::requester::now_ms;
 use crate::auth::requester::{COOKIE, LoginDocument, cookie};
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
@@ -125,7 +125,7 @@ async fn finish(
             address = author.address,
             "a login without a group is refused"
         );
-        if api.monitor.state().refused_logins.admit(&author.name, now_ms()) {
+        if api.monitor.state().refused_logins.admit(&author.name, cluster_time::group_time()) {
             let name = format!(
                 "{} refused: no group has a role",
                 person.display_name.as_ref().unwrap_or(&person.subject)
@@ -149,7 +149,7 @@ async fn finish(
     let stored = LoginDocument {
         administrator: String::new(),
         password: String::new(),
-        expires: now_ms() + LOGIN_TIME.as_secs() * 1_000,
+        expires: cluster_time::date() + LOGIN_TIME.as_secs() * 1_000,
         sso: Some(person),
     };
     store_login(&api, &secret, &stored, rights).await?;

@@ -3,10 +3,11 @@
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
-use holdfast_node_api::answer::Time;
+use holdfast_node_api::answer::{Date, Time};
 use holdfast_node_api::page::{Page, PageAnswer};
 use holdfast_node_api::rights::{ADMIN, AdminRole};
 use holdfast_node_api::secret::{SecretDigest, generate_secret};
+use holdfast_node_base::cluster_time;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::query::{AccessDocument, Query};
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::auth::changes::document_change;
-use crate::auth::requester::{ADMINISTERED, TOPIC_TOKEN_PREFIX, TokenDocument, now_ms, token_id};
+use crate::auth::requester::{ADMINISTERED, TOPIC_TOKEN_PREFIX, TokenDocument, token_id};
 use crate::auth::routes::Routes;
 use crate::context::input::{
     Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_name, checked_page,
@@ -72,8 +73,8 @@ struct Token {
     #[schema(max_items = 32)]
     topic_roles: Vec<Box<str>>,
     /// Time from which it is invalid; null: never.
-    #[schema(required)]
-    expires: Option<Time>,
+    #[schema(required, value_type = Option<Time>)]
+    expires: Option<Date>,
     /// The secret, only in the answer to its creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
@@ -100,7 +101,7 @@ struct TokenBody {
 fn shown(row: AccessDocument) -> Option<Token> {
     let TokenDocument { name, role, payloads, topic_roles, expires, .. } =
         serde_json::from_str(&row.document).ok()?;
-    Some(Token { id: row.name, name, role, payloads, topic_roles, expires: expires.map(Time), token: None })
+    Some(Token { id: row.name, name, role, payloads, topic_roles, expires: expires.map(Date), token: None })
 }
 
 async fn list(State(api): Shared, url: Url<OnlyPageQuery>) -> Result<Json<PageAnswer<Token>>, Problem> {
@@ -130,7 +131,8 @@ async fn create(
     check_topic_roles(&api, &topic_roles).await?;
     let secret = generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))?;
     let digest = SecretDigest::of(&secret);
-    let expires = expires_in.map(|seconds| now_ms().saturating_add(seconds.saturating_mul(1_000)));
+    let expires =
+        expires_in.map(|seconds| cluster_time::date().saturating_add(seconds.saturating_mul(1_000)));
     let id = token_id(digest);
     let prefix = if topic_roles.is_empty() { "" } else { TOPIC_TOKEN_PREFIX };
     let sha256 = format!("{prefix}{}", digest.to_hex());
@@ -145,7 +147,7 @@ async fn create(
     let change = document_change(AccessKind::Token, &id, &stored).expecting(Some(0));
     api.change(Some(&author), vec![change]).await?;
     let token =
-        Token { id, name, role, payloads, topic_roles, expires: expires.map(Time), token: Some(secret) };
+        Token { id, name, role, payloads, topic_roles, expires: expires.map(Date), token: Some(secret) };
     Ok(Created(token))
 }
 

@@ -2,12 +2,11 @@
 //!
 //! The rows of administrators, tokens and logins are asked for with each request, so that a change counts at once.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use axum::http::{HeaderMap, StatusCode, header};
 use holdfast_node_api::answer::NO_LEASE;
 use holdfast_node_api::rights::{AdminRole, Rights};
 use holdfast_node_api::secret::SecretDigest;
+use holdfast_node_base::cluster_time;
 use holdfast_node_channel::query::{AccessDocument, Query};
 use holdfast_node_state::access::{AccessKind, Author};
 use serde::de::DeserializeOwned;
@@ -98,7 +97,7 @@ impl TokenDocument {
     /// Whether this is the token that was shown, and it has not expired.
     pub(super) fn is_valid_for(&self, digest: SecretDigest) -> bool {
         digest.is(self.sha256.trim_start_matches(TOPIC_TOKEN_PREFIX))
-            && self.expires.is_none_or(|expires| expires > now_ms())
+            && self.expires.is_none_or(|expires| expires > cluster_time::date())
     }
 }
 
@@ -203,7 +202,7 @@ impl ApiState {
     /// Who has logged in and got this cookie.
     async fn logged_in(&self, digest: SecretDigest) -> Result<Option<(String, Rights, Proof)>, Problem> {
         let login: Option<LoginDocument> = self.document(AccessKind::Login, &digest.to_hex()).await?;
-        let Some(login) = login.filter(|login| login.expires > now_ms()) else { return Ok(None) };
+        let Some(login) = login.filter(|login| login.expires > cluster_time::date()) else { return Ok(None) };
         if let Some(person) = login.sso {
             let rights = self.node.get()?.config.http.oidc.as_ref().and_then(|oidc| person.rights(oidc));
             return Ok(rights.map(|rights| (person.name(), rights, Proof::Login(digest))));
@@ -249,10 +248,4 @@ pub(crate) fn token_id(digest: SecretDigest) -> String {
     let mut id = digest.to_hex();
     id.truncate(TOKEN_ID_DIGITS);
     id
-}
-
-/// Milliseconds since 1970.
-pub(crate) fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }

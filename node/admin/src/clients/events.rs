@@ -9,12 +9,13 @@ use holdfast_codec::ReasonCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::findings::Level;
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
+use holdfast_node_base::cluster_time;
 use holdfast_node_channel::client_log::{ClientLogEvent, ClientLogKind, DroppedMessage, EVENTS_MAX};
 use holdfast_node_channel::query::Query;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::auth::requester::{Requester, now_ms};
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, checked_id};
 use crate::context::nodes::NodeQuestion;
@@ -99,7 +100,7 @@ async fn client_events(
             items.iter().find_map(|event| Some(event.address.as_ref()?.parse::<SocketAddr>().ok()?.ip()));
         block = policy
             .blocks()
-            .name_for(&client_id, user.as_deref(), address, now_ms())
+            .name_for(&client_id, user.as_deref(), address, cluster_time::date())
             .map(|(kind, value)| BlockName { kind, value });
     }
     Ok(Json(ClientEventList { items, block, missing_nodes: found.missing }))

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use holdfast_node_api::answer::Client;
 use holdfast_node_api::page::Page;
+use holdfast_node_base::cluster_time;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::SessionCursor;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::auth::requester::now_ms;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -47,7 +47,10 @@ pub(super) async fn listed(
             _ => None,
         };
         let blocked = policy.as_ref().is_some_and(|policy| {
-            policy.blocks().name_for(&client.client_id, client.user.as_deref(), None, now_ms()).is_some()
+            policy
+                .blocks()
+                .name_for(&client.client_id, client.user.as_deref(), None, cluster_time::date())
+                .is_some()
         });
         items.push(ListedClient {
             waiting: counts.then(|| counted.unwrap_or(client.backlog)),

@@ -6,6 +6,7 @@ use holdfast_node_access::Policy;
 use holdfast_node_api::answer::{Client, Cluster, NodeState, Partition};
 use holdfast_node_api::findings::{Finding, Level};
 use holdfast_node_api::format::{counted, duration, number};
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::metrics::{Activity, Count};
 
 use crate::monitor::{ClientLoss, ClusterStep, MonitorState, Subject};
@@ -87,7 +88,7 @@ fn missing_copies(cluster: &Cluster) -> Option<Finding> {
 }
 
 fn certificate(node: u64, state: &MonitorState) -> Option<Finding> {
-    let now = state.sample.time;
+    let now = cluster_time::date_of(state.sample.time);
     let end = state.certificates.get(&node)?.as_ref().filter(|end| end.time < now + 14 * DAY)?;
     let (level, ends) = match end.time.checked_sub(now) {
         Some(left) => (Level::Warn, format!("ends in {}", duration(left / 1_000))),

@@ -10,12 +10,14 @@ use holdfast_node_api::findings::Level;
 use holdfast_node_api::format::listed;
 use holdfast_node_api::page::PageQuery;
 use holdfast_node_api::rights::{ADMIN, VIEWER};
+use holdfast_node_base::clock::jump_text;
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::parse_time;
 use holdfast_node_channel::query::Query;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::auth::requester::{Requester, now_ms};
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked, page_query};
 use crate::context::nodes::NodeQuestion;
@@ -60,7 +62,7 @@ pub(crate) struct ClusterEventList {
 #[schema(as = ClusterEvent)]
 struct ShownEvent {
     #[schema(
-        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority)$"
+        pattern = "^(node_started|node_down|node_joining|node_draining|node_removed|disk_full|slow_consumer|leader_changed|mass_disconnect|access_changed|no_majority|clock_jumped)$"
     )]
     kind: &'static str,
     level: Level,
@@ -121,7 +123,7 @@ async fn find_access_changes(api: &ApiState) -> Result<(), Problem> {
 
 /// The value of `?since=` in ms since 1970; 0 without one.
 pub(crate) fn checked_since(since: Option<&str>) -> Result<u64, Problem> {
-    let since = since.map_or(Some(0), |since| parse_time(since, now_ms()));
+    let since = since.map_or(Some(0), |since| parse_time(since, cluster_time::group_time()));
     since.ok_or_else(|| Problem::bad_request("`since` is a time as -10m or 2026-12-31T12:00:00Z".to_owned()))
 }
 
@@ -204,6 +206,9 @@ impl ShownEvent {
             }
             Subject::MassDisconnect => {
                 new("mass_disconnect", Level::Warn, None, "Most clients were disconnected.".to_owned())
+            }
+            Subject::ClockJumped { ahead_ms, .. } => {
+                new("clock_jumped", Level::Warn, None, format!("The clock {}.", jump_text(*ahead_ms)))
             }
             Subject::NodeRemoved(node) => of_node("node_removed", Level::Plain, node, "was removed"),
             Subject::DiskFull(node) => {

@@ -11,6 +11,7 @@ use axum::response::Response;
 use holdfast_node_api::answer::{Cluster, NodeLoad, SessionCounts, Time};
 use holdfast_node_api::findings::Health;
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::parse_time;
 use holdfast_node_base::metrics::Count;
 use holdfast_node_channel::topic_rates::per_second;
@@ -19,7 +20,6 @@ use tokio::time::{MissedTickBehavior, interval};
 use utoipa::{IntoParams, ToSchema};
 
 use super::events::checked_since;
-use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
 use crate::context::nodes::NodeQuestion;
@@ -163,7 +163,7 @@ struct HistoryQuery {
 }
 
 async fn history(State(api): Shared, url: Url<HistoryQuery>) -> Result<Json<Rates>, Problem> {
-    let (HistoryQuery { since, until, series }, now) = (checked(url)?, now_ms());
+    let (HistoryQuery { since, until, series }, now) = (checked(url)?, cluster_time::group_time());
     let from = checked_since(since.as_deref())?.clamp(now.saturating_sub(7 * 24 * 60 * MINUTE), now);
     let until = until
         .map_or(Some(now), |until| parse_time(&until, now))

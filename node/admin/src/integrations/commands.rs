@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_node_api::rights::{ADMIN, OPERATOR};
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_channel::history::{HistoryFilter, HistoryQuery, HistoryRequest};
 use holdfast_node_channel::query::Query;
@@ -22,7 +23,6 @@ use utoipa::ToSchema;
 
 use super::rows::{StoredIntegration, audited, existing, hold_logs, log_bounds, offsets_at, session, update};
 use super::schemas::SeekTarget;
-use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
@@ -219,7 +219,7 @@ async fn retry(
 /// One end of a range of dead letters. A time takes partition and offset from `open`.
 fn bound(text: Option<String>, open: HistoryPosition) -> Result<HistoryPosition, Problem> {
     let Some(text) = text else { return Ok(open) };
-    let at_time = || Some(HistoryPosition { time: parse_time(&text, now_ms())?, ..open });
+    let at_time = || Some(HistoryPosition { time: parse_time(&text, cluster_time::group_time())?, ..open });
     let invalid =
         || Problem::bad_request(format!("`{text}` is neither a time nor the position of a message"));
     text.parse().ok().or_else(at_time).ok_or_else(invalid)

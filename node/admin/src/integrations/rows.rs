@@ -6,6 +6,7 @@ use std::ops::Range;
 use axum::http::StatusCode;
 use holdfast_node_api::answer::Time;
 use holdfast_node_api::page::PageQuery;
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, parse_time};
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
@@ -25,7 +26,6 @@ use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use crate::auth::changes::document_change;
-use crate::auth::requester::now_ms;
 use crate::context::state::ApiState;
 use crate::http::problem::Problem;
 
@@ -132,11 +132,11 @@ pub(super) async fn hold_logs(
 
 /// The offset of each partition at `now`, `earliest` or a time.
 pub(super) async fn offsets_at(api: &ApiState, position: &str) -> Result<Vec<u64>, Problem> {
-    match (position, parse_time(position, now_ms())) {
+    match (position, parse_time(position, cluster_time::group_time())) {
         ("now", _) => Ok(log_bounds(api).await?.iter().map(|bounds| bounds.end).collect()),
         ("earliest", _) => Ok(log_bounds(api).await?.iter().map(|bounds| bounds.start).collect()),
         // The clock of the operator may be a minute ahead.
-        (_, Some(time)) if time > now_ms() + 60_000 => {
+        (_, Some(time)) if time > cluster_time::group_time() + 60_000 => {
             Err(Problem::bad_request(format!("{position} is in the future")))
         }
         (_, Some(time)) => {

@@ -10,6 +10,7 @@ use axum::http::Method;
 use axum::{Extension, Json};
 use holdfast_node_access::Action;
 use holdfast_node_api::rights::ADMIN;
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::matches_filter;
@@ -31,7 +32,6 @@ use utoipa::ToSchema;
 
 use super::rows::{NewSettings, audited, check_name, existing, facts, find, log_bounds, outbound};
 use super::schemas::Integration;
-use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, Shared, checked_body, checked_id};
 use crate::context::state::ApiState;
@@ -171,7 +171,7 @@ fn test_message(settings: &IntegrationSettings) -> LoggedMessage {
     let payload = br#"{"test":true}"#.to_vec();
     let message =
         PublishedMessage { topic, payload, qos: 1, retain: false, expiry: None, properties: Vec::new() };
-    let (mut record, now) = (Vec::new(), now_ms());
+    let (mut record, now) = (Vec::new(), cluster_time::group_time());
     message.record(0).encode(&mut record);
     LoggedMessage { partition: NO_PARTITION, offset: now, stamp: now, record: record.into() }
 }

@@ -11,9 +11,10 @@ use axum::{Extension, Json};
 use bytes::Bytes;
 use holdfast_codec::{Property, RawProperties};
 use holdfast_node_access::Action;
-use holdfast_node_api::answer::{Payload, Time};
+use holdfast_node_api::answer::{Date, Payload, Time};
 use holdfast_node_api::page::cursor;
 use holdfast_node_api::rights::{Least, VIEWER};
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_base::message::Record;
 use holdfast_node_base::routing::Partition;
@@ -27,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::trace::Receiver;
-use crate::auth::requester::{Requester, now_ms};
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::auth::topic_access::TopicAccess;
 use crate::context::input::{Shared, Url, checked, page_query};
@@ -236,7 +237,8 @@ struct Density {
 #[derive(Debug, Serialize, ToSchema)]
 struct DensityStep {
     /// Start of the step.
-    time: Time,
+    #[schema(value_type = Time)]
+    time: Date,
     /// Messages that were stored in it, about.
     messages: u64,
 }
@@ -249,7 +251,7 @@ async fn messages(
     let url = checked(url)?;
     let rules = api.topic_access(requester.topic_roles()).await?;
     let page = page_query(url.limit, url.cursor.as_deref())?;
-    let now = now_ms();
+    let now = cluster_time::group_time();
     let from = match (page.after, url.partition, url.offset) {
         (Some(cursor), ..) => cursor.parse::<HistoryCursor>().ok(),
         (None, Some(partition), Some(offset)) if url.from.is_none() => {
@@ -309,7 +311,7 @@ async fn density(State(api): Shared, url: Url<DensityQuery>) -> Result<Json<Dens
     let found = api.read(|reply| HistoryRequest::Density(step, reply)).await?;
     let steps = (0u64..).zip(found.counts);
     let steps =
-        steps.map(|(at, messages)| DensityStep { time: Time(found.first + at * found.step), messages });
+        steps.map(|(at, messages)| DensityStep { time: Date(found.first + at * found.step), messages });
     Ok(Json(Density {
         step_seconds: found.step / 1_000,
         items: steps.collect(),

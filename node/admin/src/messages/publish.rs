@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_codec::Property;
 use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::topic::{is_reserved, is_wildcard, sparkplug};
 use holdfast_node_channel::history::POSITION;
 use holdfast_node_channel::query::publish_outcome::PublishOutcome;
@@ -17,7 +18,7 @@ use holdfast_node_state::access::AuditedAction;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use crate::auth::requester::{Requester, now_ms};
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Shared, checked_body};
 use crate::http::problem::Problem;
@@ -95,7 +96,7 @@ async fn publish(
     check_limits(&message, &api.node.get()?.config).map_err(Problem::bad_request)?;
     api.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
     let mut counted = TopicBatch::default();
-    counted.add(&message.topic, &message.payload, now_ms(), 1);
+    counted.add(&message.topic, &message.payload, cluster_time::group_time(), 1);
     // A token with topic roles acts as a client. Its messages would push the actions of operators out of the audit records.
     if requester.topic_roles().is_none() {
         api.audit(&requester.author, vec![AuditedAction::new("publish", &message.topic, None)]).await?;

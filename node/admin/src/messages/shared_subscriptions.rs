@@ -6,6 +6,7 @@ use axum::{Extension, Json};
 use holdfast_node_api::answer::SharedSubscription;
 use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_channel::history::HistoryRequest;
 use holdfast_node_channel::query::{Query, ResetOutcome};
@@ -14,7 +15,7 @@ use holdfast_node_state::session::record::Position;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use crate::auth::requester::{Requester, now_ms};
+use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::{Body, Id, OnlyPageQuery, Shared, Url, checked_body, checked_id, checked_page};
 use crate::context::state::ApiState;
@@ -92,7 +93,7 @@ pub(crate) async fn reset_offsets(api: &ApiState, to: &str) -> Result<Option<Vec
     if to == "now" {
         return Ok(None);
     }
-    let Some(after) = HistoryPosition::parse_start(to, now_ms()) else {
+    let Some(after) = HistoryPosition::parse_start(to, cluster_time::group_time()) else {
         let detail =
             "`to` is now, first, a time as -1h or 2026-12-31T12:00:00Z, or the position of a message";
         return Err(Problem::bad_request(detail.to_owned()));

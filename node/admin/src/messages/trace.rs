@@ -10,6 +10,7 @@ use holdfast_node_api::answer::{DeliveryState, Time};
 use holdfast_node_api::format::counted;
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_api::rights::VIEWER;
+use holdfast_node_base::cluster_time;
 use holdfast_node_base::logged_message::{HistoryPosition, LoggedMessage, parse_time};
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::topic::is_wildcard;
@@ -19,7 +20,6 @@ use holdfast_node_channel::query::status::{CursorSubscription, SessionCursor, Se
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::auth::requester::now_ms;
 use crate::auth::routes::Routes;
 use crate::context::input::{Id, Shared, Url, checked, checked_id};
 use crate::context::sessions::is_unrecorded;
@@ -168,7 +168,7 @@ fn best_match(
 ) -> Option<(Match, &CursorSubscription)> {
     let relation = |one: &CursorSubscription| {
         let from = one.replayed_from.as_deref();
-        let replayed = from.and_then(|from| HistoryPosition::parse_start(from, now_ms()));
+        let replayed = from.and_then(|from| HistoryPosition::parse_start(from, cluster_time::group_time()));
         if one.is_shared() {
             Match::Shared
         } else if is_own && SubscribeOptions::from_u8(one.options).is_ok_and(|options| options.no_local) {
@@ -232,7 +232,7 @@ fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool
 async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<Trace>, Problem> {
     let client_id = checked_id(id)?;
     let TraceQuery { topic, at } = checked(url)?;
-    let now = now_ms();
+    let now = cluster_time::group_time();
     let until = at.as_deref().map_or(Some(now), |at| parse_time(at, now));
     let Some(until) = until.filter(|_| !topic.is_empty() && !is_wildcard(&topic)) else {
         let detail = "`topic` is the name of a topic, and `at` a time as -1h or 2026-12-31T12:00:00Z";
@@ -289,8 +289,10 @@ impl ApiState {
     ) -> Result<(Option<bool>, String), Problem> {
         let (client_id, message) = (&session.client.client_id, found.position());
         let away = if session.client.node.is_some() { "" } else { ", which is not connected" };
-        let has_expired =
-            found.record().expiry.is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= now_ms());
+        let has_expired = found
+            .record()
+            .expiry
+            .is_some_and(|seconds| found.stamp + u64::from(seconds) * 1_000 <= cluster_time::group_time());
         let detail = match state(&session.cursor, subscription, message) {
             (DeliveryState::Sent, _) => {
                 format!("The message was sent, and not acknowledged by {client_id}{away}.")

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_node_api::answer::NodeState;
+use holdfast_node_base::cluster_time::{ClockJump, DAY_MS};
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
 use holdfast_node_state::meta::DATABASES_LEVEL;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,11 @@ pub(crate) enum Subject {
     },
     /// Most clients have lost their connections. Nodes know it from feature level 10.
     MassDisconnect,
+    /// The median of the clocks has jumped. Nodes know it from feature level 13.
+    ClockJumped {
+        stamp: u64,
+        ahead_ms: i64,
+    },
     /// A node sees a group without a majority, because these nodes do not answer it.
     NoMajority {
         node: u64,
@@ -81,6 +87,11 @@ impl ClusterEvents {
         {
             let subject = Subject::LeaderChanged { partition, term, leader };
             self.add(ClusterEvent { to, from, subject, previous: Some(previous) });
+        }
+        for &ClockJump { stamp, ahead_ms } in
+            sample.clock_jumps.iter().filter(|jump| now < jump.stamp + DAY_MS)
+        {
+            self.observe(Subject::ClockJumped { stamp, ahead_ms }, stamp, stamp);
         }
         let before = std::mem::replace(&mut self.current, states(sample));
         self.sample_majority(sample);

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
 mod placement;
+mod time;
 
 pub use placement::{Moves, NodePlacement};
+pub use time::{Date, Time};
 
 /// Answer of `/api/v1/cluster`.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -423,30 +425,6 @@ pub struct Payload(pub Bytes);
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&BASE64_STANDARD.encode(&self.0))
-    }
-}
-
-/// Time in milliseconds since 1970, encoded as RFC 3339 in JSON.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ToSchema)]
-#[schema(value_type = String, format = DateTime)]
-pub struct Time(pub u64);
-
-impl Serialize for Time {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Time {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let time = holdfast_node_base::clock::parse_rfc_3339(&String::deserialize(deserializer)?);
-        time.map(Self).ok_or_else(|| serde::de::Error::custom("this is no time as in RFC 3339"))
-    }
-}
-
-impl std::fmt::Display for Time {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&holdfast_node_base::clock::format_rfc_3339(self.0))
     }
 }
 

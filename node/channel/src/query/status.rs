@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_node_api::answer::{Client, Cluster, DeliveryState, Subscription};
 use holdfast_node_api::page::Page;
+use holdfast_node_base::cluster_time::ClockJump;
 use holdfast_node_base::limits::ClientLimits;
 use holdfast_node_base::logged_message::HistoryPosition;
 use holdfast_node_base::metrics::Activity;
@@ -102,6 +103,9 @@ pub struct NodeSample {
     pub activity: Activity,
     /// Changes of the last minute.
     pub leader_changes: Vec<LeaderChange>,
+    /// The last jumps of the clock.
+    #[doc(hidden)]
+    pub clock_jumps: Vec<ClockJump>,
     /// Slow consumers of all nodes. The hub knows those with durable sessions.
     pub slow: Vec<Client>,
 }

@@ -3,6 +3,7 @@
 use std::ops::Bound;
 use std::time::Duration;
 
+use holdfast_cluster::time::DAY_MS;
 use holdfast_log::GroupId;
 use holdfast_node_access::Credential;
 use holdfast_node_access::{Block, CredentialId, ProviderDocument, RoleDocument};
@@ -124,13 +125,13 @@ pub(crate) fn is_in_file(op: &AccessOp, groups: &Groups) -> bool {
     users.into_iter().any(|user| policy.is_user(&user))
 }
 
-/// The operation that deletes blocks whose time is over. `None`: there are none. `now` is group time in milliseconds.
+/// The operation that deletes blocks that ended a day ago. `None`: there are none. `now` is group time in milliseconds.
 pub(crate) fn delete_ended_blocks(now: u64, groups: &Groups) -> Option<AccessOp> {
-    groups.leaders.shared().policy().filter(|policy| policy.blocks().has_ended(now))?;
+    // The clocks may be ahead. When they are set right, the block must still be there.
+    let date = groups.meta().date_offsets().date_before(now, DAY_MS);
+    groups.leaders.shared().policy().filter(|policy| policy.blocks().has_ended(date))?;
     let rows = groups.meta().access().rows_of(AccessKind::Block, Bound::Unbounded);
-    let ended = rows.filter(|(_, row)| {
-        serde_json::from_str(&row.document).is_ok_and(|block: Block| !block.is_valid(now))
-    });
+    let ended = rows.filter(|(_, row)| has_ended(row, date));
     let delete = |(name, row): (&str, &AccessRow)| {
         AccessChange::new(AccessKind::Block, name, None).expecting(Some(row.version))
     };
@@ -138,23 +139,31 @@ pub(crate) fn delete_ended_blocks(now: u64, groups: &Groups) -> Option<AccessOp>
     (!changes.is_empty()).then_some(AccessOp { changes, author: None, actions: Vec::new() })
 }
 
+fn has_ended(block: &AccessRow, date: u64) -> bool {
+    serde_json::from_str(&block.document).is_ok_and(|block: Block| !block.is_valid(date))
+}
+
 /// Answers a question about access control. The reply is dropped if the leader of a session group does not answer.
 pub(crate) fn answer(query: Query, hub: &mut Hub) {
     let groups = &hub.groups;
+    let date = hub.clock.date();
+    let is_shown = |kind, row: &AccessRow| kind != AccessKind::Block || !has_ended(row, date);
     // The receiver of a reply may have given up, so errors are ignored.
     match query {
         Query::AccessRow { kind: AccessKind::Credential, name, reply } => get_credential(hub, name, reply),
         // "No such row" would mean that the cluster has no administrator, and open the admin API.
         Query::AccessRow { .. } if !groups.has_meta() => {}
         Query::AccessRow { kind, name, reply } => {
-            let _ = reply.send(groups.meta().access().get(kind, &name).map(|row| document(&name, row)));
+            let row = groups.meta().access().get(kind, &name).filter(|row| is_shown(kind, row));
+            let _ = reply.send(row.map(|row| document(&name, row)));
         }
         Query::AccessRows { kind: AccessKind::Credential, prefix, page, reply } => {
             list_credentials(hub, prefix, page, reply);
         }
         Query::AccessRows { kind, prefix, page, reply } => {
             let rows = groups.meta().access().rows_of(kind, first_name(&prefix, page.after.as_deref()));
-            let rows = rows.take_while(|(name, _)| name.starts_with(&prefix)).take(ITEMS_MAX + 1);
+            let rows = rows.take_while(|(name, _)| name.starts_with(&prefix));
+            let rows = rows.filter(|(_, row)| is_shown(kind, row)).take(ITEMS_MAX + 1);
             let rows: Vec<_> = rows.map(|(name, row)| document(name, row)).collect();
             let _ = reply.send(merge([rows], ITEMS_MAX + 1, page.limit, |row| &row.name));
         }

@@ -114,6 +114,9 @@ pub(crate) struct NodeStatus {
     /// Its wall clock, milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub(crate) wall: u64,
+    /// Its group time. `None`: it is not sure of it yet, or its version does not report it.
+    #[prost(uint64, optional, tag = "130")]
+    pub(crate) group_time: Option<u64>,
     /// The groups that it leads.
     #[prost(message, required, tag = "9")]
     pub(crate) leads: Announcement,

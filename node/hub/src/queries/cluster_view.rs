@@ -82,6 +82,7 @@ impl ClusterView<'_> {
             cluster: self.cluster(),
             activity: self.groups.leaders.shared().totals().activity(),
             leader_changes: changes.take_while(|change| change.to + CHANGE_AGE_MAX > time).collect(),
+            clock_jumps: self.groups.meta().date_offsets().jumps.clone(),
             slow,
         }
     }

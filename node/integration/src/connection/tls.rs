@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_node_base::cluster_time::TlsDate;
 use holdfast_node_base::pem;
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
@@ -62,7 +63,8 @@ impl TlsFiles {
         }
         let unusable = |error| Failure::misconfigured(format!("the files of `tls` cannot be used: {error}"));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let builder = ClientConfig::builder_with_details(provider, Arc::new(TlsDate))
+            .with_safe_default_protocol_versions();
         let builder = builder.map_err(unusable)?.with_root_certificates(roots);
         let (Some(cert), Some(key)) = (&self.cert, &self.key) else {
             return Ok(builder.with_no_client_auth());

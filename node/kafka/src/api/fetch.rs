@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use holdfast_node_base::cluster_time::date_of;
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::limits::Buckets;
 use holdfast_node_base::metrics::kafka::count_fetched;
@@ -309,7 +310,7 @@ fn finish(
     }
     if part.next > part.position {
         let last = part.next - u64::from(!Fault::MarkerTooFar.is_in(context.config.fault));
-        part.batches.push(marker(last, context.group_time()));
+        part.batches.push(marker(last, date_of(context.group_time())));
     }
     if part.records + part.skipped > 0 {
         count_fetched(name, part.records, part.bytes() as u64, part.skipped);

@@ -1,6 +1,7 @@
 //! ListOffsets: the ends of a partition as its leader confirms them, or the first record of a view from a time on.
 
 use futures_util::future::join_all;
+use holdfast_node_base::cluster_time::{date_of, stamp_of};
 
 use super::broker::Broker;
 use crate::clients::Client;
@@ -52,10 +53,10 @@ async fn find(
             offset: Some(if time == EARLIEST { bounds.start } else { bounds.end }),
         });
     };
-    let selection = Selection { since, ..Selection::of(&view, context.group_time()) }.into();
+    let selection = Selection { since: stamp_of(since), ..Selection::of(&view, context.group_time()) }.into();
     let page =
         reads.search(partition, &selection, bounds.start).await.ok_or(ErrorCode::LeaderNotAvailable)?;
     // If the search has given up or its replica is behind, the consumer reads on from there.
-    let time = page.unread_stamp.or((page.next < bounds.end).then_some(since));
+    let time = page.unread_stamp.map(date_of).or((page.next < bounds.end).then_some(since));
     Ok(Found { time, offset: time.map(|_| page.next) })
 }

@@ -86,7 +86,7 @@ impl Client {
             .blocks()
             .find(
                 ClientNames { client_id: &self.id(), user, address: self.address.get() },
-                self.context.group_time(),
+                self.context.date(),
             )
             .is_some()
     }
@@ -113,7 +113,7 @@ impl Client {
             Err("a user with a mount point cannot use a Kafka listener")
         } else if self.is_blocked(policy, rights.principal().user.as_deref()) {
             Err("it is blocked")
-        } else if rights.principal().expires_at.is_some_and(|end| self.context.group_time() >= end) {
+        } else if rights.principal().expires_at.is_some_and(|end| self.context.date() >= end) {
             Err("its token or certificate has expired")
         } else {
             Ok(())

@@ -125,7 +125,7 @@ impl Clients {
             let user = user.filter(|_| !client.is_blocked(&policy, None)).map(str::to_owned);
             return self.refuse(client, user, vec![ProviderReason::failure("access", "it is blocked")]);
         }
-        let (attempt, step) = Attempt::begin(&policy, login, context.group_time());
+        let (attempt, step) = Attempt::begin(&policy, login, context.date());
         self.await_verdict(client, attempt, step).await
     }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use holdfast_log::{Entry, Offset, ReadError, Stamp};
+use holdfast_node_base::cluster_time::date_of;
 use holdfast_node_base::message::records;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_base::routing::Partition;
@@ -39,6 +40,7 @@ impl Scan<'_> {
     /// Returns false if the page is full.
     fn take(&mut self, entry: &Entry) -> bool {
         let (page, stamp, mut walk) = (&mut self.page, entry.stamp.get(), records(&entry.payload));
+        let date = date_of(stamp);
 
         walk.skip_records(page.next - entry.base.get());
         for (offset, record) in (page.next..).zip(walk) {
@@ -58,7 +60,7 @@ impl Scan<'_> {
                 (page.next, page.unread_stamp) = (offset, Some(stamp));
                 return false;
             };
-            self.batch.push_at(offset, stamp.cast_signed(), content);
+            self.batch.push_at(offset, date.cast_signed(), content);
             (page.records, page.last_offset) = (page.records + 1, Some(offset));
         }
         page.next = entry.end().get();

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::placement::{MemberState, MemberView};
+use holdfast_cluster::time::DateOffsets;
 use holdfast_log::{Index, NodeId};
 use prost::Message as _;
 
@@ -26,9 +27,9 @@ pub use placement::{NodeChange, PlacementOp, PlacementTable};
 use levels::LAST_SERVING_MEMBER_LEVEL;
 
 pub use levels::{
-    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, DATABASES_LEVEL, HIBERNATION_LEVEL, IMPORTS_LEVEL,
-    INTEGRATIONS_LEVEL, KAFKA_LEVEL, LEVEL, MOUNTS_LEVEL, ORDER_LEVEL, PLACEMENT_LEVEL, QUOTAS_LEVEL,
-    SWEEP_LEVEL,
+    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, DATABASES_LEVEL, DATE_OFFSETS_LEVEL, HIBERNATION_LEVEL,
+    IMPORTS_LEVEL, INTEGRATIONS_LEVEL, KAFKA_LEVEL, LEVEL, MOUNTS_LEVEL, ORDER_LEVEL, PLACEMENT_LEVEL,
+    QUOTAS_LEVEL, SWEEP_LEVEL,
 };
 
 /// Boots of one node that the lost entries of a recovered meta group are assumed to have granted, at most.
@@ -87,6 +88,11 @@ pub enum MetaOutcome {
     Access(AccessOutcome),
     /// The placement table was changed, or not.
     Placement,
+    /// The offsets between stamps and dates were replaced.
+    DateOffsets {
+        /// Size of the jump that is new in them; negative for a jump back.
+        ahead_ms: Option<i64>,
+    },
 }
 
 /// State of the meta group.
@@ -102,6 +108,7 @@ pub struct Meta {
     skipped_versions: u64,
     access: AccessTable,
     placement: PlacementTable,
+    date_offsets: DateOffsets,
 }
 
 impl Meta {
@@ -136,6 +143,12 @@ impl Meta {
             MetaKind::Placement(op) => {
                 self.placement.apply(op, at.stamp, self.highest(), changes);
                 MetaOutcome::Placement
+            }
+            MetaKind::DateOffsets(offsets) => {
+                let jump = offsets.jumps.last().filter(|jump| !self.date_offsets.jumps.contains(jump));
+                changes.put(b"t".to_vec(), offsets);
+                self.date_offsets = offsets.clone();
+                MetaOutcome::DateOffsets { ahead_ms: jump.map(|jump| jump.ahead_ms) }
             }
         }
     }
@@ -296,6 +309,7 @@ impl Meta {
                 true
             }),
             Some((b'v', [])) => u64::decode(value).map(|row| self.skipped_versions = row).is_ok(),
+            Some((b't', [])) => DateOffsets::decode(value).map(|row| self.date_offsets = row).is_ok(),
             Some((b'n', node)) => {
                 let (Ok(node), Ok(row)) = (node.try_into(), Node::decode(value)) else { return false };
                 self.nodes.insert(u64::from_be_bytes(node), row);
@@ -382,6 +396,12 @@ impl Meta {
     /// States of all nodes.
     pub fn member_states(&self) -> BTreeMap<NodeId, MemberState> {
         self.nodes().map(|(number, row)| (NodeId::new(number), row.member_state())).collect()
+    }
+
+    /// The offsets between stamps and dates.
+    #[doc(hidden)]
+    pub fn date_offsets(&self) -> &DateOffsets {
+        &self.date_offsets
     }
 
     /// The placement table.

@@ -2,6 +2,7 @@
 
 use holdfast_cluster::Member;
 use holdfast_cluster::placement::MemberState;
+use holdfast_cluster::time::DateOffsets;
 use holdfast_node_base::routing::SlotTable;
 
 use super::key::ClusterKey;
@@ -12,7 +13,7 @@ use crate::access::AccessOp;
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MetaOp {
     /// Kind of the operation. `None` is an operation of a later version: the replica stops.
-    #[prost(oneof = "MetaKind", tags = "1, 2, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "MetaKind", tags = "1, 2, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: Option<MetaKind>,
 }
 
@@ -49,6 +50,10 @@ pub enum MetaKind {
     /// Changes the placement table.
     #[prost(message, tag = "11")]
     Placement(PlacementOp),
+    /// Replaces the offsets between stamps and dates.
+    #[doc(hidden)]
+    #[prost(message, tag = "12")]
+    DateOffsets(DateOffsets),
 }
 
 /// The founding of a cluster. Its values never change.

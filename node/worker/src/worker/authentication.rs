@@ -110,7 +110,7 @@ impl Authentication {
                 .and_then(|conn| conn.peer.certificate().map(Arc::clone)),
             scram,
         };
-        let (attempt, step) = Attempt::begin(&policy, login, now.wall);
+        let (attempt, step) = Attempt::begin(&policy, login, conns.env.date());
         let is_guesser =
             stranger(conns, key).is_some_and(|client| conns.env.context.shared.logins.must_wait(client));
         let refusal_interval = if is_guesser { GUESSER_INTERVAL } else { REFUSAL_INTERVAL };
@@ -332,7 +332,7 @@ fn is_blocked(
     client_id: &str,
     user: Option<&str>,
 ) -> bool {
-    let now = conns.env.now.wall;
+    let now = conns.env.date();
     let Some(address) = conns.get(key).map(|conn| conn.peer.address().ip()) else { return false };
     policy.blocks().find(ClientNames { client_id, user, address }, now).is_some()
 }

@@ -167,6 +167,11 @@ impl Environment {
         admitted
     }
 
+    /// The date by which tokens, certificates and blocks are judged, ms since 1970.
+    pub(super) fn date(&self) -> u64 {
+        self.context.shared.time.date_at(self.now.monotonic).unwrap_or(self.now.wall)
+    }
+
     /// Seconds that are left of the message's expiry, if it has one; `None`: it has expired [MQTT-3.3.2-5].
     pub(super) fn expiry_left(&self, record: &Record<'_>, stamp: u64) -> Option<Option<u32>> {
         let Some(seconds) = record.expiry else { return Some(None) };

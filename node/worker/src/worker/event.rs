@@ -447,12 +447,12 @@ impl Worker {
 
     /// Checks the Keep Alive of a connection, and whether its client must authenticate again.
     fn check_open(&mut self, key: ConnectionKey, second: u32, unread: impl Fn(ConnectionKey) -> bool) {
-        let wall = self.conns.env.now.wall;
+        let date = self.conns.env.date();
         if self
             .conns
             .session(key)
             .and_then(|session| session.client.expires_at())
-            .is_some_and(|at| at <= wall)
+            .is_some_and(|at| at <= date)
         {
             return self.close(key, Close::ByBroker(ReasonCode::MaximumConnectTime));
         }
@@ -470,11 +470,12 @@ impl Worker {
     /// Sets the timer of a connection with a session.
     fn set_timer(&mut self, key: ConnectionKey) {
         let now = self.conns.env.now;
+        let date = self.conns.env.date();
         let Some(conn) = self.conns.get(key) else { return };
         let idle = conn.keep_alive.limit().map(|limit| conn.keep_alive.last_packet_at + limit + 1);
         let expires_at = conn.session().and_then(|session| session.client.expires_at());
         let expiry = expires_at.map(|at| {
-            let due = now.monotonic + at.saturating_sub(now.wall);
+            let due = now.monotonic + at.saturating_sub(date);
             u32::try_from(due.div_ceil(1_000)).unwrap_or(u32::MAX)
         });
         if let Some(due) = idle.into_iter().chain(expiry).min() {

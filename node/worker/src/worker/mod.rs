@@ -338,7 +338,8 @@ impl Worker {
         // The wheel counts whole seconds, and the current one has begun.
         self.wheel.set(key, self.conns.env.second() + self.connect_timeout() + 1);
         let policy = self.conns.env.context.shared.policy();
-        if policy.is_some_and(|policy| policy.blocks().is_address_blocked(peer.ip(), self.now.wall)) {
+        let date = self.conns.env.date();
+        if policy.is_some_and(|policy| policy.blocks().is_address_blocked(peer.ip(), date)) {
             self.close_because(key, Close::Lost, ProviderReason::failure("access", "its address is blocked"));
         }
         key

@@ -72,7 +72,7 @@ impl Renewals {
         let scram = Some(ScramExchange::begin(mechanism, first).ok_or(refused)?);
         let client_id = Arc::clone(&conns.open_session(key).client_id);
         let login = Login { client_id, user: None, password: None, certificate: None, scram };
-        let (attempt, step) = Attempt::begin(&policy, login, conns.env.now.wall);
+        let (attempt, step) = Attempt::begin(&policy, login, conns.env.date());
         self.follow(conns, key, attempt, step)
     }
 

@@ -29,7 +29,7 @@ pub(super) fn follow_policy(
     key: ConnectionKey,
     policy: &Arc<Policy>,
 ) -> Result<(), Close> {
-    let now = conns.env.now.wall;
+    let now = conns.env.date();
     let Some(conn) = conns.get(key) else { return Ok(()) };
     let (address, policy) = (conn.peer.address().ip(), policy.of_listener(conn.peer.listener()));
     if let Some(session) = conn.session() {

@@ -158,6 +158,7 @@ pub(super) fn step(worker: &mut Worker) {
 }
 
 fn visit(worker: &mut Worker, walk: &mut Walk, key: ConnectionKey) {
+    let date = worker.conns.env.date();
     let Some(conn) = worker.conns.get(key) else { return };
     // A session that has opened since a change has its state, or a later one.
     let opened_in = conn.peer.followed.access;
@@ -170,9 +171,7 @@ fn visit(worker: &mut Worker, walk: &mut Walk, key: ConnectionKey) {
             follow_credentials(worker, key, &change.credentials[*at..=*at]);
             worker.conns.follow_limits(key);
         }
-        Walk::Count(question, count) => {
-            *count += u64::from(rights::would_close(conn, question, worker.now.wall))
-        }
+        Walk::Count(question, count) => *count += u64::from(rights::would_close(conn, question, date)),
         Walk::Stop => worker.close(key, Close::ByBroker(ReasonCode::ServerShuttingDown)),
         Walk::Policy { .. } | Walk::Credential(..) | Walk::Confirm(_) => {}
     }
