@@ -5,6 +5,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_cluster::Identity;
 use holdfast_log::{CopyError, GroupWriter};
@@ -16,6 +17,7 @@ use stream::RecordReader;
 
 pub use source::BackupSource;
 
+mod hold;
 mod source;
 mod stream;
 
@@ -54,6 +56,11 @@ pub enum BackupError {
     /// A group is missing.
     #[error("the copy is not complete:\n{0}")]
     Incomplete(String),
+    /// Retention has gone on while the command was suspended or cut off.
+    #[error(
+        "the backup was interrupted, and retention has deleted messages that the copied sessions may need; delete the copy, and try again"
+    )]
+    HoldLapsed,
 }
 
 /// One request of a backup.
@@ -108,10 +115,47 @@ pub fn save(apis: &[ApiClient], dir: &Path) -> Result<String, BackupError> {
     }
     // The copy has all secrets of the cluster.
     crate::umask::restrict_to_owner();
+    let downloads = plan_downloads(apis)?;
+    let copied = Copied::default();
+    let progress = || copied.records.load(Ordering::Relaxed);
+    let (identity, warning) = hold::with_logs_held(apis, progress, || download_all(downloads, dir, &copied))?;
+    let records = copied.records.into_inner();
+    let bytes = copied.bytes.into_inner();
+    let (node, former) = (identity.node_id, identity.cluster_id.clone());
+    let report = recover::separate_copy(dir, identity, recover::Source::Backup)?;
+    if !report.whole {
+        return Err(BackupError::Incomplete(report.text));
+    }
+    let dir = dir.display();
+    let mut message = format!(
+        "Copied {records} records, {bytes} bytes, of node {node} of cluster {former}.\n\
+         A new cluster starts with a copy of the directory: cp -r {dir} NEW && holdfast start --data-dir NEW"
+    );
+    message.extend(warning.map(|warning| format!("\nWarning: {warning}.")));
+    apis[0].set_result(serde_json::json!({
+        "directory": dir.to_string(),
+        "records": records,
+        "bytes": bytes,
+        "node_id": node,
+        "cluster_id": former,
+        "warning": warning,
+        "message": message,
+    }));
+    Ok(message)
+}
+
+/// What a backup has copied so far.
+#[derive(Default)]
+struct Copied {
+    records: AtomicU64,
+    bytes: AtomicU64,
+}
+
+/// Writes the groups to a new store in `dir`. Returns the identity of the node whose meta group was copied.
+fn download_all(downloads: Vec<Download<'_>>, dir: &Path, copied: &Copied) -> Result<Identity, BackupError> {
     let mut writer = None;
     let mut source: Option<Identity> = None;
-    let (mut records, mut bytes) = (0_u64, 0_u64);
-    for Download { api, node, path } in plan_downloads(apis)? {
+    for Download { api, node, path } in downloads {
         let mut reader = RecordReader::open(api.download(&path)?)?;
         if reader.header.node_id != node {
             return Err(BackupError::TwoNodes);
@@ -127,7 +171,8 @@ pub fn save(apis: &[ApiClient], dir: &Path) -> Result<String, BackupError> {
             None => writer.insert(GroupWriter::create(dir)?),
         };
         while let Some((space, key, value)) = reader.read()? {
-            (records, bytes) = (records + 1, bytes + (key.len() + value.len()) as u64);
+            copied.records.fetch_add(1, Ordering::Relaxed);
+            copied.bytes.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
             writer.put(space, &key, value)?;
         }
     }
@@ -135,23 +180,5 @@ pub fn save(apis: &[ApiClient], dir: &Path) -> Result<String, BackupError> {
         unreachable!("the meta group is always copied")
     };
     writer.finish()?;
-    let (node, former) = (identity.node_id, identity.cluster_id.clone());
-    let report = recover::separate_copy(dir, identity, recover::Source::Backup)?;
-    if !report.whole {
-        return Err(BackupError::Incomplete(report.text));
-    }
-    let dir = dir.display();
-    let message = format!(
-        "Copied {records} records, {bytes} bytes, of node {node} of cluster {former}.\n\
-         A new cluster starts with a copy of the directory: cp -r {dir} NEW && holdfast start --data-dir NEW"
-    );
-    apis[0].set_result(serde_json::json!({
-        "directory": dir.to_string(),
-        "records": records,
-        "bytes": bytes,
-        "node_id": node,
-        "cluster_id": former,
-        "message": message,
-    }));
-    Ok(message)
+    Ok(identity)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
@@ -14,10 +15,12 @@ use axum::response::{IntoResponse, Response};
 use holdfast_node_api::rights::ADMIN;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::backup::{BackupPart, BackupRequest};
+use holdfast_node_channel::query::status::StatusQuery;
+use holdfast_node_state::session::record::Position;
 use hyper::body::Frame;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
@@ -46,6 +49,33 @@ pub(super) fn add(routes: &mut Routes) {
             .fails(400, "There is no such part or group.")
             .fails(503, "The node does not serve, or has not all data."),
     );
+    routes.add(
+        hold_logs,
+        Operation::new(Method::PUT, "/api/v1/backup/hold", ADMIN)
+            .named(
+                "holdLogs",
+                "Pauses retention in all partitions for at least five seconds, except for its hard limit. \
+                 `holdfast backup` repeats this while it copies.",
+            )
+            .fails(503, "A partition has no leader."),
+    );
+}
+
+/// The logs that are kept for a backup.
+#[derive(serde::Serialize, ToSchema)]
+struct HeldLogs {
+    /// The first offset that each partition keeps.
+    first_offsets: Vec<u64>,
+}
+
+async fn hold_logs(State(api): Shared) -> Result<Json<HeldLogs>, Problem> {
+    let cluster = api.ask(|reply| Query::Cluster { reply }).await?;
+    let hold =
+        cluster.partitions.iter().map(|partition| Position { partition: partition.id, next: 0 }).collect();
+    let bounds = api.ask(|reply| Query::Status(StatusQuery::LogBounds { hold, reply })).await;
+    let bounds = bounds
+        .map_err(|_| Problem::unavailable("a partition has no leader; try again when the cluster is well"))?;
+    Ok(Json(HeldLogs { first_offsets: bounds.iter().map(|offsets| offsets.start).collect() }))
 }
 
 #[derive(serde::Deserialize, IntoParams)]

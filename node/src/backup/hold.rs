@@ -1,0 +1,107 @@
+//! Keeps retention from deleting messages between the copy of the sessions and that of the partitions.
+//!
+//! A copied session still needs the messages that the living one reads meanwhile. The hold ends by itself, so a command
+//! that is killed or stuck fills no disk.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use holdfast_node_cli::client::{ApiClient, CallError};
+use serde_json::{Value, json};
+
+use super::BackupError;
+
+/// Interval between two renewals.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which the leaders keep one hold with any settings: their shortest `subscribe_time_max`.
+const HOLD_MIN: Duration = Duration::from_secs(5);
+/// Time without a copied record after which the hold is not renewed.
+const IDLE_MAX: Duration = Duration::from_secs(300);
+/// Requests for one renewal. A request fails while a partition elects its leader.
+const ATTEMPTS_MAX: usize = 3;
+
+const NOT_HELD: &str = "the node has an earlier version, which does not pause retention for a backup; a restored \
+                        session may lack messages that it received during the backup";
+const HARD_LIMIT: &str = "retention.hard_bytes deleted the oldest messages during the backup; a restored session \
+                          that was that far behind lacks them";
+
+/// A hold on the logs of all partitions.
+struct LogHold<'a> {
+    apis: &'a [ApiClient],
+    /// Start of the last renewal that succeeded.
+    renewed_at: Instant,
+    /// Starts of the logs at that time.
+    first_offsets: Value,
+    warning: Option<&'static str>,
+}
+
+/// Runs `copy` while the logs are held. `progress` counts what it has copied. Returns its result, and a warning for the
+/// operator.
+///
+/// # Errors
+/// [`BackupError`] of `copy`, or if the hold is refused, or has lapsed while a log was cut.
+pub(super) fn with_logs_held<T>(
+    apis: &[ApiClient],
+    progress: impl Fn() -> u64 + Send,
+    copy: impl FnOnce() -> Result<T, BackupError>,
+) -> Result<(T, Option<&'static str>), BackupError> {
+    let renewed_at = Instant::now();
+    let first_offsets = match request_hold(apis) {
+        Ok(first_offsets) => first_offsets,
+        // An earlier version takes the path for a part of the backup, which has only GET.
+        Err(CallError::Refused { status, .. }) if status.starts_with("405") => {
+            return Ok((copy()?, Some(NOT_HELD)));
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let mut hold = LogHold { apis, renewed_at, first_offsets, warning: None };
+    let copied = std::thread::scope(|scope| {
+        let (copying, ended) = mpsc::channel();
+        let renewals = scope.spawn(|| hold.renew_until(ended, progress));
+        let copied = copy()?;
+        drop(copying);
+        renewals.join().expect("it does not panic").map(|()| copied)
+    })?;
+    // Shows whether the hold has lasted to the end.
+    hold.renew()?;
+    Ok((copied, hold.warning))
+}
+
+impl LogHold<'_> {
+    fn renew_until(&mut self, ended: Receiver<()>, progress: impl Fn() -> u64) -> Result<(), BackupError> {
+        let mut copied = progress();
+        let mut progressed_at = Instant::now();
+        while ended.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            if std::mem::replace(&mut copied, progress()) != copied {
+                progressed_at = Instant::now();
+            }
+            // After a request that fails, the next one shows whether that has done harm.
+            if progressed_at.elapsed() < IDLE_MAX && matches!(self.renew(), Err(BackupError::HoldLapsed)) {
+                return Err(BackupError::HoldLapsed);
+            }
+        }
+        Ok(())
+    }
+
+    fn renew(&mut self) -> Result<(), BackupError> {
+        let began = Instant::now();
+        let first_offsets = request_hold(self.apis)?;
+        if first_offsets != self.first_offsets {
+            if self.renewed_at.elapsed() > HOLD_MIN {
+                return Err(BackupError::HoldLapsed);
+            }
+            self.warning = Some(HARD_LIMIT);
+        }
+        self.renewed_at = began;
+        self.first_offsets = first_offsets;
+        Ok(())
+    }
+}
+
+/// Asks the nodes in turn until one holds the logs. Returns their first offsets.
+fn request_hold(apis: &[ApiClient]) -> Result<Value, CallError> {
+    let request = |attempt: usize| apis[attempt % apis.len()].put("/api/v1/backup/hold", &json!({}));
+    let answer =
+        (1..ATTEMPTS_MAX).fold(request(0), |answer, attempt| answer.or_else(|_| request(attempt)))?;
+    Ok(answer["first_offsets"].clone())
+}
