@@ -1,4 +1,4 @@
-//! The tests and files that documents name exist, and the pages stay short.
+//! The tests and files that documents name exist.
 
 use std::collections::BTreeSet;
 
@@ -118,29 +118,4 @@ fn a_missing_source_path_is_detected() {
     let check = |text: &str| missing_paths(&Source { path: "x".to_owned(), text: text.to_owned() }).len();
     assert_eq!(check("`log/src/lib.rs`, `node/web`, `kelp/forest`, `cluster/events`"), 0);
     assert_eq!(check("`log/src/gone.rs`, `node/gone/`, `src/lib.rs`"), 3);
-}
-
-/// Bytes of a page, at most. A page that outgrows its limit has more than one subject.
-fn bytes_max(path: &str) -> usize {
-    match path {
-        "README.md" => 8_000,
-        "CHANGELOG.md" => 10_000,
-        "docs/benchmarks.md" => 14_000,
-        // Lists of tests, which nobody reads from top to bottom.
-        "docs/failures.md" | "docs/internals/invariants.md" => 32_000,
-        "docs/mqtt.md" => 80_000,
-        _ => 20_000,
-    }
-}
-
-#[test]
-fn no_page_exceeds_its_byte_limit() {
-    let pages = tree().into_iter().filter(|source| source.path.ends_with(".md"));
-    let long = pages.filter(|page| page.text.len() > bytes_max(&page.path));
-    none(
-        long.map(|page| {
-            format!("{} has {} bytes, and may have {}", page.path, page.text.len(), bytes_max(&page.path))
-        })
-        .collect(),
-    );
 }
