@@ -3,6 +3,8 @@
 use crate::fault::Fault;
 use crate::id::{GroupId, Index};
 use crate::journal::JournalError;
+use crate::key::lineage::NO_GROUP;
+use crate::lineage::LineageError;
 use crate::store::StoreError;
 
 /// Fatal error: the caller reports it and ends the process. Nothing is retried, because after a failed sync
@@ -67,6 +69,17 @@ impl LogError {
                 index: Index::new(0),
                 detail: "an entry was read that had been cut".into(),
             },
+        }
+    }
+}
+
+impl From<LineageError> for LogError {
+    fn from(error: LineageError) -> Self {
+        match error {
+            LineageError::Store(error) => Self::Store(error),
+            LineageError::Record(error) => {
+                Self::Damaged { group: NO_GROUP, index: Index::new(0), detail: error.to_string() }
+            }
         }
     }
 }

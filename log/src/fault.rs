@@ -38,6 +38,20 @@ pub enum Fault {
         /// The replica.
         replica: ReplicaId,
     },
+    /// The leader has an acknowledgement of entries that this replica lacks: its disk is an old copy.
+    #[error("the replica has acknowledged entry {acknowledged}, and its log ends at {last}")]
+    ForgottenEntries {
+        /// An entry that it has acknowledged.
+        acknowledged: Index,
+        /// The last entry that it has.
+        last: Index,
+    },
+    /// The leader lacks entries that are committed here: it was elected by a replica whose disk is an old copy.
+    #[error("the leader's log conflicts with the committed entries up to {committed}")]
+    Diverged {
+        /// The last entry that this replica has applied.
+        committed: Index,
+    },
 }
 
 /// Rule of the ledger that an entry breaks.

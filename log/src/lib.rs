@@ -19,6 +19,7 @@ mod replica;
 mod error;
 mod journal;
 mod write_queue;
+mod lineage;
 mod throttle;
 mod tail;
 mod group_table;
@@ -61,6 +62,10 @@ pub use heartbeat::NodeHeartbeat;
 pub use id::{BootEpoch, GroupId, Index, NodeId, Offset, Proposer, ReplicaId, Sequence, Stamp, Term};
 #[doc(hidden)]
 pub use import::GroupImport;
+#[doc(hidden)]
+pub use key::lineage::WritePosition;
+#[doc(hidden)]
+pub use lineage::Lineage;
 pub use members::{Change, Members, Standing};
 pub use message::{Message, MessageError};
 pub use proposal::{Body, ChangeRefusal, Proposal, Refusal};

@@ -215,6 +215,14 @@ impl Recovery {
         self.deleted.push(spec.id);
     }
 
+    /// Plans to forget how far the directories of the peers had come, so that old copies of them are admitted. No group may
+    /// keep its voters then.
+    #[doc(hidden)]
+    pub fn forget_peers(&mut self) {
+        let [from, to] = key::lineage::PEERS;
+        self.batch.delete_range(Space::Meta, &from, &to);
+    }
+
     /// Carries the plan out. All logs change in one synced write. This cannot be undone, and the lost replicas must
     /// never be started again.
     ///

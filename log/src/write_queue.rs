@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::id::{GroupId, Index};
 use crate::key::{self, hard_state::HardState};
+use crate::lineage::Lineage;
 use crate::store::{Batch, Range, Space, Store, StoreError};
 
 /// Number of a write. The first one has 1.
@@ -30,6 +31,8 @@ pub(crate) struct WriteQueue {
     synced: WriteNumber,
     /// Bytes of all writes that were taken.
     taken_bytes: u64,
+    /// `None` on a node without peers.
+    pub(crate) lineage: Option<Lineage>,
 }
 
 /// Entries whose files are deleted after the write: before it, a start would still expect them.
@@ -91,6 +94,7 @@ impl WriteQueue {
             age_ticks: 0,
             synced: WriteNumber::default(),
             taken_bytes: 0,
+            lineage: None,
         }
     }
 
@@ -123,6 +127,9 @@ impl WriteQueue {
 
     pub(crate) fn tick(&mut self) {
         self.age_ticks = self.age_ticks.saturating_add(1);
+        if let Some(lineage) = &mut self.lineage {
+            lineage.tick();
+        }
     }
 
     /// The entries up to its commit index must be in the open write, or an earlier one.
@@ -142,7 +149,13 @@ impl WriteQueue {
 
     /// Whether [`WriteQueue::take`] returns a write.
     pub(crate) fn is_due(&self) -> bool {
-        self.in_flight.is_none() && (self.is_requested || !self.batch.is_empty())
+        self.in_flight.is_none()
+            && (self.has_changes() || self.lineage.as_ref().is_some_and(Lineage::is_write_due))
+    }
+
+    /// Whether a group needs a write.
+    fn has_changes(&self) -> bool {
+        self.is_requested || !self.batch.is_empty()
     }
 
     /// Ends the open write, if it has changes and none is in flight.
@@ -150,11 +163,19 @@ impl WriteQueue {
         if !self.is_due() {
             return None;
         }
+        let has_changes = self.has_changes();
         let (mut batch, cuts) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.cuts));
         for (group, hard_state) in std::mem::take(&mut self.hard_states) {
             batch.put(Space::Meta, &key::hard_state::key(group), hard_state.encode());
         }
         let (number, bytes) = (self.open(), batch.bytes());
+        if let Some(lineage) = &mut self.lineage {
+            lineage.put_peers(&mut batch);
+            // If the positions of peers counted, idle nodes would answer each other's writes for ever.
+            if has_changes {
+                lineage.count_write(&mut batch);
+            }
+        }
         let stage = Arc::new(Mutex::new(Stage::Waiting { store: Arc::clone(&self.store), batch, cuts }));
         (self.is_requested, self.age_ticks) = (false, 0);
         self.taken_bytes += bytes;
@@ -168,6 +189,9 @@ impl WriteQueue {
         result?;
         if number > self.synced {
             (self.synced, self.in_flight) = (number, None);
+            if let Some(lineage) = &mut self.lineage {
+                lineage.write_synced();
+            }
         }
         Ok(())
     }

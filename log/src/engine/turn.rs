@@ -16,6 +16,7 @@ use crate::error::LogError;
 use crate::fault::Fault;
 use crate::group::StateBatch;
 use crate::id::GroupId;
+use crate::lineage::Lineage;
 use crate::load::{self, LoadedGroup};
 use crate::replica::Replica;
 use crate::write_queue::{FinishedWrite, LogWrite};
@@ -112,7 +113,27 @@ impl Engine {
     /// As [`Engine::commit`].
     pub fn sync_log(&mut self) -> Result<(), LogError> {
         self.writes.request_hard_states();
+        if let Some(lineage) = &mut self.writes.lineage {
+            lineage.request_write();
+        }
         Ok(self.writes.sync()?)
+    }
+
+    /// Counts the writes of this start in the lineage of the directory. The seed of the engine is the id of the start.
+    ///
+    /// # Errors
+    ///
+    /// [`LogError`] if the store fails or a record is damaged. The caller ends the process.
+    #[doc(hidden)]
+    pub fn track_lineage(&mut self) -> Result<(), LogError> {
+        self.writes.lineage = Some(Lineage::load(&**self.journal.store(), self.seed)?);
+        Ok(())
+    }
+
+    /// The lineage, after [`Engine::track_lineage`].
+    #[doc(hidden)]
+    pub fn lineage_mut(&mut self) -> Option<&mut Lineage> {
+        self.writes.lineage.as_mut()
     }
 
     /// Whether a write is in flight.

@@ -18,6 +18,7 @@
 //! | 10 | meta | a history is being copied | `history.rs` |
 //! | 11 | state | members of a group | `members.rs` |
 //! | 12 | meta | the last replica of a group that was retired here | `tombstone.rs` |
+//! | 13, 14 | meta | a start of this directory; the position of a peer's directory | `lineage.rs` |
 
 pub(crate) mod applied;
 pub(crate) mod chunk;
@@ -31,6 +32,7 @@ pub(crate) mod origin;
 pub(crate) mod install;
 pub(crate) mod hard_state;
 pub(crate) mod tombstone;
+pub(crate) mod lineage;
 mod record_reader;
 
 use crate::id::GroupId;
@@ -97,3 +99,5 @@ const RESTORE: u8 = 9;
 const HISTORY: u8 = 10;
 const MEMBERS: u8 = 11;
 const TOMBSTONE: u8 = 12;
+const START: u8 = 13;
+const PEER_POSITION: u8 = 14;

@@ -29,7 +29,7 @@ impl Replica {
     /// Returns the first step of a change, if it may begin now.
     fn first_change_step(&self, changes: &[Change]) -> Result<ChangeStep, ChangeRefusal> {
         let raft = self.raft.state();
-        if self.stopped {
+        if self.is_stopped() {
             return Err(ChangeRefusal::Stopped);
         }
         if !self.raft.is_leader() {
@@ -162,7 +162,7 @@ impl Replica {
     /// Transfers the leadership to the reachable voter with the longest log, and returns it.
     pub(crate) fn transfer_away(&mut self) -> Option<ReplicaId> {
         let raft = self.raft.state();
-        let leads = !self.stopped && self.raft.is_leader();
+        let leads = !self.is_stopped() && self.raft.is_leader();
         let others = self.progress.members.voters().filter(|voter| *voter != self.spec.replica);
         let able = others.filter_map(|voter| {
             let progress = raft.prs().get(voter.get())?;

@@ -13,7 +13,7 @@ fn followers(leader: &Replica) -> SmallVec<[(ReplicaId, NodeId); 4]> {
     let last = raft.raft_log.last_index();
     // An applied change of members has its commit index on disk, so a heartbeat may reveal that index.
     let is_idle = leader.raft.is_leader()
-        && !leader.stopped
+        && !leader.is_stopped()
         && leader.progress.applied.get() == last
         && raft.lead_transferee.is_none()
         && leader.is_history_whole();

@@ -5,7 +5,7 @@
 //! follower --------------> leader, not ready ------------------------------> leader, accepts proposals
 //!     ^                            |                                               |
 //!     '----------------------------+------------ a higher term, or no quorum ------'
-//! any of them -- a committed entry that it can neither apply nor skip --> stopped
+//! any of them -- a committed entry that it can neither apply nor skip, or a leader that contradicts its log --> stopped
 //! ```
 //!
 //! Raft's `Ready` and its random election timeout are hidden in this module.
@@ -14,6 +14,7 @@ mod change;
 pub(crate) mod hibernation;
 mod status;
 mod admission;
+mod divergence;
 mod peers;
 mod raft_node;
 mod sabotage;
@@ -31,6 +32,7 @@ use crate::config::{Config, Sabotage};
 use crate::effects::{Effects, ReadReady, Role};
 use crate::envelope::{ENVELOPE_BYTES, Header};
 use crate::error::LogError;
+use crate::fault::Fault;
 use crate::group::{Contacts, GroupSpec};
 use crate::id::{GroupId, Index, NodeId, ReplicaId, Term};
 use crate::journal::Journal;
@@ -41,6 +43,7 @@ use crate::progress::Progress;
 use crate::proposal::{Body, Proposal, Refusal};
 use crate::write_queue::{WriteNumber, WriteQueue};
 use admission::{Admission, NextEntry};
+use divergence::LogSummary;
 use peers::Peers;
 use raft_node::RaftNode;
 use storage::GroupStorage;
@@ -55,7 +58,7 @@ pub(crate) struct Replica {
     admission: Admission,
     /// The role that was last reported to the driver.
     role: Option<Role>,
-    stopped: bool,
+    state: RunState,
     /// Whether the commit index on disk is below the one with which the replica has started.
     stale_commit: bool,
     unsynced: Unsynced,
@@ -64,6 +67,15 @@ pub(crate) struct Replica {
     own_node: Option<NodeId>,
     /// Whether the members have changed since they were last written.
     members_changed: bool,
+}
+
+/// Whether a replica takes part in its group.
+#[derive(PartialEq, Eq)]
+enum RunState {
+    Running,
+    /// A message has stopped it, and the driver is not told yet.
+    Contradicted(Fault),
+    Stopped,
 }
 
 /// Loaded data with which a replica starts.
@@ -108,7 +120,7 @@ impl Replica {
             progress,
             admission: Admission::new(config.uncommitted_bytes_max),
             role: None,
-            stopped: false,
+            state: RunState::Running,
             stale_commit,
             unsynced: Unsynced::default(),
         })
@@ -118,9 +130,13 @@ impl Replica {
         &self.spec
     }
 
+    fn is_stopped(&self) -> bool {
+        self.state != RunState::Running
+    }
+
     /// Begins an election.
     pub(crate) fn campaign(&mut self) -> Result<(), LogError> {
-        if self.stopped {
+        if self.is_stopped() {
             return Ok(());
         }
         self.raft.campaign().map_err(|error| raft_error(self.spec.id, &error))
@@ -128,14 +144,14 @@ impl Replica {
 
     /// Transfers the leadership, if this replica leads.
     pub(crate) fn transfer(&mut self, to: ReplicaId) {
-        if !self.stopped {
+        if !self.is_stopped() {
             self.raft.transfer(to);
         }
     }
 
     /// Requests a read index. The leader answers after a majority has confirmed it.
     pub(crate) fn read_index(&mut self, token: u64) {
-        if !self.stopped {
+        if !self.is_stopped() {
             // Two nodes may use the same token, so the replica id makes it unique for Raft.
             let unique = [self.spec.replica.get().to_le_bytes(), token.to_le_bytes()].concat();
             self.raft.read_index(unique);
@@ -166,7 +182,7 @@ impl Replica {
     /// Returns the header of the entry, if the proposal would be appended now.
     pub(crate) fn check(&self, proposal: &Proposal) -> Result<Header, Refusal> {
         let raft = self.raft.state();
-        if self.stopped {
+        if self.is_stopped() {
             return Err(Refusal::Stopped);
         }
         if !self.raft.is_leader() {
@@ -190,13 +206,17 @@ impl Replica {
     /// Processes a message from a peer. If the sender says that this replica needs a snapshot, returns the
     /// sender and the lowest index that it may have.
     pub(crate) fn step(&mut self, message: Message) -> Option<(ReplicaId, Index)> {
-        if self.stopped || message.to() != self.spec.replica || self.is_removed(message.from()) {
+        if self.is_stopped() || message.to() != self.spec.replica || self.is_removed(message.from()) {
             return None;
         }
         let (from, offer, sender) = (message.from(), message.snapshot_offer(), message.sender());
         self.peers.heard_from(from, sender);
         let mut raft = message.into_raft();
         if raft.get_msg_type() == MessageType::MsgPropose {
+            return None;
+        }
+        if let Some(fault) = self.contradiction(&raft) {
+            self.state = RunState::Contradicted(fault);
             return None;
         }
         if let Some((index, term)) = offer {
@@ -212,6 +232,17 @@ impl Replica {
         None
     }
 
+    fn contradiction(&self, message: &eraftpb::Message) -> Option<Fault> {
+        let log = LogSummary {
+            term: self.raft.term(),
+            last: Index::new(self.raft.state().raft_log.last_index()),
+            applied: self.progress.applied,
+            applied_term: self.progress.applied_term,
+        };
+        // A planted fault has to reach its checker.
+        log.contradiction(message).filter(|_| !self.raft.has_sabotage())
+    }
+
     fn log_contains(&self, index: Index, term: Term) -> bool {
         let log = &self.raft.state().raft_log;
         index.get() < log.committed || log.match_term(index.get(), term.get())
@@ -224,7 +255,7 @@ impl Replica {
 
     /// Reports that a follower has installed its snapshot or has failed, so that Raft continues with it.
     pub(crate) fn report_snapshot(&mut self, peer: ReplicaId, success: bool) {
-        if !self.stopped {
+        if !self.is_stopped() {
             self.raft.report_snapshot(peer, success);
         }
     }
@@ -236,13 +267,13 @@ impl Replica {
 
     /// Reports that a peer could not be reached, so that Raft probes it instead of streaming to it.
     pub(crate) fn unreachable(&mut self, peer: ReplicaId) {
-        if !self.stopped {
+        if !self.is_stopped() {
             self.raft.report_unreachable(peer);
         }
     }
 
     pub(crate) fn tick(&mut self) {
-        if !self.stopped {
+        if !self.is_stopped() {
             self.raft.tick();
             self.peers.tick();
             self.hand_over_without_vote();
@@ -251,17 +282,19 @@ impl Replica {
 
     /// Resumes a deferred read for a follower.
     pub(crate) fn resume_read(&mut self, context: GetEntriesContext) {
-        if !self.stopped {
+        if !self.is_stopped() {
             self.raft.resume_read(context);
         }
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        !self.stopped
-            && (self.raft.has_ready()
-                || self.may_apply()
-                || self.role != Some(self.role_now())
-                || self.next_change_step().is_some())
+        if self.is_stopped() {
+            return self.state != RunState::Stopped;
+        }
+        self.raft.has_ready()
+            || self.may_apply()
+            || self.role != Some(self.role_now())
+            || self.next_change_step().is_some()
     }
 
     fn may_apply(&self) -> bool {
@@ -276,7 +309,7 @@ impl Replica {
     /// The writes up to `synced` are on disk: releases the messages that have waited for them.
     pub(crate) fn persisted(&mut self, synced: WriteNumber, out: &mut Vec<Message>) {
         while let Some(write) = self.unsynced.pop_synced(synced) {
-            if !self.stopped {
+            if !self.is_stopped() {
                 self.raft.persisted(write.ready);
                 self.send(write.messages, out);
             }
@@ -287,7 +320,10 @@ impl Replica {
     pub(crate) fn collect(&mut self, writes: &mut WriteQueue, effects: &mut Effects) -> Result<(), LogError> {
         self.note_role(effects);
         self.continue_change();
-        if self.stopped {
+        if self.is_stopped() {
+            if let RunState::Contradicted(fault) = std::mem::replace(&mut self.state, RunState::Stopped) {
+                effects.stopped.push((self.spec.id, fault));
+            }
             return Ok(());
         }
         if self.raft.has_ready() || self.stale_commit {
@@ -361,7 +397,7 @@ impl Replica {
         let result = result.and_then(|changes| self.apply_member_changes(changes, effects));
         self.journal.set_applied(self.spec.id, self.progress.applied, &self.progress.ledger);
         if let Err(fault) = result {
-            self.stopped = true;
+            self.state = RunState::Stopped;
             self.admission.close();
             effects.stopped.push((self.spec.id, fault));
         }
@@ -389,7 +425,7 @@ impl Replica {
 
     fn role_now(&self) -> Role {
         let term = self.raft.term();
-        let leads = self.raft.is_leader() && self.progress.applied_term == term && !self.stopped;
+        let leads = self.raft.is_leader() && self.progress.applied_term == term && !self.is_stopped();
         Role { leads, term, leader: self.raft.leader() }
     }
 

@@ -328,6 +328,10 @@ impl RaftNode {
         }
     }
 
+    pub(super) fn has_sabotage(&self) -> bool {
+        cfg!(debug_assertions) && self.sabotage.is_some()
+    }
+
     pub(super) fn is_sabotaged(&self, sabotage: Sabotage) -> bool {
         sabotage.is_in(self.sabotage)
     }

@@ -14,7 +14,7 @@ impl Replica {
             group: self.spec.id,
             replica: self.spec.replica,
             role: self.role_now(),
-            stopped: self.stopped,
+            stopped: self.is_stopped(),
             recovering: false,
             history_whole: tail.missing_below.is_none(),
             first: tail.origin.0.next(),
@@ -41,7 +41,7 @@ impl Replica {
         if replica == self.spec.replica {
             let (matched, active, history_whole) = (
                 Some(Index::new(raft.raft_log.persisted)),
-                !self.stopped,
+                !self.is_stopped(),
                 Some(tail.missing_below.is_none()),
             );
             return ReplicaStatus { replica, node, standing, matched, active, history_whole };
