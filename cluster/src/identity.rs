@@ -256,11 +256,16 @@ impl ClusterRecord {
     }
 
     fn replace(&self, dir: &Path) -> Result<(), IdentityError> {
-        let path = dir.join(FILE);
-        let temp_file = write_temp_file(dir, FILE, self)?;
-        fs::rename(&temp_file, &path).map_err(|source| IdentityError::Io { path, source })?;
-        sync_dir(dir)
+        replace_json(dir, FILE, self)
     }
+}
+
+/// Writes a JSON file atomically, and syncs it.
+pub(crate) fn replace_json<T: Serialize>(dir: &Path, file: &str, value: &T) -> Result<(), IdentityError> {
+    let path = dir.join(file);
+    let temp_file = write_temp_file(dir, file, value)?;
+    fs::rename(&temp_file, &path).map_err(|source| IdentityError::Io { path, source })?;
+    sync_dir(dir)
 }
 
 /// Reads a JSON file with the layout version [`FORMAT`]. `None` if it does not exist.

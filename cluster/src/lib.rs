@@ -5,6 +5,8 @@
 
 mod deprecated;
 pub mod founding;
+#[doc(hidden)]
+pub mod rollback;
 pub mod link;
 mod propose;
 pub mod placement;

@@ -3,13 +3,12 @@
 //!
 //! It only orders connections. The boot epochs, which the cluster grants, decide what a node may do.
 
-use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::identity::{read_json, sync_dir, write_temp_file};
+use crate::identity::{read_json, replace_json};
 use crate::{FORMAT, IdentityError};
 
 const FILE: &str = "LIFE";
@@ -37,9 +36,7 @@ pub fn next_start_number(dir: &Path, wall_ms: u64) -> Result<u64, IdentityError>
         Err(error) => return Err(error),
     };
     let number = wall_ms.max(before.saturating_add(1));
-    let temp_file = write_temp_file(dir, FILE, &StartCounter { format: FORMAT, number })?;
-    fs::rename(&temp_file, &path).map_err(|source| IdentityError::Io { path, source })?;
-    sync_dir(dir)?;
+    replace_json(dir, FILE, &StartCounter { format: FORMAT, number })?;
     Ok(number)
 }
 
@@ -54,7 +51,7 @@ mod tests {
         assert_eq!(next_start_number(&dir, 1_000).expect("written"), 1_000);
         assert_eq!(next_start_number(&dir, 900).expect("written"), 1_001);
         assert_eq!(next_start_number(&dir, 5_000).expect("written"), 5_000);
-        fs::write(dir.join(FILE), b"{").expect("written");
+        std::fs::write(dir.join(FILE), b"{").expect("written");
         assert_eq!(next_start_number(&dir, 6_000).expect("written"), 6_000);
     }
 }

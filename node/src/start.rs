@@ -50,6 +50,9 @@ pub(crate) fn run(config: &Config) -> u8 {
                     | NodeError::FewFiles { .. }
                     | NodeError::Identity(_)
                     | NodeError::Alone { .. }
+                    | NodeError::Refused { .. }
+                    | NodeError::MovedWithoutSeeds { .. }
+                    | NodeError::Duplicate { .. }
                     | NodeError::Join(_)
                     | NodeError::NoAdvertise(_)
                     | NodeError::OtherCluster { .. }
@@ -87,7 +90,7 @@ fn serve(node: Node, events: &std::sync::mpsc::Receiver<MainEvent>) -> u8 {
             Ok(MainEvent::Failed(error)) => {
                 tracing::error!(target: PROGRAM, "{}", chain(&error));
                 node.close_store();
-                exit_now(FAILED);
+                exit_now(if matches!(error, NodeError::Refused { .. }) { MISUSED } else { FAILED });
             }
             Ok(MainEvent::Stop) | Err(_) => break,
         }

@@ -70,6 +70,8 @@ codes! {
     Timeout = 18, "timed out waiting for the other end";
     /// The node has no main connection, or one from another start.
     NotConnected = 19, "the nodes are not connected";
+    /// The node is connected from another address, and still answers there.
+    Duplicate = 20, "the node already runs at another address";
 }
 
 impl CloseCode {

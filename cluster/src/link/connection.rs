@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::close_code::CloseCode;
 use super::frame::{FRAME_BYTES_MAX, Frame};
-use super::handshake::{IdentifiedConnection, dial};
+use super::handshake::{IdentifiedConnection, dial_peer};
 use super::hello::Purpose;
 use super::lane::{BULK, Lane, PRIORITIES, QUEUES, UNREAD_BYTES_MAX};
 use super::net::{Incoming, Reply};
@@ -141,7 +141,7 @@ async fn send_bulk(conn: PeerConnection) {
     let mut batch = Vec::new();
     loop {
         queue.next_batch(&mut batch).await;
-        match dial(shared, &peer.address, Purpose::Bulk, Some(peer.node)).await {
+        match dial_peer(shared, peer, Purpose::Bulk).await {
             Ok(identified) => {
                 let bulk = PeerConnection { connection: identified.connection.clone(), ..conn.clone() };
                 let sent = write_bulk(peer, &identified.connection, &mut batch).await;
@@ -211,7 +211,7 @@ impl PeerConnection {
     }
 
     fn report(&self, failure: &ConnectionFailure) {
-        report(&self.shared, &self.peer.address, failure);
+        report(&self.shared, &self.peer.address(), failure);
     }
 }
 

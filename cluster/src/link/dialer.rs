@@ -9,7 +9,7 @@ use tracing::info;
 use super::close_code::CloseCode;
 use super::connection::{self, ANSWER_TIMEOUT, PeerConnection};
 use super::frame::Frame;
-use super::handshake::{IdentifiedConnection, dial};
+use super::handshake::{IdentifiedConnection, dial, dial_peer};
 use super::hello::Purpose;
 use super::net::Incoming;
 use super::peer::PeerState;
@@ -33,13 +33,14 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<PeerState>, mu
             peer.wake_dialer.notified().await;
             continue;
         };
+        let address = peer.address();
         let attempt = if own_id < peer.node {
             connect(&shared, &peer).await
         } else {
             request_dial_back(&shared, &peer).await
         };
         if let Err(failure) = attempt {
-            dial_failed(&shared, &peer.address, &failure);
+            dial_failed(&shared, &address, &failure);
         }
         if peer.generation().is_none() {
             let _hurried = timeout(jitter(pause, &mut seed), peer.wake_dialer.notified()).await;
@@ -57,13 +58,14 @@ fn dial_failed(shared: &Shared, address: &str, failure: &ConnectionFailure) {
 }
 
 async fn connect(shared: &Arc<Shared>, peer: &Arc<PeerState>) -> Result<(), ConnectionFailure> {
-    let identified = dial(shared, &peer.address, Purpose::Main, Some(peer.node)).await?;
+    let identified = dial_peer(shared, peer, Purpose::Main).await?;
     start(shared, peer, &identified)
 }
 
 /// Asks the node with the lower id to dial, and sends it the current start number.
 async fn request_dial_back(shared: &Shared, peer: &PeerState) -> Result<(), ConnectionFailure> {
-    let identified = dial(shared, &peer.address, Purpose::DialBack, Some(peer.node)).await?;
+    let identified = dial_peer(shared, peer, Purpose::DialBack).await?;
+    peer.will_dial_back(&identified.hello);
     CloseCode::Done.close(&identified.connection);
     Ok(())
 }
@@ -79,8 +81,8 @@ pub(super) fn start(
         peer.set_connected(&connection, &identified.hello, &shared.inbox).inspect_err(|code| {
             code.close(&connection);
         })?;
-    shared.clear_warnings(&peer.address);
-    info!(node = %peer.node, address = %peer.address, "cluster link: connected");
+    shared.clear_warnings(&peer.address());
+    info!(node = %peer.node, address = %connection.remote_address(), "cluster link: connected");
     let conn = PeerConnection { shared: shared.clone(), peer: peer.clone(), connection, generation };
     tokio::spawn(connection::run_main(conn));
     Ok(())

@@ -132,10 +132,14 @@ async fn serve(shared: &Arc<Shared>, mut identified: IdentifiedConnection) -> Re
             .unwrap_or(Err(CloseCode::Timeout.into()));
     }
     let (peer, has_higher_id) = find_peer(shared, &identified)?;
+    let source = identified.connection.remote_address();
+    let address = identified.hello.dial_address(source);
     match purpose {
         Purpose::Main if has_higher_id => return Err(CloseCode::Direction.into()),
         Purpose::Main => {
+            peer.check_duplicate(&identified.hello, source).await?;
             dialer::start(shared, &peer, &identified)?;
+            peer.addresses().learn(address);
             identified.reply_hello(shared).await?;
         }
         Purpose::Bulk => {
@@ -151,7 +155,9 @@ async fn serve(shared: &Arc<Shared>, mut identified: IdentifiedConnection) -> Re
             }));
         }
         Purpose::DialBack | Purpose::Ask => {
+            peer.check_duplicate(&identified.hello, source).await?;
             peer.end_earlier_start(&identified.hello, &shared.inbox)?;
+            peer.learn_address(address);
             identified.reply_hello(shared).await?;
             let _closed = timeout(ANSWER_TIMEOUT, identified.connection.closed()).await;
         }
@@ -166,6 +172,10 @@ fn find_peer(
 ) -> Result<(Arc<PeerState>, bool), CloseCode> {
     let (_, own_id) = shared.local_node().identity.ok_or(CloseCode::Blank)?;
     let node = identified.hello.node().ok_or(CloseCode::Blank)?;
+    if identified.hello.is_from(&shared.local_node()) {
+        // A seed is another name of this node.
+        return Err(CloseCode::Done);
+    }
     if node == own_id {
         return Err(CloseCode::SameId);
     }

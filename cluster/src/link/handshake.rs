@@ -9,7 +9,8 @@ use tokio::time::timeout;
 
 use super::close_code::CloseCode;
 use super::frame;
-use super::hello::{HELLO_BYTES_MAX, Hello, Purpose};
+use super::hello::{AddressHint, HELLO_BYTES_MAX, HINTS_MAX, Hello, Purpose};
+use super::peer::PeerState;
 use super::shared::Shared;
 use super::stream::{ConnectionFailure, FrameReader};
 
@@ -45,6 +46,21 @@ pub(super) struct IdentifiedConnection {
     pub hello: Hello,
     pub send: quinn::SendStream,
     pub reader: FrameReader,
+}
+
+/// Dials a peer at its current address. After a failure the next attempt uses its other address.
+pub(super) async fn dial_peer(
+    shared: &Shared,
+    peer: &PeerState,
+    purpose: Purpose,
+) -> Result<IdentifiedConnection, ConnectionFailure> {
+    let address = peer.address();
+    let dialed = dial(shared, &address, purpose, Some(peer.node)).await;
+    match &dialed {
+        Ok(_) => peer.addresses().learn(address),
+        Err(_) => peer.addresses().attempt_failed(&address),
+    }
+    dialed
 }
 
 /// Dials `address` (`HOST:PORT`) and exchanges the hello. Fails if another node than `expected` answers. Tries all
@@ -103,7 +119,11 @@ async fn send_hello(
 ) -> Result<IdentifiedConnection, ConnectionFailure> {
     let local_node = shared.local_node();
     let (mut send, recv) = connection.open_bi().await?;
-    let greeting = Hello { expected_node_id: expected.map(NodeId::get), ..Hello::new(&local_node, purpose) };
+    let greeting = Hello {
+        expected_node_id: expected.map(NodeId::get),
+        missing: shared.missing_peers(),
+        ..Hello::new(&local_node, purpose)
+    };
     send.write_all(&frame::seal(&greeting)?).await?;
     let mut reader = FrameReader::new(recv, HELLO_BYTES_MAX);
     let hello: Hello = frame::open(reader.next().await?.ok_or(CloseCode::Timeout)?)?;
@@ -152,7 +172,14 @@ fn close_on_failure(
 impl IdentifiedConnection {
     /// Sends the own hello in reply.
     pub(super) async fn reply_hello(&mut self, shared: &Shared) -> Result<(), ConnectionFailure> {
-        let hello = Hello { purpose: self.hello.purpose, ..Hello::new(&shared.local_node(), Purpose::Main) };
+        let wanted =
+            shared.connected_peers().into_iter().filter(|peer| self.hello.missing.contains(&peer.node.get()));
+        let found = wanted
+            .take(HINTS_MAX)
+            .map(|peer| AddressHint { node: peer.node.get(), address: peer.address })
+            .collect();
+        let hello =
+            Hello { purpose: self.hello.purpose, found, ..Hello::new(&shared.local_node(), Purpose::Main) };
         self.send.write_all(&frame::seal(&hello)?).await?;
         Ok(())
     }

@@ -1,5 +1,7 @@
 //! The hello: the first message on each connection, in both directions. It identifies the sender.
 
+use std::net::SocketAddr;
+
 use holdfast_log::NodeId;
 
 use super::close_code::CloseCode;
@@ -8,6 +10,8 @@ use super::close_code::CloseCode;
 pub const PROTOCOLS: (u32, u32) = (2, 2);
 /// Maximum size of a hello in bytes. Small, because the sender is not identified yet.
 pub(super) const HELLO_BYTES_MAX: usize = 4 << 10;
+/// Addresses of other nodes in one hello. So many host names of the greatest length fit.
+pub(super) const HINTS_MAX: usize = 8;
 
 /// Identity of this node on the link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +36,7 @@ pub(super) enum Purpose {
     Bulk = 2,
     /// One question and its answer. The only purpose that is open to blank nodes.
     Ask = 3,
-    /// The node with the higher id asks to be dialed.
+    /// The node with the higher id asks to be dialed, or any node looks who has an address.
     DialBack = 4,
 }
 
@@ -58,6 +62,24 @@ pub(super) struct Hello {
     /// Node that the dialer wants. A new node at the address of a dead one must not take such a connection for its own.
     #[prost(uint64, optional, tag = "9")]
     pub expected_node_id: Option<u64>,
+    /// Whether the sender compares the lineages of data directories before it uses a connection.
+    #[prost(bool, tag = "10")]
+    pub checks_lineage: bool,
+    /// Peers that the dialer does not reach.
+    #[prost(uint64, repeated, tag = "11")]
+    pub missing: Vec<u64>,
+    /// In a reply: those of them that the sender is connected to.
+    #[prost(message, repeated, tag = "12")]
+    pub found: Vec<AddressHint>,
+}
+
+/// Where a node reaches one of its peers.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct AddressHint {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(string, tag = "2")]
+    pub address: String,
 }
 
 /// Nodes that a certificate is valid for.
@@ -82,12 +104,26 @@ impl Hello {
             address: local_node.address.clone(),
             purpose: purpose as i32,
             expected_node_id: None,
+            checks_lineage: true,
+            missing: Vec::new(),
+            found: Vec::new(),
         }
     }
 
     /// Node id of the sender. `None` while it is blank.
     pub(super) fn node(&self) -> Option<NodeId> {
         (self.node_id != 0).then(|| NodeId::new(self.node_id))
+    }
+
+    /// Whether this process has sent the hello itself.
+    pub(super) fn is_from(&self, local_node: &LocalNode) -> bool {
+        self.node_uuid == local_node.node_uuid && self.start_number == local_node.start_number
+    }
+
+    /// The address at which to dial the sender. If it does not know one, that is the `source` of its packets.
+    pub(super) fn dial_address(&self, source: SocketAddr) -> String {
+        let is_wildcard = self.address.parse::<SocketAddr>().is_ok_and(|bound| bound.ip().is_unspecified());
+        if is_wildcard || self.address.is_empty() { source.to_string() } else { self.address.clone() }
     }
 
     /// Checks whether the sender may talk to this node.

@@ -7,12 +7,14 @@
 //! Each link has its own thread, so neither client load nor a slow disk delays heartbeats.
 
 mod driver;
+mod discovery;
 mod dialer;
 mod connection;
 mod handshake;
 mod stream;
 mod shared;
 mod peer;
+mod addresses;
 mod queue;
 mod inbox;
 mod tls;
@@ -150,14 +152,31 @@ impl Link {
         self.shared.identify(cluster, node);
     }
 
+    /// Sets the address that this node tells others in its hello.
+    #[doc(hidden)]
+    pub fn advertise(&self, address: String) {
+        self.shared.set_address(address);
+    }
+
+    /// From now on, peers that are not connected are looked for at these addresses, and by asking the other peers.
+    #[doc(hidden)]
+    pub fn search_at(&self, seeds: Vec<String>) {
+        self.runtime.spawn(discovery::search_peers(self.shared.clone(), seeds));
+    }
+
+    /// The first of `addresses` at which this link itself answers. Waits for some seconds at most.
+    #[doc(hidden)]
+    pub fn find_self(&self, addresses: Vec<String>) -> Option<String> {
+        self.runtime.block_on(discovery::find_self(self.shared.clone(), addresses))
+    }
+
     /// Replaces the list of peers. This node is ignored if the list has it. Connections to other nodes are closed;
-    /// a peer with a new address is connected again.
+    /// a new address of a peer counts for its next connection.
     pub fn set_peers(&self, peers: Vec<Peer>) {
         let own_id = self.shared.local_node().identity.map(|(_, node)| node);
         let mut members = self.shared.peers();
         members.retain(|_, member| {
-            let stays =
-                peers.contains(&Peer { node: member.state.node, address: member.state.address.clone() });
+            let stays = peers.iter().any(|peer| peer.node == member.state.node);
             if !stays {
                 member.dial.abort();
                 member.state.remove(&self.shared.inbox);
@@ -165,7 +184,12 @@ impl Link {
             stays
         });
         for peer in peers {
-            if Some(peer.node) == own_id || members.contains_key(&peer.node) {
+            if Some(peer.node) == own_id {
+                continue;
+            }
+            if let Some(member) = members.get(&peer.node) {
+                member.state.addresses().register(peer.address);
+                member.state.wake_dialer.notify_one();
                 continue;
             }
             // A host name is resolved and checked when it is dialed.
@@ -263,6 +287,10 @@ impl Net for Link {
 
     fn set_peers(&mut self, peers: Vec<Peer>) {
         Link::set_peers(self, peers);
+    }
+
+    fn checks_lineage(&self, node: NodeId) -> bool {
+        self.shared.peer(node).is_some_and(|peer| peer.checks_lineage())
     }
 
     fn figures(&self) -> Vec<PeerFigures> {

@@ -147,6 +147,12 @@ pub trait Net {
     /// Replaces the list of peers. Connections to other nodes are closed.
     fn set_peers(&mut self, peers: Vec<Peer>);
 
+    /// Whether the process that has answered last as this node compares the lineages of data directories.
+    #[doc(hidden)]
+    fn checks_lineage(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// Figures of each peer. Empty if the network does not measure them.
     fn figures(&self) -> Vec<PeerFigures> {
         Vec::new()

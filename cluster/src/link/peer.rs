@@ -3,26 +3,35 @@
 //! Invariant: `Up` and `Down` of a node alternate in the inbox, and its frames arrive between them.
 
 use std::array;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use holdfast_log::NodeId;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
+use super::addresses::PeerAddresses;
 use super::close_code::CloseCode;
-use super::hello::Hello;
+use super::frame::Frame;
+use super::hello::{Hello, Purpose};
 use super::inbox::Inbox;
-use super::lane::{QUEUE_BYTES_MAX, QUEUES};
+use super::lane::{Lane, QUEUE_BYTES_MAX, QUEUES};
 use super::net::{Incoming, Peer, PeerFigures};
 use super::queue::Queue;
 
 /// Size of an `Up` or `Down` item for the limit of the inbox, in bytes.
 const CHANGE_BYTES: usize = 64;
+/// Time in which a connection has to answer to keep its place. The new one waits for its hello meanwhile, for three seconds.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Pause between two probes.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state of a peer.
 pub(super) struct PeerState {
     pub node: NodeId,
-    pub address: String,
+    addresses: Mutex<PeerAddresses>,
     pub queues: [Queue; QUEUES],
     /// Wakes the task that connects to the peer.
     pub wake_dialer: Notify,
@@ -40,6 +49,8 @@ struct PeerStatus {
     ended: PathCounters,
     generations: u64,
     removed: bool,
+    /// From the last hello of the peer.
+    checks_lineage: bool,
 }
 
 struct MainConnection {
@@ -75,7 +86,7 @@ impl PeerState {
     pub(super) fn new(peer: Peer) -> Self {
         Self {
             node: peer.node,
-            address: peer.address,
+            addresses: Mutex::new(PeerAddresses::new(peer.address)),
             queues: array::from_fn(|queue_index| Queue::new(QUEUE_BYTES_MAX[queue_index])),
             wake_dialer: Notify::new(),
             status: Mutex::default(),
@@ -88,6 +99,65 @@ impl PeerState {
     /// Number of the main connection. `None` while there is none.
     pub(super) fn generation(&self) -> Option<u64> {
         Some(self.generation.load(Ordering::Acquire)).filter(|number| *number != 0)
+    }
+
+    pub(super) fn addresses(&self) -> MutexGuard<'_, PeerAddresses> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The address for the next connection.
+    pub(super) fn address(&self) -> String {
+        self.addresses().current()
+    }
+
+    /// Notes where a peer may be that is not connected, and dials it soon.
+    pub(super) fn learn_address(&self, address: String) {
+        if self.generation().is_none() {
+            self.addresses().learn(address);
+            self.wake_dialer.notify_one();
+        }
+    }
+
+    /// Notes that the peer has agreed to dial back.
+    pub(super) fn will_dial_back(&self, hello: &Hello) {
+        let mut status = self.lock();
+        if status.main.is_none() {
+            status.checks_lineage = hello.checks_lineage;
+        }
+    }
+
+    pub(super) fn checks_lineage(&self) -> bool {
+        self.lock().checks_lineage
+    }
+
+    /// Refuses a hello from `source` that would replace a main connection to another address, if that still answers.
+    pub(super) async fn check_duplicate(&self, hello: &Hello, source: SocketAddr) -> Result<(), CloseCode> {
+        let is_replaced = |main: &&MainConnection| {
+            let redials = main.start_number == hello.start_number && hello.purpose == Purpose::Main as i32;
+            main.uuid == hello.node_uuid && (main.start_number < hello.start_number || redials)
+        };
+        let main = self.lock().main.as_ref().filter(is_replaced).map(|main| main.connection.clone());
+        // Two processes cannot have one address, so the earlier one has ended.
+        match main.filter(|main| main.remote_address() != source) {
+            Some(main) if self.answers(&main).await => Err(CloseCode::Duplicate),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the other end of the main connection acknowledges a packet. Its link does so even while its hub waits.
+    async fn answers(&self, main: &quinn::Connection) -> bool {
+        let probe = Frame::Raft(Vec::new()).encode().expect("an empty frame is small");
+        let before = main.stats().frame_rx.acks;
+        let deadline = Instant::now() + PROBE_TIMEOUT;
+        while main.close_reason().is_none() && Instant::now() < deadline {
+            if main.stats().frame_rx.acks > before {
+                return true;
+            }
+            // The frames of a full queue serve as probes too.
+            let _ = self.queues[Lane::Control.queue_index()].push(probe.clone());
+            sleep(PROBE_INTERVAL).await;
+        }
+        false
     }
 
     /// Makes `connection` the main one and closes the older one. Returns its number.
@@ -107,6 +177,7 @@ impl PeerState {
             _ => self.disconnect(&mut status, CloseCode::Replaced, inbox),
         }
         status.generations += 1;
+        status.checks_lineage = hello.checks_lineage;
         status.main = Some(MainConnection {
             connection: connection.clone(),
             start_number: hello.start_number,

@@ -12,6 +12,7 @@ use tracing::{debug, warn};
 use super::close_code::CloseCode;
 use super::hello::LocalNode;
 use super::inbox::Inbox;
+use super::net::Peer;
 use super::peer::PeerState;
 use super::tls::Certificates;
 
@@ -81,6 +82,10 @@ impl Shared {
         }
     }
 
+    pub(super) fn set_address(&self, address: String) {
+        lock(&self.local_node).address = address;
+    }
+
     pub(super) fn client(&self) -> Arc<QuicClientConfig> {
         lock(&self.client).clone()
     }
@@ -95,6 +100,23 @@ impl Shared {
 
     pub(super) fn peer(&self, node: NodeId) -> Option<Arc<PeerState>> {
         self.peers().get(&node).map(|member| member.state.clone())
+    }
+
+    /// Numbers of the peers without a main connection.
+    pub(super) fn missing_peers(&self) -> Vec<u64> {
+        let peers = self.peers();
+        peers
+            .iter()
+            .filter(|(_, peer)| peer.state.generation().is_none())
+            .map(|(node, _)| node.get())
+            .collect()
+    }
+
+    /// The peers with a main connection, each with its latest address.
+    pub(super) fn connected_peers(&self) -> Vec<Peer> {
+        let peers = self.peers();
+        let connected = peers.iter().filter(|(_, peer)| peer.state.generation().is_some());
+        connected.map(|(node, peer)| Peer { node: *node, address: peer.state.addresses().latest() }).collect()
     }
 
     /// Logs a warning about `address`, but not again until [`Shared::clear_warnings`].

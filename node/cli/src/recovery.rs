@@ -30,15 +30,10 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["lists", "other_dir", "i_accept_data_loss"])]
     pub write_list: Option<PathBuf>,
     /// The lists of all remaining nodes; only the groups that have lost their majority are recovered, in place
-    #[arg(
-        long,
-        value_name = "FILE,...",
-        value_delimiter = ',',
-        requires = "lost",
-        conflicts_with = "other_dir"
-    )]
+    #[arg(long, value_name = "FILE,...", value_delimiter = ',', conflicts_with = "other_dir")]
     pub lists: Vec<PathBuf>,
-    /// Numbers of the nodes that are lost for good
+    /// Numbers of the nodes that are lost for good. Leave it out after a restore of all nodes from snapshots: then every group
+    /// is recovered
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', requires = "lists", value_parser = clap::value_parser!(u64).range(1..=u64::from(u32::MAX)))]
     pub lost: Vec<u64>,
     /// Directories of other stopped nodes; each group continues from its best replica among all

@@ -228,6 +228,8 @@ impl Hub {
     pub fn turn(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
         let start = self.clock.monotonic();
         clock_jumps::follow_clocks(&mut self.clock, &self.groups, self.serving.as_mut());
+        let has_lease = self.lease.serving() && !self.lease.is_over(start);
+        self.peers.check_lineages(&mut self.groups, start, has_lease)?;
         self.receive_from_peers()?;
         // After a pause of the process, no request may be answered under the old lease.
         self.check_lease();
@@ -334,7 +336,7 @@ impl Hub {
         replication::send_and_write(parts, clock, &mut effects)?;
         let start = self.clock.monotonic();
         if let Some((group, fault)) = effects.stopped.first() {
-            return Err(HubError::Stopped { group: *group, fault: fault.to_string() });
+            return Err(HubError::of_replica(*group, fault));
         }
         effects.lost.drain(..).for_each(|lost| self.groups.entry_lost(lost));
         self.install_snapshots(&mut effects)?;

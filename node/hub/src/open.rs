@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use holdfast_cluster::link::Net;
+use holdfast_cluster::rollback::CheckedNet;
 use holdfast_cluster::{Identity, Member, Placement};
 use holdfast_log::{Config, GroupId, GroupSpec, LogError, NodeId, Reader, Startup, Store};
 use holdfast_node_access::FileAccess;
@@ -151,6 +152,16 @@ impl OpenedHub {
         }
     }
 
+    /// The address that the cluster has stored for this node. `None` if it is the only member.
+    #[doc(hidden)]
+    pub fn registered_address(&self) -> Option<String> {
+        let groups = &self.hub.groups;
+        // After a recovery the rows still name the lost nodes, and the members of the meta group do not.
+        let members = groups.engine.members(META);
+        let is_alone = members.is_some_and(|members| members.all().all(|(_, node, _)| node == groups.node));
+        groups.meta().node(groups.node.get()).filter(|_| !is_alone).map(|row| row.address.clone())
+    }
+
     /// Connects the Kafka thread, which gets its events in this mailbox. Returns its number among the workers.
     #[doc(hidden)]
     pub fn connect_kafka(&mut self, inbox: Arc<Mailbox<Event>>) -> u32 {
@@ -195,9 +206,10 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         other_directory: None,
         routing_checked: false,
     };
+    let net = CheckedNet::new(config.net, config.seed, config.lease);
     let mut hub = Hub {
         groups,
-        peers: Peers::new(node, config.seed, config.net, single_node, config.answer_non_member),
+        peers: Peers::new(node, config.seed, net, single_node, config.answer_non_member),
         workers: WorkerQueues::new(config.inbox, config.workers),
         clock,
         lease,
@@ -244,6 +256,9 @@ fn open_groups(config: &HubConfig, leaders: Leaders, route: Routing) -> Result<G
     let mut machines = StateMachines::new(route, node, config.limits.retained_cache_bytes, config.fault);
     restore_all(&mut startup, &mut machines, route, &existing)?;
     let mut engine = startup.start(config.clock.monotonic())?;
+    if !config.members.is_empty() {
+        engine.track_lineage()?;
+    }
     // Any other replica is opened when its leader reports it. A single node has no such reports.
     let is_needed = |group: &GroupId| *group == META || config.members.is_empty();
     for group in route.all_groups().filter(|group| is_needed(group) && !existing.contains(group)) {

@@ -1,4 +1,5 @@
-//! Check for foreign clusters: a node with the data directory of another cluster would wait forever to serve.
+//! Check for a directory that the reachable nodes refuse, and whose node would wait forever to serve: it belongs to another
+//! cluster, or is a copy of a node that runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,8 @@ const FOREIGN_MAX: Duration = Duration::from_secs(5);
 pub(super) struct ForeignClusterCheck {
     link: Option<Arc<Link>>,
     identity: Identity,
+    /// Whether the directory names other members. A recovered node does not, and its seeds may be of its former cluster.
+    has_other_members: bool,
     /// Seeds that are no known members. They are checked as well.
     seeds: Vec<String>,
     clock: Arc<dyn Clock>,
@@ -36,8 +39,8 @@ impl ForeignClusterCheck {
                 || membership.members.iter().any(|member| member.address == **seed)
         };
         Self {
-            // A single node needs no other.
-            link: membership.link.clone().filter(|_| membership.members.len() > 1),
+            link: membership.link.clone(),
+            has_other_members: membership.members.len() > 1,
             identity: membership.identity.clone(),
             seeds: config.cluster.seeds.iter().filter(|seed| !known(seed)).cloned().collect(),
             clock: Arc::clone(clock),
@@ -49,7 +52,8 @@ impl ForeignClusterCheck {
     /// Checks the reachable nodes at intervals.
     ///
     /// # Errors
-    /// [`NodeError::OtherCluster`] if only nodes of another cluster are reachable. The caller stops the node.
+    /// [`NodeError::OtherCluster`] if only nodes of another cluster are reachable, [`NodeError::Duplicate`] if the
+    /// original of this directory runs. The caller stops the node.
     pub(super) fn check(&mut self) -> Result<(), NodeError> {
         let now = self.clock.monotonic();
         let Some(link) = self.link.as_ref().filter(|_| now >= self.looked_at + CHECK_INTERVAL) else {
@@ -57,10 +61,13 @@ impl ForeignClusterCheck {
         };
         self.looked_at = now;
         let isolated = !link.figures().iter().any(|peer| peer.up);
-        let foreign = link.refusals().into_iter().find(|(_, code)| *code == CloseCode::OtherCluster);
-        let Some((through, _)) = foreign.filter(|_| isolated) else {
+        let foreign = link.refusals().into_iter().find(|(_, code)| match code {
+            CloseCode::OtherCluster => self.has_other_members,
+            code => *code == CloseCode::Duplicate,
+        });
+        let Some((through, code)) = foreign.filter(|_| isolated) else {
             self.since = None;
-            if isolated {
+            if isolated && self.has_other_members {
                 for seed in &self.seeds {
                     // Only the cluster of the answering node matters, not its answer.
                     link.ask(seed.clone(), Frame::App(Bytes::new()));
@@ -70,6 +77,9 @@ impl ForeignClusterCheck {
         };
         if now < *self.since.get_or_insert(now) + FOREIGN_MAX {
             return Ok(());
+        }
+        if code == CloseCode::Duplicate {
+            return Err(NodeError::Duplicate { node: self.identity.node_id, through });
         }
         Err(NodeError::OtherCluster { through, cluster_id: self.identity.cluster_id.clone() })
     }

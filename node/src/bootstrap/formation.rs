@@ -13,6 +13,7 @@ use holdfast_cluster::link::{
     self, CERTIFICATES_CHECK, CertFiles, Certificates, Link, LinkConfig, LinkError, LocalNode, Net, Peer,
     PeerFigures,
 };
+use holdfast_cluster::rollback::refusal;
 use holdfast_cluster::{ClusterRecord, FORMAT, Identity, Member, next_start_number};
 use holdfast_log::NodeId;
 use holdfast_node_api::answer::Reason;
@@ -23,6 +24,7 @@ use holdfast_node_config::Config;
 use holdfast_node_hub::NonMemberAnswer;
 
 use super::NodeError;
+use super::own_address::{self, HeldLink};
 
 /// Interval between two steps of a node that waits for others.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,6 +46,12 @@ pub(super) struct Membership {
 }
 
 impl Membership {
+    /// The link, if it waits for a check of this node's address.
+    pub(super) fn held_link(&self, config: &Config) -> Option<HeldLink> {
+        let link = self.link.clone().filter(|_| config.cluster.seeds.is_empty())?;
+        Some(HeldLink { link, identity: self.identity.clone() })
+    }
+
     /// Warns of settings that count only at the founding, if the cluster has others.
     pub(super) fn check_founding_settings(&self, config: &Config) {
         let Identity { partitions, session_groups, .. } = self.identity;
@@ -91,6 +99,10 @@ impl Net for SharedLink {
         self.0.set_peers(peers);
     }
 
+    fn checks_lineage(&self, node: NodeId) -> bool {
+        self.0.checks_lineage(node)
+    }
+
     fn figures(&self) -> Vec<PeerFigures> {
         self.0.figures()
     }
@@ -121,6 +133,9 @@ impl FormationContext<'_> {
                 let node_id = config.node_id.map(std::num::NonZero::get);
                 record.identity.check_node(&config.data_dir, node_id)?;
                 Identity::check_log(&config.data_dir)?;
+                if let Some(reason) = refusal::read(&config.data_dir, &record.identity)? {
+                    return Err(NodeError::Refused { path: config.data_dir.clone(), reason });
+                }
                 if !record.is_open_to_others() && config.cluster.seeds.len() > 1 {
                     return self.open_to_others(record.clone(), socket, address, seed);
                 }
@@ -250,7 +265,8 @@ impl FormationContext<'_> {
             DirectoryState::Promised(promise) => (None, promise.node_uuid.clone()),
         };
         let local_node = LocalNode {
-            identity,
+            // Without seeds `HeldLink::release` sets it.
+            identity: identity.filter(|_| !config.cluster.seeds.is_empty()),
             node_uuid,
             start_number: next_start_number(&config.data_dir, self.clock.wall())?,
             address: config.cluster.advertise.clone().unwrap_or_else(|| address.to_owned()),
@@ -308,13 +324,7 @@ impl FormationContext<'_> {
                 }
             },
         };
-        let node = NodeId::new(record.identity.node_id);
-        link.identify(record.identity.cluster_id.clone(), node);
-        link.set_peers(others(&record));
-        let own = record.members.iter().find(|member| member.node == record.identity.node_id);
-        let advertised = config.cluster.advertise.clone();
-        let listed = own.map(|own| own.address.clone()).filter(|address| !address.is_empty());
-        let advertised = advertised.or(listed).unwrap_or(address);
+        let advertised = self.connect_members(&record, &link).unwrap_or(address);
         let clock = Arc::clone(self.clock);
         Ok(Membership {
             identity: record.identity,
@@ -325,6 +335,23 @@ impl FormationContext<'_> {
             advertised,
             link: Some(link),
         })
+    }
+
+    /// Gives the link its peers. Returns the address of this node, if one is known.
+    fn connect_members(&self, record: &ClusterRecord, link: &Link) -> Option<String> {
+        let seeds = &self.config.cluster.seeds;
+        let found = own_address::find(self.config, record, link);
+        match &found {
+            Some(address) => link.advertise(address.clone()),
+            None if seeds.is_empty() => {}
+            None => tracing::warn!("no seed leads to this node; name its address in cluster.advertise"),
+        }
+        link.set_peers(others(record));
+        if !seeds.is_empty() {
+            link.identify(record.identity.cluster_id.clone(), NodeId::new(record.identity.node_id));
+            link.search_at(seeds.clone());
+        }
+        found.or_else(|| Some(record.own_member().address).filter(|listed| !listed.is_empty()))
     }
 
     /// Waits until the cluster is founded. Meanwhile the admin API reports the state.

@@ -3,6 +3,7 @@
 mod foreign_cluster;
 mod descriptors;
 mod formation;
+mod own_address;
 mod watchdog;
 mod ports;
 mod listeners;
@@ -154,6 +155,38 @@ pub enum NodeError {
         through: String,
         /// Cluster id of the data directory.
         cluster_id: String,
+    },
+    /// The data directory is an old copy, or the cluster has continued from an old copy of another one.
+    #[error("the data directory {path} is refused, because {reason}")]
+    Refused {
+        /// The directory.
+        path: PathBuf,
+        /// The cause and the way out.
+        reason: String,
+    },
+    /// A member of a cluster was started at another address, and without seeds.
+    #[error(
+        "{path} belongs to node {node} of a cluster, which has the address {registered}. To move that node here, start it with \
+         --seeds. To run a copy of its directory alone, first run `holdfast recover --data-dir {path}` on the copy"
+    )]
+    MovedWithoutSeeds {
+        /// The directory.
+        path: PathBuf,
+        /// Number of its node.
+        node: u64,
+        /// The address that the cluster has stored.
+        registered: String,
+    },
+    /// Another process runs as this node.
+    #[error(
+        "node {node} already runs at another address, where {through} reaches it, so this directory is a copy. To run the copy \
+         alone, first run `holdfast recover` on it"
+    )]
+    Duplicate {
+        /// Number of the node.
+        node: u64,
+        /// Address of the peer that has refused this process.
+        through: String,
     },
     /// The certificate belongs to another node.
     #[error(

@@ -1,11 +1,13 @@
 //! The threads of a node, and the channels between them.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use holdfast_cluster::Identity;
+use holdfast_cluster::rollback::refusal;
 use holdfast_log::{ReadError, RocksStore, Store};
 use holdfast_node_access::FileAccess;
 use holdfast_node_authentication::Verifiers;
@@ -34,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The threads of a node.
 pub(super) struct Threads {
-    pub(super) hub: JoinHandle<Result<(), HubError>>,
+    pub(super) hub: JoinHandle<Result<(), NodeError>>,
     pub(super) catchup: JoinHandle<Result<(), ReadError>>,
     pub(super) history: JoinHandle<()>,
     pub(super) workers: Vec<JoinHandle<std::io::Result<()>>>,
@@ -130,11 +132,12 @@ impl NodeChannels {
         }
         count_torn_writes(store.torn_files().len() as u64);
         Identity::mark_started(&config.data_dir)?;
+        let held_link = membership.held_link(config);
         let Membership { identity, members, joined, net, answer, advertised, .. } = membership;
         let source = BackupSource::new(&store, Arc::clone(&self.inbox), identity.clone());
         backup.get_or_init(|| Box::new(move |request, send| source.read(request, send)));
         let store: Arc<dyn Store> = store;
-        Ok(hub::open(HubConfig {
+        let opened = hub::open(HubConfig {
             identity,
             store,
             log: log_config(config),
@@ -160,7 +163,11 @@ impl NodeChannels {
             lease: config.cluster.lease,
             access: Arc::new(access),
             sys_interval: config.mqtt.sys_interval,
-        })?)
+        })?;
+        if let Some(link) = held_link {
+            link.release(config, opened.registered_address())?;
+        }
+        Ok(opened)
     }
 
     /// Waits until this node serves: the other nodes grant its boot epoch.
@@ -212,14 +219,7 @@ impl NodeChannels {
         let report = Arc::clone(failed);
         let dir = config.data_dir.clone();
         let hub = named("hub", move || {
-            hub.run_observed(hooks.hub_turned).inspect_err(|error| {
-                if matches!(error, HubError::Removed { .. })
-                    && let Err(error) = Identity::mark_removed(&dir)
-                {
-                    tracing::warn!("{}", chain(&error));
-                }
-                report(NodeError::Ended(chain(error)));
-            })
+            hub.run_observed(hooks.hub_turned).map_err(|error| hub_failed(error, &dir, &report))
         })?;
         let history =
             HistoryReader::new(log.clone(), route, Arc::clone(&self.history), Arc::clone(&self.clock));
@@ -265,6 +265,25 @@ impl NodeChannels {
         }
         Ok(Threads { hub, catchup, history, workers })
     }
+}
+
+/// Marks a directory that must not start again, and reports the error with which the hub has ended.
+fn hub_failed(error: HubError, dir: &Path, report: &Failed) -> NodeError {
+    let marked = match &error {
+        HubError::Removed { .. } => Identity::mark_removed(dir),
+        HubError::Rollback(cause) => refusal::write(dir, cause.to_string()),
+        _ => Ok(()),
+    };
+    if let Err(error) = marked {
+        tracing::warn!("{}", chain(&error));
+    }
+    if let HubError::Rollback(cause) = error {
+        let refused = || NodeError::Refused { path: dir.to_owned(), reason: cause.to_string() };
+        report(refused());
+        return refused();
+    }
+    report(NodeError::Ended(chain(&error)));
+    error.into()
 }
 
 /// Random key of the cluster. It counts only if this node founds the cluster.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use holdfast_cluster::ClusterRecord;
+use holdfast_cluster::rollback::refusal;
 use holdfast_log::{Continuation, GroupSpec, NodeId, Recovery, ReplicaId};
 use holdfast_node_api::answer::Time;
 use holdfast_node_base::routing::{META, Partition};
@@ -17,8 +18,8 @@ Every group has a majority on the remaining nodes, so no data is lost. Nothing w
 lost ones with `holdfast remove`.";
 
 const MEANING: &str = "\
-These groups have lost their majority. What they acknowledged after the last entry is lost, and their other replicas are
-deleted. All other groups stay as they are.";
+These groups have lost their majority, or a directory was rolled back. What they acknowledged after the last entry is lost,
+and their other replicas are deleted. All other groups stay as they are.";
 
 const ADVICE: &str = "\
 Nothing was changed. If a lost node can still be started, start it instead. Otherwise make a copy of each remaining directory.
@@ -35,7 +36,7 @@ nodes have to join with empty directories.";
 pub fn write_list(dir: &Path, file: &Path) -> Result<RecoveryReport, RecoverError> {
     let Directory { record, recovery, .. } = open(dir)?;
     record.identity.check_node(dir, None)?;
-    let list = ReplicaList::new(&record, &recovery)?;
+    let list = ReplicaList::new(&record, &recovery, refusal::read(dir, &record.identity)?.is_some())?;
     list.write(file)?;
     let (node, usable) =
         (list.member.node, list.groups.iter().filter(|group| group.replica.is_some()).count());
@@ -72,9 +73,13 @@ pub fn recover_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<R
         record.members.clone_from(&plan.members);
         record.begin_recovery(dir)?;
         plan.groups.iter().for_each(|group| plan_group(&plan, group, record.identity.node_id, &mut recovery));
+        if plan.is_rolled_back {
+            recovery.forget_peers();
+        }
         recovery.accept_data_loss()?;
     }
     ClusterRecord::end_recovery(dir)?;
+    refusal::remove_ended(dir, &record.identity);
     Ok(report(&plan, &recovered_text(&plan, dir)))
 }
 
@@ -84,7 +89,8 @@ fn prepare(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<(Plan, Directo
         lists.iter().map(|path| ReplicaList::read(path)).collect::<Result<_, _>>()?;
     let plan = Plan::new(&lists, lost)?;
     let directory = open(dir)?;
-    let now = ReplicaList::new(&directory.record, &directory.recovery)?;
+    let is_refused = refusal::read(dir, &directory.record.identity)?.is_some();
+    let now = ReplicaList::new(&directory.record, &directory.recovery, is_refused)?;
     let listed =
         lists.iter().find(|list| list.member.uuid == now.member.uuid && list.member.node == now.member.node);
     let listed = listed.ok_or_else(|| ListError::OtherDirectory(dir.to_owned()))?;

@@ -66,6 +66,9 @@ pub(super) struct ReplicaList {
     /// Nodes that the last recovery has given up.
     pub(super) lost_nodes: Vec<u64>,
     pub(super) member: Member,
+    /// Whether the directory was refused after a rollback.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) refused: bool,
     /// All groups of the cluster, the meta group first.
     pub(super) groups: Vec<ListedGroup>,
 }
@@ -106,7 +109,7 @@ impl ReplicaList {
     ///
     /// # Errors
     /// [`LogError`] if the store fails. The command prints it.
-    pub(super) fn new(record: &ClusterRecord, recovery: &Recovery) -> Result<Self, LogError> {
+    pub(super) fn new(record: &ClusterRecord, recovery: &Recovery, refused: bool) -> Result<Self, LogError> {
         let identity = &record.identity;
         let groups = Routing::new(identity.partitions, identity.session_groups).all_groups().map(|group| {
             let report = recovery.reports().iter().find(|report| report.group == group);
@@ -123,6 +126,7 @@ impl ReplicaList {
             former_cluster_ids: identity.former_cluster_ids.clone(),
             lost_nodes: identity.lost_nodes.clone(),
             member: record.own_member(),
+            refused,
             groups: groups.collect::<Result<_, LogError>>()?,
         })
     }

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_cluster::founding::DirectoryState;
+use holdfast_cluster::rollback::refusal;
 use holdfast_cluster::{ClusterRecord, Identity, IdentityError};
 use holdfast_log::{
     Continuation, CopyError, GroupId, GroupReport, GroupWriter, KeptGroup, LogError, Members, NodeId,
@@ -273,9 +274,11 @@ fn make_single_node(
             Continuation { gap: may_lack_entries.then_some(RECOVERY_GAP), ..Continuation::default() },
         );
     }
+    recovery.forget_peers();
     recovery.accept_data_loss()?;
     // A recovery in place may have been interrupted before.
     ClusterRecord::end_recovery(dir)?;
+    refusal::remove_ended(dir, &record.identity);
     let Identity { node_id, cluster_id, .. } = record.identity;
     let _ = write!(
         text,

@@ -29,6 +29,8 @@ pub(super) struct Plan {
     pub(super) members: Vec<Member>,
     /// The groups that have lost their majority. No other group is changed.
     pub(super) groups: Vec<GroupPlan>,
+    /// Whether a directory was refused, or the operator recovers although no node is lost. Then all groups are changed.
+    pub(super) is_rolled_back: bool,
 }
 
 /// How a group without a majority continues.
@@ -57,6 +59,8 @@ impl Plan {
         check_nodes(&lists, lost)?;
         // Only some nodes have followed an earlier plan. The others may have a log of the meta group that it has replaced.
         let follows_earlier_plan = lists.iter().any(|list| list.cluster_id != lists[0].cluster_id);
+        // After a rollback a majority proves nothing: its replicas may have forgotten votes and entries.
+        let is_rolled_back = lost.is_empty() || lists.iter().any(|list| list.refused);
         let empty_gap = former_cluster_ids.len() as u64 * EMPTY_GAP;
         // Such a plan may have given another replica of the group a gap.
         let missed_recoveries = |node: u64| {
@@ -69,7 +73,8 @@ impl Plan {
         let (mut groups, mut empty_groups) = (Vec::new(), 0);
         for (at, listed) in lists[0].groups.iter().enumerate() {
             let replicas = replicas_at(&lists, at);
-            if has_majority(&replicas) && !(follows_earlier_plan && GroupId::new(listed.group) == META) {
+            let is_suspect = is_rolled_back || (follows_earlier_plan && GroupId::new(listed.group) == META);
+            if has_majority(&replicas) && !is_suspect {
                 continue;
             }
             let highest = lists.iter().filter_map(|list| list.groups[at].highest_replica).max();
@@ -92,7 +97,14 @@ impl Plan {
             replicas.flat_map(|replica| &replica.nodes).chain(given_up).copied().collect();
         let lost_nodes =
             named.into_iter().filter(|node| members.iter().all(|member| member.node != *node)).collect();
-        Ok(Self { cluster_id: cluster_id(&lists), former_cluster_ids, lost_nodes, members, groups })
+        Ok(Self {
+            cluster_id: cluster_id(&lists),
+            former_cluster_ids,
+            lost_nodes,
+            members,
+            groups,
+            is_rolled_back,
+        })
     }
 }
 
@@ -197,6 +209,7 @@ mod tests {
             former_cluster_ids: Vec::new(),
             lost_nodes: Vec::new(),
             member,
+            refused: false,
             groups: groups.into(),
         }
     }

@@ -93,6 +93,14 @@ impl Cluster {
         number
     }
 
+    /// Gives stopped nodes other addresses. Later starts have the addresses of all nodes as seeds.
+    pub(crate) fn change_addresses(&mut self, numbers: &[usize]) {
+        for (number, address) in numbers.iter().zip(link_addresses(numbers.len())) {
+            self.links[*number] = address;
+        }
+        self.seeds = self.links.join(",");
+    }
+
     /// Restarts a node with an empty directory.
     pub(crate) fn wipe(&mut self, number: usize) {
         self.homes[number] = Home::new();

@@ -9,6 +9,7 @@ use holdfast_log::GroupId;
 
 use super::*;
 
+mod moved;
 mod pressure;
 mod refused;
 mod rotation;

@@ -1,6 +1,7 @@
 //! Errors that end the process: of the disk, or of a log that this version must not continue.
 
-use holdfast_log::{GroupId, LogError, Refusal, StoreError};
+use holdfast_cluster::rollback::RollbackError;
+use holdfast_log::{Fault, GroupId, LogError, Refusal, StoreError};
 
 use super::state_machines::StateMachineError;
 
@@ -79,4 +80,18 @@ pub enum HubError {
         /// Description of the fault.
         fault: String,
     },
+    /// The data directory of this node, or that of another one, is an old copy.
+    #[error(transparent)]
+    Rollback(#[from] RollbackError),
+}
+
+impl HubError {
+    /// The error for a replica that has stopped.
+    pub(crate) fn of_replica(group: GroupId, fault: &Fault) -> Self {
+        match fault {
+            Fault::ForgottenEntries { .. } => RollbackError::ForgottenEntries { group }.into(),
+            Fault::Diverged { .. } => RollbackError::Diverged { group }.into(),
+            _ => Self::Stopped { group, fault: fault.to_string() },
+        }
+    }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError};
+use holdfast_cluster::rollback::{CheckedNet, RollbackError};
 use holdfast_log::{
     BootEpoch, Bulk, CommitNotices, GroupId, Message, NodeHeartbeat, NodeId, Proposal, Refusal,
 };
@@ -30,7 +31,7 @@ pub type NonMemberAnswer = Box<dyn FnMut(Bytes) -> Option<Bytes> + Send>;
 
 /// The other nodes and the connections to them.
 pub(crate) struct Peers {
-    net: Box<dyn Net + Send>,
+    net: CheckedNet,
     pub(crate) traffic: Traffic,
     pub(crate) queries: LeaderQueries,
     pub(crate) results: ResultQueue,
@@ -56,7 +57,7 @@ impl Peers {
     pub(crate) fn new(
         node: NodeId,
         seed: u64,
-        net: Box<dyn Net + Send>,
+        net: CheckedNet,
         single_node: bool,
         answer: NonMemberAnswer,
     ) -> Self {
@@ -91,7 +92,20 @@ impl Peers {
         self.net.set_peers(peers);
     }
 
-    /// Takes everything that has arrived. The caller returns the emptied list with [`Peers::reuse`].
+    /// Reads the network, and compares the data directories of connected nodes. `serving`: the lease is valid.
+    ///
+    /// # Errors
+    /// As [`CheckedNet::check`].
+    pub(crate) fn check_lineages(
+        &mut self,
+        groups: &mut Groups,
+        now: Duration,
+        serving: bool,
+    ) -> Result<(), RollbackError> {
+        groups.engine.lineage_mut().map_or(Ok(()), |lineage| self.net.check(lineage, now, serving))
+    }
+
+    /// Takes everything that has passed the check. The caller returns the emptied list with [`Peers::reuse`].
     pub(crate) fn receive(&mut self, now: Duration) -> Vec<Incoming> {
         let is_first = std::mem::replace(&mut self.received_at, now).is_zero();
         let mut incoming = std::mem::take(&mut self.incoming);
@@ -267,7 +281,7 @@ impl Peers {
 
     /// The network, for parts that send frames of their own.
     pub(crate) fn net(&mut self) -> &mut dyn Net {
-        &mut *self.net
+        &mut self.net
     }
 
     /// Sends a message to the hub of a node. A message to this node arrives in the next turn.
@@ -419,7 +433,13 @@ mod tests {
     #[test]
     fn only_a_connected_node_with_a_recent_good_status_may_lead() {
         let (node, second) = (NodeId::new(2), Duration::from_secs(1));
-        let mut peers = Peers::new(NodeId::new(1), 0, Box::new(SingleNodeNet), false, Box::new(|_| None));
+        let mut peers = Peers::new(
+            NodeId::new(1),
+            0,
+            CheckedNet::new(Box::new(SingleNodeNet), 0, second),
+            false,
+            Box::new(|_| None),
+        );
         peers.set_peers(vec![Peer { node, address: String::new() }]);
         peers.receive_status(node, NodeStatus { serving: true, ..NodeStatus::default() }, second);
         assert!(!peers.may_lead(node));

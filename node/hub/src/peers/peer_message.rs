@@ -21,6 +21,7 @@ use crate::groups::leaders::Announcement;
 
 const MESSAGE: u8 = 1;
 const BULK: u8 = 2;
+// Kind 3 belongs to `holdfast_cluster::rollback`.
 /// Tag of [`PeerMessageKind::NodeHeartbeat`].
 const NODE_HEARTBEAT_TAG: u32 = 44;
 

@@ -1,0 +1,58 @@
+//! The addresses at which a peer may be: the one that the cluster has stored, and one that the link has learned.
+
+/// Addresses of one peer. Attempts alternate between them until one succeeds.
+pub(super) struct PeerAddresses {
+    registered: String,
+    /// From a hello, a seed or the last successful attempt. It may be wrong, for example behind a NAT.
+    learned: Option<String>,
+    /// Whether the registered address has failed last.
+    prefers_learned: bool,
+}
+
+impl PeerAddresses {
+    pub(super) fn new(registered: String) -> Self {
+        Self { registered, learned: None, prefers_learned: false }
+    }
+
+    /// The address for the next attempt.
+    pub(super) fn current(&self) -> String {
+        self.learned.as_ref().filter(|_| self.prefers_learned).unwrap_or(&self.registered).clone()
+    }
+
+    /// The address to tell other nodes.
+    pub(super) fn latest(&self) -> String {
+        self.learned.as_ref().unwrap_or(&self.registered).clone()
+    }
+
+    pub(super) fn register(&mut self, address: String) {
+        self.prefers_learned &= address == self.registered;
+        self.registered = address;
+    }
+
+    pub(super) fn learn(&mut self, address: String) {
+        self.learned = Some(address);
+    }
+
+    pub(super) fn attempt_failed(&mut self, address: &str) {
+        self.prefers_learned = address == self.registered;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_learned_address_is_tried_after_the_registered_one_and_cannot_hide_it() {
+        let mut addresses = PeerAddresses::new("old:1".into());
+        addresses.learn("new:1".into());
+        for expected in ["old:1", "new:1", "old:1"] {
+            assert_eq!(addresses.current(), expected);
+            addresses.attempt_failed(expected);
+        }
+        addresses.register("old:1".into());
+        assert_eq!(addresses.current(), "new:1");
+        addresses.register("newer:1".into());
+        assert_eq!(addresses.current(), "newer:1");
+    }
+}

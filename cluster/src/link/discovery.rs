@@ -1,0 +1,73 @@
+//! Finds nodes at new addresses. A hello says who answers at a seed, and where that node reaches the missing peers.
+//!
+//! An address is only a hint: each connection to it is authenticated like any other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_log::NodeId;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::close_code::CloseCode;
+use super::handshake::{IdentifiedConnection, dial};
+use super::hello::Purpose;
+use super::shared::Shared;
+
+/// Shortest and longest pause between two searches. A dead node may stay a member for months.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(8));
+
+/// Searches while a peer is not connected, until the link ends.
+pub(super) async fn search_peers(shared: Arc<Shared>, seeds: Vec<String>) {
+    let mut pause = PAUSES.0;
+    for round in 0_usize.. {
+        sleep(pause).await;
+        pause = (pause * 2).min(PAUSES.1);
+        if shared.missing_peers().is_empty() {
+            continue;
+        }
+        let connected: Vec<String> = shared.connected_peers().into_iter().map(|peer| peer.address).collect();
+        let own = shared.local_node().address;
+        let unknown = seeds.iter().filter(|seed| **seed != own && !connected.contains(seed));
+        // Connected peers take turns at being asked for those that are no seeds.
+        let informant = connected.get(round % connected.len().max(1));
+        let greetings = unknown.chain(informant).map(|address| greet(shared.clone(), address.clone()));
+        greetings.collect::<JoinSet<()>>().join_all().await;
+    }
+}
+
+/// Exchanges a hello with whoever has `address`. That node learns the address of this one.
+async fn greet(shared: Arc<Shared>, address: String) {
+    // The tasks that dial the peers report failures.
+    let Ok(IdentifiedConnection { connection, hello, .. }) =
+        dial(&shared, &address, Purpose::DialBack, None).await
+    else {
+        return;
+    };
+    CloseCode::Done.close(&connection);
+    let hints = hello.found.into_iter().map(|hint| (hint.node, hint.address));
+    for (node, address) in hints.chain([(hello.node_id, address)]) {
+        if let Some(peer) = shared.peer(NodeId::new(node)) {
+            peer.learn_address(address);
+        }
+    }
+}
+
+/// The first of `addresses` at which this process itself answers.
+pub(super) async fn find_self(shared: Arc<Shared>, addresses: Vec<String>) -> Option<String> {
+    let mut attempts = JoinSet::new();
+    for address in addresses {
+        let shared = shared.clone();
+        attempts.spawn(async move {
+            let identified = dial(&shared, &address, Purpose::Ask, None).await.ok()?;
+            CloseCode::Done.close(&identified.connection);
+            identified.hello.is_from(&shared.local_node()).then_some(address)
+        });
+    }
+    while let Some(attempt) = attempts.join_next().await {
+        if let Ok(Some(address)) = attempt {
+            return Some(address);
+        }
+    }
+    None
+}
