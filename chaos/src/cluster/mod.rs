@@ -88,17 +88,13 @@ impl Cluster {
         let bound: Vec<SocketAddr> = ports.iter().map(|ports| ports.cluster).collect();
         let proxy = (config.proxied && config.nodes > 1).then(|| Proxy::start(&bound, seed)).transpose()?;
         let advertised = proxy.as_ref().map_or(bound.as_slice(), Proxy::fronts).to_vec();
-        let seeds =
-            advertised[..config.nodes].iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
-        let seeds = ["--seeds".to_owned(), seeds];
-        let seeds = if config.nodes > 1 { seeds.to_vec() } else { Vec::new() };
         let security = config.secured.then(|| Security::create(directory.path())).transpose()?;
         let mut nodes = Vec::new();
         for (index, ports) in ports.into_iter().enumerate() {
             let (mqtt, http) = (ports.mqtt, ports.http);
             let home = directory.path().join(format!("node-{}", index + 1));
             let mut process = Process::new(&config.binary, home, ports, shim.as_ref().ok())?;
-            process.add_arguments(&seeds);
+            process.set_addresses(&advertised[..config.nodes], proxy.as_ref().map(|_| advertised[index]));
             let listeners = match &security {
                 Some(security) => security.apply(&mut process, mqtt, http),
                 None => {
@@ -109,9 +105,6 @@ impl Cluster {
             // A node that joins gets its number from the cluster.
             let id = (index < config.nodes).then_some(index as u64 + 1);
             process.set_id(id);
-            if proxy.is_some() {
-                process.set_variable("HOLDFAST_CLUSTER_ADVERTISE", &advertised[index].to_string());
-            }
             config.environment.iter().for_each(|(name, value)| process.set_variable(name, value));
             nodes.push(Node::from_process(listeners, process, id));
         }
@@ -158,6 +151,15 @@ impl Cluster {
     /// The proxy between the nodes, if the cluster has one.
     pub fn proxy(&self) -> Option<&Proxy> {
         self.proxy.as_ref()
+    }
+
+    /// Gives these stopped nodes other addresses. Each node gets the new seeds with its next start.
+    pub(crate) fn change_addresses(&self, moved: &[usize]) -> io::Result<()> {
+        let addresses = self.proxy().ok_or(io::ErrorKind::Unsupported)?.change_fronts(moved);
+        for (node, address) in self.nodes.iter().zip(&addresses) {
+            node.process()?.set_addresses(&addresses[..self.founders], Some(*address));
+        }
+        Ok(())
     }
 
     /// Reason why clock and disk faults cannot be injected; `None` if they can.

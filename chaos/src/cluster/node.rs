@@ -86,12 +86,34 @@ impl Node {
     /// # Errors
     /// [`io::Error`] if the node is no local process, or its directory cannot be moved. The caller ends the fault.
     pub fn prepare_join(&self) -> io::Result<()> {
-        let Control::Process(process) = &self.control else { return Err(io::ErrorKind::Unsupported.into()) };
-        process.reset()?;
+        self.process()?.reset()?;
         *self.lock_id() = None;
         self.joining.store(true, Ordering::SeqCst);
         self.member.store(true, Ordering::SeqCst);
         Ok(())
+    }
+
+    /// The local process, or an error for a node that runs elsewhere.
+    pub(super) fn process(&self) -> io::Result<&Process> {
+        match &self.control {
+            Control::Process(process) => Ok(process),
+            Control::Hooks(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// Copies the data directory of the stopped node.
+    pub(crate) fn copy_data(&self) -> io::Result<()> {
+        self.process()?.copy_data()
+    }
+
+    /// Runs the stopped node on that copy. Returns its exit code, if it exits in time.
+    pub(crate) fn run_on_copy(&self, timeout: Duration) -> io::Result<Option<i32>> {
+        let process = self.process()?;
+        // The replicas of the copy are incomplete, so its views do not count.
+        self.joining.store(true, Ordering::SeqCst);
+        let code = process.run_on_copy(timeout);
+        self.finish_join();
+        code
     }
 
     /// The node serves: from now on its replicas are complete.

@@ -21,6 +21,9 @@ const LOG_TAIL_LINES: usize = 20;
 /// End of the log of a node whose port another process had taken.
 const PORT_IN_USE: &str = "Address already in use (os error 98)";
 
+/// Name of the copy of a data directory, beside it.
+const COPY: &str = "copy";
+
 /// Listen addresses of a node.
 pub(super) struct Ports {
     pub(super) mqtt: SocketAddr,
@@ -57,6 +60,10 @@ struct State {
     child: Option<Child>,
     /// Number that the node gets at its start (`--node-id`).
     id: Option<u64>,
+    /// Its `--seeds`, if it has peers.
+    seeds: Option<String>,
+    /// Its `cluster.advertise`, behind a proxy.
+    advertised: Option<SocketAddr>,
     exit_expected: bool,
     /// Whether the node leaves the cluster, or has left it.
     left_cluster: bool,
@@ -104,6 +111,14 @@ impl Process {
         self.state().id = id;
     }
 
+    /// Sets the seeds and the advertised address for later starts.
+    pub(super) fn set_addresses(&self, seeds: &[SocketAddr], advertised: Option<SocketAddr>) {
+        let seeds: Vec<String> = seeds.iter().map(SocketAddr::to_string).collect();
+        let mut state = self.state();
+        state.seeds = (seeds.len() > 1).then(|| seeds.join(","));
+        state.advertised = advertised;
+    }
+
     pub(super) fn set_variable(&mut self, name: &str, value: &str) {
         self.environment.push((name.to_owned(), value.into()));
     }
@@ -130,6 +145,8 @@ impl Process {
         command
             .args(&self.arguments)
             .args(state.id.iter().flat_map(|id| ["--node-id".to_owned(), id.to_string()]))
+            .args(state.seeds.iter().flat_map(|seeds| ["--seeds", seeds.as_str()]))
+            .envs(state.advertised.map(|address| ("HOLDFAST_CLUSTER_ADVERTISE", address.to_string())))
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -228,6 +245,28 @@ impl Process {
         }
         (state.id, state.left_cluster) = (None, false);
         Ok(())
+    }
+
+    /// Copies the data directory of the stopped process, for [`Process::run_on_copy`].
+    pub(super) fn copy_data(&self) -> io::Result<()> {
+        check_status(Command::new("cp").arg("-a").arg(&self.data).arg(self.home.join(COPY)).status()?)
+    }
+
+    /// Runs the stopped process on the copy, which is deleted afterwards. Returns its exit code, if it exits in time.
+    pub(super) fn run_on_copy(&self, timeout: Duration) -> io::Result<Option<i32>> {
+        let current = self.home.join("current");
+        fs::rename(&self.data, &current)?;
+        fs::rename(self.home.join(COPY), &self.data)?;
+        self.expect_exit(true);
+        self.start()?;
+        let status = || self.state().child.as_mut()?.try_wait().ok()?;
+        crate::wait::wait_until(timeout, || status().is_some());
+        let code = status().and_then(|status| status.code());
+        self.kill()?;
+        self.expect_exit(false);
+        fs::remove_dir_all(&self.data)?;
+        fs::rename(current, &self.data)?;
+        Ok(code)
     }
 
     fn previous(&self, number: u32) -> PathBuf {

@@ -16,6 +16,7 @@ mod rule;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
 use tokio::runtime;
@@ -24,6 +25,7 @@ use tokio::sync::Notify;
 pub use rule::{Rule, RuleId};
 
 use self::link::Links;
+use self::relay::Front;
 use crate::seed::Seed;
 
 /// Requested size of the socket buffers, which hold datagrams while the proxy thread waits for the CPU.
@@ -32,6 +34,8 @@ const SOCKET_BYTES: usize = 4 << 20;
 /// A running proxy, which ends when this is dropped.
 pub struct Proxy {
     fronts: Vec<SocketAddr>,
+    /// The two fronts of each node, of which one is open.
+    alternatives: Vec<[Front; 2]>,
     links: Arc<Links>,
     stop: Arc<Notify>,
     thread: Option<JoinHandle<()>>,
@@ -43,15 +47,17 @@ impl Proxy {
     /// # Errors
     /// [`io::Error`] if sockets or the thread cannot be created. The caller reports it.
     pub fn start(nodes: &[SocketAddr], seed: &mut Seed) -> io::Result<Proxy> {
-        let sockets = nodes.iter().map(|_| socket()).collect::<io::Result<Vec<_>>>()?;
-        let fronts = sockets.iter().map(UdpSocket::local_addr).collect::<io::Result<Vec<_>>>()?;
         let links = Arc::new(Links::new(nodes.len(), seed));
         let stop = Arc::new(Notify::new());
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-        let relays = {
+        let mut relays = Vec::new();
+        let alternatives: Vec<[Front; 2]> = {
             let _in = runtime.enter();
-            relay::all(nodes, sockets, &links)?
+            let open = relay::add_fronts(nodes, &links, true, &mut relays)?;
+            let closed = relay::add_fronts(nodes, &links, false, &mut relays)?;
+            open.into_iter().zip(closed).map(Into::into).collect()
         };
+        let fronts = alternatives.iter().map(|[open, _]| open.address).collect();
         let stopped = Arc::clone(&stop);
         let thread = thread::Builder::new().name("proxy".to_owned()).spawn(move || {
             runtime.block_on(async {
@@ -60,12 +66,21 @@ impl Proxy {
             });
             runtime.shutdown_background();
         })?;
-        Ok(Proxy { fronts, links, stop, thread: Some(thread) })
+        Ok(Proxy { fronts, alternatives, links, stop, thread: Some(thread) })
     }
 
-    /// Addresses under which the nodes reach each other.
+    /// Addresses under which the nodes reach each other at first.
     pub fn fronts(&self) -> &[SocketAddr] {
         &self.fronts
+    }
+
+    /// Closes the fronts of these nodes, and opens others. Returns the addresses of all nodes.
+    pub(crate) fn change_fronts(&self, nodes: &[usize]) -> Vec<SocketAddr> {
+        for front in nodes.iter().flat_map(|node| &self.alternatives[*node]) {
+            front.is_open.fetch_not(Ordering::Relaxed);
+        }
+        let open = self.alternatives.iter().flatten().filter(|front| front.is_open.load(Ordering::Relaxed));
+        open.map(|front| front.address).collect()
     }
 
     /// Adds a rule for datagrams from one node to another. Rules of one link add up.

@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, sleep_until};
@@ -26,29 +27,48 @@ struct Route {
     out: Arc<UdpSocket>,
     address: SocketAddr,
     links: Arc<Links>,
+    is_front_open: Arc<AtomicBool>,
 }
 
-/// Creates the loops of all sockets.
-pub(super) fn all(
+/// An address under which the others reach a node.
+pub(super) struct Front {
+    pub(super) address: SocketAddr,
+    /// A closed front drops all datagrams.
+    pub(super) is_open: Arc<AtomicBool>,
+}
+
+/// Creates a front for each node, and adds the loops of its sockets to `relays`.
+pub(super) fn add_fronts(
     nodes: &[SocketAddr],
-    fronts: Vec<std::net::UdpSocket>,
     links: &Arc<Links>,
-) -> io::Result<Vec<Relay>> {
-    let mut relays: Vec<Relay> = Vec::new();
-    for (to, front) in fronts.into_iter().enumerate() {
-        let front = Arc::new(UdpSocket::from_std(front)?);
+    is_open: bool,
+    relays: &mut Vec<Relay>,
+) -> io::Result<Vec<Front>> {
+    let mut fronts = Vec::new();
+    for (to, receiver) in nodes.iter().copied().enumerate() {
+        let front = Arc::new(UdpSocket::from_std(super::socket()?)?);
+        let is_open = Arc::new(AtomicBool::new(is_open));
+        fronts.push(Front { address: front.local_addr()?, is_open: Arc::clone(&is_open) });
         let mut routes = HashMap::new();
         for (from, sender) in nodes.iter().enumerate() {
             let back = Arc::new(UdpSocket::from_std(super::socket()?)?);
             let links = Arc::clone(links);
-            let there = Route { from, to, out: Arc::clone(&back), address: nodes[to], links: links.clone() };
-            let back_again = Route { from: to, to: from, out: Arc::clone(&front), address: *sender, links };
+            let there = Route {
+                from,
+                to,
+                out: Arc::clone(&back),
+                address: receiver,
+                links,
+                is_front_open: Arc::clone(&is_open),
+            };
+            let back_again =
+                Route { from: to, to: from, out: Arc::clone(&front), address: *sender, ..there.clone() };
             routes.insert(*sender, there);
-            relays.push(Box::pin(relay(back, HashMap::from([(nodes[to], back_again)]))));
+            relays.push(Box::pin(relay(back, HashMap::from([(receiver, back_again)]))));
         }
         relays.push(Box::pin(relay(front, routes)));
     }
-    Ok(relays)
+    Ok(fronts)
 }
 
 /// Forwards datagrams by the address of their sender. Datagrams of unknown senders are dropped.
@@ -57,7 +77,10 @@ async fn relay(socket: Arc<UdpSocket>, routes: HashMap<SocketAddr, Route>) {
     loop {
         // The kernel reports here that a peer is down. Datagrams to it are lost.
         let Ok((length, sender)) = socket.recv_from(&mut bytes).await else { continue };
-        let Some(route) = routes.get(&sender) else { continue };
+        let Some(route) = routes.get(&sender).filter(|route| route.is_front_open.load(Ordering::Relaxed))
+        else {
+            continue;
+        };
         for at in route.links.schedule(route.from, route.to, length).into_iter().flatten() {
             if at <= Instant::now() {
                 route.send(&bytes[..length]).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::context::random_duration;
-use super::nemesis::Nemesis;
+use super::nemesis::{Nemesis, UNPAIRED};
 use crate::seed::Seed;
 
 /// Faults that are injected together.
@@ -48,12 +48,13 @@ impl Schedule {
 
     /// Begins the next pass: all faults alone, or all pairs, alternately.
     fn refill(&mut self) {
-        let all = &self.nemeses;
+        let all: Vec<Nemesis> =
+            self.nemeses.iter().copied().filter(|nemesis| !UNPAIRED.contains(&nemesis.name)).collect();
         if self.pairs && all.len() > 1 {
             let pairs = (0..all.len()).flat_map(|one| (one + 1..all.len()).map(move |other| (one, other)));
             self.remaining = pairs.map(|(one, other)| vec![all[one], all[other]]).collect();
         } else {
-            self.remaining = all.iter().map(|nemesis| vec![*nemesis]).collect();
+            self.remaining = self.nemeses.iter().map(|nemesis| vec![*nemesis]).collect();
         }
         self.pairs = !self.pairs;
         for last in (1..self.remaining.len()).rev() {

@@ -8,6 +8,8 @@ mod join_leave;
 mod kill;
 mod leader_hunt;
 mod loss;
+mod new_address;
+mod old_copy;
 mod one_way;
 mod partition;
 mod pause;
@@ -40,7 +42,7 @@ pub(super) struct Nemesis {
 }
 
 /// All kinds of faults.
-pub(super) const ALL: [Nemesis; 16] = [
+pub(super) const ALL: [Nemesis; 18] = [
     Nemesis {
         name: "kill",
         description: "a node is killed with SIGKILL and restarted",
@@ -137,7 +139,22 @@ pub(super) const ALL: [Nemesis; 16] = [
         unavailable: needs_five_nodes,
         inject: two_down::inject,
     },
+    Nemesis {
+        name: "old-copy",
+        description: "a node is started from an old copy of its data directory",
+        unavailable: needs_links,
+        inject: old_copy::inject,
+    },
+    Nemesis {
+        name: "new-address",
+        description: "one node or all return at other addresses",
+        unavailable: needs_links,
+        inject: new_address::inject,
+    },
 ];
+
+/// Faults that are never paired. Another fault could start their nodes halfway, or hide a node's later state from all others.
+pub(super) const UNPAIRED: [&str; 2] = ["old-copy", "new-address"];
 
 /// The fault with this name.
 pub(super) fn named(name: &str) -> Option<Nemesis> {
