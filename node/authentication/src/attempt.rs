@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use holdfast_node_access::logins::{Digest, ProviderReason, RefusedClient};
+use holdfast_node_access::logins::{Digest, ProviderReason, RefusedClient, ScramNames};
 use holdfast_node_access::{
     Admission, CredentialId, CredentialProof, FoundCredential, Identity, Method, PASSWORD_FILE, Policy,
     Principal, Proof, Provider, ProviderAnswer, ScramExchange, Shown,
@@ -148,10 +148,15 @@ impl Attempt {
         has_secret && !is_old_token && (self.is_wrong || !self.answers.iter().any(is_unavailable))
     }
 
-    /// What tells one guess from another. Many clients make up a new id for each attempt. `None`: SCRAM does not show a repeat.
-    pub(crate) fn guess(&self) -> Option<impl std::hash::Hash> {
-        let Login { client_id, user, password, scram: None, .. } = &self.login else { return None };
-        Some((user, password, (user.is_none() || self.is_for_client_id).then_some(client_id)))
+    /// What tells one guess from another. Many clients make up a new id for each attempt.
+    pub(crate) fn guess(&self) -> impl std::hash::Hash {
+        let Login { client_id, user, password, .. } = &self.login;
+        (user, password, (user.is_none() || self.is_for_client_id).then_some(client_id))
+    }
+
+    /// The names of a client that authenticates by SCRAM.
+    pub(crate) fn scram_names(&self) -> Option<ScramNames<'_>> {
+        Some(ScramNames { user: self.scram()?.user(), client_id: &self.login.client_id })
     }
 
     /// Whether a provider that might have admitted the client has made no check.
@@ -456,7 +461,7 @@ impl Attempt {
     }
 
     /// Notes the answer of the current provider, which ends the attempt.
-    fn refuse(&mut self, answer: ProviderAnswer) -> AttemptStep {
+    pub(crate) fn refuse(&mut self, answer: ProviderAnswer) -> AttemptStep {
         self.note(answer);
         AttemptStep::Refuse
     }

@@ -1,10 +1,10 @@
 //! What the secrets that a node has seen before mean for an attempt: known ones pass, and guesses slow their address down.
 
-use holdfast_node_access::Policy;
 use holdfast_node_access::logins::{Logins, Stranger};
+use holdfast_node_access::{Policy, ProviderAnswer};
 use holdfast_node_channel::SecretResult;
 
-use crate::attempt::Attempt;
+use crate::attempt::{Attempt, HELD_UP};
 use crate::step::{AttemptStep, Recalled};
 
 /// Time from the first packet to the refusal, or a multiple of it if the check took longer. Unit: milliseconds.
@@ -46,19 +46,35 @@ impl GuessLimit<'_> {
             };
             step = match recalled {
                 Recalled::Password(index) => attempt.checked(policy, SecretResult::Correct(index)),
-                Recalled::Nothing if self.logins.must_wait(self.client) => attempt.hold_up(policy),
+                Recalled::Nothing if self.must_wait(attempt) => attempt.hold_up(policy),
                 Recalled::Nothing => return (step, Some(self.client)),
                 Recalled::Client => return (step, None),
             };
         }
     }
 
-    /// Counts a refused attempt against its address, if it was a new guess.
+    /// Verifies a SCRAM proof. The limit is checked again, because a client may collect many challenges before it answers one.
+    pub fn challenge_answered(self, attempt: &mut Attempt, message: &[u8]) -> AttemptStep {
+        if self.must_wait(attempt) {
+            return attempt.refuse(ProviderAnswer::Skipped(HELD_UP.into()));
+        }
+        attempt.challenge_answered(message)
+    }
+
+    /// Whether an unknown secret of this attempt is refused without a check.
+    pub fn must_wait(self, attempt: &Attempt) -> bool {
+        self.logins.must_wait(self.client)
+            || attempt.scram_names().is_some_and(|names| self.logins.scram_must_wait(self.client, names))
+    }
+
+    /// Counts a refused attempt, if it may have been a new guess.
     pub fn count_refusal(self, attempt: &Attempt) {
-        if !attempt.is_held_up()
-            && attempt.has_guessed()
-            && attempt.guess().is_none_or(|guess| self.logins.is_new_guess(self.client, guess))
-        {
+        if attempt.is_held_up() || !attempt.has_guessed() {
+            return;
+        }
+        if let Some(names) = attempt.scram_names() {
+            self.logins.scram_failed(self.client, names);
+        } else if self.logins.is_new_guess(self.client, attempt.guess()) {
             self.logins.guessed(self.client);
         }
     }

@@ -1,6 +1,7 @@
 //! Wrong secrets by source address. Names are never locked, because an attacker could lock out others by that.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::net::IpAddr;
 
 use holdfast_node_base::limits::client_address;
@@ -11,8 +12,8 @@ const BURST: u64 = 10;
 const INTERVAL: u64 = 10_000;
 /// Wrong secrets of an address that count, if they all came at once.
 const COUNTED_MAX: u64 = 60;
-/// Addresses that are remembered.
-const ADDRESSES_MAX: usize = 65_536;
+/// Buckets of one table. When it is full, the emptiest ones are forgotten.
+const BUCKETS_MAX: usize = 65_536;
 
 /// A client whose secret was never verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,28 +24,64 @@ pub struct Stranger {
     pub since: u64,
 }
 
-/// The addresses that have guessed, as [`client_address`] groups them, each with the time at which nothing will be left of it, ms.
-#[derive(Debug, Default)]
-pub(super) struct Guesses {
-    until: HashMap<IpAddr, u64>,
+/// How many failures may come.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    /// At once.
+    pub(super) burst: u64,
+    /// Time after which one more may come. Unit: ms.
+    pub(super) interval: u64,
 }
 
-impl Guesses {
-    pub(super) fn must_wait(&self, address: IpAddr, now: u64) -> bool {
-        self.until.get(&client_address(address)).is_some_and(|until| *until > now + (BURST - 1) * INTERVAL)
+impl Allowance {
+    pub(super) const GUESSES: Self = Self { burst: BURST, interval: INTERVAL };
+}
+
+/// Leaky buckets of failures, each with the time at which it will be empty, ms.
+#[derive(Debug)]
+pub(super) struct Buckets<K> {
+    until: HashMap<K, u64>,
+}
+
+impl<K> Default for Buckets<K> {
+    fn default() -> Self {
+        Self { until: HashMap::new() }
+    }
+}
+
+impl<K: Copy + Eq + Hash> Buckets<K> {
+    pub(super) fn empty_at(&self, key: K) -> Option<u64> {
+        self.until.get(&key).copied()
     }
 
-    pub(super) fn add(&mut self, address: IpAddr, now: u64) {
-        let address = client_address(address);
-        if self.until.len() >= ADDRESSES_MAX && !self.until.contains_key(&address) {
+    pub(super) fn is_used_up(&self, key: K, allowance: Allowance, now: u64) -> bool {
+        self.empty_at(key).is_some_and(|until| until > now + (allowance.burst - 1) * allowance.interval)
+    }
+
+    pub(super) fn add(&mut self, key: K, allowance: Allowance, now: u64) {
+        if self.until.len() >= BUCKETS_MAX && !self.until.contains_key(&key) {
             self.until.retain(|_, until| *until > now);
-            let oldest = self.until.iter().min_by_key(|(_, until)| **until).map(|(address, _)| *address);
-            if let Some(oldest) = oldest.filter(|_| self.until.len() >= ADDRESSES_MAX) {
+            let oldest = self.until.iter().min_by_key(|(_, until)| **until).map(|(key, _)| *key);
+            if let Some(oldest) = oldest.filter(|_| self.until.len() >= BUCKETS_MAX) {
                 self.until.remove(&oldest);
             }
         }
-        let until = self.until.entry(address).or_default();
-        *until = ((*until).max(now) + INTERVAL).min(now + COUNTED_MAX * INTERVAL);
+        let until = self.until.entry(key).or_default();
+        *until = ((*until).max(now) + allowance.interval).min(now + COUNTED_MAX * allowance.interval);
+    }
+}
+
+/// The addresses that have guessed, as [`client_address`] groups them.
+#[derive(Debug, Default)]
+pub(super) struct Guesses(Buckets<IpAddr>);
+
+impl Guesses {
+    pub(super) fn must_wait(&self, address: IpAddr, now: u64) -> bool {
+        self.0.is_used_up(client_address(address), Allowance::GUESSES, now)
+    }
+
+    pub(super) fn add(&mut self, address: IpAddr, now: u64) {
+        self.0.add(client_address(address), Allowance::GUESSES, now);
     }
 }
 
@@ -80,6 +117,6 @@ mod tests {
         for number in 0..70_000 {
             guesses.add(IpAddr::V4(number.into()), 1_000);
         }
-        assert_eq!(guesses.until.len(), ADDRESSES_MAX);
+        assert_eq!(guesses.0.until.len(), BUCKETS_MAX);
     }
 }

@@ -4,6 +4,7 @@
 //! All of it is in memory, bounded, and shared by the threads of the node. Nothing is written to a log group, so that an
 //! attacker can fill neither.
 
+mod scram_failures;
 mod guesses;
 mod log_limit;
 mod recent;
@@ -18,11 +19,13 @@ use holdfast_node_base::limits::client_address;
 use guesses::Guesses;
 use log_limit::LogLimit;
 use refusals::Refusals;
+use scram_failures::ScramFailures;
 use verified::VerifiedSecrets;
 
 pub use guesses::Stranger;
 pub use recent::RecentSet;
 pub use refusals::{DROPPED, ProviderReason, Refusal, RefusedClient};
+pub use scram_failures::ScramNames;
 pub use verified::{DIGEST_BYTES, Digest};
 
 /// Bytes of a reason or client id in the log.
@@ -38,6 +41,7 @@ pub struct Logins {
     guesses: Mutex<Guesses>,
     /// Wrong secrets that have counted, each with its address.
     counted: Mutex<RecentSet>,
+    scram_failures: Mutex<ScramFailures>,
     log_limit: Mutex<LogLimit>,
 }
 
@@ -146,6 +150,21 @@ impl Logins {
     #[doc(hidden)]
     pub fn is_new_guess(&self, client: Stranger, secret: impl Hash) -> bool {
         lock(&self.counted).insert((client_address(client.address), secret))
+    }
+
+    /// Whether these names have failed so often from this address that their SCRAM proof is not checked.
+    #[doc(hidden)]
+    pub fn scram_must_wait(&self, client: Stranger, names: ScramNames<'_>) -> bool {
+        lock(&self.scram_failures).must_wait(client, names)
+    }
+
+    /// Notes a wrong SCRAM proof.
+    #[doc(hidden)]
+    pub fn scram_failed(&self, client: Stranger, names: ScramNames<'_>) {
+        let is_first = lock(&self.scram_failures).add(client, names);
+        if is_first {
+            self.guessed(client);
+        }
     }
 
     /// Notes a wrong secret of a client.

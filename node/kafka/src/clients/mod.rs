@@ -135,7 +135,7 @@ impl Clients {
         else {
             return Verdict::Unavailable;
         };
-        let step = attempt.challenge_answered(message);
+        let step = self.guess_limit(client).challenge_answered(&mut attempt, message);
         self.await_verdict(client, attempt, step).await
     }
 
@@ -143,7 +143,7 @@ impl Clients {
     async fn await_verdict(&self, client: &Client, attempt: Attempt, step: AttemptStep) -> Verdict {
         let (limit, timers, (reply, verdict)) =
             (self.guess_limit(client), &self.context.timers, oneshot::channel());
-        let interval = if limit.logins.must_wait(limit.client) { GUESSER_INTERVAL } else { REFUSAL_INTERVAL };
+        let interval = if limit.must_wait(&attempt) { GUESSER_INTERVAL } else { REFUSAL_INTERVAL };
         self.authenticating.borrow_mut().insert(client.key, Authentication { attempt, reply: Some(reply) });
         self.advance(client.key, |_, _| step);
         let verdict = verdict.await.unwrap_or(Verdict::Unavailable);

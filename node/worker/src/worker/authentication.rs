@@ -111,8 +111,7 @@ impl Authentication {
             scram,
         };
         let (attempt, step) = Attempt::begin(&policy, login, conns.env.date());
-        let is_guesser =
-            stranger(conns, key).is_some_and(|client| conns.env.context.shared.logins.must_wait(client));
+        let is_guesser = guess_limit(conns, key).is_some_and(|limit| limit.must_wait(&attempt));
         let refusal_interval = if is_guesser { GUESSER_INTERVAL } else { REFUSAL_INTERVAL };
         let since = now.monotonic;
         let pending = PendingAuthentication { connect, attempt, since, refusal_interval };
@@ -163,7 +162,10 @@ impl Authentication {
             return ConnectStep::Refuse(Version::V5, ReasonCode::ProtocolError);
         }
         let message = packet.auth_data.unwrap_or_default();
-        self.advance(conns, key, |attempt, _| attempt.challenge_answered(message))
+        let Some(mut pending) = take_pending(conns, key) else { return ConnectStep::Wait };
+        let Some(limit) = guess_limit(conns, key) else { return ConnectStep::Wait };
+        let step = limit.challenge_answered(&mut pending.attempt, message);
+        self.follow(conns, key, pending, step)
     }
 
     /// The pool has verified the secret of a client, or not.
@@ -211,10 +213,9 @@ impl Authentication {
         step: AttemptStep,
     ) -> ConnectStep {
         let worker = conns.env.context.worker;
-        let (Some(policy), Some(client)) = (conns.policy(key), stranger(conns, key)) else {
+        let (Some(policy), Some(limit)) = (conns.policy(key), guess_limit(conns, key)) else {
             return ConnectStep::Wait;
         };
-        let limit = GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.wall };
         let (step, stranger) = limit.recall(&mut pending.attempt, &policy, step);
         match step {
             AttemptStep::Accept(principal) => return accept(conns, key, pending, *principal),
@@ -318,10 +319,11 @@ fn take_pending(conns: &mut Connections, key: ConnectionKey) -> Option<Box<Pendi
     }
 }
 
-/// A client that connects, as one whose secret is not known yet.
-fn stranger(conns: &mut Connections, key: ConnectionKey) -> Option<Stranger> {
+/// The limit on guessing for a client that connects.
+fn guess_limit(conns: &mut Connections, key: ConnectionKey) -> Option<GuessLimit<'_>> {
     let since = conns.env.now.monotonic;
-    Some(Stranger { address: conns.get(key)?.peer.address().ip(), since })
+    let client = Stranger { address: conns.get(key)?.peer.address().ip(), since };
+    Some(GuessLimit { logins: &conns.env.context.shared.logins, client, now: conns.env.now.wall })
 }
 
 /// Whether a client with these names is blocked.
