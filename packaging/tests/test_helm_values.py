@@ -12,6 +12,7 @@ from control_plane import CHART
 
 GRAFANA = CHART.parents[2] / "grafana"
 INGRESS = "ingress.enabled=true,ingress.host=a.example,ingress.tlsSecret=web,ingress.controllerNamespace=proxy"
+WEBSOCKET = f"{INGRESS},ingress.websocketHost=b.example,listeners.ws.enabled=true"
 
 
 def template(values):
@@ -44,6 +45,9 @@ def test_helm_lint_finds_nothing():
     (f"{INGRESS},ingress.tlsSecret=", "needs ingress.tlsSecret"),
     (f"{INGRESS},ingress.controllerNamespace=", "needs ingress.controllerNamespace"),
     (f"{INGRESS},ingress.websocketHost=b.example", "needs listeners.ws.enabled"),
+    (f"{WEBSOCKET},listeners.ws.nodePort=30084", "has no nodePort"),
+    ("service.loadBalancerSourceRanges={192.0.2.0/24}", "needs service.type LoadBalancer"),
+    ("service.type=LoadBalancer,service.loadBalancerSourceRanges={office}", "loadBalancerSourceRanges"),
 ])
 def test_a_wrong_value_is_refused_by_name(values, message):
     with pytest.raises(subprocess.CalledProcessError) as refusal:
@@ -57,6 +61,31 @@ def test_by_default_only_tls_is_offered_and_no_password_is_taken_in_plain():
     assert "plain_login" not in tomllib.loads(objects["ConfigMap"]["data"]["holdfast.toml"])["http"]
     rules = objects["NetworkPolicy"]["spec"]["ingress"]
     assert [rule["ports"] for rule in rules if not rule.get("from")] == [[{"port": "mqtts"}]]
+
+
+@pytest.mark.parametrize(("kind", "ports"), [("LoadBalancer", ["mqtts"]), ("NodePort", ["mqtts"]), ("ClusterIP", ["mqtts", "ws"])])
+def test_the_listener_of_the_ingress_stays_inside_the_cluster(kind, ports):
+    objects = render(f"{WEBSOCKET},service.type={kind}")
+    assert [port["name"] for port in objects["Service"]["spec"]["ports"]] == ports
+    inside = objects["Service-websocket"]
+    assert inside["spec"]["type"] == "ClusterIP" and inside["spec"]["ports"] == [{"name": "ws", "port": 8084, "targetPort": "ws"}]
+    backend = objects["Ingress"]["spec"]["rules"][1]["http"]["paths"][0]["backend"]["service"]
+    assert backend == {"name": inside["metadata"]["name"], "port": {"name": "ws"}}
+
+
+def test_no_load_balancer_is_made_without_a_listener_for_it():
+    assert "Service" not in render(f"{WEBSOCKET},service.type=LoadBalancer,listeners.mqtts.enabled=false")
+
+
+def test_the_load_balancer_gets_its_source_ranges():
+    objects = render("service.type=LoadBalancer,service.loadBalancerSourceRanges={192.0.2.0/24,2001:db8::/32}")
+    assert objects["Service"]["spec"]["loadBalancerSourceRanges"] == ["192.0.2.0/24", "2001:db8::/32"]
+
+
+def test_the_notes_name_each_listener_that_is_exposed_without_tls():
+    values = f"{WEBSOCKET},image=holdfast,service.type=LoadBalancer,listeners.mqtt.enabled=true"
+    notes = run("helm", "install", "kelp", CHART, "--dry-run=client", "--set", values)
+    assert re.findall(r"exposes the listener (\w+)", notes) == ["mqtt"]
 
 
 def test_with_existing_secrets_each_rendering_is_the_same():

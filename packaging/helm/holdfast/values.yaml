@@ -27,6 +27,8 @@ service:
   annotations: {}
   # With NodePort and LoadBalancer. Local keeps the addresses of clients, which rate limits and rules need.
   externalTrafficPolicy: Local
+  # With LoadBalancer: the networks that may connect, such as 192.0.2.0/24. Empty is all.
+  loadBalancerSourceRanges: []
 
 # The certificate that MQTT clients see. By default the chart makes it, with an authority of its own.
 tls:
@@ -58,7 +60,7 @@ ingress:
   className: ""
   annotations: {}
   host: ""
-  # A second host, which leads to the listener `ws`.
+  # A second host, which leads to the listener `ws`. No load balancer or node port exposes that listener then.
   websocketHost: ""
   tlsSecret: ""
   # The network policy lets this namespace reach the HTTP port.

@@ -26,6 +26,13 @@ metadata:
   {{- toJson $enabled }}
 {{- end }}
 
+{{/* Those of the service for MQTT clients. `ws` stays inside the cluster if it is meant for the ingress. */}}
+{{- define "holdfast.serviceListeners" }}
+  {{- $listeners := include "holdfast.listeners" . | fromJson }}
+  {{- if and .Values.ingress.websocketHost (ne .Values.service.type "ClusterIP") }}{{ $_ := unset $listeners "ws" }}{{ end }}
+  {{- toJson $listeners }}
+{{- end }}
+
 {{/* tls.hosts as JSON, divided into `dnsNames` and `ipAddresses`. */}}
 {{- define "holdfast.hosts" }}
   {{- $hosts := dict "dnsNames" list "ipAddresses" list }}

@@ -12,6 +12,13 @@
   {{- fail "no listener is enabled" }}
 {{- end }}
 
+{{- if and .Values.service.loadBalancerSourceRanges (ne .Values.service.type "LoadBalancer") }}
+  {{- fail "service.loadBalancerSourceRanges needs service.type LoadBalancer" }}
+{{- end }}
+{{- if and .Values.ingress.websocketHost (dig "ws" "nodePort" 0 .Values.listeners) }}
+  {{- fail "with ingress.websocketHost, listeners.ws has no nodePort; add another listener of the kind ws" }}
+{{- end }}
+
 {{- with .Values.tls }}
   {{- if and .certManager.enabled (or .existingSecret (not .hosts) (not .certManager.issuerRef.name)) }}
     {{- fail "tls.certManager needs tls.hosts and issuerRef.name, and no tls.existingSecret" }}

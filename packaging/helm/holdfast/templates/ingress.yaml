@@ -23,6 +23,6 @@ spec:
     - host: {{ quote . }}
       http:
         paths:
-          - {path: /, pathType: Prefix, backend: {service: {name: {{ $name }}, port: {name: ws}}}}
+          - {path: /, pathType: Prefix, backend: {service: {name: {{ $name }}-websocket, port: {name: ws}}}}
     {{- end }}
 {{- end }}

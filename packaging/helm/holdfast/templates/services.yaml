@@ -18,6 +18,21 @@ spec:
   selector: {{ include "holdfast.labels" . }}
   ports:
     - {name: http, port: 8083}
+{{- $listeners := include "holdfast.listeners" . | fromJson }}
+{{- if and .Values.ingress.websocketHost $listeners.ws }}
+---
+# For the ingress. The listener has no TLS, so no load balancer and no node port may expose it.
+apiVersion: v1
+kind: Service
+{{ include "holdfast.metadata" (dict "root" . "suffix" "websocket") }}
+spec:
+  type: ClusterIP
+  selector: {{ include "holdfast.labels" . }}
+  ports:
+    - {name: ws, port: {{ $listeners.ws.servicePort | default $listeners.ws.port }}, targetPort: ws}
+{{- end }}
+{{- $served := include "holdfast.serviceListeners" . | fromJson }}
+{{- if $served }}
 ---
 # For MQTT clients. Only nodes that are ready get connections.
 apiVersion: v1
@@ -28,9 +43,12 @@ spec:
   {{- if ne .Values.service.type "ClusterIP" }}
   externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy }}
   {{- end }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   selector: {{ include "holdfast.labels" . }}
   ports:
-    {{- range $name, $listener := include "holdfast.listeners" . | fromJson }}
+    {{- range $name, $listener := $served }}
     - name: {{ quote $name }}
       port: {{ $listener.servicePort | default $listener.port }}
       targetPort: {{ quote $name }}
@@ -38,3 +56,4 @@ spec:
       nodePort: {{ . }}
       {{- end }}
     {{- end }}
+{{- end }}
