@@ -1,13 +1,12 @@
 //! The flags that say which node a command asks, and with which token.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_node_api::secret::OPERATOR_KEY_FILE;
 use holdfast_node_base::text;
-use ureq::http::Uri;
 
+use crate::address::is_local;
 use crate::call_error::CallError;
 use crate::context::Contexts;
 
@@ -26,7 +25,7 @@ const HEADING: &str = "Connection";
 /// Arguments of commands that use the API of a running node.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ApiArgs {
-    /// Nodes as HOST:PORT or https://HOST:PORT; the first that serves is asked [default: HOLDFAST_URL, else the current
+    /// Nodes as HOST:PORT, https://HOST:PORT, or a PORT on loopback; the first that serves is asked [default: HOLDFAST_URL, else the current
     /// context, else 127.0.0.1:8083]
     #[arg(long, value_name = "ADDR,...", default_value = "", hide_default_value = true, global = true, help_heading = HEADING)]
     pub http: String,
@@ -106,11 +105,4 @@ pub(crate) fn token(args: &ApiArgs, address: &str) -> Result<Option<String>, Cal
         }
         None => Ok(None),
     }
-}
-
-/// Whether an address is on this machine.
-pub(crate) fn is_local(address: &str) -> bool {
-    let uri = address.parse::<Uri>().ok();
-    let host = uri.as_ref().and_then(Uri::host).unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }

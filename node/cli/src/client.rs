@@ -14,7 +14,9 @@ use ureq::http::{Method, Request, StatusCode};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Error, Timeout};
 
+use crate::address::{plain_text_warning, url_of};
 use crate::api_args::token;
+use crate::warning::warn;
 
 pub use crate::api_args::ApiArgs;
 pub use crate::call_error::CallError;
@@ -101,11 +103,7 @@ impl ApiClient {
     }
 
     fn of_address(args: &ApiArgs, address: &str) -> Result<Self, CallError> {
-        let address = if address.contains("://") {
-            address.trim_end_matches('/').to_owned()
-        } else {
-            format!("http://{address}")
-        };
+        let address = url_of(address)?;
         let is_secure = address.starts_with("https://");
         let roots = if is_secure { roots(args.ca.as_deref())? } else { Vec::new() };
         let tls = TlsConfig::builder()
@@ -114,7 +112,14 @@ impl ApiClient {
             .build();
         let node = Self { address, token: None, tls, asks: false, result: Mutex::default() };
         match token(args, &node.address) {
-            Ok(token) => Ok(Self { token, ..node }),
+            Ok(token) => {
+                if token.is_some()
+                    && let Some(warning) = plain_text_warning(&node.address)
+                {
+                    warn(&warning);
+                }
+                Ok(Self { token, ..node })
+            }
             // A node writes its key only after the founding.
             Err(_) if args.token_file.is_none() && node.founding_state().is_some() => Ok(node),
             Err(error) => Err(error),
@@ -351,7 +356,7 @@ mod tests {
             ("http://localhost.example:8083", false),
             ("http://127.0.0.1.example", false),
         ] {
-            assert_eq!(crate::api_args::is_local(address), local, "{address}");
+            assert_eq!(crate::address::is_local(address), local, "{address}");
         }
     }
 

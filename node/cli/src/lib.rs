@@ -36,6 +36,8 @@ pub mod client;
 mod api_args;
 #[doc(hidden)]
 pub mod context;
+mod address;
+mod warning;
 mod call_error;
 mod times;
 

@@ -123,7 +123,10 @@ fn host_and_port(text: &str) -> Option<(String, Option<u16>)> {
             None => (text, None),
         };
     let host = host.trim_matches(['[', ']']);
-    let is_name = (1..=253).contains(&host.len())
+    // Clients would resolve a port alone as an IPv4 address, and send their passwords there.
+    let is_number = host.bytes().all(|byte| byte.is_ascii_digit());
+    let is_name = !is_number
+        && (1..=253).contains(&host.len())
         && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     host.parse::<std::net::IpAddr>()
         .map_or(is_name, |ip| !ip.is_unspecified())

@@ -1,0 +1,77 @@
+//! The address of a node, as `--http`, HOLDFAST_URL and contexts give it.
+
+use std::net::IpAddr;
+
+use ureq::http::Uri;
+
+use crate::call_error::CallError;
+
+/// The URL for `PORT`, `:PORT` or `HOST:PORT`, each with or without a scheme. A port alone is one on loopback.
+///
+/// # Errors
+/// [`CallError::Unknown`] if the host is a number. The resolver would read it as an IPv4 address.
+pub(crate) fn url_of(address: &str) -> Result<String, CallError> {
+    let address = address.trim();
+    let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
+    let scheme = scheme.to_ascii_lowercase();
+    let rest = rest.trim_end_matches('/');
+    if let Ok(port @ 1..) = rest.strip_prefix(':').unwrap_or(rest).parse::<u16>() {
+        return Ok(format!("{scheme}://127.0.0.1:{port}"));
+    }
+    let host = rest.split([':', '/']).next().unwrap_or_default();
+    // `0:PORT` is a common short form of this machine.
+    if host.bytes().all(|byte| byte.is_ascii_digit()) && !rest.starts_with("0:") {
+        return Err(CallError::Unknown(format!(
+            "`{address}` is no address of the form PORT, HOST:PORT or https://HOST:PORT"
+        )));
+    }
+    Ok(format!("{scheme}://{rest}"))
+}
+
+/// Whether a URL is on this machine.
+pub(crate) fn is_local(url: &str) -> bool {
+    let uri = url.parse::<Uri>().ok();
+    let host = uri.as_ref().and_then(Uri::host).unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// The warning before a token or key goes to this URL. `None`: the network cannot read it.
+pub(crate) fn plain_text_warning(url: &str) -> Option<String> {
+    let is_protected = url.starts_with("https://") || is_local(url);
+    (!is_protected).then(|| {
+        format!("the token or key goes to {url} without TLS; set http.tls on the node, and use https://")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_alone_is_one_on_loopback() {
+        for address in ["8083", ":8083", " 8083 ", "http://8083", "http://:8083/"] {
+            assert_eq!(url_of(address).unwrap(), "http://127.0.0.1:8083", "{address}");
+        }
+        assert_eq!(url_of("HTTPS://8083").unwrap(), "https://127.0.0.1:8083");
+    }
+
+    #[test]
+    fn a_host_stays_as_it_is_unless_it_is_a_number() {
+        for address in ["node-1", "1a:8083", "192.0.2.7:8083", "[::1]:8083", "0:8083", "a.example/holdfast"] {
+            assert_eq!(url_of(address).unwrap(), format!("http://{address}"));
+        }
+        for address in ["0", "80830", ":80830", "8083:8083", "8083/api", "http://", "::1"] {
+            assert!(url_of(address).unwrap_err().to_string().contains("is no address"), "{address}");
+        }
+    }
+
+    #[test]
+    fn only_another_host_without_tls_gets_a_warning() {
+        for address in ["192.0.2.7:8083", "localhost.example", "http://127.0.0.1@a.example"] {
+            assert!(plain_text_warning(&url_of(address).unwrap()).is_some(), "{address}");
+        }
+        for address in ["8083", "localhost:8083", "[::1]:8083", "https://a.example"] {
+            assert_eq!(plain_text_warning(&url_of(address).unwrap()), None);
+        }
+    }
+}
