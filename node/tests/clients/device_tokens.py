@@ -218,3 +218,15 @@ def test_a_service_is_understood_in_its_dialect(node, dialect):
             client, code = attempt(node, "", ANN)
             assert (code or allowed(client, "a", "b")) == expected, body
         assert json.loads(service.requests[0].body)["user" if dialect == "holdfast" else "username"] == "ann"
+
+
+def test_an_unverified_email_address_neither_names_nor_admits_a_client(node):
+    def codes():
+        return [attempt(node, "", login(email="a@b.example", email_verified=flag))[1] for flag in (True, None, False, "false")]
+
+    assert codes() == [0] * 4
+    for settings in ({"user_claim": "email"}, {"claims": {"email": "a@b.example"}}, {"roles_claim": "email"},
+                     {"require": [{"claim": "email", "any_of": ["a@b.example"]}]}):
+        tokens(node, **settings)
+        assert codes() == [0, 0, 0x87, 0x87], settings
+    refusal(node, "has not verified")

@@ -24,12 +24,13 @@ pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
 
 
 @contextlib.contextmanager
-def with_sso(folder, issuer):
+def with_sso(folder, issuer, settings=""):
     address = f"127.0.0.1:{free_port()}"
     (folder / "secret").write_text("open sesame\r\n")
     node = Broker(folder, config=(
         f'[oidc]\nissuer = "{issuer}"\nclient_id = "holdfast"\nclient_secret_file = "{folder}/secret"\n'
-        f'redirect_url = "http://{address}/"\nscopes = ["profile", "groups"]\nadmin_groups = ["it"]\nviewer_groups = ["shift"]'))
+        f'redirect_url = "http://{address}/"\nscopes = ["profile", "groups"]\nadmin_groups = ["it"]\nviewer_groups = ["shift"]\n'
+        + settings))
     node.http = address
     node.start()
     try:
@@ -80,7 +81,9 @@ def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_
         until(lambda: tab.context.request.get(base + "api/v1/login").status == 401)
 
 
-def test_state_nonce_audience_issuer_expiry_and_signature_are_checked(tmp_path):
+@contextlib.contextmanager
+def scripted_provider(tmp_path, settings=""):
+    """Yields the node, the answer of the provider to each request, and a function that logs in with other claims."""
     def openssl(line):
         return subprocess.run(["openssl", *line.split()], cwd=tmp_path, check=True, capture_output=True).stdout
 
@@ -94,7 +97,7 @@ def test_state_nonce_audience_issuer_expiry_and_signature_are_checked(tmp_path):
             query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(json.load(begun)["url"]).query))
         claims = {"iss": issuer, "aud": "holdfast", "sub": "7", "exp": int(time.time()) + 600, "nonce": query["nonce"],
                   "groups": ["it"]} | changes
-        signed = encoded({"alg": alg}) + "." + encoded({name: value for name, value in claims.items() if value})
+        signed = encoded({"alg": alg}) + "." + encoded({name: value for name, value in claims.items() if value is not None})
         (tmp_path / "signed").write_text(signed)
         answer["id_token"] = signed + "." + encoded(openssl(f"pkeyutl -sign -rawin -inkey {key} -in signed"))
         return call(node, "POST", "login/sso/finish", {"code": "c", "state": state or query["state"]},
@@ -107,9 +110,33 @@ def test_state_nonce_audience_issuer_expiry_and_signature_are_checked(tmp_path):
         answer = dict.fromkeys(["issuer", "authorization_endpoint", "token_endpoint", "jwks_uri"], issuer) | {
             "keys": [{"kty": "OKP", "crv": "Ed25519", "x": encoded(openssl("pkey -in key -pubout -outform DER")[-32:])}],
             "access_token": "a", "token_type": "Bearer"}
-        with with_sso(tmp_path, issuer) as (node, _):
-            assert log_in() == 200 and log_in(groups=["IT"]) == log_in(groups=None) == 403
-            for change in [{"state": "0" * 64}, {"nonce": "0" * 64}, {"aud": "other"}, {"aud": ["holdfast", "other"]},
-                           {"azp": "other"}, {"iss": issuer + "/x"}, {"exp": 1}, {"nbf": 1 << 40}, {"key": "other"}, {"alg": "none"},
-                           {"alg": "HS256"}, *({name: None} for name in ("nonce", "aud", "iss", "exp", "sub"))]:
-                assert log_in(**change) == 401, change
+        with with_sso(tmp_path, issuer, settings) as (node, _):
+            yield node, answer, log_in
+
+
+def test_state_nonce_audience_issuer_expiry_and_signature_are_checked(tmp_path):
+    with scripted_provider(tmp_path) as (_, answer, log_in):
+        issuer = answer["issuer"]
+        assert log_in() == 200 and log_in(groups=["IT"]) == log_in(groups=None) == 403
+        for change in [{"state": "0" * 64}, {"nonce": "0" * 64}, {"aud": "other"}, {"aud": ["holdfast", "other"]},
+                       {"azp": "other"}, {"iss": issuer + "/x"}, {"exp": 1}, {"nbf": 1 << 40}, {"key": "other"}, {"alg": "none"},
+                       {"alg": "HS256"}, *({name: None} for name in ("nonce", "aud", "iss", "exp", "sub"))]:
+            assert log_in(**change) == 401, change
+        assert log_in(email="a@b.example", email_verified=False) == 200
+
+
+def test_an_unverified_email_address_gives_no_role(tmp_path):
+    def warnings():
+        return sum("sends no `email_verified`" in line for line in node.lines)
+
+    email = "ann@plant.example"
+    with scripted_provider(tmp_path, f'groups_claim = "email"\noperator_groups = ["{email}"]') as (node, answer, log_in):
+        assert [log_in(email=email, email_verified=flag) for flag in (True, "true", False, "false", 0)] == [200] * 2 + [401] * 3
+        assert not warnings()
+        assert log_in(email=email) == 200
+        until(warnings)
+        # Now the address comes from the user info.
+        answer |= {"userinfo_endpoint": answer["issuer"], "sub": "7", "email": email, "email_verified": True}
+        assert (log_in(), log_in(email_verified=False)) == (200, 401)
+        answer["email_verified"] = "false"
+        assert log_in(email_verified=True) == 401

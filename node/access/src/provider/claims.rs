@@ -54,6 +54,14 @@ pub(super) fn find<'a>(claims: &'a Claims, path: &str) -> Option<&'a Value> {
     claims.get(path).or_else(|| path.match_indices('.').find_map(below))
 }
 
+/// What the issuer says about a claim that people may enter themselves: `email_verified` for `email` (OpenID Connect Core, 5.1).
+/// `None`: nothing.
+pub fn is_claim_verified(claims: &Claims, path: &str) -> Option<bool> {
+    let flag = find(claims, &format!("{path}_verified")).filter(|flag| !flag.is_null())?;
+    // Some issuers send a string.
+    Some(*flag == true || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true")))
+}
+
 pub(super) fn values(claims: &Claims, path: &str) -> Option<Vec<Value>> {
     Some(match find(claims, path)? {
         Value::Array(elements) => elements.clone(),

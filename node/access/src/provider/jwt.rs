@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::claims::{Claims, RequiredClaim, RolesClaim, fill, find, placeholder, values};
+use super::claims::{Claims, RequiredClaim, RolesClaim, fill, find, is_claim_verified, placeholder, values};
 use super::connection::{Connection, url};
 use super::fault::{ProviderFault, check_secret_name};
 use super::key_set::{Key, KeySet};
@@ -147,6 +147,16 @@ impl TokenSettings {
         self.claims.values().any(|value| placeholder(value).is_some_and(|spelling| value != spelling))
     }
 
+    /// The claims on which these settings base the admission, the name or the roles of a client.
+    fn named_claims(&self) -> impl Iterator<Item = &String> {
+        let roles = match &self.roles_claim {
+            Some(RolesClaim::Named(name)) => Some(name),
+            _ => None,
+        };
+        let required = self.require.iter().map(|required| &required.claim);
+        self.claims.keys().chain(required).chain(&self.user_claim).chain(roles)
+    }
+
     fn connection(&self) -> Result<Connection, ProviderFault> {
         Connection::new(self.ca.as_deref(), self.proxy.as_deref())
     }
@@ -250,6 +260,11 @@ impl Tokens {
 
     fn identity(&self, claims: &Map<String, Value>, names: Names<'_>, now: u64) -> Result<Identity, String> {
         let expires_at = expiry(claims, now)?;
+        if let Some(claim) =
+            self.settings.named_claims().find(|claim| is_claim_verified(claims, claim) == Some(false))
+        {
+            return Err(format!("the issuer has not verified the claim `{claim}` ({claim}_verified)"));
+        }
         for (name, required) in &self.settings.claims {
             let required = fill(required, names);
             let is_met = match claims.get(name) {

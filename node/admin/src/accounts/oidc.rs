@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node_access::is_claim_verified;
 use holdfast_node_api::secret::SecretDigest;
 use holdfast_node_base::cluster_time::date;
 use holdfast_node_base::{pem, text};
@@ -32,6 +33,8 @@ const REQUEST_MAX: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// Length of `sub` (Core, 2), and of a name to show.
 const NAME_MAX: usize = 255;
+/// Endings of standard claims that people can often edit themselves (Core, 5.1 and 5.7).
+const SELF_ASSERTED: [&str; 3] = ["email", "phone_number", "name"];
 
 /// OpenID Connect Discovery 1.0, 3.
 #[derive(Deserialize)]
@@ -119,6 +122,7 @@ impl IdentityProvider {
             .filter(|sub| (1..=NAME_MAX).contains(&sub.len()))
             .ok_or("the ID token has no valid `sub`")?
             .to_owned();
+        check_verified(&claims, &settings.groups_claim)?;
         if let (Value::Null, Some(url)) =
             (claim(&claims, &settings.groups_claim), &self.metadata.userinfo_endpoint)
         {
@@ -127,6 +131,7 @@ impl IdentityProvider {
             if claims["sub"] != subject {
                 return Err("the user info is about somebody else".to_owned());
             }
+            check_verified(&claims, &settings.groups_claim)?;
         }
         let named = [
             &settings.admin_groups,
@@ -221,6 +226,24 @@ impl IdentityProvider {
         }
         Ok(claims)
     }
+}
+
+/// Refuses a person whose groups would come from a claim that the provider calls unverified.
+fn check_verified(claims: &Value, name: &str) -> Result<(), String> {
+    let subject = claims["sub"].as_str();
+    let is_self_asserted = SELF_ASSERTED.iter().any(|ending| name.ends_with(ending));
+    match claims.as_object().and_then(|claims| is_claim_verified(claims, name)) {
+        Some(false) => {
+            tracing::warn!(subject, claim = name, "a login with an unverified claim is refused");
+            return Err(format!("the provider has not verified your `{name}`; verify it there first"));
+        }
+        None if is_self_asserted && !claim(claims, name).is_null() => tracing::warn!(
+            subject,
+            "the provider sends no `{name}_verified`; whoever can choose their `{name}` there can choose their role (oidc.groups_claim)"
+        ),
+        _ => {}
+    }
+    Ok(())
 }
 
 fn verifier(secret: &str) -> PkceCodeVerifier {
