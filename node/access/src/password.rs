@@ -89,7 +89,13 @@ impl PasswordHash {
     }
 
     /// Whether this is the password. Takes the same time for a wrong one.
+    ///
+    /// An empty password is never right, as in mosquitto, whose `mosquitto_passwd` hashes one all the same.
     pub fn verify(&self, password: &[u8]) -> bool {
+        self.is_hash_of(password) && !password.is_empty()
+    }
+
+    fn is_hash_of(&self, password: &[u8]) -> bool {
         let expected = &*self.digest;
         match self.method {
             Method::Foreign(ref hash) => hash.verify(password),

@@ -95,7 +95,8 @@ pub(crate) fn secret_digest(
         }
     }
     add(user.as_deref().unwrap_or_default().as_bytes());
-    add(password.as_deref()?);
+    // No hash accepts an empty password, but a node of an earlier version may have announced one as verified.
+    add(password.as_deref().filter(|password| candidate.is_none() || !password.is_empty())?);
     context.sign().as_ref().first_chunk::<DIGEST_BYTES>().copied()
 }
 

@@ -7,7 +7,8 @@ use clap::{Subcommand, ValueEnum};
 /// Commands for users.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Stores a user; without a password one is generated, and shown once
+    /// Stores a user; without a password one is generated, and shown once. An existing user gets these roles, and
+    /// keeps what is not given
     Add {
         /// Name of the user
         #[arg(value_name = "NAME")]
@@ -15,7 +16,7 @@ pub enum UserCommand {
         /// Role of the user; may be repeated
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<String>,
-        /// Client id that the user may use; may be repeated [default: any]
+        /// Client id that the user may use; may be repeated [default: any, or those of an existing user]
         #[arg(long = "client-id", value_name = "ID")]
         client_ids: Vec<String>,
         /// Read the password from standard input instead of generating one

@@ -207,8 +207,17 @@ impl ApiClient {
         self.decode_if_any(&self.exchange(self.request(method, path), body, TOTAL_MAX)?)
     }
 
+    /// Reads something that may not exist.
+    pub(crate) fn find(&self, path: &str) -> Result<Option<Value>, CallError> {
+        match self.get(path) {
+            Err(CallError::Refused { status, .. }) if status == StatusCode::NOT_FOUND.to_string() => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     /// Creates something that must not exist yet.
     pub(crate) fn create(&self, path: &str, body: &Value) -> Result<Value, CallError> {
+        self.confirm(path, Some(body))?;
         let request = self.request(Method::PUT, path).header("if-none-match", "*");
         self.decode_if_any(&self.exchange(request, body.to_string(), TOTAL_MAX)?)
     }

@@ -35,7 +35,8 @@ pub(super) fn add(routes: &mut Routes) {
             .named("importCredentials", "Stores many credentials. May be repeated.")
             .description(
                 "One credential a line, as JSON: the fields of a credential, with `user`, `client_id` or \
-                 both. Its secret is `password_hash`, `scram_keys`, or `no_password`; `rules` is a role for it alone.",
+                 both. Its secret is `password_hash`, `scram_keys`, or `no_password`; `rules` is a role for it alone. \
+                 A stored credential keeps `disabled` and `client_ids` unless the line has them.",
             )
             .fails(409, "A node has an earlier version.")
             .fails(413, "The body is too large; send fewer lines.")
@@ -63,10 +64,8 @@ struct Line {
     rules: Option<RoleDocument>,
     #[serde(default)]
     roles: Vec<Box<str>>,
-    #[serde(default)]
-    client_ids: Vec<Box<str>>,
-    #[serde(default)]
-    disabled: bool,
+    client_ids: Option<Vec<Box<str>>>,
+    disabled: Option<bool>,
     #[serde(default)]
     note: String,
 }
@@ -91,6 +90,10 @@ struct CheckedLine {
     number: usize,
     id: CredentialId,
     credential: Credential,
+    /// Whether the line leaves out `client_ids`, so that those of a stored credential stay.
+    keeps_client_ids: bool,
+    /// The same for `disabled`.
+    keeps_disabled: bool,
 }
 
 impl Imported {
@@ -139,14 +142,14 @@ async fn check_lines(api: &ApiState, text: String) -> Result<(Vec<CheckedLine>, 
     let checked = tokio::task::spawn_blocking(move || {
         let (mut lines, mut errors) = (Vec::new(), Vec::new());
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-            match credential(line) {
-                Ok((id, _)) if policy.iter().zip(&id.user).any(|(policy, user)| policy.is_user(user)) => {
+            match check_line(number, line) {
+                Ok(line) if policy.iter().zip(&line.id.user).any(|(policy, user)| policy.is_user(user)) => {
                     errors.push(LineError {
                         line: number,
                         error: "the password file of the node has this user".into(),
                     })
                 }
-                Ok((id, credential)) => lines.push(CheckedLine { number, id, credential }),
+                Ok(line) => lines.push(line),
                 Err(error) => errors.push(LineError { line: number, error }),
             }
         }
@@ -173,10 +176,16 @@ fn succeed(old: &Credential, new: &mut Credential) {
 }
 
 async fn write(api: Arc<ApiState>, author: Author, line: CheckedLine) -> Result<(), LineError> {
-    let CheckedLine { number, id, mut credential } = line;
+    let CheckedLine { number, id, mut credential, keeps_client_ids, keeps_disabled } = line;
     let failed = |problem: Problem| LineError { line: number, error: problem.detail().to_owned() };
     let (version, old) = users::stored(&api, &id).await.map_err(failed)?;
     let old = old.unwrap_or_default();
+    if keeps_client_ids {
+        credential.client_ids.clone_from(&old.client_ids);
+    }
+    if keeps_disabled {
+        credential.disabled = old.disabled;
+    }
     succeed(&old, &mut credential);
     if credential == old {
         return Ok(());
@@ -188,7 +197,7 @@ async fn write(api: Arc<ApiState>, author: Author, line: CheckedLine) -> Result<
     Ok(())
 }
 
-fn credential(line: &str) -> Result<(CredentialId, Credential), String> {
+fn check_line(number: usize, line: &str) -> Result<CheckedLine, String> {
     let Line {
         user,
         client_id,
@@ -218,14 +227,15 @@ fn credential(line: &str) -> Result<(CredentialId, Credential), String> {
         rules.translated().and_then(|rules| StoredRole::new(&rules, 0).map(|_| Box::new(rules)))
     });
     let rules = rules.transpose().map_err(|fault| format!("`rules`: {fault}"))?;
+    let keeps_client_ids = client_ids.is_none();
     let credential = Credential {
         password,
         scram,
         no_password,
         rules,
         roles,
-        client_ids,
-        disabled,
+        client_ids: client_ids.unwrap_or_default(),
+        disabled: disabled.unwrap_or_default(),
         note,
         secret_changed: u64::MAX,
         replaced_hash: None,
@@ -233,5 +243,5 @@ fn credential(line: &str) -> Result<(CredentialId, Credential), String> {
     users::check_name(&id)
         .and_then(|()| users::change(&id, &credential, None))
         .map_err(|problem| problem.detail().to_owned())?;
-    Ok((id, credential))
+    Ok(CheckedLine { number, id, credential, keeps_client_ids, keeps_disabled: disabled.is_none() })
 }

@@ -137,6 +137,7 @@ fn add_with_client_id(routes: &mut Routes) {
 #[schema(as = CredentialChange)]
 pub(super) struct CredentialBody {
     /// A password that a person has chosen.
+    #[schema(min_length = 1)]
     pub(super) password: Option<String>,
     /// The hash of a password, in a form that a password file can have.
     pub(super) password_hash: Option<String>,
@@ -400,6 +401,11 @@ async fn merged(
     let hash = match (new.password, new.password_hash) {
         (Some(_), Some(_)) => {
             return Err(Problem::bad_request("give either `password` or `password_hash`".into()));
+        }
+        (Some(password), None) if password.is_empty() => {
+            return Err(Problem::bad_request(
+                "the password is empty, so no client could log in with it".into(),
+            ));
         }
         (Some(password), None) => Some(hash(move || PasswordHash::of_chosen(password.as_bytes())).await?),
         (None, Some(hash)) => {

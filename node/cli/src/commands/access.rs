@@ -58,6 +58,8 @@ pub struct UserChange {
 
 /// Adds a user, or changes one. Returns the result for the operator.
 ///
+/// A user that is added again is only changed, so that it keeps its restrictions.
+///
 /// # Errors
 /// [`AccessCommandError`] if the node refuses it or does not answer.
 pub fn change_user(
@@ -66,10 +68,14 @@ pub fn change_user(
     new: bool,
     change: UserChange,
 ) -> Result<String, AccessCommandError> {
+    let path = format!("/api/v1/access/users/{}", encode(name));
+    let existing = if new { api.find(&path)?.filter(|user| user["source"] == "stored") } else { None };
+    // An empty list would admit any client id.
+    let client_ids = change.client_ids.filter(|ids| !new || !ids.is_empty());
     let mut body = json!({});
     let fields = [
         ("roles", change.roles.map(|roles| json!(roles))),
-        ("client_ids", change.client_ids.map(|ids| json!(ids))),
+        ("client_ids", client_ids.map(|ids| json!(ids))),
         ("password", change.password.map(|password| json!(password))),
         ("generate_password", change.generate.then_some(json!(true))),
         ("disabled", change.enabled.map(|enabled| json!(!enabled))),
@@ -79,13 +85,55 @@ pub fn change_user(
             body[key] = value;
         }
     }
-    let method = if new { Method::PUT } else { Method::PATCH };
-    let answer = api.send(method, &format!("/api/v1/access/users/{}", encode(name)), Some(&body))?;
-    let done = pending(&answer, &format!("the user {name} is {}", if new { "stored" } else { "changed" }));
+    let answer = if new && existing.is_none() {
+        api.create(&path, &body)?
+    } else {
+        api.send(Method::PATCH, &path, Some(&body))?
+    };
+    let mut done =
+        pending(&answer, &format!("the user {name} is {}", if new { "stored" } else { "changed" }));
+    if let Some(old) = existing {
+        done = format!("{done}\n{}", describe_overwrite(&old, &body));
+        let mut result = answer.as_object().cloned().unwrap_or_default();
+        result.insert("message".to_owned(), json!(done));
+        result.insert("existed".to_owned(), json!(true));
+        result.insert("removed_roles".to_owned(), removed_roles(&old, &body).into());
+        api.set_result(result.into());
+    }
     Ok(match answer["password"].as_str() {
         Some(password) => format!("{done}\npassword, shown only now: {password}"),
         None => done,
     })
+}
+
+fn removed_roles(old: &Value, change: &Value) -> Vec<Value> {
+    let Some(kept) = change["roles"].as_array() else { return Vec::new() };
+    old["roles"].as_array().into_iter().flatten().filter(|role| !kept.contains(role)).cloned().collect()
+}
+
+/// Says what a user has lost and kept that was added again.
+fn describe_overwrite(old: &Value, change: &Value) -> String {
+    let has_password = change["password"].is_string() || change["generate_password"] == true;
+    let password = if has_password { "has a new password" } else { "keeps its password" };
+    let mut lines = vec![format!("the user existed already, and {password}")];
+    let removed = removed_roles(old, change);
+    if !removed.is_empty() {
+        lines.push(format!("removed roles: {}", cell(&removed.into())));
+    }
+    if old["rules"].is_object() && change["roles"] == json!([]) {
+        lines.push("its imported rules are removed".to_owned());
+    }
+    let client_ids = &old["client_ids"];
+    if *client_ids != json!([]) {
+        lines.push(match change.get("client_ids").filter(|ids| *ids != client_ids) {
+            Some(ids) => format!("its client ids are now {}, in place of {}", cell(ids), cell(client_ids)),
+            None => format!("it keeps its client ids: {}", cell(client_ids)),
+        });
+    }
+    if old["disabled"] == true && change["disabled"] != false {
+        lines.push("it stays disabled until `holdfast user enable`".to_owned());
+    }
+    lines.join("\n")
 }
 
 /// Removes a row under `/api/v1/access`. `path` is what follows, encoded.
