@@ -11,7 +11,7 @@ use holdfast_node_channel::query::nodes::NodesQuery;
 use holdfast_node_channel::query::status::StatusQuery;
 use serde::Serialize;
 
-use crate::access::refusals;
+use crate::access::{refusals, unusable_providers};
 use crate::clients;
 use crate::context::nodes::NodeQuestion;
 use crate::context::state::ApiState;
@@ -73,6 +73,9 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
             json(&api.ask(|reply| Query::Integration(IntegrationQuery::Status { name, reply })).await?)
         }
         NodeQuestion::ClosedBy(change) => json(&crate::access::preview::of_this_node(api, &change).await?),
+        NodeQuestion::UnusableProviders(planned) => {
+            json(&unusable_providers::of_this_node(api, planned.as_deref()).await?)
+        }
         NodeQuestion::IntegrationFiles => json(&local_files(api)),
         NodeQuestion::Subscribers(topics) => {
             json(&api.ask(|reply| Query::Subscribers { topics, reply }).await?)

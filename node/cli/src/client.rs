@@ -139,6 +139,18 @@ impl ApiClient {
         Self { asks: std::io::stdin().is_terminal() && std::io::stderr().is_terminal(), ..self }
     }
 
+    /// Prints what the node warns about in a change of access. An older node has no warnings.
+    fn print_warnings(&self, path: &str, body: Option<&Value>) {
+        // There are none about users, which scripts change by the thousand.
+        let Some(path) = path.strip_prefix("/api/v1/access/").filter(|path| !path.starts_with("users/"))
+        else {
+            return;
+        };
+        let planned = serde_json::json!({ "path": path, "body": body });
+        let answer = self.send(Method::POST, "/api/v1/access/warnings", Some(&planned)).unwrap_or_default();
+        answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(warn);
+    }
+
     /// Asks before a request to `path`. If there is no preview, the request itself gets the error, or the node is too old.
     fn confirm(&self, path: &str, body: Option<&Value>) -> Result<(), CallError> {
         let Some(path) = path.strip_prefix("/api/v1/access/").filter(|_| self.asks) else { return Ok(()) };
@@ -201,6 +213,7 @@ impl ApiClient {
     /// Sends a request with a JSON body, if there is one. Returns the JSON of the response; null if that is empty.
     pub(crate) fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, CallError> {
         if matches!(method, Method::PUT | Method::PATCH | Method::DELETE) {
+            self.print_warnings(path, body);
             self.confirm(path, body)?;
         }
         let body = body.map(Value::to_string).unwrap_or_default();

@@ -148,3 +148,16 @@ def test_users_and_topics_are_found_by_a_part_and_stored_secrets_have_a_test(tab
             tab.fill({field: value} | ({} if kind == "certificate" else {"User": "valve-42"}))
             tab.click("Test")
             tab.sees(answer)
+
+
+def test_the_console_asks_before_it_saves_a_role_with_a_warning(tab, node):
+    tab.open("access/roles?new=1").fill({"Name": "slip", "Rule 1: topic": "<b>plant/*"})
+    tab.click("Save")
+    dialog = tab.page.get_by_role("dialog")
+    expect(dialog).to_contain_text('The filter "<b>plant/*" matches')
+    assert not tab.violations()
+    dialog.get_by_role("button", name="Cancel").click()
+    tab.sees("cancelled")
+    assert call(node, "GET", "access/roles/slip")[0] == 404
+    tab.click("Save", "Do it anyway")
+    until(lambda: call(node, "GET", "access/roles/slip")[0] == 200)

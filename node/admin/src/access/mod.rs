@@ -9,6 +9,9 @@ mod provider_test;
 mod blocks;
 mod import;
 mod limits;
+mod warnings;
+mod role_warnings;
+pub(crate) mod unusable_providers;
 pub(crate) mod preview;
 mod providers;
 mod roles;
@@ -30,4 +33,5 @@ pub(crate) fn add(routes: &mut Routes) {
     roles::add(routes);
     test::add(routes);
     users::add(routes);
+    warnings::add(routes);
 }

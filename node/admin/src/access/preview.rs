@@ -58,7 +58,7 @@ pub(crate) async fn of_this_node(api: &ApiState, change: &PlannedChange) -> Resu
 }
 
 /// The change of a row with the same effect on connections. A credential that ends its connections is deleted.
-fn row_change(PlannedChange { path, body }: &PlannedChange) -> Result<AccessChange, Problem> {
+pub(super) fn row_change(PlannedChange { path, body }: &PlannedChange) -> Result<AccessChange, Problem> {
     let invalid = || Problem::bad_request(format!("this is no valid change of /api/v1/access/{path}"));
     let parts: Vec<_> = path.split('/').map(|part| percent_decode_str(part).decode_utf8_lossy()).collect();
     let text = body.as_ref().map(Value::to_string);

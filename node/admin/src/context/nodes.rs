@@ -46,6 +46,8 @@ pub(crate) enum NodeQuestion {
     IntegrationFiles,
     /// The number of its connections that a change of access would close.
     ClosedBy(PlannedChange),
+    /// The enabled providers that it cannot use, or whether it could use this document of one.
+    UnusableProviders(Option<String>),
     /// The clients whose messages were dropped for this cause.
     Drops(String),
     /// Client ids of publishers whose sessions have ended.

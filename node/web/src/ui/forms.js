@@ -146,25 +146,38 @@ export function Dialog({ label, onClose, children }) {
   return html`<dialog ref=${element} aria-label=${label} onClose=${onClose ?? open}>${children}</dialog>`;
 }
 
-/** As `send`, but asks first if a change of access closes many connections. */
+/** As `send`, but asks first if a change of access has warnings, or closes many connections. */
 export async function sendConfirmed(method, target, body, version) {
   const [, path] = /^access\/(.*)/.exec(target) ?? [];
   // Without a preview the request itself gets the error.
-  const preview = path && (await send('POST', 'access/preview', { path, body }).catch(() => null));
+  const check = (route) => path && send('POST', `access/${route}`, { path, body }).catch(() => null);
+  const [preview, doubts] = await Promise.all([check('preview'), check('warnings')]);
+  if (doubts?.warnings.length && !(await confirmWarnings(doubts.warnings))) throw new Error('you have cancelled the change');
   if (preview?.many && !(await confirmClosing(preview.connections))) throw new Error('you have cancelled the change');
   return send(method, target, body, version);
 }
 
+/** @param {string[]} warnings */
+function confirmWarnings(warnings) {
+  const notices = warnings.map((text) => html`<${Notice} level="warn" title="Warning.">${capital(text)}.<//>`);
+  return confirmInDialog('Is this what you mean?', notices, 'Do it anyway');
+}
+
 function confirmClosing(connections) {
+  const text = html`<p>This change disconnects these clients at once. Those that it still admits can connect again.</p>`;
+  return confirmInDialog(`Close ${number(connections)} connections?`, text, 'Close them');
+}
+
+/** @type {(title: string, content: unknown, action: string) => Promise<boolean>} */
+function confirmInDialog(title, content, action) {
   const place = document.body.appendChild(document.createElement('div'));
-  const title = `Close ${number(connections)} connections?`;
   const question = (answer) => html`<${Dialog} label=${title} onClose=${() => answer(false)}>
     <div class="stack">
       <h2>${title}</h2>
-      <p>This change disconnects these clients at once. Those that it still admits can connect again.</p>
+      ${content}
       <div class="actions">
         <button onClick=${() => answer(false)}>Cancel</button>
-        <button class="primary bad" onClick=${() => answer(true)}>Close them</button>
+        <button class="primary bad" onClick=${() => answer(true)}>${action}</button>
       </div>
     </div>
   <//>`;

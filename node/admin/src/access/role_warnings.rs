@@ -1,0 +1,116 @@
+//! Changes of a role that are valid, and probably not what the operator means.
+
+use std::time::Duration;
+
+use holdfast_node_access::first_match::Comparison;
+use holdfast_node_access::{CredentialId, RoleDocument};
+use holdfast_node_api::format::listed;
+use holdfast_node_api::page::PageQuery;
+use holdfast_node_channel::query::{AccessDocument, Query};
+use holdfast_node_state::access::AccessKind;
+use serde_json::Value;
+
+use crate::context::state::ApiState;
+use crate::http::problem::Problem;
+
+/// Time for the search for those who have a role. There may be millions of users, and no index by role.
+const SEARCH_MAX: Duration = Duration::from_secs(3);
+
+/// The rows that name roles, each with its noun. Credentials come last, because their search may not end.
+const HOLDERS: [(AccessKind, &str); 5] = [
+    (AccessKind::Provider, "provider"),
+    (AccessKind::CertificateRule, "certificate rule"),
+    (AccessKind::Token, "token"),
+    (AccessKind::View, "view"),
+    (AccessKind::Credential, "user"),
+];
+
+/// The warnings about a role that is saved in place of `old`.
+pub(super) fn of_saved(old: &RoleDocument, new: &RoleDocument) -> Vec<String> {
+    let ordered = new.first_match.iter().filter(|rule| rule.compare != Comparison::Pattern);
+    let filters =
+        new.rules.iter().map(|rule| &rule.topic).chain(ordered.filter_map(|rule| rule.topic.as_ref()));
+    let slips = filters.filter_map(|filter| Some(format!("the filter {filter:?} {}", likely_slip(filter)?)));
+    let lost = lost_restrictions(old, new);
+    let loss = (!lost.is_empty()).then(|| format!("the role exists, and loses {}", listed(&lost)));
+    loss.into_iter().chain(slips).collect()
+}
+
+fn likely_slip(filter: &str) -> Option<&'static str> {
+    // A leading slash alone is a common style.
+    if filter.contains("//") || filter.ends_with('/') || filter == "/#" {
+        Some("has an empty level; a shell removes ${user} unless it stands in single quotes")
+    } else if filter.contains('*') || filter.ends_with('>') {
+        Some("matches * and > only as text; the wildcards of MQTT are + and #")
+    } else if filter.trim() != filter {
+        Some("begins or ends with white space, which a topic must then have too")
+    } else {
+        None
+    }
+}
+
+fn lost_restrictions(old: &RoleDocument, new: &RoleDocument) -> Vec<String> {
+    let loses_ordered_deny =
+        old.first_match.iter().any(|rule| !rule.deny.is_empty() && !new.first_match.contains(rule));
+    let parts = [
+        (old.mount_point.is_some() && new.mount_point.is_none(), "its mount point"),
+        (!old.limits.is_empty() && new.limits.is_empty(), "its rate limits"),
+        (!old.quotas.is_empty() && new.quotas.is_empty(), "its quotas"),
+        (loses_ordered_deny, "a deny rule of first_match"),
+    ];
+    let lost_parts = parts.into_iter().filter(|(is_lost, _)| *is_lost).map(|(_, part)| part.to_owned());
+    let lost_denies = old.rules.iter().filter(|rule| rule.deny.is_some() && !new.rules.contains(rule));
+    lost_parts.chain(lost_denies.map(|rule| format!("its deny rule for {:?}", rule.topic))).collect()
+}
+
+/// The warnings about the removal of a role.
+pub(super) async fn of_removed(api: &ApiState, role: &str) -> Vec<String> {
+    let mut holders = Vec::new();
+    let searched = tokio::time::timeout(SEARCH_MAX, find_holders(api, role, &mut holders)).await;
+    let mut warnings = Vec::new();
+    if !holders.is_empty() {
+        warnings.push(format!(
+            "the role {role} is in use by {}. They lose its rules, also those that deny, and get any later role of this name",
+            listed(&holders)
+        ));
+    }
+    if !matches!(searched, Ok(Ok(()))) {
+        warnings
+            .push(format!("not all users could be searched in time; further ones may have the role {role}"));
+    }
+    warnings
+}
+
+async fn find_holders(api: &ApiState, role: &str, holders: &mut Vec<String>) -> Result<(), Problem> {
+    for (kind, noun) in HOLDERS {
+        let mut after = None;
+        loop {
+            let page = PageQuery { limit: 1_000, after };
+            let rows =
+                api.ask(|reply| Query::AccessRows { kind, prefix: String::new(), page, reply }).await?;
+            let names = rows.items.iter().filter_map(|row| holder_name(kind, row, role));
+            holders.extend(names.map(|name| format!("{noun} {name}")));
+            after = rows.next;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The name by which operators know a row, if the row names the role.
+fn holder_name(kind: AccessKind, row: &AccessDocument, role: &str) -> Option<String> {
+    let document: Value = serde_json::from_str(&row.document).ok()?;
+    let has = |field: &str, entry: &str| {
+        document[field].as_array().is_some_and(|list| list.iter().any(|item| item == entry))
+    };
+    match kind {
+        AccessKind::Token if has("topic_roles", role) => document["name"].as_str().map(str::to_owned),
+        AccessKind::View if has("readers", &format!("role:{role}")) => Some(row.name.clone()),
+        AccessKind::Credential if has("roles", role) => {
+            Some(CredentialId::from_row_name(&row.name)?.group_name().to_owned())
+        }
+        _ => has("roles", role).then(|| row.name.clone()),
+    }
+}

@@ -1,0 +1,116 @@
+//! Warnings about a planned change of access, which console and commands show before they make it.
+
+use axum::extract::State;
+use axum::http::Method;
+use axum::{Extension, Json};
+use holdfast_node_access::{Block, CertificateRuleDocument, ProviderDocument};
+use holdfast_node_api::format::listed;
+use holdfast_node_api::rights::{ADMIN, OPERATOR};
+use holdfast_node_base::clock::parse_rfc_3339;
+use holdfast_node_state::access::AccessKind;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use super::preview::row_change;
+use super::{role_warnings, unusable_providers};
+use crate::auth::requester::Requester;
+use crate::auth::routes::Routes;
+use crate::context::input::{Body, Shared, checked_body};
+use crate::context::nodes::PlannedChange;
+use crate::context::state::ApiState;
+use crate::http::problem::Problem;
+use crate::openapi::Operation;
+
+/// Warnings of one response. Further ones are left out.
+const WARNINGS_MAX: usize = 20;
+
+/// Adds the routes of this module.
+pub(super) fn add(routes: &mut Routes) {
+    routes.add(
+        warnings,
+        Operation::new(Method::POST, "/api/v1/access/warnings", OPERATOR)
+            .named("accessWarnings", "Names the likely mistakes in a change, without making it."),
+    );
+}
+
+/// The likely mistakes in a change.
+#[derive(Serialize, ToSchema)]
+struct AccessWarnings {
+    /// Up to 20 sentences. There are none about a change that the requester may not make.
+    warnings: Vec<String>,
+}
+
+async fn warnings(
+    State(api): Shared,
+    Extension(requester): Extension<Requester>,
+    planned: Body<PlannedChange>,
+) -> Result<Json<AccessWarnings>, Problem> {
+    let planned = checked_body(planned)?;
+    let change = row_change(&planned)?;
+    let body = planned.body.unwrap_or_default();
+    let name = &change.name;
+    let mut warnings = match (change.kind(), change.document.as_deref()) {
+        (AccessKind::Block, Some(_)) => of_block(&api, name, &body).await?,
+        // The other warnings name rows and files that only this role may see.
+        _ if !ADMIN.is_met_by(requester.rights) => Vec::new(),
+        (AccessKind::Role, None) => role_warnings::of_removed(&api, name).await,
+        (AccessKind::Role, Some(text)) => {
+            let old = stored(&api, AccessKind::Role, name).await?.unwrap_or_default();
+            role_warnings::of_saved(&old, &serde_json::from_str(text).unwrap_or_default())
+        }
+        (AccessKind::Provider, Some(_)) => of_provider(&api, name, &body).await?,
+        (AccessKind::CertificateRule, Some(text)) => {
+            let rule = serde_json::from_str::<CertificateRuleDocument>(text);
+            of_named_roles(&api, &rule.map(|rule| rule.roles).unwrap_or_default()).await?
+        }
+        _ => Vec::new(),
+    };
+    warnings.truncate(WARNINGS_MAX);
+    Ok(Json(AccessWarnings { warnings }))
+}
+
+async fn stored<T: DeserializeOwned>(
+    api: &ApiState,
+    kind: AccessKind,
+    name: &str,
+) -> Result<Option<T>, Problem> {
+    Ok(api.row(kind, name).await?.and_then(|row| serde_json::from_str(&row.document).ok()))
+}
+
+async fn of_block(api: &ApiState, name: &str, body: &Value) -> Result<Vec<String>, Problem> {
+    let old: Option<Block> = stored(api, AccessKind::Block, name).await?;
+    let end = body["until"].as_str().and_then(parse_rfc_3339);
+    let is_shortened = old.zip(end).is_some_and(|(old, end)| old.is_valid(end));
+    Ok(Vec::from_iter(is_shortened.then(|| "this replaces a block that would have lasted longer".to_owned())))
+}
+
+async fn of_provider(api: &ApiState, name: &str, body: &Value) -> Result<Vec<String>, Problem> {
+    let text = body.to_string();
+    // An invalid provider gets its error when it is saved.
+    let Some(provider) = ProviderDocument::parse(&text).ok().filter(|provider| provider.enabled) else {
+        return Ok(Vec::new());
+    };
+    let mut warnings = of_named_roles(api, &provider.roles).await?;
+    let old: Option<ProviderDocument> = stored(api, AccessKind::Provider, name).await?;
+    if old.is_some_and(|old| !old.enabled) && body["enabled"].is_null() {
+        warnings.push(format!("the provider {name} was disabled; settings without `enabled` enable it"));
+    }
+    for (_, fault) in unusable_providers::of_all_nodes(api, Some(text)).await? {
+        warnings.push(format!(
+            "the provider {name} cannot be used on {fault}. A node reads a new file within ten seconds"
+        ));
+    }
+    Ok(warnings)
+}
+
+async fn of_named_roles(api: &ApiState, roles: &[Box<str>]) -> Result<Vec<String>, Problem> {
+    let mut missing = Vec::new();
+    for role in roles {
+        if api.row(AccessKind::Role, role).await?.is_none() {
+            missing.push(format!("{role:?}"));
+        }
+    }
+    Ok(Vec::from_iter((!missing.is_empty()).then(|| format!("there is no role {}", listed(&missing)))))
+}
