@@ -15,7 +15,7 @@
 #                             and for the console Chromium, Playwright, axe-core and nginx; Schemathesis
 #   scripts/tools.sh fonts    the fonts of the pictures of the console
 #   scripts/tools.sh kafka    the Kafka server Tansu and Kafka clients, into .tools; a part of `test`
-#   scripts/tools.sh databases   PostgreSQL, InfluxDB and ClickHouse; a part of `test`
+#   scripts/tools.sh databases   PostgreSQL, InfluxDB, VictoriaMetrics and ClickHouse; a part of `test`
 #   scripts/tools.sh release  dpkg-dev, which knows the packages of libraries
 #   scripts/tools.sh containers   what scripts/release-test.sh needs: iproute2, and the types of Kubernetes into .tools/kubernetes
 #   scripts/tools.sh browser  Chromium with its driver, and certutil, to try MQTT.js in a page
@@ -281,7 +281,8 @@ need_kafka() {
 }
 
 need_databases() {
-    for pair in 'postgresql:/usr/lib/postgresql/*/bin/initdb' influxdb:/usr/bin/influxd clickhouse-server:/usr/sbin/clickhouse-server; do
+    for pair in 'postgresql:/usr/lib/postgresql/*/bin/initdb' influxdb:/usr/bin/influxd clickhouse-server:/usr/sbin/clickhouse-server \
+        victoria-metrics:/usr/bin/victoria-metrics; do
         ls ${pair#*:} >/dev/null 2>&1 && continue
         can_apt || refuse "${pair%:*}"
         apt_install "${pair%:*}"

@@ -37,6 +37,12 @@ pub struct IntegrationRow {
 }
 
 impl IntegrationRow {
+    /// Whether nodes below feature level 13 would refuse it.
+    #[doc(hidden)]
+    pub fn needs_level_13(&self) -> bool {
+        self.settings.contains_key("raw_line_breaks")
+    }
+
     /// Whether nodes below feature level 10 would refuse or misread it.
     #[doc(hidden)]
     pub fn needs_level_10(&self) -> bool {

@@ -1,4 +1,4 @@
-"""Debian's PostgreSQL, InfluxDB and ClickHouse on loopback. Use each in `with`."""
+"""Debian's PostgreSQL, InfluxDB, VictoriaMetrics and ClickHouse on loopback. Use each in `with`."""
 
 import contextlib
 import json
@@ -143,6 +143,17 @@ class Influx(Server):
         [result] = json.loads(self.http(f"/query?{parameters}", b""))["results"]
         assert "error" not in result, result
         return [dict(zip(series["columns"], row, strict=True)) for series in result.get("series", []) for row in series["values"]]
+
+
+class VictoriaMetrics(Server):
+    def command(self):
+        return ["victoria-metrics", f"-httpListenAddr=127.0.0.1:{self.port}", "-storageDataPath=data"]
+
+    def series(self):
+        """The labels of all series."""
+        self.http("/internal/force_flush")
+        lines = self.http("/api/v1/export?" + urllib.parse.urlencode({"match[]": '{__name__!=""}'})).splitlines()
+        return [json.loads(line)["metric"] for line in lines]
 
 
 class ClickHouse(Server):

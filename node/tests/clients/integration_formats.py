@@ -6,7 +6,8 @@ import json
 import tomllib
 
 import pytest
-from database_servers import PASSWORD, ClickHouse, Influx
+from broker import until
+from database_servers import PASSWORD, ClickHouse, Influx, VictoriaMetrics
 from http_target import Answer, HttpTarget
 from integration_api import TIME_LIMIT, Integration
 from target_node import TargetNode, dead_letters, examples
@@ -68,13 +69,31 @@ def test_each_message_is_one_point_also_after_a_partial_write_a_crash_and_a_repe
 def test_no_text_leaves_its_place_in_a_line(node, influx, name, place):
     parts = {"tags": {}, "fields": {"z": "${payload.n}i"}}
     parts[place]["s"] = "${payload.s}"
-    node.save(name, kind="influx", url=influx.url, auth=LOGIN, database="plant", measurement=f"{place} a,b", **parts)
+    node.save(name, kind="influx", url=influx.url, auth=LOGIN, database="plant", measurement=f"{place} a,b", **parts,
+              raw_line_breaks=True)
     texts = ["".join(chars) for chars in itertools.product('a ,="\\\n', repeat=3)] + ['x" 1\nforged v=1 1\n']
     out = send_batch(node, name, name, ({"n": n, "s": text} for n, text in enumerate(texts)))
     out.wait(lambda status: sum(status["messages"].values()) == len(texts))
     assert {point["z"]: point["s"] for point in influx.rows(f'SELECT * FROM "{place} a,b"')} == {
         n: text for n, text in enumerate(texts) if place == "fields" or not {"\\", "\n"} & set(text.replace("\\a", ""))}
     assert not influx.rows("SELECT * FROM forged")
+
+
+def test_a_line_break_in_a_string_field_is_escaped_by_default(node, influx, name):
+    node.save(name, kind="influx", url=influx.url, auth=LOGIN, database="plant", measurement=name, fields={"s": "${payload.s}"})
+    send_batch(node, name, name, [{"s": "a\r\nb"}]).wait_counts(delivered=1)
+    assert [point["s"] for point in influx.rows(f"SELECT * FROM {name}")] == [r"a\r\nb"]
+
+
+def test_no_string_field_writes_another_series_in_victoria_metrics(node, name):
+    texts = ["".join(chars) for chars in itertools.product('a ,="\\\n\r', repeat=3)] + ["x\nm,device=other s=1\n", '",other=1,x="']
+    with VictoriaMetrics() as server:
+        # The whole payload is JSON with line breaks of its own.
+        node.save(name, kind="influx", url=server.url, database="plant", measurement="m", tags={"device": "${payload.n}"},
+                  fields={"s": "${payload.s}", "whole": "${payload}"})
+        send_batch(node, name, name, ({"n": n, "s": text} for n, text in enumerate(texts))).wait_counts(delivered=len(texts))
+        expected = {(field, str(n)) for field in ("m_s", "m_whole") for n in range(len(texts))}
+        until(lambda: {(labels["__name__"], labels.get("device")) for labels in server.series()}, lambda found: found == expected)
 
 
 @pytest.mark.parametrize(("settings", "path", "scheme"), [

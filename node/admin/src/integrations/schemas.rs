@@ -92,6 +92,8 @@ pub(super) struct Integration {
     tags: Option<BTreeMap<String, String>>,
     /// `influx`: time of a point.
     time: Option<String>,
+    /// `influx`: whether string fields keep their line breaks unescaped. Only for a server that stores them, as InfluxDB 1 does.
+    raw_line_breaks: Option<bool>,
     /// `kafka`, required: brokers as `host:port`.
     servers: Option<Vec<String>>,
     /// `kafka`, required: the Kafka topic, with placeholders.

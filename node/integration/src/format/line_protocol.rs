@@ -19,6 +19,8 @@ pub(crate) struct PointSettings {
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) fields: BTreeMap<String, String>,
     pub(crate) time: Option<String>,
+    /// Whether string fields keep their line breaks. Only a server that honours quotes before it splits lines may get them.
+    pub(crate) raw_line_breaks: bool,
 }
 
 /// The type of a field, as its template gives it.
@@ -45,6 +47,7 @@ pub(crate) struct PointFormat {
     tags: Vec<(String, TextTemplate)>,
     fields: Vec<Field>,
     time: TextTemplate,
+    raw_line_breaks: bool,
 }
 
 impl PointFormat {
@@ -79,6 +82,7 @@ impl PointFormat {
                 .map(|(name, text)| Field::new(name, text))
                 .collect::<Result<_, _>>()?,
             time: TextTemplate::parse("time", settings.time.as_deref().unwrap_or("${timestamp}"))?,
+            raw_line_breaks: settings.raw_line_breaks,
         })
     }
 
@@ -106,7 +110,7 @@ impl PointFormat {
             let value = field.value(values)?;
             if !matches!(value, Value::Json("null")) {
                 write_key(std::mem::replace(&mut separator, b','), &field.name, out)?;
-                field.write(value, out).ok_or_else(|| {
+                field.write(value, self.raw_line_breaks, out).ok_or_else(|| {
                     Failure::refused(format!(
                         "the value for the field {} is no integer in its range",
                         field.name
@@ -172,18 +176,14 @@ impl Field {
         self.template.value(values)
     }
 
-    fn write(&self, value: Value<'_>, out: &mut Vec<u8>) -> Option<()> {
+    fn write(&self, value: Value<'_>, raw_line_breaks: bool, out: &mut Vec<u8>) -> Option<()> {
         let (is_text, text) = (matches!(value, Value::Text(_)), value.into_text());
         let whole = text.strip_suffix(".0").unwrap_or(&text);
         match self.kind {
             FieldType::Integer => out.extend(format!("{}i", whole.parse::<i64>().ok()?).bytes()),
             FieldType::Unsigned => out.extend(format!("{}u", whole.parse::<u64>().ok()?).bytes()),
             FieldType::Inferred if !is_text && is_scalar(&text) => out.extend(text.bytes()),
-            FieldType::Inferred | FieldType::Text => {
-                out.push(b'"');
-                write_escaped(&text, b"\"\\", out);
-                out.push(b'"');
-            }
+            FieldType::Inferred | FieldType::Text => write_string(&text, raw_line_breaks, out),
         }
         Some(())
     }
@@ -219,6 +219,20 @@ fn write_name(text: &str, special: &[u8], out: &mut Vec<u8>) -> Result<(), Failu
     }
     write_escaped(text, special, out);
     Ok(())
+}
+
+/// Appends the value of a string field. VictoriaMetrics ends a line at each line break, also between quotes.
+fn write_string(text: &str, raw_line_breaks: bool, out: &mut Vec<u8>) {
+    out.push(b'"');
+    for byte in text.bytes() {
+        match byte {
+            b'"' | b'\\' => out.extend([b'\\', byte]),
+            b'\n' if !raw_line_breaks => out.extend(b"\\n"),
+            b'\r' if !raw_line_breaks => out.extend(b"\\r"),
+            _ => out.push(byte),
+        }
+    }
+    out.push(b'"');
 }
 
 fn write_escaped(text: &str, special: &[u8], out: &mut Vec<u8>) {

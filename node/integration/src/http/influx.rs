@@ -28,6 +28,8 @@ pub(crate) struct InfluxDocument {
     tags: BTreeMap<String, String>,
     fields: BTreeMap<String, String>,
     time: Option<String>,
+    #[serde(default)]
+    raw_line_breaks: bool,
     auth: Option<AuthSettings>,
     tls: Option<TlsSettings>,
     proxy: Option<Proxy>,
@@ -38,8 +40,9 @@ pub(crate) struct InfluxDocument {
 impl InfluxDocument {
     pub(crate) fn into_http(self) -> Result<HttpSettings, InvalidSetting> {
         let url = self.write_url()?;
-        let Self { measurement, tags, fields, time, auth, tls, proxy, timeout, .. } = self;
-        let mut http = HttpSettings::of_points(url, PointSettings { measurement, tags, fields, time });
+        let Self { measurement, tags, fields, time, raw_line_breaks, auth, tls, proxy, timeout, .. } = self;
+        let mut http =
+            HttpSettings::of_points(url, PointSettings { measurement, tags, fields, time, raw_line_breaks });
         (http.auth, http.tls, http.proxy, http.timeout) = (auth, tls, proxy, timeout);
         Ok(http)
     }
