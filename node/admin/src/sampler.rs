@@ -74,6 +74,7 @@ async fn sample(api: &Arc<ApiState>) -> Result<u64, Problem> {
             tokio::spawn(sample_shares(Arc::clone(api), sample.cluster.node_id));
             tokio::spawn(sample_integrations(Arc::clone(api), sample.cluster.node_id));
             tokio::spawn(crate::kafka::sample_groups(Arc::clone(api)));
+            tokio::spawn(crate::access::unusable_providers::sample(Arc::clone(api)));
             tokio::spawn(sample_clients(Arc::clone(api), Arc::clone(&sample)));
         }
         has_ended || sample.is_serving && !before.is_serving

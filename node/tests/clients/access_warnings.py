@@ -7,7 +7,7 @@ import subprocess
 import pytest
 from access_api import EVERYTHING, administer, bearer, findings, put
 from broker import binary, call, until
-from integration_api import TIME_LIMIT, running_cluster
+from integration_api import TIME_LIMIT, running, running_cluster
 
 pytestmark = [TIME_LIMIT, pytest.mark.usefixtures("holdfast_only")]
 
@@ -86,3 +86,8 @@ def test_a_secret_that_another_node_lacks_is_a_warning_and_a_finding_until_it_is
         lacking.process.send_signal(signal.SIGHUP)
         until(lambda: "provider_unusable" not in findings(asked))
         assert not warnings(asked, "provider", "set", "tokens", document=provider)
+
+
+def test_a_missing_secret_of_single_sign_on_is_named_at_the_start(tmp_path):
+    with running(tmp_path, f'oidc.client_secret_file = "{tmp_path}/absent"') as node:
+        assert any("oidc.client_secret_file: single sign-on fails" in line for line in node.lines)

@@ -55,6 +55,7 @@ impl ApiState {
         let state = self.monitor.state();
         let mut attention = needs_attention(&cluster, &state);
         attention.extend_from_slice(&self.monitor.consumer_groups.borrow());
+        attention.extend_from_slice(&self.monitor.unusable_providers.borrow());
         attention.extend(policy.iter().flat_map(|policy| ambiguous_roles(policy)));
 
         let mut health = assess(&cluster, &reasons, attention);

@@ -60,6 +60,8 @@ pub struct Monitor {
     pub stall: stall::Stall,
     /// Kafka consumer groups that need attention.
     pub(crate) consumer_groups: tokio::sync::watch::Sender<Vec<holdfast_node_api::findings::Finding>>,
+    /// Providers that some node cannot use.
+    pub(crate) unusable_providers: tokio::sync::watch::Sender<Vec<holdfast_node_api::findings::Finding>>,
 }
 
 impl Monitor {
@@ -71,6 +73,7 @@ impl Monitor {
         Self {
             state: Mutex::default(),
             consumer_groups: Default::default(),
+            unusable_providers: Default::default(),
             archive: Arc::new(archive::Archive::new(config.data_dir.join("monitor")).into()),
             certificates: tls.flat_map(|tls| &tls.pairs).map(|(cert, _)| cert).chain(link).cloned().collect(),
             transports: listeners.iter().map(|one| (one.name.clone(), one.kind.name())).collect(),

@@ -78,7 +78,13 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         pretence,
         ignore_local_replicas: ignores_local_replicas(sources, mistakes),
         settings: description::settings(layers),
-        warnings: layers.warnings.iter().cloned().chain(access_warning).collect(),
+        warnings: layers
+            .warnings
+            .iter()
+            .cloned()
+            .chain(access_warning)
+            .chain(unreadable_oidc_files(layers))
+            .collect(),
     })
 }
 
@@ -90,6 +96,15 @@ fn http(layers: &Layers, mistakes: &mut Mistakes) -> Option<Http> {
         plain_login: layers.switch("http.plain_login")?,
         oidc: oidc(layers, mistakes),
         ca: layers.text("tls.ca").map(PathBuf::from),
+    })
+}
+
+/// These files are read at each login, so a missing one does not stop the node.
+fn unreadable_oidc_files(layers: &Layers) -> impl Iterator<Item = String> {
+    ["oidc.client_secret_file", "oidc.ca"].into_iter().filter_map(move |key| {
+        let path = layers.text(key)?;
+        let error = std::fs::File::open(path).err()?;
+        Some(format!("{key}: single sign-on fails until {path} can be read: {error}"))
     })
 }
 

@@ -12,7 +12,13 @@ import { Title } from 'ui/title.js';
 
 const EVENTS_MAX = 4;
 /** The page for a kind of finding, unless it is the cluster. */
-const FINDING_PAGES = { refusals: 'access', mass_disconnect: 'access', unsafe_fsync: 'settings', certificate_ends: 'settings' };
+const FINDING_PAGES = {
+  refusals: 'access',
+  mass_disconnect: 'access',
+  provider_unusable: 'access/providers',
+  unsafe_fsync: 'settings',
+  certificate_ends: 'settings',
+};
 
 const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
 
