@@ -63,7 +63,8 @@ def test_by_default_only_tls_is_offered_and_no_password_is_taken_in_plain():
     assert [rule["ports"] for rule in rules if not rule.get("from")] == [[{"port": "mqtts"}]]
 
 
-@pytest.mark.parametrize(("kind", "ports"), [("LoadBalancer", ["mqtts"]), ("NodePort", ["mqtts"]), ("ClusterIP", ["mqtts", "ws"])])
+@pytest.mark.parametrize(("kind", "ports"), [
+    ("LoadBalancer", ["mqtts"]), ("NodePort", ["mqtts"]), ("ClusterIP", ["mqtts", "ws"])])
 def test_the_listener_of_the_ingress_stays_inside_the_cluster(kind, ports):
     objects = render(f"{WEBSOCKET},service.type={kind}")
     assert [port["name"] for port in objects["Service"]["spec"]["ports"]] == ports

@@ -40,7 +40,8 @@ def test_a_command_names_the_restrictions_that_it_overwrites(own):
     role = {"rules": [*EVERYTHING, {"deny": "both", "topic": "valves/%u"}], "mount_point": "t/", "quotas": {"sessions": 1}}
     put(own, "roles/device", role)
     assert not warnings(own, "role", "set", "device", "--file", document=role)
-    assert 'its mount point, its quotas and its deny rule for "valves/${user}"' in warnings(own, "role", "set", "device", "--allow", "#")
+    text = warnings(own, "role", "set", "device", "--allow", "#")
+    assert 'its mount point, its quotas and its deny rule for "valves/${user}"' in text
     assert not warnings(own, "block", "add", "user", "eve")
     assert "lasted longer" in warnings(own, "block", "add", "user", "eve", "--until", "1h")
     assert not warnings(own, "block", "add", "user", "eve", "--until", "2h")
@@ -64,7 +65,8 @@ def test_the_removal_of_a_role_names_who_has_it(own):
     operator = bearer(call(own, "POST", "tokens", {"name": "shift", "role": "operator"}, admin)[1]["token"])
     assert call(own, "POST", "access/warnings", {"path": "roles/device"}, operator) == (200, {"warnings": []})
     assert not warnings(own, "role", "remove", "unused")
-    assert "by provider tokens, certificate rule pumps, token erp, view plant and user zoe." in warnings(own, "role", "remove", "device")
+    text = warnings(own, "role", "remove", "device")
+    assert "by provider tokens, certificate rule pumps, token erp, view plant and user zoe." in text
     assert call(own, "GET", "access/roles", headers=admin)[1]["items"] == []
 
 

@@ -86,7 +86,8 @@ def test_a_line_break_in_a_string_field_is_escaped_by_default(node, influx, name
 
 
 def test_no_string_field_writes_another_series_in_victoria_metrics(node, name):
-    texts = ["".join(chars) for chars in itertools.product('a ,="\\\n\r', repeat=3)] + ["x\nm,device=other s=1\n", '",other=1,x="']
+    texts = ["".join(chars) for chars in itertools.product('a ,="\\\n\r', repeat=3)]
+    texts += ["x\nm,device=other s=1\n", '",other=1,x="']
     with VictoriaMetrics() as server:
         # The whole payload is JSON with line breaks of its own.
         node.save(name, kind="influx", url=server.url, database="plant", measurement="m", tags={"device": "${payload.n}"},
