@@ -98,7 +98,7 @@ pub fn write_node_files(authority: &Path, dir: &Path, node: NodeId) -> Result<Ve
 /// # Errors
 /// [`CertError`] if the certificate exists, or a file cannot be read or written. Existing files are never overwritten.
 pub fn write_server_files(dir: &Path, hosts: &[String]) -> Result<Vec<PathBuf>, CertError> {
-    let mut params = CertificateParams::new(hosts)?;
+    let mut params = params_for(hosts)?;
     params.distinguished_name.push(DnType::CommonName, hosts.first().map_or("server", String::as_str));
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     write_signed(dir, dir, "server", params)
@@ -110,7 +110,7 @@ pub fn write_server_files(dir: &Path, hosts: &[String]) -> Result<Vec<PathBuf>, 
 /// # Errors
 /// As in [`write_server_files`].
 pub fn write_client_files(dir: &Path, name: &str) -> Result<Vec<PathBuf>, CertError> {
-    let mut params = CertificateParams::new(Vec::new())?;
+    let mut params = params_for(&[])?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     write_signed(dir, dir, name, params)
@@ -170,8 +170,15 @@ pub(super) fn node_of_dns_name(name: &str) -> Option<NodeId> {
     node_of_uri(&format!("{NODE_URI}{number}"))
 }
 
+/// A certificate is valid from 1970, so also for a peer whose clock is not set.
+fn params_for(hosts: &[String]) -> Result<CertificateParams, CertError> {
+    let mut params = CertificateParams::new(hosts)?;
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1);
+    Ok(params)
+}
+
 fn authority(name: &str) -> Result<CertificateParams, CertError> {
-    let mut params = CertificateParams::new(Vec::new())?;
+    let mut params = params_for(&[])?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -179,7 +186,7 @@ fn authority(name: &str) -> Result<CertificateParams, CertError> {
 }
 
 fn node_params(node: NodeId) -> Result<CertificateParams, CertError> {
-    let mut params = CertificateParams::new(Vec::new())?;
+    let mut params = params_for(&[])?;
     params.distinguished_name.push(DnType::CommonName, format!("Holdfast node {}", node.get()));
     params.subject_alt_names = vec![SanType::URI(Ia5String::try_from(node_uri(node))?)];
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -12,10 +12,8 @@ use rustls::pki_types::UnixTime;
 
 mod offsets;
 
-pub use offsets::{ClockJump, DateOffsets, JUMP_MS_MIN};
+pub use offsets::{ClockJump, DAY_MS, DateOffsets, JUMP_MS_MIN};
 
-/// One day.
-pub const DAY_MS: u64 = 86_400_000;
 /// A clock before this date is unset.
 pub const BUILD_DATE: u64 = build_date(option_env!("SOURCE_DATE_EPOCH"));
 /// 2026-01-01, for a build that names no date. The clock of its machine may be wrong too, so it is not asked.

@@ -3,6 +3,8 @@
 //! Invariant: a later stamp never has an earlier date, so a search by date is a search by stamp. A jump ahead leaves a gap
 //! between the dates, as the sleep of a machine must. A jump back takes the earlier dates with it where they would overlap.
 
+/// One day.
+pub const DAY_MS: u64 = 86_400_000;
 /// Difference between the clocks and the date of the stamps from which on it is a jump. Unit: ms.
 pub const JUMP_MS_MIN: u64 = 2_000;
 /// Periods that are kept. Stamps before them get the offset of the oldest.
@@ -84,14 +86,21 @@ impl DateOffsets {
         if self.periods.is_empty() {
             self.periods.push(Period::default());
         }
-        // Clocks that return near to an earlier offset were wrong in between, and so were those dates.
-        let is_near =
-            |period: &Period| period.offset_ms.abs_diff(offset_ms) < jump.ahead_ms.unsigned_abs() / 10;
-        if let Some(earlier) = self.periods.iter().rposition(is_near) {
-            first_stamp =
-                self.periods.drain(earlier + 1..).next().map_or(first_stamp, |wrong| wrong.first_stamp);
+        // Clocks that make up for a jump back were wrong in between. That period must not hold earlier dates back.
+        if let [.., before, last] = self.periods[..]
+            && let Ok(ahead_ms) = u64::try_from(jump.ahead_ms)
+        {
+            let is_return = before.offset_ms.abs_diff(offset_ms) < ahead_ms / 10;
+            if is_return || self.correction_ms(jump.stamp, ahead_ms) > 0 {
+                first_stamp = last.first_stamp;
+                self.periods.pop();
+            }
         }
-        if offset_ms.abs_diff(self.current_ms()) >= JUMP_MS_MIN {
+        // An earlier offset is taken exactly, so that its dates do not move by the error of the measurement.
+        let earlier =
+            self.periods.iter().rfind(|period| period.offset_ms.abs_diff(offset_ms) < JUMP_MS_MIN / 2);
+        let offset_ms = earlier.map_or(offset_ms, |period| period.offset_ms);
+        if offset_ms != self.current_ms() {
             self.periods.push(Period { first_stamp, offset_ms });
         }
         if self.periods.len() > PERIODS_MAX {
@@ -102,6 +111,16 @@ impl DateOffsets {
         if self.jumps.len() > JUMPS_MAX {
             self.jumps.remove(0);
         }
+    }
+
+    /// The part of a step ahead that only takes back a jump back of the day before the stamp `now`.
+    pub fn correction_ms(&self, now: u64, ahead_ms: u64) -> u64 {
+        let [older @ .., before, last] = &self.periods[..] else { return 0 };
+        let back_ms = u64::try_from(before.offset_ms.saturating_sub(last.offset_ms)).unwrap_or(0);
+        let was_return = older.iter().any(|period| period.offset_ms == last.offset_ms);
+        let is_recent = now < last.first_stamp + DAY_MS;
+        let is_taken_back = ahead_ms >= back_ms - back_ms / 10;
+        if is_recent && is_taken_back && !was_return { back_ms } else { 0 }
     }
 
     /// A date that had been reached `elapsed_ms` before the stamp `now`, even if the jumps since then were wrong.
@@ -116,7 +135,7 @@ impl DateOffsets {
 mod tests {
     use super::*;
 
-    const DAY: u64 = 86_400_000;
+    const DAY: u64 = DAY_MS;
     const START: u64 = 20_000 * DAY;
 
     /// Jumps of some days, at times after `START`.
@@ -137,10 +156,20 @@ mod tests {
 
     #[test]
     fn a_jump_that_is_taken_back_leaves_no_wrong_date() {
-        for days in [1, -1, 3_000, -100] {
+        for days in [1, -1, -7, 3_000, -100] {
             let offsets = after(&[(5, 7), (10, days), (20, -days)]);
-            assert_eq!(offsets.periods, after(&[(5, 7)]).periods, "{days}");
+            assert_eq!(
+                [0, 6, 15, 25].map(|at| offsets.date_of(START + at) / DAY - 20_000),
+                [0, 7, 7, 7],
+                "{days}"
+            );
         }
+    }
+
+    #[test]
+    fn a_boot_with_an_old_clock_moves_no_earlier_date_once_that_is_set() {
+        let offsets = after(&[(10, -1), (20, 9)]);
+        assert_eq!([9, 10].map(|at| offsets.date_of(START + at) - START), [9, 8 * DAY + 10]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use holdfast_node_base::metrics::{Metrics, UPKEEP};
 use tokio::sync::oneshot;
 
@@ -100,7 +100,7 @@ async fn serve(listener: TcpListener, mut api: ApiState, stopped: oneshot::Recei
     let (metrics, connections_max, tls) = (api.metrics.clone(), api.connections_max, api.tls.take());
     let (hosts, api) = (Arc::new(api.hosts.clone()), Arc::new(api));
     let router = api::router(Arc::clone(&api)).merge(console::router());
-    let router = router.layer(from_fn_with_state(hosts, hosts::check));
+    let router = router.layer(from_fn_with_state(hosts, hosts::check)).layer(map_response(http::date::add));
     let server = Server::new(router, connections_max, tls);
     tokio::spawn(node_answers::serve(Arc::clone(&api)));
     tokio::spawn(sampler::run(Arc::clone(&api)));

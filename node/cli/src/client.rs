@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Read};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_node_base::pem;
 use rustls::crypto::aws_lc_rs;
@@ -176,6 +176,21 @@ impl ApiClient {
             .ask(self.request(method, path), String::new(), total_max)
             .map_err(|error| CallError::Unreachable { address: self.address.clone(), cause: cause(error) })?;
         Ok((status.as_u16(), text))
+    }
+
+    /// The date of the cluster, as the time since 1970. The clock of this machine may be the one that is wrong.
+    pub(crate) fn date(&self) -> Result<Duration, CallError> {
+        let request = self.request(Method::GET, "/healthz").body(String::new()).map_err(Error::from);
+        let answer = request
+            .and_then(|request| self.agent(Some(TOTAL_MAX)).run(request))
+            .map_err(|error| CallError::Unreachable { address: self.address.clone(), cause: cause(error) })?;
+        let header = answer.headers().get("date").and_then(|value| value.to_str().ok());
+        let local = SystemTime::now();
+        // The header has whole seconds.
+        let date = header
+            .and_then(|text| httpdate::parse_http_date(text).ok())
+            .map_or(local, |date| local.clamp(date, date + Duration::from_secs(1)));
+        Ok(date.duration_since(UNIX_EPOCH).unwrap_or_default())
     }
 
     /// Sends a GET request whose response may take long. Returns its body, which the caller reads.

@@ -1,6 +1,6 @@
 //! Times in arguments. Each can be written as a length, such as `5m`.
 
-use holdfast_node_base::clock::{Clock, SystemClock, format_rfc_3339};
+use holdfast_node_base::clock::{Clock, SystemClock};
 use holdfast_node_base::units::duration;
 
 /// A number of seconds, or a length with its unit.
@@ -16,9 +16,9 @@ pub(crate) fn past(text: &str) -> Result<String, &'static str> {
     Ok(if duration(text).is_some() { format!("-{text}") } else { text.to_owned() })
 }
 
-/// A length means so long from now. The node checks all other forms.
+/// A length means so long from now, by the date of the cluster. The node checks all other forms.
 pub(crate) fn future(text: &str) -> Result<String, &'static str> {
-    let Some(length) = duration(text) else { return Ok(text.to_owned()) };
+    let length = duration(text).unwrap_or_default();
     let end = u64::try_from(length.as_millis()).ok().and_then(|ms| SystemClock::new().wall().checked_add(ms));
-    end.map(format_rfc_3339).ok_or("this time is too far away")
+    end.map(|_| text.to_owned()).ok_or("this time is too far away")
 }

@@ -1,6 +1,6 @@
 """A jump of the clock is not the passing of time. The archive of a release whose clock was ahead was written by this file:
 
-    HOLDFAST_BIN=$(scripts/env.sh scripts/build-commit.sh ca304a1e) PYTHONPATH=.tools/python python3 FILE
+    HOLDFAST_BIN=$(scripts/env.sh scripts/build-commit.sh ca304a1e) PYTHONPATH=.tools/python:node/tests/interop python3 FILE
 """
 
 import contextlib
@@ -122,7 +122,7 @@ def assert_date(node, ahead=0):
     """Tokens, blocks, dates and searches follow a clock that is so far ahead."""
     now, name = time.time() + ahead, f"t{time.monotonic_ns()}"
     assert admits(node, now + HOUR) and not admits(node, now - HOUR)
-    put(node, f"blocks/client_id/{name}", {"until": text(now + HOUR)})
+    holdfast("block", "add", "client_id", name, "--until", "1h", "--http", node.http)
     assert attempt(node, name)[1] == BANNED
     block = call(node, "GET", f"access/blocks/client_id/{name}")[1]
     assert is_now(seconds(block["until"]), ahead + HOUR) and is_now(seconds(block["changed"]), ahead)
@@ -151,7 +151,7 @@ def test_a_jump_ahead_and_back_expires_nothing_and_leaves_no_wrong_date(site):
     thief = enter(last, "thief").publish("meanwhile")
     until(lambda: jumps(last))
     site.jump(0)
-    thief.expect_closed(0x98)
+    assert thief.end() == 0x98
     assert attempt(first, "thief")[1] == BANNED
     for node in site.nodes:
         assert_date(node)
@@ -222,7 +222,7 @@ def test_the_node_with_the_one_wrong_clock_judges_by_the_others(site, tmp_path):
     subprocess.run("openssl req -x509 -newkey ed25519 -nodes -keyout pump.key -out pump.pem -subj /CN=pump -days 1 "
                    "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE",
                    shell=True, cwd=tmp_path, check=True, capture_output=True)
-    wrong.config += (f'tls.cert = "{tmp_path}/server.pem"\ntls.key = "{tmp_path}/server.key"\n'
+    wrong.config += (f'tls.cert = ["{tmp_path}/server.pem"]\ntls.key = ["{tmp_path}/server.key"]\n'
                      '[listener.pumps]\nkind = "mqtts"\naddress = "127.0.0.1:0"\n'
                      f'client_ca = "{tmp_path}/ca.pem"\nclient_certificate = "required"\n')
     site.cluster.start()

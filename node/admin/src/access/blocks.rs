@@ -9,6 +9,7 @@ use holdfast_node_api::answer::{Date, Time};
 use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::rights::OPERATOR;
 use holdfast_node_base::clock::parse_rfc_3339;
+use holdfast_node_base::cluster_time::date;
 use holdfast_node_channel::query::AccessDocument;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author};
@@ -95,7 +96,12 @@ async fn list(State(api): Shared, url: Url<ListQuery>) -> Result<Json<PageAnswer
 async fn get_one(State(api): Shared, place: Place) -> Result<Versioned<StoredBlock>, Problem> {
     let name = row_name(place)?;
     let row = api.row(KIND, &name).await?.ok_or_else(missing)?;
-    Ok(Versioned::new(row.version, item(&row)))
+    let block = item(&row);
+    // An ended block is kept only in case the clocks are wrong.
+    if block.until.is_some_and(|until| until.0 <= date()) {
+        return Err(missing());
+    }
+    Ok(Versioned::new(row.version, block))
 }
 
 async fn put(

@@ -1,7 +1,5 @@
 //! Credentials of users, of client ids, and of users with one client id.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode};
@@ -9,6 +7,7 @@ use axum::{Extension, Json};
 use holdfast_node_access::{Credential, CredentialId, Mechanism, PasswordHash, ScramKeys, generate_password};
 use holdfast_node_api::page::PageAnswer;
 use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_base::cluster_time::date;
 use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_state::access::{AccessChange, AccessKind, Author, CREDENTIALS_IN_USE};
 use serde::Deserialize;
@@ -439,8 +438,7 @@ async fn merged(
 
 /// Marks the secret as changed.
 pub(super) fn end_connections(credential: &mut Credential) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    credential.secret_changed = u64::try_from(now).unwrap_or(u64::MAX).max(credential.secret_changed + 1);
+    credential.secret_changed = date().max(credential.secret_changed + 1);
 }
 
 /// Hashes a password on another thread, because it may take 20 ms.

@@ -8,3 +8,4 @@ pub(crate) mod sse;
 pub(crate) mod readers;
 pub(crate) mod typed;
 pub(crate) mod problem;
+pub(crate) mod date;

@@ -3,7 +3,9 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use holdfast_node_base::clock::format_rfc_3339;
 use holdfast_node_base::text;
+use holdfast_node_base::units::duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use ureq::http::Method;
@@ -232,7 +234,7 @@ fn save_role(api: &ApiClient, name: &str, role: &Value) -> Result<String, Access
     Ok(pending(&answer, &format!("the role {name} is saved")))
 }
 
-/// Blocks clients. `kind` is one of client_id, user, address and pattern.
+/// Blocks clients. `kind` is one of client_id, user, address and pattern. `until` may be a length, such as `1h`.
 ///
 /// # Errors
 /// [`AccessCommandError`] if the node refuses it or does not answer.
@@ -242,7 +244,12 @@ pub fn add_block(
     block: &Value,
 ) -> Result<String, AccessCommandError> {
     let path = format!("/api/v1/access/blocks/{}/{}", encode(kind), encode(value));
-    let answer = api.send(Method::PUT, &path, Some(block))?;
+    let mut block = block.clone();
+    if let Some(length) = block["until"].as_str().and_then(duration) {
+        let end = api.date()?.saturating_add(length);
+        block["until"] = format_rfc_3339(u64::try_from(end.as_millis()).unwrap_or(u64::MAX)).into();
+    }
+    let answer = api.send(Method::PUT, &path, Some(&block))?;
     Ok(pending(&answer, &format!("{kind} {value} is blocked")))
 }
 

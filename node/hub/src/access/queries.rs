@@ -154,8 +154,7 @@ pub(crate) fn answer(query: Query, hub: &mut Hub) {
         // "No such row" would mean that the cluster has no administrator, and open the admin API.
         Query::AccessRow { .. } if !groups.has_meta() => {}
         Query::AccessRow { kind, name, reply } => {
-            let row = groups.meta().access().get(kind, &name).filter(|row| is_shown(kind, row));
-            let _ = reply.send(row.map(|row| document(&name, row)));
+            let _ = reply.send(groups.meta().access().get(kind, &name).map(|row| document(&name, row)));
         }
         Query::AccessRows { kind: AccessKind::Credential, prefix, page, reply } => {
             list_credentials(hub, prefix, page, reply);

@@ -22,6 +22,8 @@ mod wall_clocks;
 const CONFIRMATION_MS: u64 = 1_500;
 /// Time on its way after which a report would look like a clock that is behind.
 const REPORT_DELAY_MS_MAX: u64 = JUMP_MS_MIN / 2;
+/// Time after the first majority of clocks in which further clocks may show a longer downtime.
+const LATE_CLOCKS_MS: u64 = 60_000;
 /// 2020-01-01. An earlier stamp is of an unset clock, which releases before feature level 13 followed.
 const STAMP_MIN: u64 = 1_577_836_800_000;
 
@@ -44,6 +46,8 @@ pub(crate) struct HubClock {
     has_current_offsets: bool,
     /// The highest base to which the downtime of the cluster may still raise group time.
     downtime_limit: u64,
+    /// Monotonic time in ms at which the downtime was first counted.
+    downtime_counted_at: Option<u64>,
     /// A node without any stamp starts with its own clock, and may step back at first: at most to this base, which others have.
     unchecked: Option<u64>,
     /// The first stamp whose date the clocks have not confirmed.
@@ -71,6 +75,7 @@ impl HubClock {
             offsets: offsets.clone(),
             has_current_offsets: false,
             downtime_limit: u64::MAX,
+            downtime_counted_at: None,
             unchecked: (last == 0).then_some(0),
             unconfirmed_from: last + 1,
             outdated_since: None,
@@ -147,7 +152,7 @@ impl HubClock {
     /// Follows the clocks of a cluster of `nodes` nodes. Returns the offsets that should be committed, if they are new.
     pub(crate) fn update(&mut self, local_node: NodeId, nodes: usize) -> Option<DateOffsets> {
         self.note_wall(local_node, self.clock.wall());
-        let median = self.walls.median();
+        let median = self.walls.median(millis(self.monotonic()));
         // Group time as a date decides between two clocks, so one wrong clock of two moves nothing.
         let date = median.map(|median| self.dated_base().clamp(median.low, median.high));
         let last_known = self.dated_base().max(self.clock.set_from());
@@ -180,9 +185,8 @@ impl HubClock {
         let to_group_time = self.offsets.current_ms().saturating_neg();
         let low = median.low.saturating_add_signed(to_group_time);
         let high = median.high.saturating_add_signed(to_group_time);
-        let knows_last_date = self.offsets.unset_since.is_none() && self.dated_base() >= STAMP_MIN;
         // Of two clocks the one that is behind counts, until a third shows more: waiting is safer than deleting early.
-        self.downtime_limit = if knows_last_date { self.downtime_limit.min(high) } else { 0 };
+        self.limit_downtime(high);
         self.raise_to(low.min(self.downtime_limit));
         if low < self.base() + JUMP_MS_MIN {
             self.raise_to(low);
@@ -191,6 +195,18 @@ impl HubClock {
             self.step_back_to(low);
             self.unchecked = None;
         }
+    }
+
+    /// Limits the downtime by a clock, which would make `base` the base of group time.
+    fn limit_downtime(&mut self, base: u64) {
+        let now = self.now();
+        let counted_at = *self.downtime_counted_at.get_or_insert(millis(now.monotonic));
+        let is_starting = millis(now.monotonic) < counted_at + LATE_CLOCKS_MS;
+        let knows_last_date = self.offsets.unset_since.is_none() && self.dated_base() >= STAMP_MIN;
+        // An operator may stop the nodes to correct clocks that have fallen back.
+        let correction = self.offsets.correction_ms(now.group, base.saturating_sub(self.base()));
+        let limit = if is_starting && knows_last_date { base.saturating_sub(correction) } else { 0 };
+        self.downtime_limit = self.downtime_limit.min(limit);
     }
 
     /// The offsets that fit the base of the date, unless the committed ones do.

@@ -144,6 +144,22 @@ fn a_clock_that_is_set_at_last_passes_no_time_also_over_a_restart() {
 }
 
 #[test]
+fn a_slow_clock_that_is_corrected_during_a_stop_adds_no_downtime() {
+    let mut node = Node::start(1, TODAY, 0);
+    node.run(&[TODAY - 50 * DAY]);
+    assert_eq!(node.restart().run(&[TODAY + 9_000]), [TODAY + 9_000; 3]);
+}
+
+#[test]
+fn two_clocks_that_differ_leave_the_downtime_open_for_a_minute_only() {
+    let mut node = Node::start(3, TODAY, 0);
+    for _ in 0..=LATE_CLOCKS_MS / RUN {
+        node.run(&[TODAY, TODAY + DAY]);
+    }
+    assert_eq!(node.run(&[TODAY + DAY; 2]), [TODAY, TODAY + DAY, TODAY + DAY]);
+}
+
+#[test]
 fn reports_that_have_waited_are_no_jump() {
     let mut node = Node::start(3, TODAY, TODAY);
     node.run(&[TODAY; 3]);

@@ -9,11 +9,15 @@ use smallvec::SmallVec;
 
 /// Age at which the last known clock of a node no longer counts.
 const CLOCK_AGE_MS_MAX: u64 = 60_000;
+/// Time for which a clock must be off to be logged. When all clocks jump, their reports come one after the other.
+const SKEW_TIME_MS_MIN: u64 = 2_000;
 
 /// The last reading of the clock of each node, this one included.
 #[derive(Debug, Default)]
 pub(super) struct WallClocks {
     readings: BTreeMap<NodeId, Reading>,
+    /// Monotonic time in ms since which the clock of a node is off.
+    skewed_since: BTreeMap<NodeId, u64>,
     /// Nodes whose clock was reported as wrong.
     reported: BTreeSet<NodeId>,
 }
@@ -52,7 +56,7 @@ impl WallClocks {
     }
 
     /// The median of the clocks that are set. A clock that is far from it is logged once.
-    pub(super) fn median(&mut self) -> Option<Median> {
+    pub(super) fn median(&mut self, monotonic_ms: u64) -> Option<Median> {
         let mut clocks: SmallVec<[(u64, NodeId); 8]> =
             self.readings.iter().filter_map(|(node, reading)| Some((reading.base?, *node))).collect();
         clocks.sort_unstable();
@@ -61,8 +65,12 @@ impl WallClocks {
         // Of two clocks it is unknown which one is wrong.
         for (base, node) in clocks.iter().filter(|_| clocks.len() > 2) {
             if base.abs_diff(low) < SKEW_MS_MAX / 2 {
+                self.skewed_since.remove(node);
                 self.reported.remove(node);
-            } else if base.abs_diff(low) > SKEW_MS_MAX && self.reported.insert(*node) {
+            } else if base.abs_diff(low) > SKEW_MS_MAX
+                && monotonic_ms >= *self.skewed_since.entry(*node).or_insert(monotonic_ms) + SKEW_TIME_MS_MIN
+                && self.reported.insert(*node)
+            {
                 tracing::warn!("{}", skew_text(*node, *base, low));
             }
         }
