@@ -5,6 +5,7 @@ mod descriptors;
 mod formation;
 mod own_address;
 mod watchdog;
+mod start_watchdog;
 mod ports;
 mod listeners;
 mod kafka;
@@ -43,6 +44,7 @@ use foreign_cluster::ForeignClusterCheck;
 use formation::FormationContext;
 use integrations::IntegrationThread;
 use ports::Ports;
+use start_watchdog::StartWatchdog;
 use threads::{NodeChannels, Resources, Threads};
 use watchdog::Watchdog;
 
@@ -215,7 +217,7 @@ pub enum NodeError {
     /// The data directory has layout 1, and cannot be converted.
     #[error("cannot convert the data directory")]
     Convert(#[from] crate::layout_1::ConvertError),
-    /// The hub has made no progress for this long.
+    /// The hub, or a disk call of the start, has made no progress for this long.
     #[error("the node has been stalled for {} s (storage.stall_timeout); check the disk of its data directory", .0.as_secs())]
     Stalled(Duration),
     /// A thread ended by a panic.
@@ -307,7 +309,7 @@ impl Node {
             live: LiveReaders::default(),
             integrations: Arc::clone(&integrations),
         };
-        let stall = setup.monitor.stall.clone();
+        let starting = StartWatchdog::start(config, &setup.monitor.stall, &failed)?;
         // Opened first: operators may ask why there is no cluster yet.
         let admin = admin::open(http, setup).map_err(NodeError::Thread)?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::off_by(config.pretence.clock_ms));
@@ -335,7 +337,7 @@ impl Node {
             IntegrationThread::start(config, integrations, &channels, &opened.shared, &failed)?;
         let kafka =
             KafkaService::start(config, reserved.kafka(config), &channels, &mut opened, &access.verifiers)?;
-        let _watchdog = Watchdog::new(config, &channels, &opened.shared, stall, &failed).start()?;
+        let _watchdog = Watchdog::new(config, &channels, &opened.shared, starting, &failed).start()?;
         let threads = channels.spawn(config, opened, &access.verifiers, &failed)?;
         let threads = channels.wait_until_serving(threads, &serving, stopping, &mut foreign_check)?;
         integrations.load_files();

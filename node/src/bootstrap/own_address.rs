@@ -9,6 +9,7 @@ use holdfast_log::NodeId;
 use holdfast_node_config::Config;
 
 use super::NodeError;
+use super::start_watchdog::wait_for_network;
 
 /// Finds the address of this node. `None`: it listens on all interfaces, and no known address leads to it.
 pub(super) fn find(config: &Config, record: &ClusterRecord, link: &Link) -> Option<String> {
@@ -25,7 +26,7 @@ pub(super) fn find(config: &Config, record: &ClusterRecord, link: &Link) -> Opti
     let local_seed = seeds.iter().find(|seed| is_local(seed, bound) == Some(true)).cloned();
     local_seed
         // Behind a NAT or a mapped port only a connection tells.
-        .or_else(|| link.find_self(seeds.clone()))
+        .or_else(|| wait_for_network(|| link.find_self(seeds.clone())))
         // The name service may be down for a moment.
         .or_else(|| (is_at_listed.is_none() && seeds.contains(&listed)).then_some(listed))
         .or_else(|| (!bound.ip().is_unspecified()).then(|| bound.to_string()))
@@ -37,7 +38,7 @@ fn is_local(address: &str, bound: SocketAddr) -> Option<bool> {
     if port.parse() != Ok(bound.port()) {
         return Some(false);
     }
-    let mut resolved = address.to_socket_addrs().ok()?;
+    let mut resolved = wait_for_network(|| address.to_socket_addrs()).ok()?;
     Some(resolved.any(|candidate| {
         candidate.ip() == bound.ip() || (bound.ip().is_unspecified() && is_interface(candidate))
     }))
@@ -69,7 +70,8 @@ impl HeldLink {
         let advertised = config.cluster.advertise.as_ref();
         // An advertised address may be that of a NAT, or come with the copied settings.
         let leads_here = |address: &String| {
-            advertised == Some(address) && self.link.find_self(vec![address.clone()]).is_some()
+            advertised == Some(address)
+                && wait_for_network(|| self.link.find_self(vec![address.clone()])).is_some()
         };
         let has_moved = |address: &String| is_local(address, bound) == Some(false) && !leads_here(address);
         if let Some(registered) = registered.filter(has_moved) {

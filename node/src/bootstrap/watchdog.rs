@@ -15,6 +15,7 @@ use holdfast_node_channel::{Event, Mailbox};
 use holdfast_node_config::Config;
 
 use super::NodeError;
+use super::start_watchdog::StartWatchdog;
 use super::threads::{Failed, NodeChannels, named};
 use crate::service_manager::KeepAlive;
 
@@ -34,18 +35,19 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
+    /// Ends the watchdog of the start, and takes its place.
     pub(super) fn new(
         config: &Config,
         channels: &NodeChannels,
         shared: &Arc<SharedState>,
-        stall: Stall,
+        starting: StartWatchdog,
         failed: &Failed,
     ) -> Self {
         Self {
             shared: Arc::clone(shared),
             clock: Arc::clone(&channels.clock),
             workers: channels.workers.clone(),
-            stall,
+            stall: starting.stall,
             timeout: config.storage.stall_timeout,
             memory_max: config.memory_max,
             failed: Arc::clone(failed),

@@ -1,5 +1,8 @@
 """A node whose disk hangs, or whose process stands still, among its clients and supervisors."""
 
+import concurrent.futures
+import contextlib
+import os
 import pathlib
 import signal
 import socket
@@ -11,6 +14,8 @@ import pytest
 import raw as mqtt
 from access_api import add_user, administer, attempt, bearer, enter, metric
 from broker import Broker, call, until
+from cluster import Cluster
+from database_servers import free_port
 from integration_api import running_cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
@@ -124,6 +129,54 @@ def test_a_stalled_node_gives_no_sign_of_life_and_ends_after_the_timeout(tmp_pat
         finally:
             node.kill()
     assert "storage.stall_timeout" in node.lines[-1]
+
+
+@contextlib.contextmanager
+def starting(node):
+    """Starts a node with a short timeout for stalls, and goes on when its HTTP server answers."""
+    def answers():
+        with contextlib.suppress(OSError):
+            return call(node, "GET", "/healthz")
+
+    node.http = f"127.0.0.1:{free_port()}"
+    node.config = 'storage.stall_timeout = "5s"\ncluster.lease = "2s"'
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        started = pool.submit(node.start)
+        try:
+            until(answers)
+            yield started
+        finally:
+            node.kill()
+
+
+@pytest.mark.parametrize("hangs", ["each sync", "one file"])
+def test_a_disk_that_hangs_while_the_directory_is_opened_ends_the_node(tmp_path, hangs):
+    disk, node = Disk(tmp_path), Broker(tmp_path)
+    node.start()
+    node.stop()
+    if hangs == "each sync":
+        node.environment = disk.environment
+        disk.delay(3600)
+    else:
+        (tmp_path / "data/state/CURRENT").unlink()
+        os.mkfifo(tmp_path / "data/state/CURRENT")
+    with starting(node):
+        until(lambda: call(node, "GET", "/healthz")[0] == 503)
+        assert call(node, "GET", "/readyz")[1]["reasons"][0]["code"] == "disk_stalled"
+        assert node.process.wait(60) == 1
+    assert "storage.stall_timeout" in node.lines[-1]
+
+
+def test_a_start_on_a_slow_disk_and_the_wait_for_other_nodes_may_outlast_the_timeout(tmp_path):
+    disk, slow, lonely = Disk(tmp_path), Broker(tmp_path), Cluster(tmp_path).nodes[0]
+    slow.environment = disk.environment
+    disk.delay(1)
+    with starting(slow) as started, starting(lonely):
+        time.sleep(7)
+        assert not started.done()
+        disk.delay(0)
+        started.result()
+        assert [call(node, "GET", "/healthz")[0] for node in (slow, lonely)] == [200, 200]
 
 
 def test_a_thawed_node_passes_on_nothing_of_a_user_that_was_removed_meanwhile(tmp_path):
