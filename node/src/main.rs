@@ -19,7 +19,7 @@ use holdfast_node::passwd::{self, Change, PasswdError};
 use holdfast_node::{backup, recover};
 use holdfast_node_cli::ImportCommand;
 use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, store};
-use holdfast_node_cli::commands::{access::table, status::check};
+use holdfast_node_cli::commands::{access::table, nodes::force_hand_over, status::check};
 use holdfast_node_cli::help::arrange;
 use holdfast_node_import::emqx;
 use serde_json::{Value, json};
@@ -57,7 +57,7 @@ fn run(command: Command) -> u8 {
         Command::Ready { api } => {
             api.of_one_node().map_or_else(|error| print_misuse(&error), |api| with_api(&api, admin::ready))
         }
-        Command::HandOver { wait, api } => hand_over(&api, Duration::from_secs(wait)),
+        Command::HandOver { force, wait, api } => hand_over(&api, force, Duration::from_secs(wait)),
         Command::Resource(command) => with_api(command.api(), |api| command.run(api)),
         Command::Subscribe { args, api } => {
             exit_code(ApiClient::new(&api).and_then(|api| args.run(&api, print)))
@@ -137,9 +137,10 @@ fn check_status(args: &ApiArgs) -> u8 {
     code
 }
 
-fn hand_over(args: &ApiArgs, wait: Duration) -> u8 {
+fn hand_over(args: &ApiArgs, force: bool, wait: Duration) -> u8 {
+    let run = if force { force_hand_over } else { admin::hand_over };
     match args.of_one_node() {
-        Ok(args) => with_report(&args, |api| admin::hand_over(api, wait, &mut print_line)),
+        Ok(args) => with_report(&args, |api| run(api, wait, &mut print_line)),
         Err(error) => print_misuse(&error),
     }
 }

@@ -75,7 +75,8 @@ spec:
             failureThreshold: 1
           lifecycle:
             preStop:
-              exec: {command: [/usr/bin/holdfast, hand-over, --wait, "20"]}
+              # The pod stops whatever the hook answers, so its leaders should move in any case.
+              exec: {command: [/usr/bin/holdfast, hand-over, --force, --wait, "20"]}
           resources:
             requests: {cpu: "1", memory: 2Gi}
             limits: {memory: 4Gi}

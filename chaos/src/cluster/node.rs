@@ -267,16 +267,25 @@ impl Node {
         }
     }
 
-    /// Whether the node is ready by its own account and accepts a client.
+    /// Whether the node is ready by its own account, knows a leader of each group, and accepts a client.
     pub fn is_serving(&self) -> bool {
         let ready = |api| http::get(api, "/readyz", REQUEST_TIMEOUT).is_ok_and(|(status, _)| status == 200);
-        self.api().is_none_or(ready) && client::accepts_connections(&self.mqtt, REQUEST_TIMEOUT)
+        self.api().is_none_or(ready)
+            && !self.lacks_a_leader()
+            && client::accepts_connections(&self.mqtt, REQUEST_TIMEOUT)
+    }
+
+    /// Whether the node reports a group without a leader. `/readyz` does not, as long as other groups work.
+    fn lacks_a_leader(&self) -> bool {
+        let view = self.api().and_then(|api| http::get(api, "/api/v1/cluster", REQUEST_TIMEOUT).ok());
+        view.is_some_and(|(_, body)| body.contains(r#""leader":null"#))
     }
 
     /// Reason why the node does not serve, from `/readyz`.
     pub fn why_not_serving(&self) -> String {
         let Some(api) = self.api() else { return "it accepts no client".to_owned() };
         match http::get(api, "/readyz", REQUEST_TIMEOUT) {
+            Ok((200, _)) if self.lacks_a_leader() => "a group has no leader".to_owned(),
             Ok((status, body)) => format!("/readyz returns {status} {}", body.trim()),
             Err(error) => format!("/readyz cannot be read: {error}"),
         }

@@ -91,6 +91,9 @@ pub enum Command {
     },
     /// Prepares the stop of a node: it gives up its leaders, and reports until its restart that it is not ready
     HandOver {
+        /// Hand over even if groups would lose their majority without this node
+        #[arg(long)]
+        force: bool,
         /// Longest time to wait until it is complete
         #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "20s")]
         wait: u64,

@@ -204,7 +204,10 @@ impl Cluster {
         for number in self.running() {
             loop {
                 let text = ask(self.node(number), "/readyz");
-                if text.starts_with("HTTP/1.1 200") {
+                // A node is ready as soon as some groups have a leader.
+                if text.starts_with("HTTP/1.1 200")
+                    && !ask(self.node(number), "/api/v1/cluster").contains(r#""leader":null"#)
+                {
                     break;
                 }
                 assert!(Instant::now() < until, "node {number} is not well: {text}");

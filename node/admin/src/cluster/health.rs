@@ -107,9 +107,11 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
         add("memory_low", Level::Bad, node.id.to_string(), detail);
     }
     for node in &cluster.nodes {
+        // A drained node without votes may be stopped.
+        let is_missed = is_silent(node) && (node.state == NodeState::Alive || node.votes > 0);
         let (code, level, detail) = match node.state {
             NodeState::Dead if node.id == own => continue,
-            NodeState::Alive if node.placement.unreachable => {
+            NodeState::Alive | NodeState::Draining if is_missed => {
                 ("node_down", Level::Warn, format!("Node {} does not answer.", node.id))
             }
             NodeState::Dead => ("node_down", Level::Warn, format!("Node {} is down.{others}", node.id)),
@@ -221,6 +223,10 @@ fn advice(code: &str) -> &'static str {
     }
 }
 
+fn is_silent(node: &Node) -> bool {
+    node.placement.unreachable || node.placement.suspected
+}
+
 fn alive(cluster: &Cluster) -> impl Iterator<Item = &Node> {
     cluster.nodes.iter().filter(|node| matches!(node.state, NodeState::Alive | NodeState::Draining))
 }
@@ -231,10 +237,8 @@ fn reserve(cluster: &Cluster) -> String {
         return "This is a single node: its disk has the only copy of the data.".to_owned();
     }
     // A full node may lack so many messages that it cannot take the place of another.
-    let serving: BTreeSet<u64> = alive(cluster)
-        .filter(|node| !node.disk_full && !node.placement.unreachable)
-        .map(|node| node.id)
-        .collect();
+    let serving: BTreeSet<u64> =
+        alive(cluster).filter(|node| !node.disk_full && !is_silent(node)).map(|node| node.id).collect();
     let spare = |replicas: &Vec<Replica>| {
         let replicas = replicas.iter();
         let voters: Vec<u64> =
@@ -244,7 +248,9 @@ fn reserve(cluster: &Cluster) -> String {
     };
     let partitions = cluster.partitions.iter().map(|partition| &partition.replicas);
     let session_groups = cluster.session_groups.iter().map(|group| &group.replicas);
-    match partitions.chain(session_groups).map(spare).min().unwrap_or(0) {
+    // A lost leader is the first sign of a dead node, before its silence is long enough.
+    let has_leaders = leaderless_groups(cluster).is_empty();
+    match partitions.chain(session_groups).map(spare).min().filter(|_| has_leaders).unwrap_or(0) {
         0 => "No other node may fail now.".to_owned(),
         1 => "Any one node may fail.".to_owned(),
         count => format!("Any {count} nodes may fail."),

@@ -23,6 +23,11 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
         let advice = "Add a node, or free disk space (storage.low).";
         findings.push(finding("no_node_for_replica", Level::Warn, detail, advice));
     }
+    if nodes == 2 && cluster.removed_nodes > 0 {
+        let detail = "The cluster has shrunk to two nodes.".to_owned();
+        let advice = "The failure of one node can stop both. Add a third node.";
+        findings.push(finding("two_nodes", Level::Warn, detail, advice));
+    }
     findings.extend(few_zones(cluster));
     if has_spare && partitions < 2 * nodes {
         let detail =

@@ -40,6 +40,9 @@ pub struct Cluster {
     pub replicas: u32,
     /// All nodes.
     pub nodes: Vec<Node>,
+    /// Number of the nodes that have ever been removed.
+    #[serde(default)]
+    pub removed_nodes: usize,
     /// All partitions.
     pub partitions: Vec<Partition>,
     /// Nodes whose files in `integrations.dir` differ from the settings in force. The HTTP server fills it in.

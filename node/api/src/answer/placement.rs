@@ -51,4 +51,10 @@ pub struct NodePlacement {
     /// Whether the node that answers has no connection to it, or has not heard from it for 2.5 seconds.
     #[serde(default)]
     pub unreachable: bool,
+    /// The same after about one second. The node may only be busy.
+    #[serde(default)]
+    pub suspected: bool,
+    /// Whether it hands its leaders over, because it is about to stop.
+    #[serde(default)]
+    pub stopping: bool,
 }

@@ -8,6 +8,7 @@ pub mod subscribe;
 pub mod groups;
 pub mod status;
 pub mod nodes;
+mod stop_check;
 pub mod accounts;
 pub mod messages;
 pub mod integrations;

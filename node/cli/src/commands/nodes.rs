@@ -2,14 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use holdfast_node_api::answer::{Cluster, Node, NodeState, Partition, ReplicaState};
+use holdfast_node_api::answer::{Cluster, Node, NodeState, ReplicaState};
 use holdfast_node_api::format::counted;
 use ureq::http::Method;
 
+use super::stop_check;
 use crate::client::{ApiClient, CallError};
 
 /// Interval between two requests for the state of the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after which a node reports that another one has fallen silent. Earlier versions need 2.5 seconds.
+const SILENCE_NOTICED: Duration = Duration::from_millis(2_600);
 
 /// An action that is not complete. The command prints it and ends.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +28,26 @@ pub enum NodeActionError {
         /// Last state of the node.
         state: String,
     },
+    /// The hand-over has not begun, because groups have no majority without the node.
+    #[error(
+        "do not stop node {node}: without it {outage}. Nothing was changed; see `holdfast status`, or hand over anyway with --force"
+    )]
+    Needed {
+        /// Number of the node.
+        node: u64,
+        /// The groups, and the cause.
+        outage: String,
+    },
+    /// Another node has failed during the hand-over.
+    #[error(
+        "do not stop node {node} yet: it has handed over, but now {outage}. Run the command again when `holdfast status` shows all nodes"
+    )]
+    NeededAfterHandOver {
+        /// Number of the node.
+        node: u64,
+        /// The groups that have no majority without it, and the cause.
+        outage: String,
+    },
 }
 
 /// Drains `node` through the node of `api`, and waits until that is complete, for at most `wait`. `report` gets a
@@ -39,8 +62,9 @@ pub fn drain(
     report: &mut dyn FnMut(&str),
 ) -> Result<String, NodeActionError> {
     api.call(Method::POST, &format!("/api/v1/cluster/nodes/{node}/drain"))?;
-    watch(api, node, wait, report, |node, others, replicas| {
+    watch(api, node, wait, report, |node, others, cluster| {
         let node = node?;
+        let replicas = cluster.replicas as usize;
         // The other nodes are too few to take its votes.
         let kept = node.votes > 0 && others < replicas;
         (node.state == NodeState::Draining && node.leads == 0 && (node.votes == 0 || kept)).then(|| {
@@ -58,42 +82,62 @@ pub fn drain(
     })
 }
 
-/// Lets the node of `api` give up its leaders, and waits until that is complete, for at most `wait`. `report` gets a line
-/// for each change. Returns the result for the operator.
+/// Checks that all groups keep a majority without the node of `api`. Then lets it give up its leaders, and waits until that is
+/// complete, for at most `wait`. `report` gets a line for each change. Returns the result for the operator.
 ///
 /// # Errors
-/// [`NodeActionError`] if the node does not answer, or it takes too long.
+/// [`NodeActionError`] if the cluster needs the node, the node does not answer, or it takes too long.
 pub fn hand_over(
     api: &ApiClient,
     wait: Duration,
     report: &mut dyn FnMut(&str),
 ) -> Result<String, NodeActionError> {
-    let Cluster { node_id, .. } = api.get("/api/v1/cluster")?;
-    api.call(Method::POST, "/api/v1/cluster/hand-over")?;
-    let result = watch(api, node_id, wait, report, |node, others, _| match node {
-        Some(node) if node.leads > 0 && others > 0 => None,
-        _ => Some(format!("node {node_id} may be stopped")),
-    })?;
-    let stopped = stopped_without(&api.get("/api/v1/cluster")?, node_id);
-    if stopped == 0 {
-        return Ok(result);
+    let cluster: Cluster = api.get("/api/v1/cluster")?;
+    if stop_check::is_exempt(&cluster) {
+        return force_hand_over(api, wait, report);
     }
-    Ok(format!(
-        "node {node_id} has given up its leaders, but without it {stopped} partitions stop, because other nodes are not there"
-    ))
+    let node = cluster.node_id;
+    // A node that has died just now still looks alive, and a hand-over cannot be undone.
+    std::thread::sleep(SILENCE_NOTICED);
+    if let Some(outage) = stop_check::outage(&api.get("/api/v1/cluster")?) {
+        return Err(NodeActionError::Needed { node, outage });
+    }
+    match give_up_leaders(api, node, wait, report)? {
+        None => Ok(format!("node {node} may be stopped")),
+        Some(outage) => Err(NodeActionError::NeededAfterHandOver { node, outage }),
+    }
 }
 
-/// Number of partitions that have no majority without a node.
-fn stopped_without(cluster: &Cluster, node: u64) -> usize {
-    let is_there =
-        |id: u64| id != node && cluster.nodes.iter().any(|one| one.id == id && one.state == NodeState::Alive);
-    let stops = |partition: &&Partition| {
-        let voters = partition.replicas.iter().filter(|replica| replica.state != ReplicaState::Learner);
-        let (voters, there) = voters
-            .fold((0, 0), |(all, there), replica| (all + 1, there + usize::from(is_there(replica.node))));
-        there <= voters / 2
-    };
-    cluster.partitions.iter().filter(stops).count()
+/// As [`hand_over`], also if groups stop without the node.
+///
+/// # Errors
+/// [`NodeActionError`] if the node does not answer, or it takes too long.
+#[doc(hidden)]
+pub fn force_hand_over(
+    api: &ApiClient,
+    wait: Duration,
+    report: &mut dyn FnMut(&str),
+) -> Result<String, NodeActionError> {
+    let Cluster { node_id: node, .. } = api.get("/api/v1/cluster")?;
+    Ok(match give_up_leaders(api, node, wait, report)? {
+        None => format!("node {node} may be stopped"),
+        Some(outage) => {
+            format!("node {node} has given up the leaders that others can take, but without it {outage}")
+        }
+    })
+}
+
+/// Returns what would stop without the node afterwards.
+fn give_up_leaders(
+    api: &ApiClient,
+    node: u64,
+    wait: Duration,
+    report: &mut dyn FnMut(&str),
+) -> Result<Option<String>, NodeActionError> {
+    api.call(Method::POST, "/api/v1/cluster/hand-over")?;
+    watch(api, node, wait, report, |_, _, cluster| {
+        (!stop_check::has_leaders_to_give(cluster)).then(|| stop_check::outage(cluster))
+    })
 }
 
 /// Makes a drained node a full member again. Returns the result for the operator.
@@ -193,15 +237,14 @@ fn groups_lacking_votes(cluster: &Cluster) -> usize {
         .count()
 }
 
-/// Waits until `done` returns a result. It gets the node, the number of other full members, and the requested
-/// replicas of each group.
-fn watch(
+/// Waits until `done` returns a result. It gets the node, the number of other full members, and the cluster.
+fn watch<T>(
     api: &ApiClient,
     number: u64,
     wait: Duration,
     report: &mut dyn FnMut(&str),
-    done: impl Fn(Option<&Node>, usize, usize) -> Option<String>,
-) -> Result<String, NodeActionError> {
+    done: impl Fn(Option<&Node>, usize, &Cluster) -> Option<T>,
+) -> Result<T, NodeActionError> {
     let end = Instant::now() + wait;
     let mut state = String::new();
     loop {
@@ -210,7 +253,7 @@ fn watch(
             |node: &&Node| matches!(node.state, NodeState::Alive | NodeState::Dead | NodeState::Joining);
         let others = seen.nodes.iter().filter(full).filter(|node| node.id != number).count();
         let node = seen.nodes.iter().find(|node| node.id == number);
-        if let Some(result) = done(node, others, seen.replicas as usize) {
+        if let Some(result) = done(node, others, &seen) {
             return Ok(result);
         }
         if let Some(node) = node {

@@ -321,6 +321,8 @@ pub(crate) struct NodeUsage {
     pub(crate) alive: bool,
     /// It is connected.
     pub(crate) up: bool,
+    /// It has sent something within the last second.
+    pub(crate) answers: bool,
     /// Number of groups in which it votes.
     pub(crate) votes: usize,
     /// It votes in a group whose other running voters are no majority.
@@ -356,7 +358,10 @@ pub(crate) fn node_operation(
         NodeAction::Drain { on } => Ok(Some(MetaKind::Drain(Drain { node: number, on }))),
         NodeAction::Remove { force } => {
             let votes = usage.votes;
-            if usage.alive && !force {
+            // A node has no lease for a moment after its start, and after the undo of its drain.
+            let has_taken_part = votes > 0 || row.is_some_and(|row| row.boot > 0);
+            let is_returning = state == MemberState::Full && usage.answers && has_taken_part;
+            if (usage.alive || is_returning) && !force {
                 return refuse(format!("node {number} is alive: drain it first, or force it"));
             }
             if state == MemberState::Draining && usage.up && votes > 0 && !force {
@@ -433,17 +438,19 @@ mod tests {
     #[test]
     fn a_node_is_removed_only_if_it_is_dead_or_drained_or_by_force() {
         let meta = cluster_of_two();
-        let alive = NodeUsage { alive: true, up: true, votes: 3, is_needed: false };
+        let alive = NodeUsage { alive: true, up: true, answers: true, votes: 3, is_needed: false };
         let remove = |force, usage| node_operation(2, NodeAction::Remove { force }, usage, &meta);
         assert!(matches!(remove(false, alive), Err(NodeRefusal::Refused(_))));
         assert!(matches!(remove(true, alive), Ok(Some(MetaKind::Remove(Remove { node: 2 })))));
-        assert!(matches!(remove(false, NodeUsage { alive: false, ..alive }), Ok(Some(_))));
+        let without_lease = NodeUsage { alive: false, ..alive };
+        assert!(matches!(remove(false, without_lease), Err(NodeRefusal::Refused(_))));
+        assert!(matches!(remove(false, NodeUsage { answers: false, ..without_lease }), Ok(Some(_))));
     }
 
     #[test]
     fn the_last_serving_node_is_neither_drained_nor_removed() {
         let mut meta = cluster_of_two();
-        let usage = NodeUsage { alive: false, up: false, votes: 0, is_needed: false };
+        let usage = NodeUsage { alive: false, up: false, answers: false, votes: 0, is_needed: false };
         let drain = node_operation(2, NodeAction::Drain { on: true }, usage, &meta);
         let Ok(Some(drain)) = drain else { panic!("{drain:?}") };
         let _changed = meta.apply(AT, &drain, &mut Changes::default());

@@ -16,6 +16,7 @@ use super::leader_queries::LeaderQueries;
 use super::peer_message::{self, NodeFigures, NodeStatus, PeerMessageKind};
 use super::producer_gate::producer_of;
 use super::result_queue::ResultQueue;
+use super::silence::Silence;
 use crate::groups::leaders::SILENCE_MAX;
 use crate::groups::table::Groups;
 
@@ -42,7 +43,7 @@ pub(crate) struct Peers {
     loopback: Vec<Incoming>,
     single_node: bool,
     others: BTreeSet<NodeId>,
-    up: BTreeSet<NodeId>,
+    up: BTreeMap<NodeId, Silence>,
     /// Last status of each node, and the time at which it came.
     statuses: BTreeMap<NodeId, (NodeStatus, Duration)>,
     status_sent_at: Duration,
@@ -71,7 +72,7 @@ impl Peers {
             loopback: Vec::new(),
             single_node,
             others: BTreeSet::new(),
-            up: BTreeSet::new(),
+            up: BTreeMap::new(),
             statuses: BTreeMap::new(),
             status_sent_at: Duration::ZERO,
             received_at: Duration::ZERO,
@@ -119,6 +120,13 @@ impl Peers {
                 other => !matches!(other, Incoming::Frame { frame: Frame::Raft(_), .. }),
             });
         }
+        for arrived in &incoming {
+            if let Incoming::Frame { from, .. } = arrived
+                && let Some(silence) = self.up.get_mut(from)
+            {
+                silence.frame_arrived(now);
+            }
+        }
         incoming.append(&mut self.loopback);
         incoming
     }
@@ -140,7 +148,7 @@ impl Peers {
 
     /// Notes that a node is connected.
     pub(crate) fn connected(&mut self, node: NodeId) {
-        self.up.insert(node);
+        self.up.insert(node, Silence::new(self.received_at));
     }
 
     /// Notes that a node is no longer connected.
@@ -151,7 +159,7 @@ impl Peers {
 
     /// Whether the node is connected.
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
-        self.up.contains(&node)
+        self.up.contains_key(&node)
     }
 
     /// Whether a node has stopped sending its status. Its connection outlasts a killed node by more than a lease.
@@ -159,9 +167,19 @@ impl Peers {
         self.statuses.get(&node).is_some_and(|(_, came)| self.received_at >= *came + STATUS_OVERDUE)
     }
 
+    /// Whether another node is not connected, or has sent nothing for about a second.
+    pub(crate) fn is_suspected(&self, node: NodeId) -> bool {
+        node != self.node && self.up.get(&node).is_none_or(|silence| silence.is_too_long(self.received_at))
+    }
+
+    /// Whether a node has announced its stop.
+    pub(crate) fn is_stopping(&self, node: NodeId) -> bool {
+        self.recent_status(node).is_some_and(|status| status.stopping)
+    }
+
     /// The other nodes that are connected.
     pub(crate) fn connected_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.up.iter().copied()
+        self.up.keys().copied()
     }
 
     /// Notes the status that a node reports.

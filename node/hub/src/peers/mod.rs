@@ -8,3 +8,4 @@ pub(crate) mod fetch_message;
 pub(crate) mod feed_message;
 pub(crate) mod leader_queries;
 pub(crate) mod result_queue;
+mod silence;

@@ -111,6 +111,7 @@ impl ClusterView<'_> {
             is_needed: self.groups.route.all_groups().any(needs_vote),
             alive: self.lease.cluster.is_alive(number),
             up: self.peers.is_up(node),
+            answers: !self.peers.is_suspected(node),
             votes: self.groups.replica_counts().get(&node).map_or(0, |counts| counts.votes),
         }
     }
@@ -133,11 +134,14 @@ impl ClusterView<'_> {
         if let Some(detail) = self.not_serving_reason() {
             reasons.push(Reason { code: NO_LEASE.into(), detail });
         }
-        for group in
-            self.groups.route.all_groups().filter(|group| self.groups.leaders.leader(*group).is_none())
-        {
-            let detail = format!("group {group} has no leader");
-            reasons.push(Reason { code: "no_leader".into(), detail });
+        // While some groups work, a load balancer must keep this node: all others lack the same leaders.
+        let route = self.groups.route;
+        let has_leader = |group: GroupId| self.groups.leaders.leader(group).is_some();
+        if !route.all_partitions().map(Partition::group).any(has_leader) {
+            reasons.push(Reason { code: "no_leader".into(), detail: "no partition has a leader".into() });
+        }
+        if !route.all_session_groups().any(has_leader) {
+            reasons.push(Reason { code: "no_leader".into(), detail: "no session group has a leader".into() });
         }
         reasons
     }
@@ -207,6 +211,7 @@ impl ClusterView<'_> {
             slot_table_version: meta.founding().map_or(0, |founding| founding.slot_table.version),
             replicas: self.nodes.replicas(meta),
             nodes: meta.nodes().filter_map(|(id, row)| self.node(id, row, counts_of(id))).collect(),
+            removed_nodes: meta.nodes().filter(|(_, row)| row.member_state() == MemberState::Removed).count(),
             partitions: route.all_partitions().map(|partition| self.partition(partition, &members)).collect(),
             moves: self.moves(),
             session_groups: (0..).zip(route.all_session_groups()).map(group).collect(),
@@ -310,6 +315,8 @@ impl ClusterView<'_> {
             maintenance_until: table.maintenance_until(id, self.now.group).map(Time),
             replaced: self.groups.meta().is_replaced(id),
             unreachable,
+            suspected: unreachable || self.peers.is_suspected(node),
+            stopping: if own.is_some() { self.stopping } else { self.peers.is_stopping(node) },
         };
         let load = figures.map_or_else(NodeLoad::default, |figures| NodeLoad {
             clients: Some(figures.clients),

@@ -1,0 +1,145 @@
+"""Probes and commands while nodes are down, paused or about to stop."""
+
+import contextlib
+import itertools
+import signal
+import time
+
+import pytest
+import raw as mqtt
+from access_api import attempt, enter, findings
+from broker import call, until
+from cluster import Cluster
+from shell import Shell
+
+pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
+
+
+class NodeShell(Shell):
+    """Names the node in each command, because `ready` and `hand-over` ignore HOLDFAST_URL."""
+
+    def start(self, line):
+        return super().start(f"{line} --http {self.node.http}")
+
+
+def view(node):
+    return call(node, "GET", "cluster")[1]
+
+
+def voters(group):
+    return {replica["node"] for replica in group["replicas"] if replica["state"] != "learner"}
+
+
+@contextlib.contextmanager
+def settled(directory, count=3, config="", replicas=3):
+    """Nodes by their numbers, when replicas and leaders are in their places."""
+    def is_placed(seen):
+        groups = seen["partitions"] + seen["session_groups"]
+        return (all(len(voters(group)) == len(group["replicas"]) == min(count, replicas) for group in groups)
+                and seen["moves"]["running"] + seen["moves"]["waiting"] == 0
+                and (replicas < 3 or len(voters(seen["meta_group"])) >= count - 1 + count % 2))
+
+    cluster = Cluster(directory, count)
+    for node in cluster.nodes:
+        node.config = f"partitions = {count}\nsession_groups = {count}\nworkers = 1\nreplicas = {replicas}\n{config}"
+    try:
+        cluster.start()
+        until(lambda: all(is_placed(view(node)) for node in cluster.nodes))
+        cluster.wait_for_preferred_leaders()
+        yield {view(node)["node_id"]: node for node in cluster.nodes}
+    finally:
+        for node in cluster.nodes:
+            node.kill()
+
+
+def test_three_of_five_nodes_stay_ready_and_two_do_not(tmp_path):
+    with settled(tmp_path, 5) as nodes:
+        seen = view(nodes[1])
+
+        def stops_some(pair):
+            return all({set(pair) <= voters(group) for group in seen[kind]} == {True, False}
+                       for kind in ("partitions", "session_groups"))
+
+        for number in next(filter(stops_some, itertools.combinations(nodes, 2))):
+            nodes.pop(number).kill()
+        first, second, third = nodes.values()
+        until(lambda: [node["state"] for node in view(first)["nodes"]].count("dead") == 2)
+        for node in nodes.values():
+            assert call(node, "GET", "/readyz") == (200, {"ready": True, "reasons": []})
+        assert "no_leader" in findings(first)
+
+        def is_served(number):
+            with contextlib.closing(mqtt.Raw(second, 5)) as client, contextlib.suppress(TimeoutError):
+                client.socket.settimeout(1)
+                is_in = client.send(mqtt.connect(f"device-{number}", 5)).expect(mqtt.CONNACK)[1] == 0
+                return is_in and client.publish(f"t/{number}")
+
+        assert any(map(is_served, range(50)))
+        third.kill()
+        until(lambda: call(first, "GET", "/readyz")[0] == 503)
+        second.kill()
+        until(lambda: {reason["code"] for reason in call(first, "GET", "/readyz")[1]["reasons"]} == {"no_lease", "no_leader"})
+
+
+def test_a_pause_of_all_nodes_closes_clients_only_if_it_outlasts_the_lease(tmp_path):
+    with settled(tmp_path / "long", config='cluster.lease = "15s"') as long, settled(tmp_path / "default") as default:
+        watcher = enter(long[1], "watcher").subscribe("#", 1)
+        kept = [enter(node, f"device-{number}", will=mqtt.Will("gone", qos=1)) for number, node in long.items()]
+        enter(default[1], "watcher", durable=True).subscribe("#", 1).send(mqtt.packet(0xE0, b"")).end()
+        closed = enter(default[2], "device", will=mqtt.Will("gone", qos=1)).publish("before")
+        processes = [node.process for node in (*long.values(), *default.values())]
+        for process in processes:
+            process.send_signal(signal.SIGSTOP)
+        time.sleep(8)
+        for process in processes:
+            process.send_signal(signal.SIGCONT)
+        old_leases_end = time.monotonic() + 8
+
+        assert closed.end() == 0x9C
+        returned, _ = until(lambda: attempt(default[3], "watcher", durable=True), lambda found: found[1] == 0)
+        assert {returned.message().topic for _ in range(2)} == {"before", "gone"}
+        time.sleep(max(0, old_leases_end - time.monotonic()))
+        for device in kept:
+            device.publish("after")
+            assert watcher.message().topic == "after"
+
+
+def test_a_node_is_not_removed_right_after_the_undo_of_its_drain_and_two_nodes_are_a_finding(tmp_path):
+    with settled(tmp_path) as nodes:
+        shell = NodeShell(nodes[1])
+        shell.text("drain 2")
+        until(lambda: call(nodes[2], "GET", "/readyz")[0] == 503)
+        assert call(nodes[1], "DELETE", "cluster/nodes/2/drain")[0] == 202
+        assert call(nodes[1], "DELETE", "cluster/nodes/2")[0] == 409
+        assert "node 2 is alive" in shell.text("remove 2", 1)
+        assert "two_nodes" not in findings(nodes[1])
+        shell.text("remove 2 --force")
+        until(lambda: shell.text("status").startswith("The cluster has shrunk to two nodes.\nNo other node may fail now."))
+        assert "too few other nodes vote" in shell.text("hand-over", 1)
+
+
+def test_a_killed_node_is_named_at_once_and_no_other_hands_over_without_force(tmp_path):
+    with settled(tmp_path) as nodes:
+        shell = NodeShell(nodes[1])
+        until(lambda: "Any one node may fail" in shell.text("status"))
+        nodes[3].kill()
+        hand_over = shell.start("hand-over")
+        health = until(lambda: call(nodes[1], "GET", "health")[1], lambda health: "Node 3 does not answer" in str(health), 2)
+        assert health["detail"] == "No other node may fail now."
+        refusal = hand_over.communicate()[1].decode()
+        assert hand_over.returncode == 1
+        assert "3 partitions, 3 session groups and the meta group would stop, because node 3 does not answer" in refusal
+        assert shell.text("ready") == "ready\n"
+        assert "would stop" in shell.text("hand-over --force")
+        assert "stopping" in shell.text("ready", 1) and view(nodes[1])["nodes"][0]["leads"] == 0
+
+        nodes[3].start()
+        assert "because node 1 is about to stop" in NodeShell(nodes[2]).text("hand-over", 1)
+        assert "node 1 may be stopped" in shell.text("hand-over")
+
+
+@pytest.mark.parametrize(("count", "replicas"), [(1, 3), (3, 1), (3, 2)])
+def test_a_cluster_that_survives_no_stop_hands_over_without_force(tmp_path, count, replicas):
+    with settled(tmp_path, count, replicas=replicas) as nodes:
+        assert "would stop" in NodeShell(nodes[1]).text("hand-over")
+        assert call(nodes[1], "GET", "/readyz")[0] == 503
