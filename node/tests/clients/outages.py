@@ -9,8 +9,9 @@ import pytest
 import raw as mqtt
 from access_api import attempt, enter, findings
 from broker import call, until
-from cluster import Cluster
 from shell import Shell
+
+from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 

@@ -14,9 +14,10 @@ import pytest
 import raw as mqtt
 from access_api import add_user, administer, attempt, bearer, enter, metric
 from broker import Broker, call, until
-from cluster import Cluster
 from database_servers import free_port
 from integration_api import running_cluster
+
+from cluster import Cluster
 
 pytestmark = [pytest.mark.usefixtures("holdfast_only"), pytest.mark.timeout(300)]
 USE_ANOTHER_SERVER, SHUTTING_DOWN = 0x9C, 0x8B
