@@ -85,6 +85,16 @@ def test_a_line_break_in_a_string_field_is_escaped_by_default(node, influx, name
     assert [point["s"] for point in influx.rows(f"SELECT * FROM {name}")] == [r"a\r\nb"]
 
 
+def test_raw_line_breaks_wait_for_their_feature_level(tmp_path):
+    node = TargetNode(tmp_path)
+    node.environment["HOLDFAST_FAULT"] = "feature-level=12"
+    with node, HttpTarget() as target:
+        settings = {"kind": "influx", "url": target.url, "database": "d", "measurement": "m", "fields": {"s": "${payload}"}}
+        node.save("out", **settings)
+        status, answer = node.api("PUT", "out", settings | {"topics": ["t"], "raw_line_breaks": True})
+        assert (status, answer["code"]) == (409, "feature_level")
+
+
 def test_no_string_field_writes_another_series_in_victoria_metrics(node, name):
     texts = ["".join(chars) for chars in itertools.product('a ,="\\\n\r', repeat=3)]
     texts += ["x\nm,device=other s=1\n", '",other=1,x="']

@@ -17,7 +17,7 @@ use holdfast_node_state::meta::DATABASES_LEVEL;
 use holdfast_node_state::meta::IMPORTS_LEVEL;
 use holdfast_node_state::meta::KAFKA_LEVEL;
 use holdfast_node_state::meta::{
-    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL,
+    ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL, RAW_LINE_BREAKS_LEVEL,
 };
 use tokio::sync::oneshot::Sender;
 
@@ -90,7 +90,9 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     let roles = op.changes.iter().filter(|change| change.kind() == AccessKind::Role);
     let mut roles =
         roles.filter_map(|change| serde_json::from_str::<RoleDocument>(change.document.as_ref()?).ok());
-    if op.changes.iter().any(needs_level_12) {
+    if op.changes.iter().any(needs_level_13) {
+        RAW_LINE_BREAKS_LEVEL
+    } else if op.changes.iter().any(needs_level_12) {
         KAFKA_LEVEL
     } else if op.changes.iter().any(needs_level_10) {
         DATABASES_LEVEL
@@ -107,6 +109,12 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
     } else {
         CLIENT_ACTIONS_LEVEL
     }
+}
+
+fn needs_level_13(change: &AccessChange) -> bool {
+    let Some(document) = &change.document else { return false };
+    change.kind() == AccessKind::Integration
+        && serde_json::from_str::<IntegrationRow>(document).is_ok_and(|row| row.needs_level_13())
 }
 
 fn needs_level_12(change: &AccessChange) -> bool {
