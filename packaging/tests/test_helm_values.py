@@ -45,7 +45,6 @@ def test_helm_lint_finds_nothing():
     (f"{INGRESS},ingress.tlsSecret=", "needs ingress.tlsSecret"),
     (f"{INGRESS},ingress.controllerNamespace=", "needs ingress.controllerNamespace"),
     (f"{INGRESS},ingress.websocketHost=b.example", "needs listeners.ws.enabled"),
-    (f"{WEBSOCKET},listeners.ws.nodePort=30084", "has no nodePort"),
     ("service.loadBalancerSourceRanges={192.0.2.0/24}", "needs service.type LoadBalancer"),
     ("service.type=LoadBalancer,service.loadBalancerSourceRanges={office}", "loadBalancerSourceRanges"),
 ])
@@ -72,6 +71,10 @@ def test_the_listener_of_the_ingress_stays_inside_the_cluster(kind, ports):
     assert inside["spec"]["type"] == "ClusterIP" and inside["spec"]["ports"] == [{"name": "ws", "port": 8084, "targetPort": "ws"}]
     backend = objects["Ingress"]["spec"]["rules"][1]["http"]["paths"][0]["backend"]["service"]
     assert backend == {"name": inside["metadata"]["name"], "port": {"name": "ws"}}
+
+
+def test_a_node_port_of_that_listener_is_left_out():
+    assert "30084" not in template(f"{WEBSOCKET},service.type=NodePort,listeners.ws.nodePort=30084")
 
 
 def test_no_load_balancer_is_made_without_a_listener_for_it():

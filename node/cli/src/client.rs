@@ -147,7 +147,12 @@ impl ApiClient {
             return;
         };
         let planned = serde_json::json!({ "path": path, "body": body });
-        let answer = self.send(Method::POST, "/api/v1/access/warnings", Some(&planned)).unwrap_or_default();
+        let answer = self.send(Method::POST, "/api/v1/access/warnings", Some(&planned));
+        // After any other error the change fails too, or the node is too old to check it.
+        if matches!(&answer, Err(CallError::Refused { status, .. }) if status.starts_with('5')) {
+            warn("the node could not check this change for mistakes");
+        }
+        let answer = answer.unwrap_or_default();
         answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(warn);
     }
 

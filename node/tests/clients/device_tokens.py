@@ -230,3 +230,5 @@ def test_an_unverified_email_address_neither_names_nor_admits_a_client(node):
         tokens(node, **settings)
         assert codes() == [0, 0, 0x87, 0x87], settings
     refusal(node, "has not verified")
+    tokens(node, user_claim="email", require=[{"claim": "email_verified", "any_of": [True, False]}])
+    assert attempt(node, "", login(email="a@b.example", email_verified=False))[1] == 0

@@ -11,6 +11,8 @@ use super::guesses::{Allowance, Buckets, Stranger};
 
 /// The limit of all repeats from one address. Without it each further name would add to the rate of guesses.
 const ALL_REPEATS: Allowance = Allowance { burst: 30, interval: 2_000 };
+/// The same limit for a device that has not failed itself. Failing devices of its user leave it the last places.
+const FIRST_ATTEMPTS: Allowance = Allowance { burst: ALL_REPEATS.burst + 10, ..ALL_REPEATS };
 /// Time after which a failure of the same names is a first one again. Unit: ms.
 const MEMORY: u64 = 3_600_000;
 
@@ -43,8 +45,9 @@ impl ScramFailures {
     pub(super) fn must_wait(&self, client: Stranger, names: ScramNames<'_>) -> bool {
         let keys = self.keys(client, names);
         self.repeated(&keys, client.since).is_some_and(|key| {
+            let shared = if key == keys.device { ALL_REPEATS } else { FIRST_ATTEMPTS };
             self.buckets.is_used_up(key, Allowance::GUESSES, client.since)
-                || self.buckets.is_used_up(keys.address, ALL_REPEATS, client.since)
+                || self.buckets.is_used_up(keys.address, shared, client.since)
         })
     }
 
@@ -103,6 +106,18 @@ mod tests {
         assert_eq!(checked, 10 + 8_640);
         assert!(!failures.must_wait(Stranger { address: [192, 0, 2, 8].into(), ..at(86_400_000) }, PUMP));
         assert!(failures.add(at(86_400_000 + 2 * MEMORY), PUMP));
+    }
+
+    #[test]
+    fn several_failing_devices_do_not_delay_another_one_of_their_user() {
+        let mut failures = ScramFailures::default();
+        for now in (0..=600_000).step_by(100) {
+            let names = ScramNames { client_id: &(now % 7).to_string(), ..PUMP };
+            if !failures.must_wait(at(now), names) {
+                failures.add(at(now), names);
+            }
+            assert!(!failures.must_wait(at(now), PUMP));
+        }
     }
 
     #[test]

@@ -157,6 +157,16 @@ impl TokenSettings {
         self.claims.keys().chain(required).chain(&self.user_claim).chain(roles)
     }
 
+    /// A named claim that its holder has entered, and the issuer has not verified. Settings that name the flag decide themselves.
+    fn unverified_claim(&self, claims: &Claims) -> Option<&'static str> {
+        let is_named = |name: &str| self.named_claims().any(|named| named == name);
+        ["email", "phone_number"].into_iter().find(|claim| {
+            is_named(claim)
+                && !is_named(&format!("{claim}_verified"))
+                && is_claim_verified(claims, claim) == Some(false)
+        })
+    }
+
     fn connection(&self) -> Result<Connection, ProviderFault> {
         Connection::new(self.ca.as_deref(), self.proxy.as_deref())
     }
@@ -260,9 +270,7 @@ impl Tokens {
 
     fn identity(&self, claims: &Map<String, Value>, names: Names<'_>, now: u64) -> Result<Identity, String> {
         let expires_at = expiry(claims, now)?;
-        if let Some(claim) =
-            self.settings.named_claims().find(|claim| is_claim_verified(claims, claim) == Some(false))
-        {
+        if let Some(claim) = self.settings.unverified_claim(claims) {
             return Err(format!("the issuer has not verified the claim `{claim}` ({claim}_verified)"));
         }
         for (name, required) in &self.settings.claims {

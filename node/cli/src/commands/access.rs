@@ -71,7 +71,7 @@ pub fn change_user(
     change: UserChange,
 ) -> Result<String, AccessCommandError> {
     let path = format!("/api/v1/access/users/{}", encode(name));
-    let existing = if new { api.find(&path)?.filter(|user| user["source"] == "stored") } else { None };
+    let mut existing = if new { api.find(&path)?.filter(|user| user["source"] == "stored") } else { None };
     // An empty list would admit any client id.
     let client_ids = change.client_ids.filter(|ids| !new || !ids.is_empty());
     let mut body = json!({});
@@ -88,7 +88,14 @@ pub fn change_user(
         }
     }
     let answer = if new && existing.is_none() {
-        api.create(&path, &body)?
+        match api.create(&path, &body) {
+            // Another command has created the user meanwhile.
+            Err(CallError::Refused { status, .. }) if status.starts_with("412") => {
+                existing = api.find(&path)?;
+                api.send(Method::PATCH, &path, Some(&body))?
+            }
+            created => created?,
+        }
     } else {
         api.send(Method::PATCH, &path, Some(&body))?
     };

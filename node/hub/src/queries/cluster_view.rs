@@ -111,7 +111,7 @@ impl ClusterView<'_> {
             is_needed: self.groups.route.all_groups().any(needs_vote),
             alive: self.lease.cluster.is_alive(number),
             up: self.peers.is_up(node),
-            answers: !self.peers.is_suspected(node),
+            answers: runs(node) || !self.peers.is_suspected(node),
             votes: self.groups.replica_counts().get(&node).map_or(0, |counts| counts.votes),
         }
     }

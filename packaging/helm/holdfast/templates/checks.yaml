@@ -15,9 +15,6 @@
 {{- if and .Values.service.loadBalancerSourceRanges (ne .Values.service.type "LoadBalancer") }}
   {{- fail "service.loadBalancerSourceRanges needs service.type LoadBalancer" }}
 {{- end }}
-{{- if and .Values.ingress.websocketHost (dig "ws" "nodePort" 0 .Values.listeners) }}
-  {{- fail "with ingress.websocketHost, listeners.ws has no nodePort; add another listener of the kind ws" }}
-{{- end }}
 
 {{- with .Values.tls }}
   {{- if and .certManager.enabled (or .existingSecret (not .hosts) (not .certManager.issuerRef.name)) }}
