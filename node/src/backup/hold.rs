@@ -48,8 +48,7 @@ pub(super) fn with_logs_held<T>(
     let renewed_at = Instant::now();
     let first_offsets = match request_hold(apis) {
         Ok(first_offsets) => first_offsets,
-        // An earlier version takes the path for a part of the backup, which has only GET.
-        Err(CallError::Refused { status, .. }) if status.starts_with("405") => {
+        Err(error) if is_unsupported(&error) => {
             return Ok((copy()?, Some(NOT_HELD)));
         }
         Err(error) => return Err(error.into()),
@@ -62,9 +61,12 @@ pub(super) fn with_logs_held<T>(
         drop(copying);
         renewals.join().expect("it does not panic").map(|()| copied)
     })?;
-    // Shows whether the hold has lasted to the end.
-    hold.renew()?;
-    Ok((copied, hold.warning))
+    let was_held_to_the_end = hold.renewed_at.elapsed() < HOLD_MIN;
+    // Shows whether a log was cut. A node that stops just now spoils no complete copy.
+    match hold.renew() {
+        Err(error) if !was_held_to_the_end => Err(error),
+        _ => Ok((copied, hold.warning)),
+    }
 }
 
 impl LogHold<'_> {
@@ -101,7 +103,16 @@ impl LogHold<'_> {
 /// Asks the nodes in turn until one holds the logs. Returns their first offsets.
 fn request_hold(apis: &[ApiClient]) -> Result<Value, CallError> {
     let request = |attempt: usize| apis[attempt % apis.len()].put("/api/v1/backup/hold", &json!({}));
-    let answer =
-        (1..ATTEMPTS_MAX).fold(request(0), |answer, attempt| answer.or_else(|_| request(attempt)))?;
+    let retry = |answer: Result<Value, CallError>, attempt| {
+        // An earlier version must not hide the failure of a node that could have held the logs.
+        answer
+            .or_else(|last| request(attempt).map_err(|next| if is_unsupported(&next) { last } else { next }))
+    };
+    let answer = (1..ATTEMPTS_MAX.max(apis.len())).fold(request(0), retry)?;
     Ok(answer["first_offsets"].clone())
+}
+
+/// An earlier version takes the path for a part of the backup, which has only GET.
+fn is_unsupported(error: &CallError) -> bool {
+    matches!(error, CallError::Refused { status, .. } if status.starts_with("405"))
 }

@@ -237,8 +237,10 @@ fn reserve(cluster: &Cluster) -> String {
         return "This is a single node: its disk has the only copy of the data.".to_owned();
     }
     // A full node may lack so many messages that it cannot take the place of another.
-    let serving: BTreeSet<u64> =
-        alive(cluster).filter(|node| !node.disk_full && !is_silent(node)).map(|node| node.id).collect();
+    let serving: BTreeSet<u64> = alive(cluster)
+        .filter(|node| !node.disk_full && !node.placement.stopping && !is_silent(node))
+        .map(|node| node.id)
+        .collect();
     let spare = |replicas: &Vec<Replica>| {
         let replicas = replicas.iter();
         let voters: Vec<u64> =
@@ -332,6 +334,13 @@ mod tests {
         down.nodes[0].disk_full = true;
         let codes: Vec<String> = health(&down).findings.into_iter().map(|finding| finding.code).collect();
         assert_eq!(codes, ["no_leader", "disk_full", "node_down", "node_draining"]);
+    }
+
+    #[test]
+    fn a_node_that_has_handed_over_is_no_reserve() {
+        let mut cluster = cluster(&[]);
+        cluster.nodes[1].placement.stopping = true;
+        assert_eq!(reserve(&cluster), "No other node may fail now.");
     }
 
     #[test]

@@ -40,7 +40,8 @@ pub enum NodeActionError {
     },
     /// Another node has failed during the hand-over.
     #[error(
-        "do not stop node {node} yet: it has handed over, but now {outage}. Run the command again when `holdfast status` shows all nodes"
+        "do not stop node {node} yet: it has handed over, but now {outage}. Run the command again when `holdfast status` shows all nodes. \
+         If two nodes have handed over at once, restart them one after the other"
     )]
     NeededAfterHandOver {
         /// Number of the node.

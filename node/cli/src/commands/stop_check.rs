@@ -19,7 +19,9 @@ pub(super) fn outage(cluster: &Cluster) -> Option<String> {
     let mut stops = |replicas: &[Replica]| {
         let voters = voters(replicas);
         let remaining = voters.intersection(&available).count();
-        let loses_majority = voters.contains(&cluster.node_id) && remaining <= voters.len() / 2;
+        // No leader has reported the voters of a group without any.
+        let may_vote = voters.is_empty() || voters.contains(&cluster.node_id);
+        let loses_majority = may_vote && remaining <= voters.len() / 2;
         if loses_majority {
             missing.extend(voters.difference(&available).copied());
         }
