@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_cluster::link::Link;
 use holdfast_cluster::{ClusterRecord, Identity};
@@ -9,7 +10,6 @@ use holdfast_log::NodeId;
 use holdfast_node_config::Config;
 
 use super::NodeError;
-use super::start_watchdog::wait_for_network;
 
 /// Finds the address of this node. `None`: it listens on all interfaces, and no known address leads to it.
 pub(super) fn find(config: &Config, record: &ClusterRecord, link: &Link) -> Option<String> {
@@ -42,6 +42,17 @@ fn is_local(address: &str, bound: SocketAddr) -> Option<bool> {
     Some(resolved.any(|candidate| {
         candidate.ip() == bound.ip() || (bound.ip().is_unspecified() && is_interface(candidate))
     }))
+}
+
+/// Makes a call that waits for the network. The starting thread keeps waking up meanwhile, so that its watchdog sees no stall.
+fn wait_for_network<T: Send>(call: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| {
+        let caller = scope.spawn(call);
+        while !caller.is_finished() {
+            std::thread::park_timeout(Duration::from_millis(1));
+        }
+        caller.join().expect("it does not panic")
+    })
 }
 
 /// Whether this machine has the address: then the kernel chooses it as the source for itself. Connecting a UDP socket sends nothing.

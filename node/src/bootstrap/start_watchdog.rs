@@ -6,6 +6,8 @@
 //! - The kernel has not woken the starting thread. That also finds a single file that hangs.
 //! - A sync of the directory hangs on another thread. That also finds a call which wakes up only to try again.
 //!
+//! So the starting thread must wait for anything but the disk in short steps.
+//!
 //! Invariant: the thread that judges does not touch the disk. It counts its own ticks, so a pause of the machine is no stall.
 
 use std::fs::{self, File};
@@ -56,17 +58,6 @@ impl StartWatchdog {
         })?;
         Ok(Self { stall: stall.clone(), _running: [probing, watching] })
     }
-}
-
-/// Makes a call that waits for the network. The starting thread keeps waking up meanwhile, so that the wait is no stall.
-pub(super) fn wait_for_network<T: Send>(call: impl FnOnce() -> T + Send) -> T {
-    std::thread::scope(|scope| {
-        let caller = scope.spawn(call);
-        while !caller.is_finished() {
-            std::thread::park_timeout(Duration::from_millis(1));
-        }
-        caller.join().expect("it does not panic")
-    })
 }
 
 /// Syncs the directory again and again, until the result is dropped. That changes no file.
