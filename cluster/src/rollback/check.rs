@@ -7,8 +7,8 @@ use holdfast_log::{Lineage, NodeId, WritePosition};
 use super::error::RollbackError;
 use super::report::{LineageReport, Verdict};
 
-/// Least time between two reports that differ only in their counts of writes.
-const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+/// Least time between two offers of a position.
+const OFFER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// This node at the moment of a check.
 #[derive(Clone, Copy)]
@@ -24,7 +24,7 @@ pub(super) struct LocalState {
 pub(super) struct PeerCheck {
     node: NodeId,
     pub(super) exchange: Option<Exchange>,
-    /// The last position that this process has announced to the peer. The next one waits until the peer has confirmed it.
+    /// The last position that this process has announced to the peer. Each one waits until the peer has accepted it.
     /// So a resumed snapshot of this process cannot count up to what the peer has seen.
     announced: Option<WritePosition>,
     /// Since when this node has kept its lease, although it lacks what the peer has seen.
@@ -39,12 +39,21 @@ pub(super) struct Exchange {
     pub(super) is_admitted: bool,
     received: Option<LineageReport>,
     sent: Option<LineageReport>,
-    sent_at: Duration,
+    offered: Option<WritePosition>,
+    offered_at: Duration,
 }
 
 impl Exchange {
     pub(super) fn new(nonce: u64, start_number: u64) -> Self {
-        Self { nonce, start_number, is_admitted: false, received: None, sent: None, sent_at: Duration::ZERO }
+        Self {
+            nonce,
+            start_number,
+            is_admitted: false,
+            received: None,
+            sent: None,
+            offered: None,
+            offered_at: Duration::ZERO,
+        }
     }
 
     /// The peer's verdict on its own directory.
@@ -58,12 +67,17 @@ impl Exchange {
         self.sent.is_some_and(|report| report.verdict() == Verdict::Ready)
     }
 
-    fn is_due(&self, report: LineageReport, now: Duration) -> bool {
-        let Some(sent) = self.sent else { return true };
-        let is_urgent = sent.verdict != report.verdict
-            || sent.echo != report.echo
-            || sent.position.is_some() != report.position.is_some();
-        is_urgent || (sent != report && now >= self.sent_at + REPORT_INTERVAL)
+    fn offer(&mut self, position: Option<WritePosition>, now: Duration) {
+        let may_offer = self.offered.is_none() || now >= self.offered_at + OFFER_INTERVAL;
+        if may_offer && self.offered != position {
+            self.offered = position;
+            self.offered_at = now;
+        }
+    }
+
+    /// A new `seen` alone is not worth a report: the peer has just announced it.
+    fn is_due(&self, report: LineageReport) -> bool {
+        self.sent.is_none_or(|sent| LineageReport { seen: report.seen, ..sent } != report)
     }
 }
 
@@ -140,10 +154,8 @@ impl PeerCheck {
             let have_both_passed = verdict == Verdict::Passed && exchange.peer_verdict().has_passed();
             if have_both_passed && (may_admit || exchange.has_sent_ready()) {
                 verdict = Verdict::Ready;
-                let confirmed = exchange.received.and_then(|report| report.seen);
-                if self.announced.is_none() || self.announced == confirmed {
-                    self.announced = lineage.synced();
-                }
+                exchange.offer(lineage.synced(), local.now);
+                self.announced = exchange.received.and_then(|report| report.accepted).or(self.announced);
             }
             let report = LineageReport {
                 nonce: exchange.nonce,
@@ -152,10 +164,11 @@ impl PeerCheck {
                 position: self.announced,
                 verdict: verdict.into(),
                 serving: local.serving,
+                offered: exchange.offered,
+                accepted: exchange.received.and_then(|report| report.offered),
             };
-            if exchange.is_due(report, local.now) && send(report) {
+            if exchange.is_due(report) && send(report) {
                 exchange.sent = Some(report);
-                exchange.sent_at = local.now;
             }
             if exchange.peer_verdict() == Verdict::Continued && !local.serving {
                 return Err(RollbackError::ClusterContinued { node: self.node.get() });

@@ -28,6 +28,12 @@ pub(super) struct LineageReport {
     /// Whether the sender has a lease.
     #[prost(bool, tag = "6")]
     pub(super) serving: bool,
+    /// The position that the sender wants to announce next.
+    #[prost(message, optional, tag = "7")]
+    pub(super) offered: Option<WritePosition>,
+    /// The receiver's last offer.
+    #[prost(message, optional, tag = "8")]
+    pub(super) accepted: Option<WritePosition>,
 }
 
 impl LineageReport {
