@@ -361,8 +361,6 @@ pub(super) struct SimNet {
     pub(super) disk: Arc<SimDisk>,
     /// Index of the node.
     pub(super) node: usize,
-    /// False with a planted fault: one that loses writes has to reach its checker, and not end in a refused node.
-    pub(super) checks_lineage: bool,
 }
 
 /// Number of a node, from its index.
@@ -410,8 +408,4 @@ impl Net for SimNet {
     }
 
     fn set_peers(&mut self, _: Vec<Peer>) {}
-
-    fn checks_lineage(&self, _: NodeId) -> bool {
-        self.checks_lineage
-    }
 }
