@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_log::NodeId;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -13,7 +14,7 @@ use super::close_code::CloseCode;
 use super::frame::{FRAME_BYTES_MAX, Frame};
 use super::handshake::{IdentifiedConnection, dial_peer};
 use super::hello::Purpose;
-use super::lane::{BULK, Lane, PRIORITIES, QUEUES, UNREAD_BYTES_MAX};
+use super::lane::{BULK, Lane, QUEUES, SPECS, UNREAD_BYTES_MAX};
 use super::net::{Incoming, Reply};
 use super::peer::PeerState;
 use super::shared::Shared;
@@ -42,7 +43,7 @@ pub(super) async fn run_main(conn: PeerConnection) {
         tasks.spawn(write_queue(conn.clone(), queue_index));
     }
     tasks.spawn(send_bulk(conn.clone()));
-    read_streams(&conn, &mut tasks, |queue_index| queue_index != BULK).await;
+    read_streams(&conn, &mut tasks, |class| class != BULK).await;
     conn.peer.connection_ended(conn.generation, &conn.shared.inbox);
     let why = conn.connection.close_reason().map(|reason| reason.to_string());
     info!(node = %conn.peer.node, why, "cluster link: connection ended");
@@ -50,7 +51,7 @@ pub(super) async fn run_main(conn: PeerConnection) {
 
 /// Reads the bulk lane of the peer until its connection or the main one ends.
 pub(super) async fn receive_bulk(conn: PeerConnection) {
-    read_streams(&conn, &mut JoinSet::new(), |queue_index| queue_index == BULK).await;
+    read_streams(&conn, &mut JoinSet::new(), |class| class == BULK).await;
 }
 
 async fn read_streams(conn: &PeerConnection, tasks: &mut JoinSet<()>, allowed: fn(usize) -> bool) {
@@ -78,14 +79,16 @@ async fn read_stream(
 ) -> Result<(), ConnectionFailure> {
     let PeerConnection { shared, peer, generation, .. } = conn;
     let mut reader = FrameReader::new(stream, FRAME_BYTES_MAX);
-    let queue_index = usize::from(reader.byte().await?);
-    if queue_index >= QUEUES || !allowed(queue_index) {
+    let class = usize::from(reader.byte().await?);
+    if class >= UNREAD_BYTES_MAX.len() || !allowed(class) {
         return Err(CloseCode::Lane.into());
     }
-    while let Some(body) = reader.next().await? {
+    while reader.wait_for_bytes().await? {
+        let _arriving = (class == BULK).then(|| ArrivingBulk::new(shared, peer.node));
+        let body = reader.next().await?.ok_or(CloseCode::Truncated)?;
         let bytes = body.len();
         let frame = Frame::decode(body)?;
-        shared.inbox.wait_for_room(UNREAD_BYTES_MAX[queue_index]).await;
+        shared.inbox.wait_for_room(UNREAD_BYTES_MAX[class]).await;
         if peer.generation() != Some(*generation) {
             return Err(CloseCode::NotConnected.into());
         }
@@ -93,6 +96,25 @@ async fn read_stream(
         shared.inbox.push(Incoming::Frame { from: peer.node, frame }, bytes);
     }
     Ok(())
+}
+
+/// Lists a peer among the senders of bulk frames while it exists.
+struct ArrivingBulk<'a> {
+    shared: &'a Shared,
+    node: NodeId,
+}
+
+impl<'a> ArrivingBulk<'a> {
+    fn new(shared: &'a Shared, node: NodeId) -> Self {
+        shared.bulk_senders().push(node);
+        Self { shared, node }
+    }
+}
+
+impl Drop for ArrivingBulk<'_> {
+    fn drop(&mut self) {
+        self.shared.bulk_senders().retain(|node| *node != self.node);
+    }
 }
 
 async fn write_queue(conn: PeerConnection, queue_index: usize) {
@@ -116,9 +138,9 @@ async fn open_stream(
 ) -> Result<quinn::SendStream, ConnectionFailure> {
     let mut stream = connection.open_uni().await?;
     stream
-        .set_priority(PRIORITIES[queue_index])
+        .set_priority(SPECS[queue_index].priority)
         .map_err(|_| ConnectionFailure::Lost("the stream is closed".to_owned()))?;
-    stream.write_all(&[u8::try_from(queue_index).expect("few queues")]).await?;
+    stream.write_all(&[SPECS[queue_index].class]).await?;
     Ok(stream)
 }
 
@@ -144,7 +166,9 @@ async fn send_bulk(conn: PeerConnection) {
         match dial_peer(shared, peer, Purpose::Bulk).await {
             Ok(identified) => {
                 let bulk = PeerConnection { connection: identified.connection.clone(), ..conn.clone() };
+                peer.set_bulk(Some(identified.connection.clone()));
                 let sent = write_bulk(peer, &identified.connection, &mut batch).await;
+                peer.set_bulk(None);
                 bulk.close_on_violation(sent);
                 queue.count_dropped(batch.len());
             }

@@ -8,6 +8,7 @@ use holdfast_log::NodeId;
 use tokio::time::timeout;
 
 use super::close_code::CloseCode;
+use super::congestion::LinkControllers;
 use super::frame;
 use super::hello::{AddressHint, HELLO_BYTES_MAX, HINTS_MAX, Hello, Purpose};
 use super::peer::PeerState;
@@ -36,7 +37,7 @@ pub(super) const MTU_BYTES_MAX: u16 = 6_400;
 /// the data that can delay a control frame. The windows of all streams together stay below that of the connection,
 /// so that a stream which nobody reads cannot block another.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 40 << 20;
 /// Maximum number of open streams. More than there are lanes, so that a new lane needs no new protocol version.
 const STREAMS_MAX: u32 = 16;
 
@@ -197,6 +198,7 @@ pub(super) fn transport_config() -> Arc<quinn::TransportConfig> {
         .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("seconds fit")))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .ack_frequency_config(Some(acks))
+        .congestion_controller_factory(Arc::new(LinkControllers))
         .initial_rtt(INITIAL_RTT)
         .mtu_discovery_config(Some(mtu))
         .stream_receive_window(STREAM_WINDOW_BYTES.into())

@@ -15,6 +15,7 @@ mod stream;
 mod shared;
 mod peer;
 mod addresses;
+mod congestion;
 mod queue;
 mod inbox;
 mod tls;
@@ -291,6 +292,10 @@ impl Net for Link {
 
     fn checks_lineage(&self, node: NodeId) -> bool {
         self.shared.peer(node).is_some_and(|peer| peer.checks_lineage())
+    }
+
+    fn bulk_senders(&self) -> Vec<NodeId> {
+        self.shared.bulk_senders().clone()
     }
 
     fn figures(&self) -> Vec<PeerFigures> {

@@ -114,6 +114,9 @@ pub struct PeerFigures {
     pub congestion_events: u64,
     /// QUIC acknowledgements of the peer. Its link sends them even while its hub waits for the disk.
     pub acknowledgements: u64,
+    /// Time for which more data waited for the peer than the network took. Short bursts do not count. The times of the main and
+    /// the bulk connection are added.
+    pub saturated: Duration,
     /// Bytes of frames sent to the peer.
     pub sent_bytes: u64,
     /// Bytes of frames received from the peer.
@@ -151,6 +154,12 @@ pub trait Net {
     #[doc(hidden)]
     fn checks_lineage(&self, _node: NodeId) -> bool {
         false
+    }
+
+    /// The nodes of which a frame of the bulk lane has arrived in part. Their answers are slow, not lost.
+    #[doc(hidden)]
+    fn bulk_senders(&self) -> Vec<NodeId> {
+        Vec::new()
     }
 
     /// Figures of each peer. Empty if the network does not measure them.

@@ -14,10 +14,11 @@ use tokio::time::{Instant, sleep};
 
 use super::addresses::PeerAddresses;
 use super::close_code::CloseCode;
+use super::congestion::saturated_time;
 use super::frame::Frame;
 use super::hello::{Hello, Purpose};
 use super::inbox::Inbox;
-use super::lane::{Lane, QUEUE_BYTES_MAX, QUEUES};
+use super::lane::{Lane, QUEUES, SPECS};
 use super::net::{Incoming, Peer, PeerFigures};
 use super::queue::Queue;
 
@@ -45,12 +46,22 @@ pub(super) struct PeerState {
 #[derive(Default)]
 struct PeerStatus {
     main: Option<MainConnection>,
+    /// The connection on which this node sends its bulk lane.
+    bulk: Option<quinn::Connection>,
     /// Sum over the connections that have ended.
     ended: PathCounters,
     generations: u64,
     removed: bool,
     /// From the last hello of the peer.
     checks_lineage: bool,
+}
+
+impl PeerStatus {
+    fn replace_bulk(&mut self, bulk: Option<quinn::Connection>) {
+        if let Some(ended) = std::mem::replace(&mut self.bulk, bulk) {
+            self.ended = self.ended.add(&ended);
+        }
+    }
 }
 
 struct MainConnection {
@@ -66,18 +77,20 @@ struct PathCounters {
     lost: u64,
     congestion: u64,
     acknowledgements: u64,
+    saturated: Duration,
 }
 
 impl PathCounters {
-    /// Adds the counters of the main connection.
-    fn add(self, main: Option<&MainConnection>) -> Self {
-        let Some(stats) = main.map(|main| main.connection.stats()) else { return self };
+    /// Adds the counters of a connection.
+    fn add(self, connection: &quinn::Connection) -> Self {
+        let stats = connection.stats();
         let path = stats.path;
         Self {
             sent: self.sent + path.sent_packets,
             lost: self.lost + path.lost_packets,
             congestion: self.congestion + path.congestion_events,
             acknowledgements: self.acknowledgements + stats.frame_rx.acks,
+            saturated: self.saturated + saturated_time(connection),
         }
     }
 }
@@ -87,7 +100,7 @@ impl PeerState {
         Self {
             node: peer.node,
             addresses: Mutex::new(PeerAddresses::new(peer.address)),
-            queues: array::from_fn(|queue_index| Queue::new(QUEUE_BYTES_MAX[queue_index])),
+            queues: array::from_fn(|queue_index| Queue::new(SPECS[queue_index].queue_bytes_max)),
             wake_dialer: Notify::new(),
             status: Mutex::default(),
             generation: AtomicU64::new(0),
@@ -226,6 +239,11 @@ impl PeerState {
         (main.start_number == start_number).then_some(status.generations)
     }
 
+    /// Notes the connection of the bulk lane, or its end, for the figures.
+    pub(super) fn set_bulk(&self, connection: Option<quinn::Connection>) {
+        self.lock().replace_bulk(connection);
+    }
+
     pub(super) fn count_sent(&self, bytes: usize) {
         self.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -236,8 +254,9 @@ impl PeerState {
 
     pub(super) fn figures(&self) -> PeerFigures {
         let status = self.lock();
-        let PathCounters { sent, lost, congestion, acknowledgements } =
-            status.ended.add(status.main.as_ref());
+        let open = status.main.iter().map(|main| &main.connection).chain(&status.bulk);
+        let PathCounters { sent, lost, congestion, acknowledgements, saturated } =
+            open.fold(status.ended, PathCounters::add);
         PeerFigures {
             node: self.node,
             up: status.main.is_some(),
@@ -247,6 +266,7 @@ impl PeerState {
             lost_packets: lost,
             congestion_events: congestion,
             acknowledgements,
+            saturated,
             sent_bytes: self.sent.load(Ordering::Relaxed),
             received_bytes: self.received.load(Ordering::Relaxed),
             queued_bytes: array::from_fn(|queue_index| self.queues[queue_index].bytes()),
@@ -256,7 +276,8 @@ impl PeerState {
 
     fn disconnect(&self, status: &mut PeerStatus, code: CloseCode, inbox: &Inbox) {
         let Some(main) = status.main.take() else { return };
-        status.ended = status.ended.add(Some(&main));
+        status.ended = status.ended.add(&main.connection);
+        status.replace_bulk(None);
         self.generation.store(0, Ordering::Release);
         code.close(&main.connection);
         for queue in &self.queues {

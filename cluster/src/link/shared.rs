@@ -33,6 +33,8 @@ pub(super) struct Shared {
     local_node: Mutex<LocalNode>,
     client: Mutex<Arc<QuicClientConfig>>,
     peers: Mutex<HashMap<NodeId, PeerTask>>,
+    /// The peers of which a frame of the bulk lane has arrived in part.
+    bulk_senders: Mutex<Vec<NodeId>>,
     warned: Mutex<HashSet<(String, String)>>,
     /// Addresses where this node and the dialed one last refused each other, with the reason.
     refusals: Mutex<HashMap<String, CloseCode>>,
@@ -64,6 +66,7 @@ impl Shared {
             local_node: Mutex::new(local_node),
             client: Mutex::new(client),
             peers: Mutex::default(),
+            bulk_senders: Mutex::default(),
             warned: Mutex::default(),
             refusals: Mutex::default(),
             #[cfg(test)]
@@ -96,6 +99,10 @@ impl Shared {
 
     pub(super) fn peers(&self) -> MutexGuard<'_, HashMap<NodeId, PeerTask>> {
         lock(&self.peers)
+    }
+
+    pub(super) fn bulk_senders(&self) -> MutexGuard<'_, Vec<NodeId>> {
+        lock(&self.bulk_senders)
     }
 
     pub(super) fn peer(&self, node: NodeId) -> Option<Arc<PeerState>> {

@@ -106,12 +106,20 @@ impl FrameReader {
 
     /// Reads a single byte that precedes the frames.
     pub(super) async fn byte(&mut self) -> Result<u8, ConnectionFailure> {
-        while self.buffer.is_empty() {
-            if !self.fill().await? {
-                return Err(CloseCode::Truncated.into());
-            }
+        if !self.wait_for_bytes().await? {
+            return Err(CloseCode::Truncated.into());
         }
         Ok(self.buffer.split_to(1)[0])
+    }
+
+    /// Waits until something has arrived that is not read yet. `false` at the end of the stream.
+    pub(super) async fn wait_for_bytes(&mut self) -> Result<bool, ConnectionFailure> {
+        while self.buffer.is_empty() {
+            if !self.fill().await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Reads the next frame without its length field. `None` at the end of the stream.

@@ -163,6 +163,10 @@ impl Net for CheckedNet {
         self.net.set_peers(peers);
     }
 
+    fn bulk_senders(&self) -> Vec<NodeId> {
+        self.net.bulk_senders()
+    }
+
     fn figures(&self) -> Vec<PeerFigures> {
         self.net.figures()
     }

@@ -174,6 +174,9 @@ const LANES: [Lane; QUEUES] = [
     Lane::Feed,
     Lane::Qos0,
     Lane::Bulk,
+    Lane::Meta,
+    Lane::Session,
+    Lane::Publish,
 ];
 
 #[test]

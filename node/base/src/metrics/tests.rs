@@ -92,6 +92,7 @@ fn a_scrape_has_every_series_of_the_table_and_no_other() {
             lost_packets: 1,
             congestion_events: 1,
             acknowledgements: 1,
+            saturated: Duration::from_secs(3),
             sent_bytes: 7,
             received_bytes: 8,
             queued_bytes: [1; QUEUES],
