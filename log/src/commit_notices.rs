@@ -61,8 +61,9 @@ impl Follower {
         if let Some(last) = append.entries.iter().rfind(|raft| is_awaited(raft)) {
             self.last_awaited_index = self.last_awaited_index.max(last.index);
         }
-        // An append that repeats a commit index is no notice: it probes for lost messages.
-        let is_notice = append.entries.is_empty() && append.commit > self.offered_commit;
+        // An append that repeats a commit index, or ends below it, is no notice: it probes for lost messages.
+        let is_notice =
+            append.entries.is_empty() && append.commit > self.offered_commit && append.commit <= append.index;
         self.offered_commit = self.offered_commit.max(append.commit);
         let is_needed = !is_notice || self.last_awaited_index > self.sent_commit;
         if is_needed {
@@ -156,6 +157,12 @@ mod tests {
         let mut leader = Leader::new();
         leader.append(Some(OTHER));
         assert_eq!([2, 2, 2].map(|index| leader.commit(index)), [false, true, true]);
+    }
+
+    #[test]
+    fn a_probe_of_a_follower_that_lags_is_sent_although_the_commit_index_rises() {
+        let mut leader = Leader::new();
+        assert_eq!([5, 6, 7].map(|index| leader.commit(index)), [true; 3]);
     }
 
     #[test]

@@ -17,8 +17,8 @@ pub struct Config {
     pub election_ticks: RangeInclusive<u32>,
     /// Bytes of entries in one append to a follower; a larger entry goes alone. Default 1 MiB.
     pub message_bytes_max: u64,
-    /// Unacknowledged appends to one follower. Default 64. Memory: this times `message_bytes_max` per lagging
-    /// follower at worst.
+    /// Unacknowledged appends to one follower. Default 64. Their bytes have a budget for each node, which follows the link
+    /// and is at most half of `uncommitted_bytes_max`.
     pub inflight_messages_max: u32,
     /// Bytes that one group has proposed and not committed; beyond it proposals are refused with
     /// `Refusal::Full`. Default 32 MiB, at least `message_bytes_max`. Groups with a history also refuse them while the node has

@@ -21,6 +21,7 @@ mod journal;
 mod write_queue;
 mod lineage;
 mod throttle;
+mod append_budget;
 mod tail;
 mod group_table;
 mod progress;

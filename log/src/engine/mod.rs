@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use raft::eraftpb::MessageType;
 
+use crate::append_budget::AppendBudgets;
 use crate::bulk::{Bulk, BulkBody};
 use crate::config::Config;
 use crate::error::LogError;
@@ -42,7 +43,7 @@ use crate::members::{Change, Members};
 use crate::message::Message;
 use crate::proposal::{ChangeRefusal, Proposal, Refusal};
 use crate::reader::Reader;
-use crate::replica::{Replica, ReplicaStart};
+use crate::replica::{Replica, ReplicaStart, flow};
 use crate::store::{Range, Space};
 use crate::write_queue::{WriteNumber, WriteQueue};
 use counters::EngineCounters;
@@ -71,6 +72,7 @@ pub struct Engine {
     /// Snapshots, histories and damaged entries in transfer.
     transfers: Transfers,
     heartbeats: NodeHeartbeats,
+    budgets: AppendBudgets,
     writes: WriteQueue,
     /// The last write whose end the replicas know.
     released: WriteNumber,
@@ -117,6 +119,7 @@ impl Engine {
         let (writes, counters) = (WriteQueue::new(Arc::clone(journal.store())), EngineCounters::default());
         let cuts = maintenance::Cuts::load(&**journal.store())?;
         Ok(Self {
+            budgets: AppendBudgets::new(&config),
             config,
             journal,
             seed,
@@ -282,7 +285,7 @@ impl Engine {
     /// Processes a message from a peer. A message for an unknown group or another replica is dropped.
     pub fn step(&mut self, message: Message) {
         let group = message.group();
-        // Raft's window is no bound, because each heartbeat response frees a slot. The leader sends the entries again.
+        // Many leaders, or those of earlier releases, may send more than the disk takes. They send the entries again.
         if message.has_entries() && self.has_no_room(group, Appended::Replicated) {
             return;
         }
@@ -326,6 +329,13 @@ impl Engine {
         Ok(())
     }
 
+    /// Reports whether a [`Bulk`] frame has arrived in part. Meanwhile requests are seldom repeated: on a thin link their answers
+    /// are only waiting for their turn.
+    #[doc(hidden)]
+    pub fn set_bulk_arriving(&mut self, is_arriving: bool) {
+        self.transfers.is_frame_arriving = is_arriving;
+    }
+
     /// Reports that a follower has installed its snapshot, or has failed to get it. Followers report this
     /// themselves in a [`Bulk`] frame. A driver that cannot reach a follower may report a failure as well.
     pub fn report_snapshot(&mut self, group: GroupId, peer: ReplicaId, success: bool) {
@@ -353,6 +363,8 @@ impl Engine {
         self.ticked_until = if stalled { now } else { self.ticked_until + self.config.tick };
         self.heartbeats.tick(&mut self.groups, self.config.heartbeat_ticks);
         self.tick_write();
+        self.budgets.tick();
+        self.groups.all_running().for_each(|(_, replica)| flow::report_in_flight(replica, &mut self.budgets));
         let written = self.counters.take_log_bytes();
         self.transfers.tick(&mut self.groups, written);
         self.tick_read_throttle(written);

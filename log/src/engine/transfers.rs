@@ -20,6 +20,10 @@ use crate::store::StoreError;
 use crate::throttle::{Budget, transfer_bytes};
 use crate::write_queue::WriteQueue;
 
+/// While a frame is arriving, the timers of requests count only one of so many ticks. A request is then repeated after five
+/// seconds, which is before its peer deletes the snapshot.
+const ARRIVING_TICKS: u32 = 25;
+
 /// All transfers of a node.
 pub(super) struct Transfers {
     journal: Arc<Journal>,
@@ -32,6 +36,10 @@ pub(super) struct Transfers {
     work_budget: Budget,
     /// Nodes that did not answer.
     silent_nodes: SilentNodes,
+    /// Whether a frame has arrived in part.
+    pub(super) is_frame_arriving: bool,
+    /// Ticks at which that was so, up to [`ARRIVING_TICKS`].
+    arriving_ticks: u32,
     pub(super) sender: SnapshotSender,
     pub(super) receiver: SnapshotReceiver,
     pub(super) copies: HistoryCopies,
@@ -47,6 +55,8 @@ impl Transfers {
             queue: TransferQueue::new(chunk_bytes),
             work_budget: Budget::default(),
             silent_nodes: SilentNodes::default(),
+            is_frame_arriving: false,
+            arriving_ticks: 0,
             sender: SnapshotSender::new(Arc::clone(store), chunk_bytes),
             receiver: SnapshotReceiver::new(Arc::clone(store)),
             copies: HistoryCopies::new(Arc::clone(journal), chunk_bytes),
@@ -213,11 +223,21 @@ impl Transfers {
         self.silent_nodes.tick();
         self.sender.tick();
         self.receiver.cancel_unnecessary(|group| Some(groups.running(group)?.progress.applied));
-        let (mut out, contacts_of) = (Vec::new(), |group| groups.contacts(group));
-        self.receiver.tick(contacts_of, &mut self.silent_nodes, &mut out);
         self.repairs.collect(|group, index| {
             groups.running(group).is_some_and(|replica| index <= replica.progress.applied)
         });
+        if self.is_frame_arriving {
+            self.arriving_ticks = (self.arriving_ticks + 1) % ARRIVING_TICKS;
+        }
+        if !self.is_frame_arriving || self.arriving_ticks == 0 {
+            self.tick_requests(groups);
+        }
+    }
+
+    /// Sends the requests that are due, and repeats those without an answer.
+    fn tick_requests(&mut self, groups: &mut Groups) {
+        let (mut out, contacts_of) = (Vec::new(), |group| groups.contacts(group));
+        self.receiver.tick(contacts_of, &mut self.silent_nodes, &mut out);
         self.copies.tick(contacts_of, &mut self.silent_nodes, &mut out);
         self.repairs.tick(contacts_of, &mut out);
         out.extend(groups.all_recovering_mut().filter_map(|recovering| recovering.tick()));

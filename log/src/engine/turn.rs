@@ -18,7 +18,7 @@ use crate::group::StateBatch;
 use crate::id::GroupId;
 use crate::lineage::Lineage;
 use crate::load::{self, LoadedGroup};
-use crate::replica::Replica;
+use crate::replica::{Replica, flow};
 use crate::write_queue::{FinishedWrite, LogWrite};
 
 /// Where entries come from. When the disk falls behind, the first gives way first.
@@ -66,12 +66,23 @@ impl Engine {
             };
             self.groups.for_each_awaiting(|replica| replica.persisted(synced, &mut effects.send_after));
         }
+        self.regulate_appends();
         self.groups.try_for_each_changed(|replica| replica.collect(&mut self.writes, effects))?;
         self.keep_members()?;
         self.groups.forget_changes();
         self.journal.evict();
         self.counters.set_log_totals(self.writes.taken_writes(), self.writes.taken_bytes());
         Ok(())
+    }
+
+    /// Lets the leaders send as many entries as the budgets allow.
+    fn regulate_appends(&mut self) {
+        self.groups.for_each_changed(|replica| flow::regulate(replica, &mut self.budgets));
+        while let Some(turn) = self.budgets.next_turn() {
+            if let Some(replica) = self.groups.running_mut(turn.group) {
+                flow::take_turn(replica, turn, &mut self.budgets);
+            }
+        }
     }
 
     /// Writes and syncs the collected changes of all groups on this thread, and adds the output that has waited for that.

@@ -12,6 +12,7 @@
 
 mod change;
 pub(crate) mod hibernation;
+pub(crate) mod flow;
 mod status;
 mod admission;
 mod divergence;
@@ -44,6 +45,7 @@ use crate::proposal::{Body, Proposal, Refusal};
 use crate::write_queue::{WriteNumber, WriteQueue};
 use admission::{Admission, NextEntry};
 use divergence::LogSummary;
+use flow::FollowerFlow;
 use peers::Peers;
 use raft_node::RaftNode;
 use storage::GroupStorage;
@@ -63,6 +65,8 @@ pub(crate) struct Replica {
     stale_commit: bool,
     unsynced: Unsynced,
     peers: Peers,
+    /// At a leader, the followers to which it streams entries.
+    flows: Vec<FollowerFlow>,
     /// This node, as named by the members.
     own_node: Option<NodeId>,
     /// Whether the members have changed since they were last written.
@@ -113,6 +117,7 @@ impl Replica {
         Ok(Self {
             own_node: progress.members.node(spec.replica),
             peers: Peers::new(*config.election_ticks.start()),
+            flows: Vec::new(),
             members_changed: true,
             spec,
             raft,

@@ -145,12 +145,62 @@ impl RaftNode {
         }
         let is_empty_append = message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
         let (committed, queued) = (self.node.raft.raft_log.committed, self.node.raft.msgs.len());
+        let accepted = is_acceptance(&message, self.node.raft.term).then_some((message.from, message.index));
         let _refused = self.node.step(message);
+        if let Some((follower, index)) = accepted {
+            self.end_probing(follower, index);
+        }
         if self.node.raft.msgs.len() > queued {
             self.drop_repeated_response(is_empty_append && self.node.raft.raft_log.committed > committed);
         }
         sabotage::change_answers(self.sabotage, &mut self.node.raft);
         self.set_election_timeout();
+    }
+
+    /// Streams to a follower that has accepted a probe without entries. Raft does so only if the follower has got further.
+    fn end_probing(&mut self, follower: u64, accepted: u64) {
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(follower)
+            && progress.state == ProgressState::Probe
+            && progress.matched == accepted
+            && progress.next_idx == accepted + 1
+        {
+            progress.become_replicate();
+        }
+    }
+
+    /// Sends a follower no further probe until it answers. Raft does so only after a probe with entries.
+    pub(super) fn pause_probing(&mut self, follower: ReplicaId) {
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(follower.get()) {
+            progress.pause();
+        }
+    }
+
+    /// Takes the messages that the next `Ready` would have. [`RaftNode::return_messages`] has to follow.
+    pub(super) fn take_messages(&mut self) -> Vec<eraftpb::Message> {
+        std::mem::take(&mut self.node.raft.msgs)
+    }
+
+    pub(super) fn return_messages(&mut self, messages: Vec<eraftpb::Message>) {
+        self.node.raft.msgs = messages;
+    }
+
+    /// Notes that the entries after `index` were not sent to a follower after all.
+    pub(super) fn take_back_after(&mut self, follower: ReplicaId, index: u64) {
+        if let Some(progress) = self.node.raft.mut_prs().get_mut(follower.get()) {
+            progress.next_idx = progress.next_idx.min(index.max(progress.matched) + 1);
+            // Raft's window cannot drop only its newest appends. The budget still counts the others.
+            progress.ins.reset();
+        }
+    }
+
+    /// Makes an append of the next stored entries for a follower, about `bytes_max` bytes. `None` if Raft's window is full, or
+    /// the entries cannot be read now.
+    pub(super) fn send_stored(&mut self, follower: ReplicaId, bytes_max: u64) -> Option<&eraftpb::Message> {
+        let queued = self.node.raft.msgs.len();
+        self.node.store().allowed_bytes.set(Some(bytes_max));
+        self.node.raft.send_append(follower.get());
+        self.node.store().allowed_bytes.set(None);
+        self.node.raft.msgs.get(queued).filter(|message| !message.entries.is_empty())
     }
 
     /// Lets an acknowledgement count only as far as this leader's own disk has come, and keeps the rest for later. So the leader
@@ -352,6 +402,10 @@ impl RaftNode {
 /// Whether a message has this kind and receiver, and confirms no read.
 fn is_plain(message: &eraftpb::Message, kind: MessageType, to: ReplicaId) -> bool {
     message.get_msg_type() == kind && message.to == to.get() && message.context.is_empty()
+}
+
+fn is_acceptance(message: &eraftpb::Message, term: u64) -> bool {
+    message.get_msg_type() == MessageType::MsgAppendResponse && !message.reject && message.term == term
 }
 
 fn is_paused(progress: &raft::Progress) -> bool {

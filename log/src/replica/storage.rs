@@ -22,6 +22,10 @@ pub(crate) struct GroupStorage {
     first: RaftState,
     /// Last entry that a follower needed and no replica can read. The follower needs a snapshot of it or a later one.
     last_unreadable: Cell<(Index, Term)>,
+    /// Bytes that the next read for a follower may return. Without them it gets no entries; see `flow.rs`.
+    pub(super) allowed_bytes: Cell<Option<u64>>,
+    /// The last term that was read from disk. Each append to a follower that waits for its turn names the same entry.
+    cold_term: Cell<Option<(Index, Term)>>,
 }
 
 impl GroupStorage {
@@ -39,8 +43,15 @@ impl GroupStorage {
             ..eraftpb::HardState::default()
         };
         let (group, throttled) = (spec.id, spec.history);
-        let last_unreadable = Cell::default();
-        Self { journal, group, throttled, first: RaftState::new(raft, members), last_unreadable }
+        Self {
+            journal,
+            group,
+            throttled,
+            first: RaftState::new(raft, members),
+            last_unreadable: Cell::default(),
+            allowed_bytes: Cell::default(),
+            cold_term: Cell::default(),
+        }
     }
 }
 
@@ -56,9 +67,13 @@ impl Storage for GroupStorage {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        let bytes_max = max_size.into().unwrap_or(u64::MAX);
-        let range = (Index::new(low), Index::new(high));
+        let mut bytes_max = max_size.into().unwrap_or(u64::MAX);
         // Only reads for a follower can be deferred.
+        if context.can_async() {
+            let Some(allowed) = self.allowed_bytes.take() else { return Ok(Vec::new()) };
+            bytes_max = bytes_max.min(allowed);
+        }
+        let range = (Index::new(low), Index::new(high));
         let cold = self.throttled && context.can_async() && self.journal.is_cold(self.group, range.0);
         if cold && !self.journal.read_throttle.may_read() {
             self.journal.read_throttle.defer(self.group, context);
@@ -86,12 +101,20 @@ impl Storage for GroupStorage {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
+        let index = Index::new(index);
         let tail = self.journal.tail(self.group);
-        if index > tail.last().get() {
+        if index > tail.last() {
             return Err(StorageError::Unavailable.into());
         }
+        let read_before = || self.cold_term.get().filter(|(read, _)| *read == index).map(|(_, term)| term);
+        if let Some(term) = tail.term(index).or_else(read_before) {
+            return Ok(term.get());
+        }
         drop(tail);
-        self.journal.term(self.group, Index::new(index)).map(|term| term.get()).map_err(to_raft)
+        // An entry leaves the memory only when it is applied, so its term stays.
+        let term = self.journal.term(self.group, index).map_err(to_raft)?;
+        self.cold_term.set(Some((index, term)));
+        Ok(term.get())
     }
 
     fn first_index(&self) -> raft::Result<u64> {

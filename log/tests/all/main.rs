@@ -15,6 +15,7 @@ mod recovery;
 mod slow_writes;
 mod snapshot;
 mod store_conformance;
+mod thin_link;
 mod unknown_entries;
 
 mod fleet;
