@@ -20,5 +20,7 @@ pub mod time;
 pub use deprecated::*;
 pub use identity::{ClusterRecord, FORMAT, Identity, IdentityError, Member};
 pub use placement::Placement;
+#[doc(hidden)]
+pub use propose::is_probe;
 pub use propose::{PendingProposal, Proposals};
 pub use start_counter::next_start_number;

@@ -3,16 +3,29 @@
 //! Invariant: the proposals of a group are sent in sequence order, and none overtakes an earlier one that is
 //! pending. A leader accepts them only in that order. After a loss, sending resumes at the first one that the
 //! leader lacks, and each proposal is committed once.
+//!
+//! A proposal without a commit may only be slow. So the leader is asked what it lacks, by a **probe**: an empty proposal with a
+//! sequence far ahead, which follows the others on their lane, and which every leader refuses with the sequence that it expects.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_log::{Body, BootEpoch, CommittedEntry, GroupId, NodeId, Proposal, Refusal, Sequence, Stamp};
 
 /// Pause after a temporary refusal, before the leader is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// Time without a commit after which sent proposals are sent again: the leader may have lost them.
+/// Time without a commit after which the leader may have lost the sent proposals.
 const RESEND_AFTER: Duration = Duration::from_secs(2);
+/// The sequence of a probe is this number plus that of the last proposal before it.
+const PROBE_BASE: u64 = 1 << 62;
+
+/// Whether a proposal with this sequence is a probe.
+#[doc(hidden)]
+pub fn is_probe(sequence: Sequence) -> bool {
+    sequence.get() >= PROBE_BASE
+}
 
 /// Proposals of one boot that are not committed yet. `T` is returned to the proposer at the commit.
 #[derive(Debug)]
@@ -26,6 +39,8 @@ pub struct Proposals<T> {
     window: (fn(&T) -> usize, usize),
     /// Number of proposals that had to be sent again.
     resent: u64,
+    /// Whether a probe replaces the repetition of all proposals.
+    uses_probes: bool,
 }
 
 #[derive(Debug)]
@@ -38,6 +53,8 @@ struct GroupQueue<T> {
     paused_until: Duration,
     /// Time of the last send or commit.
     progress_at: Duration,
+    /// The proposals that were in flight behind a refused one. Their refusals are still to come, and say nothing new.
+    doomed: Option<RangeInclusive<Sequence>>,
 }
 
 /// A proposal that waits for its commit.
@@ -54,7 +71,15 @@ pub struct PendingProposal<T> {
 impl<T> Proposals<T> {
     /// Starts without proposals. `boot` is the epoch that the meta group granted to this process alone.
     pub fn new(node: NodeId, boot: BootEpoch) -> Self {
-        Self { node, boot, queues: BTreeMap::new(), open: BTreeSet::new(), resent: 0, window: (|_| 0, 1) }
+        Self {
+            node,
+            boot,
+            queues: BTreeMap::new(),
+            open: BTreeSet::new(),
+            resent: 0,
+            window: (|_| 0, 1),
+            uses_probes: false,
+        }
     }
 
     /// Sends no more proposals of a group while the weights of those that are sent reach `sum_max`.
@@ -62,6 +87,13 @@ impl<T> Proposals<T> {
     #[must_use]
     pub fn with_window(self, weight: fn(&T) -> usize, sum_max: usize) -> Self {
         Self { window: (weight, sum_max), ..self }
+    }
+
+    /// Uses probes from now on. Leaders must answer a probe also with the results that its sender may have missed, and the caller
+    /// passes their refusals to [`Proposals::refused_at`].
+    #[doc(hidden)]
+    pub fn use_probes(&mut self) {
+        self.uses_probes = true;
     }
 
     /// Queues a proposal for `group`. The next [`Proposals::send`] sends it.
@@ -72,6 +104,7 @@ impl<T> Proposals<T> {
             pending: VecDeque::new(),
             paused_until: Duration::ZERO,
             progress_at: Duration::ZERO,
+            doomed: None,
         });
         self.open.insert(group);
         let sequence = queue.next;
@@ -94,8 +127,20 @@ impl<T> Proposals<T> {
         self.open.retain(|group| !self.queues[group].pending.is_empty());
         for group in &self.open {
             let queue = self.queues.get_mut(group).expect("an open group has a queue");
-            if queue.next_unsent > 0 && now > queue.progress_at + RESEND_AFTER {
-                self.resent += queue.rewind(0);
+            let (node, boot) = (self.node, self.boot);
+            let proposal_of = |seq, body| Proposal { group: *group, node, boot, seq, body, stamp };
+            match queue.last_sent().filter(|_| now > queue.progress_at + RESEND_AFTER) {
+                Some(last) if self.uses_probes => {
+                    queue.progress_at = now;
+                    let probe = Sequence::new(PROBE_BASE + last.get());
+                    match send(proposal_of(probe, Body::Command(Bytes::new()))) {
+                        // The lane is full of proposals that are still on their way.
+                        Ok(()) | Err(Refusal::Full) => {}
+                        Err(refusal) => self.resent += queue.refused(probe, refusal, now),
+                    }
+                }
+                Some(_) => self.resent += queue.rewind(0),
+                None => {}
             }
             let (weight, sum_max) = self.window;
             while now >= queue.paused_until
@@ -105,15 +150,7 @@ impl<T> Proposals<T> {
                 if weight(&proposal.tag) > 0 && sent.sum::<usize>() >= sum_max {
                     break;
                 }
-                let proposal = Proposal {
-                    group: *group,
-                    node: self.node,
-                    boot: self.boot,
-                    seq: proposal.sequence,
-                    body: proposal.body.clone(),
-                    stamp,
-                };
-                match send(proposal) {
+                match send(proposal_of(proposal.sequence, proposal.body.clone())) {
                     Ok(()) | Err(Refusal::Repeat { .. }) => {
                         queue.next_unsent += 1;
                         queue.progress_at = now;
@@ -137,21 +174,30 @@ impl<T> Proposals<T> {
         if let Some(queue) = self.queues.get_mut(&group) {
             self.resent += queue.rewind(0);
             queue.paused_until = Duration::ZERO;
+            queue.doomed = None;
         }
     }
 
     /// Handles the refusal of a remote leader. Returns `true` if it is permanent because the boot is closed.
     pub fn refused(&mut self, group: GroupId, refusal: Refusal, now: Duration) -> bool {
+        // Without a sequence, the refusal may concern every proposal.
+        self.refused_at(group, Sequence::new(0), refusal, now)
+    }
+
+    /// As [`Proposals::refused`], for the proposal or probe with this sequence. Only what the leader lacks is sent again, once.
+    #[doc(hidden)]
+    pub fn refused_at(
+        &mut self,
+        group: GroupId,
+        sequence: Sequence,
+        refusal: Refusal,
+        now: Duration,
+    ) -> bool {
         let Some(queue) = self.queues.get_mut(&group) else { return false };
-        match refusal {
-            Refusal::Repeat { .. } => {}
-            Refusal::Closed => return true,
-            Refusal::Gap { expected } => self.resent += queue.rewind_to(expected),
-            _ => {
-                self.resent += queue.rewind(0);
-                queue.paused_until = now + RETRY_PAUSE;
-            }
+        if refusal == Refusal::Closed {
+            return true;
         }
+        self.resent += queue.refused(sequence, refusal, now);
         false
     }
 
@@ -214,6 +260,47 @@ impl<T> Proposals<T> {
 }
 
 impl<T> GroupQueue<T> {
+    /// Sequence of the last proposal that was sent and is not committed.
+    fn last_sent(&self) -> Option<Sequence> {
+        Some(self.pending.get(self.next_unsent.checked_sub(1)?)?.sequence)
+    }
+
+    /// Resumes sending where a refusal demands it. Returns how many sent proposals that repeats.
+    fn refused(&mut self, sequence: Sequence, refusal: Refusal, now: Duration) -> u64 {
+        if is_probe(sequence) {
+            return self.probe_refused(Sequence::new(sequence.get() - PROBE_BASE), refusal);
+        }
+        // Refusals come in the order of the proposals, so a lower sequence belongs to a later attempt.
+        let doomed = self.doomed.take().filter(|doomed| doomed.contains(&sequence));
+        if let Some(doomed) = doomed {
+            self.doomed = Some(sequence.next()..=*doomed.end());
+            return 0;
+        }
+        let first_missing = match refusal {
+            Refusal::Repeat { .. } => return 0,
+            Refusal::Gap { expected } => expected,
+            // The leader keeps what it has accepted before.
+            Refusal::Full | Refusal::NotReady => sequence,
+            _ => Sequence::new(0),
+        };
+        if !matches!(refusal, Refusal::Gap { .. }) {
+            self.paused_until = now + RETRY_PAUSE;
+        }
+        self.doomed = self.last_sent().map(|last| sequence.next()..=last);
+        self.rewind_to(first_missing)
+    }
+
+    /// Handles the answer to a probe that has followed proposal `last`.
+    fn probe_refused(&mut self, last: Sequence, refusal: Refusal) -> u64 {
+        self.doomed = None;
+        match refusal {
+            Refusal::Gap { expected } if expected > last => 0,
+            Refusal::Gap { expected } => self.rewind_to(expected),
+            // The proposals meet the same refusal, or find a leader that is ready.
+            _ => self.rewind(0),
+        }
+    }
+
     /// Resumes sending at sequence `expected`, which the leader lacks. Returns how many sent proposals that
     /// repeats.
     fn rewind_to(&mut self, expected: Sequence) -> u64 {
@@ -238,7 +325,7 @@ mod tests {
     /// Three proposals with their sequences as tags, which a leader has accepted.
     fn sent() -> Proposals<u64> {
         let mut proposals = Proposals::new(NodeId::new(1), BootEpoch::new(1));
-        (1..=3).for_each(|tag| proposals.push(GROUP, Body::Command(bytes::Bytes::new()), tag));
+        (1..=3).for_each(|tag| proposals.push(GROUP, Body::Command(Bytes::new()), tag));
         assert_eq!(send(&mut proposals, Duration::ZERO), [1, 2, 3]);
         proposals
     }
@@ -281,6 +368,40 @@ mod tests {
         assert_eq!((complete(&mut proposals, 1), complete(&mut proposals, 2)), (vec![], vec![]));
         assert_eq!(complete(&mut proposals, 3), [3]);
         assert_eq!((proposals.pending(GROUP), proposals.completed(GROUP)), (0, Sequence::new(3)));
+    }
+
+    #[test]
+    fn slow_proposals_are_not_repeated_and_lost_ones_are() {
+        let mut proposals = sent();
+        proposals.use_probes();
+        let gap = |expected| Refusal::Gap { expected: Sequence::new(expected) };
+        let probe = Sequence::new(PROBE_BASE + 3);
+        assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [probe.get()]);
+        proposals.push(GROUP, Body::Command(Bytes::new()), 4);
+        assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [4]);
+        proposals.refused_at(GROUP, probe, gap(4), RESEND_AFTER * 2);
+        assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [0; 0], "4 has left after the probe");
+        proposals.refused_at(GROUP, probe, gap(3), RESEND_AFTER * 2);
+        assert_eq!(send(&mut proposals, RESEND_AFTER * 2), [3, 4]);
+    }
+
+    #[test]
+    fn the_refusals_of_one_attempt_repeat_each_proposal_once() {
+        let mut proposals = sent();
+        proposals.push(GROUP, Body::Command(Bytes::new()), 4);
+        assert_eq!(send(&mut proposals, Duration::ZERO), [4]);
+        let mut now = Duration::ZERO;
+        let mut refuse = |sequence, refusal| {
+            proposals.refused_at(GROUP, Sequence::new(sequence), refusal, now);
+            now += RETRY_PAUSE;
+            send(&mut proposals, now)
+        };
+        let gap = Refusal::Gap { expected: Sequence::new(2) };
+        for _attempt in 0..2 {
+            assert_eq!(refuse(2, Refusal::Full), [2, 3, 4]);
+            assert_eq!([refuse(3, gap), refuse(4, gap)], [[0; 0]; 2]);
+        }
+        assert_eq!(refuse(4, Refusal::Full), [4]);
     }
 
     #[test]

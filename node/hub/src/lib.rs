@@ -244,6 +244,7 @@ impl Hub {
         if self.groups.meta().level() >= HIBERNATION_LEVEL {
             self.groups.engine.allow_hibernation();
         }
+        self.groups.engine.set_bulk_arriving(!self.peers.bulk_senders().is_empty());
         self.groups.engine.tick(self.clock.monotonic());
         lease_renewal::advance_lease(self);
         self.run_maintenance()?;

@@ -13,12 +13,13 @@ use crate::delivery::retained::ScanQuery;
 use crate::delivery::retained_reads::{self, RetainedQuery};
 use crate::groups::group_time::HubClock;
 use crate::groups::table::Groups;
+use crate::peers::lanes;
 use crate::peers::leader_queries::{LeaderQuery, QueryKind, QueryOrigin, QueryPart, QueryParts};
 use crate::peers::link::{FRAME_BYTES, Peers};
 use crate::peers::peer_message::PeerMessageKind;
 use crate::queries::list::ListRetained;
 
-/// Bytes from which a query or answer uses the feed lane, so that proposals do not wait behind it.
+/// Bytes from which a query or answer uses the feed lane, so that small ones do not wait behind it.
 const LARGE_BYTES: usize = 16 * 1024;
 
 /// Decodes a query and encodes its answer. `None`: the query is damaged.
@@ -99,7 +100,12 @@ pub(crate) fn answer_ready(hub: &mut Hub) -> bool {
                 .find(|(known, _)| *known == kind)
                 .and_then(|(_, answer)| answer(body, origin, hub))
                 .map(|body| {
-                    answers.entry(from).or_default().push(QueryPart { number, body, ..QueryPart::default() })
+                    answers.entry(from).or_default().push(QueryPart {
+                        number,
+                        group,
+                        body,
+                        ..QueryPart::default()
+                    })
                 }),
         };
         if handled.is_none() {
@@ -107,7 +113,7 @@ pub(crate) fn answer_ready(hub: &mut Hub) -> bool {
         }
     }
     let any = !answers.is_empty();
-    send(answers, PeerMessageKind::LeaderAnswers, &mut hub.peers);
+    send_answers(answers, &mut hub.peers);
     any
 }
 
@@ -131,10 +137,11 @@ fn answer_after_read<Q: RetainedQuery>(
             let Some(hits) = hits else { return };
             let part = QueryPart {
                 number,
+                group: origin.group.get(),
                 body: Q::reply(hits, next).encode_to_vec().into(),
                 ..QueryPart::default()
             };
-            send([(origin.from, vec![part])].into(), PeerMessageKind::LeaderAnswers, &mut hub.peers);
+            send_answers([(origin.from, vec![part])].into(), &mut hub.peers);
         });
     }
     Some(())
@@ -143,34 +150,45 @@ fn answer_after_read<Q: RetainedQuery>(
 /// Sends the queries that are due.
 pub(crate) fn send_queries(groups: &Groups, peers: &mut Peers, clock: &HubClock) {
     let due = peers.queries.sent.take_due(clock.monotonic(), |group| groups.leaders.leader(group));
-    send(due, PeerMessageKind::LeaderQueries, peers);
-}
-
-fn send(
-    all: BTreeMap<NodeId, Vec<QueryPart>>,
-    message: fn(QueryParts) -> PeerMessageKind,
-    peers: &mut Peers,
-) {
-    for (node, parts) in all {
-        // If a frame is lost, the asking node repeats its queries.
-        let mut send = |lane, parts| peers.send_on(node, lane, message(QueryParts { parts })).unwrap_or(());
-        let (mut frame, mut bytes) = (Vec::new(), 0);
-        for part in parts {
-            if part.body.len() >= LARGE_BYTES {
-                send(Lane::Feed, vec![part]);
-                continue;
-            }
-            bytes += part.encoded_len();
-            frame.push(part);
-            if bytes >= FRAME_BYTES {
-                bytes = 0;
-                send(Lane::Rpc, std::mem::take(&mut frame));
-            }
-        }
-        if !frame.is_empty() {
-            send(Lane::Rpc, frame);
+    for (node, parts) in due {
+        for (lane, parts) in frames(parts) {
+            // If the frame is lost, the queries are repeated.
+            let _ = peers.send_on(node, lane, PeerMessageKind::LeaderQueries(QueryParts { parts }));
         }
     }
+}
+
+fn send_answers(answers: BTreeMap<NodeId, Vec<QueryPart>>, peers: &mut Peers) {
+    for (node, parts) in answers {
+        for (lane, parts) in frames(parts) {
+            let large = (lane == Lane::Feed).then(|| parts[0].number);
+            let sent = peers.send_on(node, lane, PeerMessageKind::LeaderAnswers(QueryParts { parts }));
+            if let (Some(number), Ok(())) = (large, sent) {
+                peers.queries.received.note_large_answer(node, number, peers.received_at);
+            }
+        }
+    }
+}
+
+/// Packs queries or answers into frames. A large one has its own.
+fn frames(parts: Vec<QueryPart>) -> Vec<(Lane, Vec<QueryPart>)> {
+    let mut frames = Vec::new();
+    let (large, small): (Vec<_>, Vec<_>) = parts.into_iter().partition(|part| part.body.len() >= LARGE_BYTES);
+    frames.extend(large.into_iter().map(|part| (Lane::Feed, vec![part])));
+    let (urgent, others): (Vec<_>, Vec<_>) =
+        small.into_iter().partition(|part| lanes::of_query(GroupId::new(part.group)) == Lane::Meta);
+    for (lane, parts) in [(Lane::Meta, urgent), (Lane::Rpc, others)] {
+        let mut bytes = FRAME_BYTES;
+        for part in parts {
+            if bytes >= FRAME_BYTES {
+                bytes = 0;
+                frames.push((lane, Vec::new()));
+            }
+            bytes += part.encoded_len();
+            frames.last_mut().expect("pushed for the first part").1.push(part);
+        }
+    }
+    frames
 }
 
 #[cfg(test)]

@@ -360,7 +360,7 @@ impl Hub {
         let now = self.clock.now();
         if let Some(serving) = &mut self.serving
             && serving.proposals.belong_to(node, boot)
-            && serving.proposals.refused(group, refusal, now)
+            && serving.proposals.refused(group, seq, refusal, now)
         {
             self.stop_serving("its boot is closed");
         }

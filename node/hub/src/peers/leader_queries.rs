@@ -261,6 +261,8 @@ pub(crate) struct ReceivedQueries {
     rounds: Vec<QueryRound>,
     /// Node and number of the queries that wait for the disk. Their repeats are dropped.
     pub(crate) reading: BTreeSet<(NodeId, u64)>,
+    /// The same for queries whose large answer may still be on its way, with the time at which it was sent.
+    large_answers: BTreeMap<(NodeId, u64), Duration>,
 }
 
 /// Queries about one group that share a ReadIndex.
@@ -284,6 +286,9 @@ enum ReadStage {
 impl ReceivedQueries {
     /// Adds a query of a node, which may be this one.
     pub(crate) fn add(&mut self, from: NodeId, part: QueryPart, now: Duration) {
+        if self.large_answers.contains_key(&(from, part.number)) {
+            return;
+        }
         let group = GroupId::new(part.group);
         let stage =
             if part.linearizable { ReadStage::Collecting } else { ReadStage::Applying(Index::new(0)) };
@@ -295,9 +300,20 @@ impl ReceivedQueries {
         }
     }
 
+    /// Notes that a large answer is queued for a node.
+    pub(crate) fn note_large_answer(&mut self, to: NodeId, number: u64, now: Duration) {
+        self.large_answers.insert((to, number), now);
+    }
+
+    /// Notes that the answers to a node may have been lost with a connection.
+    pub(crate) fn forget_answers(&mut self, to: NodeId) {
+        self.large_answers.retain(|(node, _), _| *node != to);
+    }
+
     /// Begins the reads of new queries. `read_index` returns the token, or `None` if this node does not lead the group.
     pub(crate) fn start_reads(&mut self, now: Duration, mut read_index: impl FnMut(GroupId) -> Option<u64>) {
         self.rounds.retain(|round| now < round.started_at + HOLD_MAX);
+        self.large_answers.retain(|_, sent_at| now < *sent_at + HOLD_MAX);
         for round in self.rounds.iter_mut().filter(|round| round.stage == ReadStage::Collecting) {
             round.stage = read_index(round.group).map_or(ReadStage::Collecting, ReadStage::Confirming);
         }
@@ -365,6 +381,17 @@ mod tests {
         assert_eq!(sent.take_finished(RETRY_MAX), [((), None)]);
         sent.answered(parts[1].clone());
         assert_eq!(due(&mut sent, HOLD_MAX), []);
+    }
+
+    #[test]
+    fn a_large_answer_is_repeated_only_after_a_new_connection() {
+        let mut received = ReceivedQueries::default();
+        received.note_large_answer(NODE, 0, START);
+        received.add(NODE, part(1), RETRY_MAX);
+        assert!(received.rounds.is_empty());
+        received.forget_answers(NODE);
+        received.add(NODE, part(1), RETRY_MAX);
+        assert_eq!(received.rounds.len(), 1);
     }
 
     #[test]

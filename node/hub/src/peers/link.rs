@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_cluster::is_probe;
 use holdfast_cluster::link::{Frame, Incoming, Lane, Net, Peer, PeerFigures, SendError};
 use holdfast_cluster::rollback::{CheckedNet, RollbackError};
 use holdfast_log::{
-    BootEpoch, Bulk, CommitNotices, GroupId, Message, NodeHeartbeat, NodeId, Proposal, Refusal,
+    BootEpoch, Bulk, CommitNotices, GroupId, Message, NodeHeartbeat, NodeId, Proposal, Proposer, Refusal,
 };
 use holdfast_node_base::metrics::{Direction, Traffic};
 use prost::Message as _;
 
+use super::lanes;
 use super::leader_queries::LeaderQueries;
 use super::peer_message::{self, NodeFigures, NodeStatus, PeerMessageKind};
 use super::producer_gate::producer_of;
@@ -149,6 +151,7 @@ impl Peers {
     /// Notes that a node is connected.
     pub(crate) fn connected(&mut self, node: NodeId) {
         self.up.insert(node, Silence::new(self.received_at));
+        self.queries.received.forget_answers(node);
     }
 
     /// Notes that a node is no longer connected.
@@ -331,12 +334,12 @@ impl Peers {
         Ok(())
     }
 
-    /// Sends a frame on the lane of proposals and answers.
+    /// Sends a frame to another node.
     ///
     /// # Errors
     /// As [`Peers::send`].
-    pub(crate) fn send_frame(&mut self, to: NodeId, frame: &Frame) -> Result<(), SendError> {
-        self.net.send(to, Lane::Rpc, frame)
+    pub(crate) fn send_frame(&mut self, to: NodeId, lane: Lane, frame: &Frame) -> Result<(), SendError> {
+        self.net.send(to, lane, frame)
     }
 
     /// Passes a proposal to the leader of its group, on this or another node.
@@ -347,9 +350,10 @@ impl Peers {
     pub(crate) fn route(&mut self, groups: &mut Groups, proposal: Proposal) -> Result<(), Refusal> {
         let wants_result = !groups.is_local(proposal.group);
         let frame = if wants_result { Frame::ProposeForResult } else { Frame::Propose };
+        let lane = lanes::of_proposal(proposal.group);
         match groups.leaders.leader(proposal.group) {
             Some(node) if node == groups.node => self.admit(groups, proposal, wants_result),
-            Some(node) if self.is_up(node) => match self.send_frame(node, &frame(proposal)) {
+            Some(node) if self.is_up(node) => match self.send_frame(node, lane, &frame(proposal)) {
                 Ok(()) => Ok(()),
                 Err(SendError::Full) => Err(Refusal::Full),
                 Err(SendError::NotConnected) => Err(Refusal::NotLeader { leader: None }),
@@ -375,6 +379,10 @@ impl Peers {
         let (group, by) = (proposal.group, proposal.proposer());
         let admitted = groups.admit(proposal, producer);
         self.results.proposed(group, by, wants_result, admitted);
+        if wants_result && is_probe(by.sequence) && matches!(admitted, Err(Refusal::Gap { .. })) {
+            let sequence = groups.engine.last_sequence(group, by.node, by.boot).unwrap_or_default();
+            self.results.request_again(group, Proposer { sequence, ..by });
+        }
         admitted
     }
 
@@ -383,7 +391,7 @@ impl Peers {
         let mut frames: BTreeMap<(NodeId, usize), (Lane, Vec<Bytes>, usize)> = BTreeMap::new();
         for message in messages.drain(..) {
             let Some(node) = message.node().filter(|node| self.is_up(*node)) else { continue };
-            let lane = lane_of(&message);
+            let lane = lanes::of_raft(&message);
             let (_, packed, size) = frames.entry((node, lane.queue_index())).or_insert((lane, Vec::new(), 0));
             let mut bytes = BytesMut::new();
             message.encode(&mut bytes);
@@ -428,17 +436,14 @@ impl Peers {
         }
     }
 
+    /// The nodes whose answers on the bulk lane are arriving just now.
+    pub(crate) fn bulk_senders(&self) -> Vec<NodeId> {
+        self.net.bulk_senders()
+    }
+
     /// Figures of the connections.
     pub(crate) fn figures(&self) -> Vec<PeerFigures> {
         self.net.figures()
-    }
-}
-
-fn lane_of(message: &Message) -> Lane {
-    let group: GroupId = message.group();
-    match message.kind() {
-        "append" | "append_response" | "snapshot" => Lane::Append(group),
-        _ => Lane::Control,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Messages and queries between the hubs of two nodes.
 
 pub(crate) mod link;
+pub(crate) mod lanes;
 pub(crate) mod producer_gate;
 pub(crate) mod peer_message;
 pub(crate) mod takeover_message;

@@ -1,7 +1,7 @@
 //! Results that this node has to send to proposers without a replica.
 //!
 //! Invariant: a result names only entries that this node has applied, so they are committed. Results are cumulative: a
-//! later one replaces a lost one, and a repeated proposal is answered again.
+//! later one replaces a lost one, and a repeated proposal or a probe is answered again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +57,12 @@ impl ResultQueue {
         if admitted == Err(Refusal::Repeat { committed: true }) {
             self.applied(group, by);
         }
+    }
+
+    /// Notes that a proposer may have missed its results. `applied` is its last applied proposal.
+    pub(crate) fn request_again(&mut self, group: GroupId, applied: Proposer) {
+        self.requested.insert((group, applied.node));
+        self.applied(group, applied);
     }
 
     /// Notes that an entry is applied.

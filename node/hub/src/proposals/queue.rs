@@ -11,7 +11,7 @@ use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_channel::query::PublishedMessage;
 use holdfast_node_channel::query::publish_outcome::{PublishOutcome, PublishReply};
 use holdfast_node_channel::{Event, PublishBatch, Refused};
-use holdfast_node_state::meta::{MetaKind, MetaOp};
+use holdfast_node_state::meta::{MetaKind, MetaOp, PROBES_LEVEL};
 use holdfast_node_state::partition::{Command, CommandKind};
 use holdfast_node_state::producer::{HighestEpochs, ProducerEpoch};
 use holdfast_node_state::session::op::{Kind, Op, Ops, OutboxDone};
@@ -346,6 +346,9 @@ impl ProposalQueue {
             }
             self.times.begin(group, &self.pending, now.monotonic);
         }
+        if groups.meta().level() >= PROBES_LEVEL {
+            self.pending.use_probes();
+        }
         let stamp = Stamp::new(now.group);
         self.pending.send(stamp, now.monotonic, |proposal| peers.route(groups, gate.pass(proposal)?))?;
         Ok(new)
@@ -383,8 +386,8 @@ impl ProposalQueue {
     }
 
     /// Handles the refusal of a leader on another node. Returns whether this boot is closed.
-    pub(crate) fn refused(&mut self, group: GroupId, refusal: Refusal, now: Now) -> bool {
-        self.pending.refused(group, refusal, now.monotonic)
+    pub(crate) fn refused(&mut self, group: GroupId, sequence: Sequence, refusal: Refusal, now: Now) -> bool {
+        self.pending.refused_at(group, sequence, refusal, now.monotonic)
     }
 
     /// Sends all pending proposals of `group` again, because its leader has changed or is connected again.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::link::{Frame, Proposed};
+use holdfast_cluster::link::{Frame, Lane, Proposed};
 use holdfast_log::{Body, BootEpoch, GroupId, NodeId, Proposal, Proposer, Sequence, Stamp};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_state::session::op::Ops;
@@ -25,8 +25,8 @@ pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Propos
     let boot = BootEpoch::new(producer_of(&proposal).boot);
     if let Err(refusal) = hub.peers.admit(&mut hub.groups, proposal, wants_result) {
         let answer = Frame::Proposed(Proposed { group, node, boot, seq, result: Err(refusal) });
-        // If the answer is lost, the proposer sends its proposal again.
-        let _ = hub.peers.send_frame(from, &answer);
+        // If the answer is lost, the proposer asks again.
+        let _ = hub.peers.send_frame(from, Lane::Rpc, &answer);
     }
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn send(groups: &Groups, peers: &mut Peers) {
         frames.entry(last.node).or_default().groups.push(result_through(groups, group, last));
     }
     for (node, results) in frames {
-        // If the frame is lost, the proposer sends its proposals again.
+        // If the frame is lost, the proposer asks again.
         let _ = peers.send(node, PeerMessageKind::ProposalResults(results));
     }
 }

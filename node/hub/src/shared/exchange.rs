@@ -80,7 +80,7 @@ impl ShareExchange {
         self.ask_workers(workers);
         self.outgoing.retain(|node, outgoing| {
             while let Some(frame) = outgoing.next_frame() {
-                match peers.send_frame(*node, &Frame::App(frame.clone())) {
+                match peers.send_frame(*node, Lane::Publish, &Frame::App(frame.clone())) {
                     Ok(()) => {}
                     Err(SendError::Full) => {
                         outgoing.unsent = Some(frame);

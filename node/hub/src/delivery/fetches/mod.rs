@@ -160,6 +160,10 @@ impl Replicas for Nodes<'_> {
         node == self.groups.node || self.peers.is_up(node)
     }
 
+    fn is_sending(&self, node: NodeId) -> bool {
+        self.peers.bulk_senders().contains(&node)
+    }
+
     fn send(&mut self, to: NodeId, number: u64, fetch: &Fetch) {
         let (kind, partition) = (fetch.kind.into(), fetch.partition.get().into());
         let question = FetchQuestion { kind, partition, below: fetch.below, content: fetch.question.clone() };

@@ -11,6 +11,8 @@ use holdfast_node_channel::{Fetch, FetchKind};
 pub(super) const IN_FLIGHT_MAX: usize = 32;
 /// Time after which a fetch is sent to the next node. A late answer still counts.
 pub(super) const ANSWER_TIME: Duration = Duration::from_millis(500);
+/// Longest further wait while answers of the node keep arriving. On a thin link a fetch waits for those before it.
+pub(super) const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Attempts that follow each other at once. After them a fetch pauses.
 const ROUND_ATTEMPTS: usize = 3;
 /// Pause between two rounds.
@@ -22,6 +24,8 @@ pub(super) trait Replicas {
     fn choose(&self, partition: Partition, attempt: usize) -> NodeId;
     /// Whether a node can be reached.
     fn is_reachable(&self, node: NodeId) -> bool;
+    /// Whether a frame of a node is arriving just now.
+    fn is_sending(&self, node: NodeId) -> bool;
     /// Sends a fetch. It may be lost.
     fn send(&mut self, to: NodeId, number: u64, fetch: &Fetch);
 }
@@ -56,6 +60,8 @@ struct NodeQueue {
     waiting: BTreeSet<u64>,
     /// Each with the time at which it is repeated.
     in_flight: BTreeMap<u64, Duration>,
+    /// The node counts as busy with earlier answers until this time.
+    sending_until: Duration,
 }
 
 impl OpenFetches {
@@ -127,9 +133,13 @@ impl OpenFetches {
     /// Takes fetches away from nodes that are silent or not connected, also those that wait for room there.
     fn retry_unanswered(&mut self, now: Duration, replicas: &impl Replicas) {
         let mut again: Vec<u64> = Vec::new();
-        for ((node, _), queue) in &self.queues {
+        for ((node, _), queue) in &mut self.queues {
+            if replicas.is_sending(*node) {
+                queue.sending_until = now + ANSWER_TIME;
+            }
+            let patience = if now < queue.sending_until { QUEUE_TIME_MAX } else { Duration::ZERO };
             let (is_gone, before) = (!replicas.is_reachable(*node), again.len());
-            let late = queue.in_flight.iter().filter(|(_, at)| is_gone || now >= **at);
+            let late = queue.in_flight.iter().filter(|(_, at)| is_gone || now >= **at + patience);
             again.extend(late.map(|(number, _)| *number));
             if is_gone || again.len() > before {
                 again.extend(&queue.waiting);

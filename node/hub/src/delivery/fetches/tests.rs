@@ -6,7 +6,7 @@ use holdfast_log::NodeId;
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::{Fetch, FetchKind};
 
-use super::open::{ANSWER_TIME, IN_FLIGHT_MAX, OpenFetches, PAUSE, Replicas};
+use super::open::{ANSWER_TIME, IN_FLIGHT_MAX, OpenFetches, PAUSE, QUEUE_TIME_MAX, Replicas};
 
 const START: Duration = Duration::ZERO;
 
@@ -14,6 +14,7 @@ const START: Duration = Duration::ZERO;
 #[derive(Default)]
 struct Nodes {
     dead: Option<u64>,
+    sending: Option<u64>,
     /// Node, number and `below` of each fetch.
     sent: Vec<(u64, u64, u64)>,
 }
@@ -25,6 +26,10 @@ impl Replicas for Nodes {
 
     fn is_reachable(&self, node: NodeId) -> bool {
         self.dead != Some(node.get())
+    }
+
+    fn is_sending(&self, node: NodeId) -> bool {
+        self.sending == Some(node.get())
     }
 
     fn send(&mut self, to: NodeId, number: u64, fetch: &Fetch) {
@@ -42,7 +47,7 @@ fn open(count: usize, timeout: Option<Duration>) -> OpenFetches {
 }
 
 fn sent(fetches: &mut OpenFetches, now: Duration, dead: Option<u64>) -> Vec<(u64, u64, u64)> {
-    let mut nodes = Nodes { dead, sent: Vec::new() };
+    let mut nodes = Nodes { dead, ..Nodes::default() };
     assert!(fetches.advance(now, &mut nodes).is_empty());
     nodes.sent
 }
@@ -57,6 +62,18 @@ fn a_lost_fetch_is_repeated_and_only_its_first_answer_counts() {
     assert_eq!(sent(&mut fetches, ANSWER_TIME, None), [], "a late refusal changes nothing");
     assert!(fetches.finish(1).is_some() && fetches.finish(1).is_none());
     assert_eq!(sent(&mut fetches, 9 * ANSWER_TIME, None), []);
+}
+
+#[test]
+fn a_fetch_is_not_repeated_while_the_answers_of_its_node_arrive() {
+    let mut nodes = Nodes { sending: Some(1), ..Nodes::default() };
+    let mut fetches = open(1, None);
+    for now in [START, ANSWER_TIME, QUEUE_TIME_MAX] {
+        fetches.advance(now, &mut nodes);
+    }
+    assert_eq!(nodes.sent, [(1, 1, 9)]);
+    assert_eq!(sent(&mut fetches, QUEUE_TIME_MAX + ANSWER_TIME / 2, None), []);
+    assert_eq!(sent(&mut fetches, QUEUE_TIME_MAX + ANSWER_TIME, None), [(2, 1, 9)]);
 }
 
 #[test]
