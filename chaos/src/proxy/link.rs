@@ -1,11 +1,10 @@
 //! Links between nodes, one per direction: their rules, and the random decision about each datagram.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use tokio::time::Instant;
-
+use super::bandwidth::{Bandwidth, DropTailQueue};
 use super::rule::{Rule, RuleId};
 use crate::seed::Seed;
 
@@ -13,14 +12,23 @@ use crate::seed::Seed;
 const REORDER_DELAY: Duration = Duration::from_millis(10);
 /// Queue of a link with a rate, as the time that it takes to send. Datagrams beyond it are dropped.
 const QUEUE_TIME_MAX: Duration = Duration::from_millis(500);
+/// Size of the headers of IPv4 and UDP.
+const HEADER_BYTES: u64 = 28;
+/// Largest IP packet of Ethernet.
+const ETHERNET_MTU_BYTES: u64 = 1500;
 
-/// One direction between two nodes.
-struct Link {
-    state: Mutex<State>,
-    passed: AtomicU64,
-    lost: AtomicU64,
+/// What one node has sent to another. Bytes include the headers of IP and UDP.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Bytes of all datagrams, also of those that were dropped.
+    pub sent_bytes: u64,
+    /// Bytes that the receiver's downlink has taken.
+    pub delivered_bytes: u64,
+    /// Bytes that were dropped because the sender's uplink or the receiver's downlink was full.
+    pub overflow_bytes: u64,
 }
 
+/// One direction between two nodes.
 struct State {
     rules: Vec<(u64, Rule)>,
     /// Sum of all rules.
@@ -28,34 +36,50 @@ struct State {
     seed: Seed,
     /// Time at which a link with a rate has sent its queue.
     free_at: Option<Instant>,
+    /// Datagrams that were forwarded, or are on their way.
+    passed: u64,
+    lost: u64,
+    traffic: Traffic,
 }
 
 /// All links of a cluster.
 pub(super) struct Links {
     nodes: usize,
-    links: Vec<Link>,
+    links: Vec<Mutex<State>>,
+    uplinks: Vec<Mutex<DropTailQueue>>,
+    downlinks: Vec<Mutex<DropTailQueue>>,
+    has_ethernet_mtu: AtomicBool,
     numbers: AtomicU64,
 }
 
-/// Times at which a datagram is sent: none if it is dropped, two if it is duplicated.
+/// Times at which a datagram reaches the downlink: none if it is dropped, two if it is duplicated.
 pub(super) type SendTimes = [Option<Instant>; 2];
 
 impl Links {
     pub(super) fn new(nodes: usize, seed: &mut Seed) -> Links {
-        let link = |_| Link {
-            state: Mutex::new(State::new(Rule::default(), seed.branch())),
-            passed: AtomicU64::new(0),
-            lost: AtomicU64::new(0),
-        };
-        Links { nodes, links: (0..nodes * nodes).map(link).collect(), numbers: AtomicU64::new(0) }
+        let link = |_| Mutex::new(State::new(Rule::default(), seed.branch()));
+        let unlimited = || (0..nodes).map(|_| Mutex::default()).collect();
+        Links {
+            nodes,
+            links: (0..nodes * nodes).map(link).collect(),
+            uplinks: unlimited(),
+            downlinks: unlimited(),
+            has_ethernet_mtu: AtomicBool::new(false),
+            numbers: AtomicU64::new(0),
+        }
     }
 
-    fn link(&self, from: usize, to: usize) -> &Link {
-        &self.links[from * self.nodes + to]
+    fn state(&self, from: usize, to: usize) -> MutexGuard<'_, State> {
+        lock(&self.links[from * self.nodes + to])
     }
 
-    fn state(&self, from: usize, to: usize) -> std::sync::MutexGuard<'_, State> {
-        self.link(from, to).state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    pub(super) fn set_bandwidth(&self, node: usize, bandwidth: Option<Bandwidth>) {
+        *lock(&self.uplinks[node]) = DropTailQueue::new(bandwidth);
+        *lock(&self.downlinks[node]) = DropTailQueue::new(bandwidth);
+    }
+
+    pub(super) fn set_ethernet_mtu(&self) {
+        self.has_ethernet_mtu.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn add_rule(&self, from: usize, to: usize, rule: Rule) -> RuleId {
@@ -73,8 +97,12 @@ impl Links {
     }
 
     pub(super) fn counts(&self, from: usize, to: usize) -> (u64, u64) {
-        let link = self.link(from, to);
-        (link.passed.load(Ordering::Relaxed), link.lost.load(Ordering::Relaxed))
+        let state = self.state(from, to);
+        (state.passed, state.lost)
+    }
+
+    pub(super) fn traffic(&self, from: usize, to: usize) -> Traffic {
+        self.state(from, to).traffic
     }
 
     /// Whether the link is not cut.
@@ -82,19 +110,68 @@ impl Links {
         !self.state(from, to).rule.cut
     }
 
-    /// Decides when to send a datagram that has just arrived, and counts it.
-    pub(super) fn schedule(&self, from: usize, to: usize, bytes: usize) -> SendTimes {
-        let times = self.state(from, to).schedule(Instant::now(), bytes);
-        let link = self.link(from, to);
-        let counter = if times[0].is_some() { &link.passed } else { &link.lost };
-        counter.fetch_add(1, Ordering::Relaxed);
+    /// Takes a datagram through the uplink of its sender and the rules of its link, and counts it.
+    pub(super) fn schedule(&self, from: usize, to: usize, bytes: usize, now: Instant) -> SendTimes {
+        let packet_bytes = bytes as u64 + HEADER_BYTES;
+        let mut state = self.state(from, to);
+        state.traffic.sent_bytes += packet_bytes;
+        let is_too_large = packet_bytes > ETHERNET_MTU_BYTES && self.has_ethernet_mtu.load(Ordering::Relaxed);
+        let times = if is_too_large {
+            [None, None]
+        } else if let Some(departure) = lock(&self.uplinks[from]).admit(now, packet_bytes) {
+            state.schedule(departure, bytes)
+        } else {
+            state.traffic.overflow_bytes += packet_bytes;
+            [None, None]
+        };
+        if times[0].is_some() {
+            state.passed += 1;
+        } else {
+            state.lost += 1;
+        }
         times
     }
+
+    /// Takes a datagram through the downlink of its receiver. Returns when it arrives, or `None` if it is dropped.
+    ///
+    /// This is a step of its own, because a datagram that still waits in an uplink must not hold a place in the downlink.
+    pub(super) fn admit_to_downlink(
+        &self,
+        from: usize,
+        to: usize,
+        bytes: usize,
+        at: Instant,
+    ) -> Option<Instant> {
+        let packet_bytes = bytes as u64 + HEADER_BYTES;
+        let departure = lock(&self.downlinks[to]).admit(at, packet_bytes);
+        let mut state = self.state(from, to);
+        if departure.is_some() {
+            state.traffic.delivered_bytes += packet_bytes;
+        } else {
+            state.traffic.overflow_bytes += packet_bytes;
+            // Both copies of a duplicate may be dropped here.
+            state.passed = state.passed.saturating_sub(1);
+            state.lost += 1;
+        }
+        departure
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl State {
     fn new(rule: Rule, seed: Seed) -> State {
-        State { rules: Vec::new(), rule, seed, free_at: None }
+        State {
+            rules: Vec::new(),
+            rule,
+            seed,
+            free_at: None,
+            passed: 0,
+            lost: 0,
+            traffic: Traffic::default(),
+        }
     }
 
     fn update_total(&mut self) {
@@ -167,11 +244,54 @@ mod tests {
         let links = Links::new(2, &mut Seed::new(1));
         let cut = links.add_rule(0, 1, Rule::CUT);
         let slow = links.add_rule(0, 1, Rule { delay: Duration::from_millis(5), ..Rule::default() });
-        assert_eq!(links.schedule(0, 1, 1), [None, None]);
+        assert_eq!(links.schedule(0, 1, 1, Instant::now()), [None, None]);
         links.remove_rule(cut);
-        assert!(links.is_open(0, 1) && links.schedule(0, 1, 1)[0].is_some_and(|at| at > Instant::now()));
+        let now = Instant::now();
+        assert!(links.is_open(0, 1) && links.schedule(0, 1, 1, now)[0].is_some_and(|at| at > now));
         links.remove_rule(slow);
         assert_eq!(links.state(0, 1).rule, Rule::default());
         assert!(links.is_open(1, 0));
+    }
+
+    /// Three nodes, of which the first sends and receives a full packet in a millisecond.
+    fn thin_first_node() -> Links {
+        let links = Links::new(3, &mut Seed::new(1));
+        links.set_bandwidth(0, Bandwidth::from_mbit(12));
+        links
+    }
+
+    #[test]
+    fn all_peers_share_the_uplink_of_a_node_and_all_share_its_downlink() {
+        let links = thin_first_node();
+        let now = Instant::now();
+        let after = |millis| Some(now + Duration::from_millis(millis));
+        assert_eq!(links.schedule(0, 1, 1472, now)[0], after(1));
+        assert_eq!(links.schedule(0, 2, 1472, now)[0], after(2));
+        assert_eq!(links.admit_to_downlink(1, 0, 1472, now), after(1));
+        assert_eq!(links.admit_to_downlink(2, 0, 1472, now), after(2));
+        assert_eq!(links.schedule(1, 2, 1472, now)[0], after(0));
+    }
+
+    #[test]
+    fn bytes_are_counted_as_delivered_or_as_overflow() {
+        let links = thin_first_node();
+        let now = Instant::now();
+        for (from, to) in [(0, 1), (1, 0)] {
+            for at in (0..200).filter_map(|_| links.schedule(from, to, 1472, now)[0]) {
+                links.admit_to_downlink(from, to, 1472, at);
+            }
+            let expected = Traffic { sent_bytes: 300_000, delivered_bytes: 151_500, overflow_bytes: 148_500 };
+            assert_eq!(links.traffic(from, to), expected);
+            assert_eq!(links.counts(from, to), (101, 99));
+        }
+    }
+
+    #[test]
+    fn with_the_mtu_of_ethernet_larger_datagrams_are_dropped() {
+        let links = Links::new(2, &mut Seed::new(1));
+        let passes = |bytes| links.schedule(0, 1, bytes, Instant::now())[0].is_some();
+        assert!(passes(6400));
+        links.set_ethernet_mtu();
+        assert!(passes(1472) && !passes(1473));
     }
 }

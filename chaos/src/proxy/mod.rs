@@ -1,5 +1,5 @@
-//! A UDP proxy between the nodes of a cluster, in user space. It delays, drops, duplicates and reorders datagrams, and
-//! cuts links.
+//! A UDP proxy between the nodes of a cluster, in user space. It delays, drops, duplicates and reorders datagrams, cuts
+//! links, and limits the bandwidth of nodes.
 //!
 //! ```text
 //!   node j  --->  front of i   [link j to i]  --->  back of (j, i)  --->  node i
@@ -8,9 +8,12 @@
 //! The other nodes know a node only by the address of its front. A datagram is assigned to a link by the address of its
 //! sender, and forwarded from a socket that belongs to the pair, so that answers come back through the proxy. The proxy
 //! needs no root rights, and nodes do not notice it.
+//!
+//! A datagram passes the uplink of its sender, the rules of its link, and the downlink of its receiver.
 
-mod link;
 mod relay;
+mod link;
+mod bandwidth;
 mod rule;
 
 use std::io;
@@ -19,13 +22,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
-use tokio::runtime;
-use tokio::sync::Notify;
+use mio::Waker;
 
+pub use bandwidth::Bandwidth;
+pub use link::Traffic;
 pub use rule::{Rule, RuleId};
 
 use self::link::Links;
-use self::relay::Front;
+use self::relay::{Front, Relay};
 use crate::seed::Seed;
 
 /// Requested size of the socket buffers, which hold datagrams while the proxy thread waits for the CPU.
@@ -37,7 +41,7 @@ pub struct Proxy {
     /// The two fronts of each node, of which one is open.
     alternatives: Vec<[Front; 2]>,
     links: Arc<Links>,
-    stop: Arc<Notify>,
+    stop: Waker,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -48,24 +52,12 @@ impl Proxy {
     /// [`io::Error`] if sockets or the thread cannot be created. The caller reports it.
     pub fn start(nodes: &[SocketAddr], seed: &mut Seed) -> io::Result<Proxy> {
         let links = Arc::new(Links::new(nodes.len(), seed));
-        let stop = Arc::new(Notify::new());
-        let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut relays = Vec::new();
-        let alternatives: Vec<[Front; 2]> = {
-            let _in = runtime.enter();
-            let open = relay::add_fronts(nodes, &links, true, &mut relays)?;
-            let closed = relay::add_fronts(nodes, &links, false, &mut relays)?;
-            open.into_iter().zip(closed).map(Into::into).collect()
-        };
+        let (mut relay, stop) = Relay::new(Arc::clone(&links))?;
+        let open = relay.add_fronts(nodes, true)?;
+        let closed = relay.add_fronts(nodes, false)?;
+        let alternatives: Vec<[Front; 2]> = open.into_iter().zip(closed).map(Into::into).collect();
         let fronts = alternatives.iter().map(|[open, _]| open.address).collect();
-        let stopped = Arc::clone(&stop);
-        let thread = thread::Builder::new().name("proxy".to_owned()).spawn(move || {
-            runtime.block_on(async {
-                relays.into_iter().for_each(|relay| drop(tokio::spawn(relay)));
-                stopped.notified().await;
-            });
-            runtime.shutdown_background();
-        })?;
+        let thread = thread::Builder::new().name("proxy".to_owned()).spawn(move || relay.run())?;
         Ok(Proxy { fronts, alternatives, links, stop, thread: Some(thread) })
     }
 
@@ -93,6 +85,22 @@ impl Proxy {
         self.links.remove_rule(id);
     }
 
+    /// Limits what a node sends to all its peers together, and what it receives from them. `None` ends the limit.
+    pub fn set_bandwidth(&self, node: usize, bandwidth: Option<Bandwidth>) {
+        self.links.set_bandwidth(node, bandwidth);
+    }
+
+    /// Drops packets above 1,500 bytes from now on. Call it before the nodes start, so that they discover this MTU and
+    /// not that of loopback.
+    pub fn set_ethernet_mtu(&self) {
+        self.links.set_ethernet_mtu();
+    }
+
+    /// Bytes from one node to another, since the start.
+    pub fn traffic(&self, from: usize, to: usize) -> Traffic {
+        self.links.traffic(from, to)
+    }
+
     /// Numbers of datagrams that were forwarded and dropped, from one node to another.
     pub fn counts(&self, from: usize, to: usize) -> (u64, u64) {
         self.links.counts(from, to)
@@ -101,8 +109,9 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.stop.notify_one();
-        if let Some(thread) = self.thread.take() {
+        if self.stop.wake().is_ok()
+            && let Some(thread) = self.thread.take()
+        {
             // A panic of the proxy thread shows in the links between the nodes.
             thread.join().ok();
         }

@@ -70,3 +70,20 @@ fn a_delayed_datagram_is_lost_when_its_link_is_cut() {
     pair.proxy.add_rule(0, 1, Rule::CUT);
     assert_eq!(pair.gets(1, Duration::from_millis(500)), None);
 }
+
+#[test]
+fn a_thin_link_keeps_the_order_of_datagrams_and_is_no_faster_than_its_rate() {
+    let pair = Pair::new();
+    let bandwidth = Bandwidth::from_mbit(2).map(|bandwidth| Bandwidth { queue: SOON, ..bandwidth });
+    pair.proxy.set_bandwidth(0, bandwidth);
+    pair.proxy.set_bandwidth(1, bandwidth);
+    let start = std::time::Instant::now();
+    for number in 0..100 {
+        pair.sockets[0].send_to(&[number; 97], pair.proxy.fronts()[1]).unwrap();
+    }
+    for number in 0..100 {
+        assert_eq!(pair.gets(1, SOON).unwrap().0, [number; 97]);
+    }
+    assert!(start.elapsed() >= Duration::from_millis(50), "each packet has 1,000 bits");
+    assert_eq!(pair.proxy.traffic(0, 1).delivered_bytes, 12_500);
+}
