@@ -142,6 +142,10 @@ bench-fleet *args: build
 bench-moves *args: build
     {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" moves "$@"' moves {{args}}
 
+# Measure three nodes on thin and lossy links, and a node that returns (arguments: --only flood,lossy, --duration 20, --mbit 50)
+bench-links *args: build
+    {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" links "$@"' links {{args}}
+
 # A storm over real nodes and every promise checked; the report is storm.html: `./just chaos seed=7 --duration 10m --nodes 5`
 chaos seed=`date +%s` *args="--duration 2m": build
     {{env}} sh -c '"$CARGO_TARGET_DIR/release/holdfast-chaos" storm --seed "$@"' chaos {{trim_start_match(seed, "seed=")}} {{args}}

@@ -1,8 +1,12 @@
 //! A blocking client for work that is not measured: probes, reading retained messages, removing sessions.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
+
+use nix::libc::{MSG_DONTWAIT, MSG_NOSIGNAL};
+use socket2::SockRef;
 
 use crate::endpoint::Endpoint;
 use crate::transport::Layer;
@@ -18,6 +22,10 @@ pub struct Client {
     layer: Option<Layer>,
     /// Packets that the layer cannot send before it is open.
     unsent: Vec<u8>,
+    /// Bytes that the socket has not taken. `None`: sending waits for the socket.
+    unwritten: Option<VecDeque<u8>>,
+    /// The broker's Receive Maximum.
+    receive_maximum: u16,
     level: Level,
     buffer: Vec<u8>,
     last_read_at: Instant,
@@ -60,6 +68,8 @@ impl Client {
             stream,
             layer: endpoint.layer()?,
             unsent: Vec::new(),
+            unwritten: None,
+            receive_maximum: u16::MAX,
             level: connect.level,
             buffer: Vec::new(),
             last_read_at: Instant::now(),
@@ -69,9 +79,11 @@ impl Client {
         client.send(&out)?;
         let deadline = Instant::now() + timeout;
         let mut connack = None;
+        let mut announced_maximum = u16::MAX;
         while connack.is_none() {
             client.read(|packet| {
-                if let Packet::Connack { session_present, code, .. } = packet {
+                if let Packet::Connack { session_present, code, receive_maximum } = packet {
+                    announced_maximum = receive_maximum;
                     connack = Some(Connack { session_present, code });
                 }
                 // Packets after the CONNACK are for the caller.
@@ -81,6 +93,7 @@ impl Client {
                 return Err(io::ErrorKind::TimedOut.into());
             }
         }
+        client.receive_maximum = announced_maximum;
         Ok((client, connack.expect("the loop ends only with a CONNACK")))
     }
 
@@ -89,13 +102,43 @@ impl Client {
         self.last_read_at.elapsed()
     }
 
+    /// The broker's Receive Maximum.
+    pub(crate) fn receive_maximum(&self) -> u16 {
+        self.receive_maximum
+    }
+
+    /// From now on [`Client::send`] does not wait: it keeps what the socket does not take, for its next call. So the client
+    /// can read while the broker does not.
+    pub(crate) fn buffer_output(&mut self) {
+        self.unwritten.get_or_insert_default();
+    }
+
+    /// Size of the buffer of [`Client::buffer_output`].
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        self.unwritten.as_ref().map_or(0, VecDeque::len)
+    }
+
     /// Sends all of `bytes`.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let Some(layer) = &mut self.layer else { return self.stream.write_all(bytes) };
+        let Some(layer) = &mut self.layer else { return self.write(bytes) };
         self.unsent.extend_from_slice(bytes);
         let mut encoded = Vec::new();
         layer.encode(&mut self.unsent, &mut encoded)?;
-        self.stream.write_all(&encoded)
+        self.write(&encoded)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let Some(unwritten) = &mut self.unwritten else { return self.stream.write_all(bytes) };
+        unwritten.extend(bytes);
+        while !unwritten.is_empty() {
+            let (first, _) = unwritten.as_slices();
+            match SockRef::from(&self.stream).send_with_flags(first, MSG_DONTWAIT | MSG_NOSIGNAL) {
+                Ok(written) => drop(unwritten.drain(..written)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Calls `each` for the packets that are here or arrive within a few milliseconds, until it returns false.

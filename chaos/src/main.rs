@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use holdfast_chaos::fleet::{self, FleetArgs};
 use holdfast_chaos::sim::CostsArgs;
 
-use holdfast_chaos::bench::{BenchArgs, MovesArgs, ScaleArgs};
+use holdfast_chaos::bench::{BenchArgs, LinksArgs, MovesArgs, ScaleArgs};
 use holdfast_chaos::broker::{Launcher, find_holdfast};
 use holdfast_chaos::failover::FailoverArgs;
 use holdfast_chaos::kill::KillTest;
@@ -40,6 +40,8 @@ enum Command {
     Scale(ScaleArgs),
     /// Measure acknowledgements while a node joins, is drained or dies; prints a Markdown table
     Moves(MovesArgs),
+    /// Measure three nodes on thin and lossy links, and a node that returns; prints a Markdown table
+    Links(LinksArgs),
     /// Inject faults into a cluster under load, and check its promises; exit code 1 if one was broken
     Storm(StormArgs),
     /// Kill the leader of a partition again and again, and measure the interruption; prints a Markdown table
@@ -98,6 +100,7 @@ fn main() -> ExitCode {
         Command::Storm(args) => args.run(&mut io::stderr(), &mut io::stdout()),
         Command::Failover(args) => failover(&args).map(|()| true),
         Command::Sim(args) => args.run(&mut io::stdout().lock()),
+        Command::Links(args) => args.run(&mut io::stdout()).map(|()| true),
         Command::Moves(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Scale(args) => args.run().and_then(|table| print(&table)).map(|()| true),
         Command::Bench(args) => args.run().and_then(|table| print(&table)).map(|()| true),

@@ -16,10 +16,12 @@ use crate::broker::{self, Instance, find_holdfast};
 use crate::endpoint::ClientArgs;
 use crate::load::{Figures, LoadArgs};
 pub use access::memory;
+pub use links::LinksArgs;
 pub use moves::MovesArgs;
 pub use scale::ScaleArgs;
 use table::{Better, Setup, TABLE, Workload};
 
+mod links;
 mod moves;
 mod scale;
 mod message_costs;

@@ -2,6 +2,7 @@
 //!
 //! Nodes are counted from 0 in code, and from 1 in all messages.
 
+mod leaders;
 mod node;
 mod process;
 mod security;
@@ -18,6 +19,7 @@ use holdfast_node::admin::ApiArgs;
 use tempfile::TempDir;
 
 pub use hook::Hooks;
+pub(crate) use leaders::{Terms, wait_for_preferred_leaders};
 pub use node::Node;
 pub use shim::NodeFaults;
 pub use view::{Member, Moves, Partition, Replica, View};

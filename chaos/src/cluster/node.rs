@@ -304,6 +304,11 @@ impl Node {
         }
     }
 
+    /// Number of times that a local process has stopped serving, by its log. No metric counts them.
+    pub(crate) fn lease_ends(&self) -> usize {
+        self.process().map_or(0, Process::lease_ends)
+    }
+
     /// State of the cluster as this node reports it.
     pub fn view(&self) -> io::Result<View> {
         let view = View::fetch(self.api().ok_or(io::ErrorKind::Unsupported)?, REQUEST_TIMEOUT)?;

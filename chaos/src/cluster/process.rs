@@ -21,6 +21,9 @@ const LOG_TAIL_LINES: usize = 20;
 /// End of the log of a node whose port another process had taken.
 const PORT_IN_USE: &str = "Address already in use (os error 98)";
 
+/// Words of the line that a node logs when its lease ends, or when it is fenced.
+const STOPS_SERVING: &str = "this node stops serving";
+
 /// Name of the copy of a data directory, beside it.
 const COPY: &str = "copy";
 
@@ -298,6 +301,10 @@ impl Process {
 
     fn log_path(&self) -> PathBuf {
         self.home.join("node.log")
+    }
+
+    pub(super) fn lease_ends(&self) -> usize {
+        String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).matches(STOPS_SERVING).count()
     }
 
     pub(super) fn log_tail(&self) -> String {

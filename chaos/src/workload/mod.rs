@@ -10,6 +10,7 @@ mod reader;
 mod will_message;
 pub(crate) mod clients;
 pub(crate) mod drain;
+pub(crate) mod link_load;
 mod node_addresses;
 pub(crate) mod receiver;
 pub(crate) mod recorder;
