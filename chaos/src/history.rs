@@ -223,6 +223,24 @@ pub enum EventKind {
     },
     /// An event that only simulations record.
     Order(OrderEvent),
+    /// An event of a time in which links are only thin or lossy.
+    Progress(ProgressEvent),
+}
+
+/// An event for the checker of progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the comment of each variant names its fields")]
+pub enum ProgressEvent {
+    /// Whether the following events are of a time in which links are only thin or lossy.
+    Judged(bool),
+    /// The group with this name has a new term.
+    Elected { group: String },
+    /// The node with this index stopped serving.
+    LeaseEnded { node: u16 },
+    /// The connection of a client that never leaves has ended, and why.
+    Disconnected { client: String, why: String },
+    /// Payload of a publisher that was acknowledged in this time, and the least that counts as progress.
+    Acknowledged { client: String, bytes: u64, bytes_min: u64 },
 }
 
 /// An event for the checkers of order across topics.

@@ -109,6 +109,7 @@ fn is_about(history: &History, witness: &str, kind: &EventKind) -> bool {
             named(message)
         }
         EventKind::Order(_)
+        | EventKind::Progress(_)
         | EventKind::Subscribed { .. }
         | EventKind::Entry { .. }
         | EventKind::Logged { .. } => false,

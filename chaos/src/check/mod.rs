@@ -16,6 +16,7 @@ mod one_owner;
 mod order_facts;
 mod order_per_connection;
 mod order_per_publisher;
+mod progress;
 mod qos0_once;
 mod qos2_once;
 mod retained_before_live;
@@ -29,6 +30,7 @@ mod state_machine_safety;
 mod will_once;
 
 pub use excerpt::{excerpt, lines};
+pub(crate) use progress::progress;
 
 /// A violation of a promise.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -24,6 +24,7 @@ topic readwrite plain/#
 topic readwrite kept/#
 topic readwrite twin/#
 topic readwrite will/#
+topic write $link/#
 ";
 
 /// Files of the cluster, and the access of clients.

@@ -7,9 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::context::{FaultLog, StormContext};
+use super::nemesis::NEED_ETHERNET_MTU;
 use super::schedule::{Round, Schedule};
 use super::watch::{self, NodeObservation};
 use super::{Storm, disk_logs};
+use crate::check;
 use crate::cluster::Cluster;
 use crate::history::{Event, History};
 use crate::report::{Report, RoundResult, StormRecord};
@@ -51,7 +53,7 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
     let (mut history, clients) = clients::for_storm(storm.seed, storm.rate, &mut seed);
     history.nodes = storm.cluster.founders() as u16;
     print(progress, &format!("{} nodes, seed {}: waiting until all serve", history.nodes, storm.seed))?;
-    storm.cluster.start_all(storm.recovery_timeout)?;
+    start_nodes(storm)?;
     let signals = Signals::new();
     let context = StormContext::new(&storm.cluster, &signals, storm.recovery_timeout);
     let awaited = clients.iter().filter(|client| client.is_awaited()).count() as u64;
@@ -91,11 +93,7 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
     history.incomplete = context.is_aborted();
     history.events = events;
     history.events.extend(recorder.events);
-    for (node, why) in
-        (1..).zip(&observed).filter_map(|(node, observed)| Some((node, observed.view_error.as_ref()?)))
-    {
-        failures.push(format!("node {node} never returned a valid state of the cluster: {why}"));
-    }
+    failures.extend(view_failures(&observed));
     let rss_bytes_max = observed.iter().map(|observed| observed.rss_bytes_max).collect();
     history.events.extend(observed.into_iter().flat_map(|observed| observed.events));
     if storm.cluster.directory().is_some() {
@@ -106,6 +104,7 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
     history.events.extend(events);
     history.events.sort_by_key(|event| event.at);
     print(progress, &format!("checking {} events", history.events.len()))?;
+    failures.extend(check::progress(&history).iter().map(ToString::to_string));
     let record = StormRecord {
         command: storm.command.clone(),
         seed: storm.seed,
@@ -117,6 +116,15 @@ pub(super) fn run(storm: &Storm, progress: &mut dyn Write) -> io::Result<(Report
         rss_bytes_max,
     };
     Ok((Report::new(record, &history), history))
+}
+
+/// Starts the nodes, and waits until all serve.
+fn start_nodes(storm: &Storm) -> io::Result<()> {
+    let needs_mtu = storm.nemeses.iter().any(|nemesis| NEED_ETHERNET_MTU.contains(&nemesis.name));
+    if let Some(proxy) = storm.cluster.proxy().filter(|_| needs_mtu) {
+        proxy.set_ethernet_mtu();
+    }
+    storm.cluster.start_all(storm.recovery_timeout)
 }
 
 /// Starts the threads of all clients.
@@ -282,6 +290,14 @@ impl StormRun<'_> {
             names.join(", ")
         ))
     }
+}
+
+/// A failure for each node that never returned a valid view.
+fn view_failures(observed: &[NodeObservation]) -> impl Iterator<Item = String> {
+    (1..).zip(observed).filter_map(|(node, observed)| {
+        let why = observed.view_error.as_ref()?;
+        Some(format!("node {node} never returned a valid state of the cluster: {why}"))
+    })
 }
 
 /// Stops the nodes and reads their logs from disk.

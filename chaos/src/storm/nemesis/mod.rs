@@ -7,7 +7,9 @@ mod disk_stall;
 mod join_leave;
 mod kill;
 mod leader_hunt;
+mod loaded_links;
 mod loss;
+mod lossy_link;
 mod new_address;
 mod old_copy;
 mod one_way;
@@ -17,6 +19,7 @@ mod pause_all;
 mod rolling_restart;
 mod slow_link;
 mod stampede;
+mod thin_link;
 mod two_down;
 
 use std::io;
@@ -42,7 +45,7 @@ pub(super) struct Nemesis {
 }
 
 /// All kinds of faults.
-pub(super) const ALL: [Nemesis; 18] = [
+pub(super) const ALL: [Nemesis; 20] = [
     Nemesis {
         name: "kill",
         description: "a node is killed with SIGKILL and restarted",
@@ -151,7 +154,22 @@ pub(super) const ALL: [Nemesis; 18] = [
         unavailable: needs_links,
         inject: new_address::inject,
     },
+    Nemesis {
+        name: "thin-link",
+        description: "nodes have little bandwidth, and a client publishes more",
+        unavailable: needs_links,
+        inject: thin_link::inject,
+    },
+    Nemesis {
+        name: "lossy-link",
+        description: "links have a long round trip and lose up to 5 %",
+        unavailable: needs_links,
+        inject: lossy_link::inject,
+    },
 ];
+
+/// Faults that need packets of a real size. A storm with one of them has the MTU of Ethernet from its start.
+pub(super) const NEED_ETHERNET_MTU: [&str; 2] = ["thin-link", "lossy-link"];
 
 /// Faults that are never paired. Another fault could start their nodes halfway, or hide a node's later state from all others.
 pub(super) const UNPAIRED: [&str; 2] = ["old-copy", "new-address"];
