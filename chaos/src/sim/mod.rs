@@ -18,6 +18,7 @@ use crate::history::{EventKind, History};
 
 mod costs;
 mod kafka;
+mod thin_link;
 mod healthy_nodes;
 mod one_node;
 mod several_nodes;
@@ -161,6 +162,7 @@ impl Sim {
         match (self.scenario, self.nodes) {
             (Scenario::OrderCalm | Scenario::OrderReconnects, _) => healthy_nodes::run(&mut world, self),
             (Scenario::Kafka, _) => kafka::run(&mut world, self),
+            (Scenario::ThinLink, _) => thin_link::run(&mut world, self),
             (_, 1) => one_node::run_storm(&mut world, self),
             _ => several_nodes::run_storm(&mut world, self),
         }
@@ -215,8 +217,8 @@ impl Sim {
                 || incomplete && LIVENESS.contains(&promise)
         };
         let mut violations = world.failures;
-        let found: Vec<_> =
-            check::all(&history).into_iter().filter(|found| !excused(found.promise)).collect();
+        let found = check::all(&history).into_iter().chain(check::progress(&history));
+        let found: Vec<_> = found.filter(|found| !excused(found.promise)).collect();
         let broken = found.iter().map(|found| found.promise).collect();
         violations.extend(found.iter().take(WITNESSES_MAX).map(|violation| {
             let excerpt = check::excerpt(&history, &violation.witness, EXCERPT_MAX);

@@ -45,6 +45,8 @@ pub(super) struct NodeConfig {
     pub(super) has_kafka: bool,
     /// Whether the few publishers stand for many that seldom send: none is urgent, and all nodes have the same commit interval.
     pub(super) is_fleet: bool,
+    /// Whether the nodes compare their data directories before they use a connection.
+    pub(super) checks_lineage: bool,
 }
 
 fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
@@ -136,6 +138,7 @@ impl NodeConfig {
             joins: false,
             has_kafka: false,
             is_fleet: false,
+            checks_lineage: false,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],
             placement: PlacementSettings {
                 zone: None,
@@ -143,6 +146,13 @@ impl NodeConfig {
                 bytes_per_second: 80 << 20,
             },
         }
+    }
+
+    /// Gives a publisher as much room as a real node does, so that it can fill the queues of a link.
+    pub(super) fn allow_flood(&mut self) {
+        let settings = Arc::get_mut(&mut self.settings).expect("no node has the settings yet");
+        settings.receive_maximum = 1_000;
+        settings.outstanding_bytes_max = 16 << 20;
     }
 
     /// Settings of each node of a cluster. With more nodes than replicas, up to two of them join later.

@@ -21,6 +21,10 @@ use crate::workload::payload;
 const BACKLOG: usize = 5;
 /// Messages in flight, at most.
 const IN_FLIGHT_MAX: usize = 12;
+/// The same for a flood.
+const FLOOD_IN_FLIGHT_MAX: usize = 500;
+/// Padding of each payload of a flood, in bytes.
+pub(super) const FLOOD_PADDING_BYTES: usize = 20_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
@@ -52,6 +56,8 @@ enum Source {
 pub(super) struct Publisher {
     source: Source,
     impatient: bool,
+    /// Whether it has many large messages in flight.
+    floods: bool,
     level: Level,
     topics: Vec<(u16, String)>,
     sent: u64,
@@ -73,9 +79,14 @@ impl Publisher {
         Self::of_source(Source::Bursts(bursts), level, topics)
     }
 
+    /// A publisher of many large messages with QoS 1.
+    pub(super) fn of_flood(index: u16, level: Level, topics: Vec<(u16, String)>) -> Self {
+        Self { floods: true, ..Self::new(index, (1, false), level, topics) }
+    }
+
     fn of_source(source: Source, level: Level, topics: Vec<(u16, String)>) -> Self {
         let (impatient, flights) = (false, VecDeque::new());
-        Publisher { source, impatient, level, topics, sent: 0, next_packet_id: 1, flights }
+        Publisher { source, impatient, floods: false, level, topics, sent: 0, next_packet_id: 1, flights }
     }
 
     /// Makes the publisher impatient.
@@ -151,7 +162,7 @@ impl Publisher {
 
     /// Publishes one message or one burst, unless too many are in flight.
     pub(super) fn publish(&mut self, out: &mut Vec<u8>, recorder: &mut Recorder) {
-        let room = IN_FLIGHT_MAX - self.flights.len();
+        let room = self.in_flight_max() - self.flights.len();
         let publications = match self.source {
             _ if room == 0 => return,
             Source::Bursts(ref mut bursts) => bursts.draw(room),
@@ -174,11 +185,15 @@ impl Publisher {
         }
     }
 
+    fn in_flight_max(&self) -> usize {
+        if self.floods { FLOOD_IN_FLIGHT_MAX } else { IN_FLIGHT_MAX }
+    }
+
     fn free_packet_id(&mut self) -> u16 {
         loop {
             let id = self.next_packet_id;
             // A small range, so that identifiers are reused.
-            self.next_packet_id = id % (2 * IN_FLIGHT_MAX as u16) + 1;
+            self.next_packet_id = id % (2 * self.in_flight_max() as u16) + 1;
             if self.flights.iter().all(|flight| flight.packet_id != id) {
                 return id;
             }
@@ -189,7 +204,8 @@ impl Publisher {
         recorder.published(flight.message);
         let own = self.topics.iter().find(|(topic, _)| *topic == flight.message.topic);
         let (_, name) = own.expect("a message in flight has one of the publisher's topics");
-        let payload = payload::encode(flight.message, name);
+        let extra_bytes = if self.floods { FLOOD_PADDING_BYTES } else { 0 };
+        let payload = payload::encode_padded(flight.message, name, extra_bytes);
         let Flight { qos, retain, packet_id, .. } = *flight;
         let publish = Publish { topic: name, payload: &payload, qos, dup, retain, packet_id };
         wire::publish(out, self.level, &publish);

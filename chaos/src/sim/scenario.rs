@@ -22,6 +22,8 @@ pub enum Scenario {
     OrderFaults,
     /// The standard clients, and Kafka consumers in groups.
     Kafka,
+    /// The standard clients, and one that publishes more than the links carry. Nothing fails, and progress is judged
+    ThinLink,
 }
 
 /// Publishers that are made impatient in some simulations. Each scenario has one of them.

@@ -56,7 +56,7 @@ pub(super) struct Conditions {
 impl Conditions {
     /// Whether the publishers are devices with bursts.
     pub(super) fn has_devices(&self) -> bool {
-        !matches!(self.scenario, Scenario::Standard | Scenario::Kafka)
+        !matches!(self.scenario, Scenario::Standard | Scenario::Kafka | Scenario::ThinLink)
     }
 }
 
@@ -86,21 +86,27 @@ impl World {
         let mut config = NodeConfig::draw(&mut seed, sim.fault, sim.ignore_local_replicas);
         config.has_kafka = sim.scenario == Scenario::Kafka;
         config.is_fleet = nodes > 1 && sim.seed % 5 == 4;
+        if sim.scenario == Scenario::ThinLink {
+            config.allow_flood();
+            // A planted fault that loses writes has to reach its checker, and not end in a refused node.
+            config.checks_lineage = sim.fault.is_none();
+        }
         let time = Arc::new(Time::default());
         let is_narrow = sim.ignore_local_replicas && seed.below(2) == 0;
         let may_be_full =
             seed.below(2) == 0 && matches!(sim.scenario, Scenario::Standard | Scenario::OrderFaults);
-        let (mut history, clients) = if matches!(sim.scenario, Scenario::Standard | Scenario::Kafka) {
-            let mut history = scenario::facts(nodes);
-            if is_narrow {
-                scenario::narrow_filters(&mut history);
-            }
-            let clients = scenario::clients(&history, may_be_full, &mut seed);
-            (history, clients)
-        } else {
-            devices::configure(&mut config, sim.scenario, &mut seed);
-            devices::populate(sim.scenario, may_be_full, &mut seed)
-        };
+        let (mut history, clients) =
+            if matches!(sim.scenario, Scenario::Standard | Scenario::Kafka | Scenario::ThinLink) {
+                let mut history = scenario::facts(nodes);
+                if is_narrow {
+                    scenario::narrow_filters(&mut history);
+                }
+                let clients = scenario::clients(&history, may_be_full, &mut seed);
+                (history, clients)
+            } else {
+                devices::configure(&mut config, sim.scenario, &mut seed);
+                devices::populate(sim.scenario, may_be_full, &mut seed)
+            };
         history.nodes = nodes as u16;
         history.clients = clients.iter().map(|client| client.name.clone()).collect();
         let (network, hosts) = if nodes > 1 {

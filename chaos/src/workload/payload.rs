@@ -6,6 +6,7 @@
 //! | 2 | topic |
 //! | 8 | seq |
 //! | 0 to 255 | padding; length and bytes depend on seq |
+//! | any | zeros, in a flood |
 //! | 4 | CRC-32 of topic name and all bytes before |
 
 use crate::history::Message;
@@ -13,12 +14,18 @@ use crate::history::Message;
 const HEAD: usize = 12;
 
 pub(crate) fn encode(message: Message, topic: &str) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(HEAD + 260);
+    encode_padded(message, topic, 0)
+}
+
+/// As [`encode`], and longer by `extra_bytes`.
+pub(crate) fn encode_padded(message: Message, topic: &str, extra_bytes: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(HEAD + 260 + extra_bytes);
     bytes.extend_from_slice(&message.publisher.to_be_bytes());
     bytes.extend_from_slice(&message.topic.to_be_bytes());
     bytes.extend_from_slice(&message.seq.to_be_bytes());
     let padding = (message.seq.wrapping_mul(0x9E37_79B9) >> 3) as u8;
     bytes.extend((0..padding).map(|i| i.wrapping_add(message.seq as u8)));
+    bytes.resize(bytes.len() + extra_bytes, 0);
     let sum = checksum(topic.as_bytes(), &bytes);
     bytes.extend_from_slice(&sum.to_be_bytes());
     bytes

@@ -4,5 +4,6 @@ mod faults;
 mod kafka;
 mod order;
 mod promises;
+mod thin_link;
 
 mod parts;

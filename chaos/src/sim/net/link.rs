@@ -5,12 +5,16 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use holdfast_node::cluster::link::{QUEUES, SendError};
 
+use super::frame::OutgoingFrame;
+use super::send_queues::SendQueues;
 use crate::seed::Seed;
 
 /// Longest time until a lost frame is sent again, in microseconds. Its lane waits for it.
 const RESENT_MICROS: u64 = 300_000;
 
 pub(super) struct Link {
+    /// Frames that wait for bandwidth, if that is limited.
+    pub(super) unsent: SendQueues,
     lanes: [LaneQueue; QUEUES],
     /// End of the current cut.
     pub(super) cut_until: u64,
@@ -55,13 +59,6 @@ pub(in crate::sim) struct FrameCounts {
     pub(in crate::sim) breaks: u64,
 }
 
-/// An encoded frame with its lane.
-pub(super) struct OutgoingFrame {
-    pub(super) slot: usize,
-    pub(super) bytes: Bytes,
-    pub(super) of_raft: bool,
-}
-
 #[derive(Default)]
 struct LaneQueue {
     frames: VecDeque<(u64, Bytes)>,
@@ -81,6 +78,7 @@ impl LaneQueue {
 impl Link {
     pub(super) fn new(delay: (u64, u64)) -> Link {
         Link {
+            unsent: SendQueues::default(),
             lanes: Default::default(),
             cut_until: 0,
             delay,
@@ -101,12 +99,14 @@ impl Link {
 
     /// Drops all frames on their way.
     pub(super) fn clear(&mut self) {
+        self.unsent = SendQueues::default();
         self.lanes = Default::default();
         self.close_at = None;
     }
 
     /// Drops a random part of the frames, which the sender had not handed to the network.
     pub(super) fn truncate(&mut self, seed: &mut Seed) {
+        self.unsent = SendQueues::default();
         for lane in &mut self.lanes {
             lane.frames.truncate(seed.below(lane.frames.len() as u64 + 1) as usize);
             lane.bytes = lane.frames.iter().map(|(_, bytes)| bytes.len()).sum();
@@ -115,7 +115,7 @@ impl Link {
 
     pub(super) fn send(
         &mut self,
-        OutgoingFrame { slot, bytes, of_raft }: OutgoingFrame,
+        OutgoingFrame { lane, bytes, of_raft }: OutgoingFrame,
         (now, bytes_max, lost): (u64, usize, bool),
         seed: &mut Seed,
         counts: &mut FrameCounts,
@@ -128,7 +128,7 @@ impl Link {
         let (reorder, duplicate, dropped) = degradation.map_or((false, false, false), |degradation| {
             (roll(degradation.reorder), roll(degradation.duplicate), roll(degradation.loss))
         });
-        let lane = &mut self.lanes[slot];
+        let lane = &mut self.lanes[lane.queue_index()];
         if !lane.frames.is_empty() && lane.bytes + bytes.len() > bytes_max {
             return Err(SendError::Full);
         }

@@ -9,9 +9,12 @@
 //! ```
 //! Frames of one lane arrive in order, or are lost with their connection. Lanes may overtake each other. A cut delays
 //! frames. They are lost only when an end gives up the connection, which each end does by itself. Frames are
-//! transferred as bytes.
+//! transferred as bytes. A frame leaves at once, unless [`SimNetwork::limit_bandwidth`] makes it wait for its turn.
 
+mod bandwidth;
 mod link;
+mod send_queues;
+mod frame;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,7 +27,9 @@ use super::disk::SimDisk;
 use super::durability;
 use super::raft::LeaderSightings;
 use crate::seed::Seed;
-use link::{Degradation, Link, OutgoingFrame};
+use bandwidth::{Bandwidth, Departure};
+use frame::OutgoingFrame;
+use link::{Degradation, Link};
 
 pub(super) use link::FrameCounts;
 
@@ -66,6 +71,8 @@ struct State {
     statuses: Vec<NodeStatus>,
     /// Links by direction: `from * nodes + to`.
     links: Vec<Link>,
+    /// `None`: no limit.
+    bandwidth: Option<Bandwidth>,
     /// Arrived items that a node has not taken yet, with their times.
     inboxes: Vec<Vec<(u64, Item)>>,
     /// Number of connections so far.
@@ -97,6 +104,7 @@ impl SimNetwork {
             seed,
             statuses: vec![NodeStatus::default(); nodes],
             links,
+            bandwidth: None,
             inboxes: (0..nodes).map(|_| Vec::new()).collect(),
             opened: 0,
             leaders: LeaderSightings::default(),
@@ -170,6 +178,13 @@ impl SimNetwork {
             Degradation { until, least: 1_000, more: 1_000, loss, duplicate, reorder };
     }
 
+    /// From now on each node can send this much to all its peers together, and receive as much. Lanes then have the queues and
+    /// priorities of the real link. [`SimNetwork::heal`] does not end this.
+    pub(super) fn limit_bandwidth(&self, bytes_per_second: u64, now: u64) {
+        let mut state = self.lock();
+        state.bandwidth = Some(Bandwidth::new(state.statuses.len(), bytes_per_second, now));
+    }
+
     /// Ends all faults of all links.
     pub(super) fn heal(&self) {
         self.lock()
@@ -185,9 +200,10 @@ impl SimNetwork {
         state.close(other, one, now);
     }
 
-    /// Gives up connections that were silent for too long, and connects nodes that are apart.
+    /// Sends what the bandwidth permits, gives up connections that were silent for too long, and connects nodes that are apart.
     pub(super) fn update(&self, now: u64) {
         let mut state = self.lock();
+        state.send_waiting(now);
         let nodes = state.statuses.len();
         for (from, to) in (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to))) {
             if from != to {
@@ -215,7 +231,8 @@ impl SimNetwork {
         let state = self.lock();
         let inboxes = state.inboxes.iter().filter_map(|inbox| inbox.first().map(|(at, _)| *at));
         let links = state.links.iter().filter(|link| link.connection > 0).filter_map(Link::next_arrival);
-        inboxes.chain(links).min()
+        let slot_end = state.bandwidth.as_ref().and_then(|bandwidth| bandwidth.next_slot_end(&state.links));
+        inboxes.chain(links).chain(slot_end).min()
     }
 
     /// Leaders that were seen for the first time since the last call: node, group, term.
@@ -340,17 +357,31 @@ impl State {
             other => matches!(other, Frame::Raft(_)),
         };
         let bytes = frame.encode().map_err(|_| SendError::TooLarge)?.slice(LENGTH_BYTES..);
-        let at = self.at(from, to);
-        let max = self.settings.lane_bytes_max;
-        let State { links, seed, frame_counts, .. } = self;
+        let frame = OutgoingFrame { lane, bytes, of_raft };
+        let link = self.at(from, to);
+        match self.bandwidth {
+            Some(_) => self.links[link].unsent.push(frame),
+            None => self.depart(Departure { link, at: now, frame }, self.settings.lane_bytes_max),
+        }
+    }
+
+    /// Puts the frames on their way that have left by now.
+    fn send_waiting(&mut self, now: u64) {
+        let Some(bandwidth) = &mut self.bandwidth else { return };
+        for departure in bandwidth.send_until(now, &mut self.links) {
+            self.depart(departure, usize::MAX).expect("only a full lane refuses a frame");
+        }
+    }
+
+    fn depart(
+        &mut self,
+        Departure { link, at, frame }: Departure,
+        lane_bytes_max: usize,
+    ) -> Result<(), SendError> {
+        let link = &mut self.links[link];
         // Frames to an end that has given up the connection are lost.
-        let lost = links[at].connection == 0;
-        links[at].send(
-            OutgoingFrame { slot: lane.queue_index(), bytes, of_raft },
-            (now, max, lost),
-            seed,
-            frame_counts,
-        )
+        let lost = link.connection == 0;
+        link.send(frame, (at, lane_bytes_max, lost), &mut self.seed, &mut self.frame_counts)
     }
 }
 
@@ -361,6 +392,8 @@ pub(super) struct SimNet {
     pub(super) disk: Arc<SimDisk>,
     /// Index of the node.
     pub(super) node: usize,
+    /// Whether the nodes compare their data directories before they use a connection.
+    pub(super) checks_lineage: bool,
 }
 
 /// Number of a node, from its index.
@@ -408,4 +441,14 @@ impl Net for SimNet {
     }
 
     fn set_peers(&mut self, _: Vec<Peer>) {}
+
+    fn checks_lineage(&self, _: NodeId) -> bool {
+        self.checks_lineage
+    }
+
+    fn bulk_senders(&self) -> Vec<NodeId> {
+        let state = self.network.lock();
+        let sends_bulk = |from: &usize| state.links[state.at(*from, self.node)].unsent.is_within_bulk_frame();
+        (0..state.statuses.len()).filter(sends_bulk).map(number).collect()
+    }
 }
