@@ -10,5 +10,6 @@ mod set_up;
 mod slow_disk;
 mod storm;
 mod storm_of_three;
+mod thin_and_lossy;
 
 mod binary;
