@@ -386,13 +386,12 @@ impl Node {
         if !thread.batches.is_empty() {
             return false;
         }
-        let saturated = thread.worker.must_pause_publishers();
         let Some(key) = socket.key else { return !socket.accepted };
         let Some(conn) = thread.worker.conn(key) else { return false };
         let writable = conn.blocked && (socket.room() > 0 || socket.abandoned && socket.ended);
         let waits =
             !socket.to_worker.is_empty() || socket.ended || conn.input_waits && !conn.input.is_empty();
-        writable || waits && !conn.reads_paused() && !saturated
+        writable || waits && !conn.reads_paused()
     }
 
     /// The worker reads up to `bytes` from a socket, or its end.
@@ -405,14 +404,13 @@ impl Node {
         if !thread.batches.is_empty() {
             return;
         }
-        let saturated = thread.worker.must_pause_publishers();
         let Some(conn) = thread.worker.conn(key) else { return };
         if conn.blocked && (socket.room() > 0 || socket.abandoned && socket.ended) {
             conn.blocked = false;
             thread.worker.writable(key);
             thread.turn_open = true;
         }
-        let Some(conn) = thread.worker.conn(key).filter(|conn| !conn.reads_paused() && !saturated) else {
+        let Some(conn) = thread.worker.conn(key).filter(|conn| !conn.reads_paused()) else {
             return;
         };
         let mut read = std::mem::take(&mut conn.input);

@@ -21,6 +21,7 @@ pub mod history;
 pub mod topic_rates;
 pub mod shared_state;
 pub mod byte_count;
+pub mod publish_load;
 pub mod liveness;
 pub mod memory_pressure;
 pub mod retained_usage;

@@ -20,6 +20,7 @@ use crate::client_log::ClientLog;
 use crate::demand::SharedDemand;
 use crate::liveness::Liveness;
 use crate::memory_pressure::MemoryPressure;
+use crate::publish_load::PublishLoad;
 use crate::retained_usage::RetainedUsages;
 
 /// Maximum number of bytes of QoS 0 messages that wait for the hub, or for a worker if they come from other nodes.
@@ -132,6 +133,9 @@ pub struct SharedState {
     /// Large messages that wait for room among them.
     #[doc(hidden)]
     pub large_waiting: ByteCount,
+    /// Unsettled publishes of the workers.
+    #[doc(hidden)]
+    pub publish_load: PublishLoad,
 }
 
 #[derive(Debug, Default)]
@@ -175,6 +179,7 @@ impl SharedState {
             queued_qos0: ByteCount::default(),
             large_outputs: ByteCount::default(),
             large_waiting: ByteCount::default(),
+            publish_load: PublishLoad::new(workers),
         }
     }
 

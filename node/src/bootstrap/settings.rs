@@ -9,7 +9,7 @@ use holdfast_node_worker::worker::Settings;
 const CHUNKS_PER_SECOND_MIN: u64 = 16;
 /// Bytes of a chunk. The hub installs one without a pause, and it may have 5,000 rows.
 const CHUNK_BYTES_MAX: u64 = 256 * 1024;
-/// Bytes of unsettled publishes at which a worker stops reading from its connections.
+/// Bytes of unsettled publishes at which every PUBLISH of a worker waits.
 const OUTSTANDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of unfinished messages of a shared subscription at one member.
 const SHARE_WINDOW: u32 = 64;

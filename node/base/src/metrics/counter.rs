@@ -195,10 +195,12 @@ pub enum Limited {
     Memory,
     /// The index of retained messages has no room for another topic.
     RetainedIndex,
+    /// A client publishes faster than the cluster commits.
+    BackPressure,
 }
 
 impl Limited {
-    const LABELS: [&str; 14] = [
+    const LABELS: [&str; 15] = [
         "messages_in",
         "bytes_in",
         "subscribes",
@@ -213,6 +215,7 @@ impl Limited {
         "quota",
         "memory",
         "retained_index",
+        "back_pressure",
     ];
 
     /// Name of the limit.

@@ -18,7 +18,7 @@ use super::layered::{Layered, Shared};
 use super::transport::TransportError;
 use super::{Driver, READ_BYTES, reasons};
 use crate::task::{self, Name};
-use crate::worker::{Close, List};
+use crate::worker::Close;
 
 /// Maximum number of reads from a connection before others are read.
 const READS_MAX: usize = 4;
@@ -75,7 +75,6 @@ impl ConnectionReader {
         }
         let driver = &self.driver;
         let mut worker = driver.worker.borrow_mut();
-        let saturated = worker.must_pause_publishers();
         let Some(conn) = worker.conn(self.key) else { return Poll::Ready(false) };
         if conn.waker.as_ref().is_none_or(|waker| !waker.will_wake(context.waker())) {
             conn.waker = Some(context.waker().clone());
@@ -90,12 +89,6 @@ impl ConnectionReader {
         }
         let Some(conn) = worker.conn(self.key) else { return Poll::Ready(false) };
         if conn.reads_paused() {
-            return Poll::Pending;
-        }
-        if saturated {
-            if conn.listed.enter(List::Paused) {
-                driver.paused.borrow_mut().push(self.key);
-            }
             return Poll::Pending;
         }
         if let Some(layers) = self.read.as_ref().and_then(|read| read.layers.as_ref())
@@ -174,7 +167,9 @@ impl ConnectionReader {
             buffer.resize(kept + READ_BYTES, 0);
         }
         buffer[..kept].copy_from_slice(&partial);
-        let mut into = ReadBuf::new(&mut buffer[kept..]);
+        let end =
+            buffer.len().min(kept.saturating_add(self.driver.worker.borrow_mut().read_bytes_max(self.key)));
+        let mut into = ReadBuf::new(&mut buffer[kept..end]);
         let polled = self.poll_socket(context, &mut into);
         let fresh = into.filled().len();
         let result = match polled {
@@ -216,7 +211,9 @@ impl ConnectionReader {
         if buffer.len() < kept + READ_BYTES {
             buffer.resize(kept + READ_BYTES, 0);
         }
-        let mut into = ReadBuf::new(&mut buffer[kept..]);
+        let end =
+            buffer.len().min(kept.saturating_add(self.driver.worker.borrow_mut().read_bytes_max(self.key)));
+        let mut into = ReadBuf::new(&mut buffer[kept..end]);
         let polled = self.poll_socket(context, &mut into);
         let fresh = into.filled().len();
         let result = match polled {

@@ -2,28 +2,42 @@
 
 use std::mem::MaybeUninit;
 use std::rc::Rc;
+use std::time::Duration;
 
 use holdfast_node_channel::{ConnectionKey, DrainId, Event};
 use socket2::SockRef;
 
 use super::Driver;
 use crate::task::{self, Name};
+use crate::worker::List;
 
 /// Maximum number of turns to wait for the reader of the connection, because a client may send without end.
 const TURNS_MAX: usize = 16;
+/// While back pressure pauses the connection, it is looked at so often, at this interval. The worker may wait for half a second
+/// more, and the next owner waits for a second.
+const PAUSED_LOOKS_MAX: usize = 60;
+const PAUSED_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Driver {
     /// Passes the request to the worker after the reader of the connection has emptied its socket.
     pub(super) fn drain_input(self: &Rc<Self>, connection: ConnectionKey, by: DrainId) {
         let driver = Rc::clone(self);
         task::spawn_local(Name::DrainInput, async move {
-            for _ in 0..TURNS_MAX {
-                if !driver.will_read(connection) {
+            let mut turns = 0;
+            let mut paused_looks = 0;
+            while turns < TURNS_MAX && paused_looks < PAUSED_LOOKS_MAX {
+                if driver.is_paused(connection) {
+                    paused_looks += 1;
+                    tokio::time::sleep(PAUSED_INTERVAL).await;
+                } else if driver.will_read(connection) {
+                    turns += 1;
+                    // The runtime polls all sockets, and wakes their readers, before it resumes this task.
+                    tokio::task::yield_now().await;
+                } else {
                     break;
                 }
-                // The runtime polls all sockets, and wakes their readers, before it resumes this task.
-                tokio::task::yield_now().await;
             }
+            driver.set_now();
             driver.worker.borrow_mut().event(Event::DrainInput { connection, by });
             driver.end_turn_soon();
         });
@@ -31,9 +45,11 @@ impl Driver {
 
     /// Whether the socket has unread input that the reader may take.
     fn will_read(&self, key: ConnectionKey) -> bool {
-        let mut worker = self.worker.borrow_mut();
-        let saturated = worker.must_pause_publishers();
-        worker.conn(key).is_some_and(|conn| !saturated && !conn.reads_paused()) && self.has_unread(key)
+        self.worker.borrow_mut().conn(key).is_some_and(|conn| !conn.reads_paused()) && self.has_unread(key)
+    }
+
+    fn is_paused(&self, key: ConnectionKey) -> bool {
+        self.worker.borrow_mut().conn(key).is_some_and(|conn| conn.listed.has(List::Paused))
     }
 
     /// Whether the socket has unread input, or has ended. Input of a client that does not read its answers does not count.

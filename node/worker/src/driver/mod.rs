@@ -135,8 +135,6 @@ pub(crate) struct Driver {
     socket_of_slot: RefCell<Vec<Option<usize>>>,
     end_turn: Notify,
     turn_ending: Cell<bool>,
-    /// Connections that are not read until publishers may continue.
-    paused: RefCell<Vec<ConnectionKey>>,
     channels: Channels,
     deliver: metrics::Histogram,
     /// Open connections of each listener, by its number.
@@ -196,7 +194,6 @@ pub fn run(worker: Worker, channels: Channels) -> std::io::Result<()> {
             socket_of_slot: RefCell::new(Vec::new()),
             end_turn: Notify::new(),
             turn_ending: Cell::new(false),
-            paused: RefCell::new(Vec::new()),
             channels,
             deliver: Latencies::new().deliver,
             turn_began: Cell::new(None),
@@ -223,7 +220,6 @@ async fn events(driver: Rc<Driver>) {
             }
         }
         driver.end_turn_soon();
-        driver.resume_paused();
         if driver.worker.borrow().has_ended() {
             return;
         }
@@ -240,7 +236,6 @@ async fn tick(driver: Rc<Driver>) {
         driver.close_revoked();
         driver.close_stalled_senders();
         driver.end_turn_soon();
-        driver.resume_paused();
         if driver.worker.borrow().has_ended() {
             driver.channels.wakeup.notify_one();
         }
@@ -280,20 +275,6 @@ impl Driver {
     pub(crate) fn end_turn_soon(&self) {
         if !self.turn_ending.replace(true) {
             self.end_turn.notify_one();
-        }
-    }
-
-    fn resume_paused(&self) {
-        let mut worker = self.worker.borrow_mut();
-        if worker.must_pause_publishers() {
-            return;
-        }
-        for key in self.paused.borrow_mut().drain(..) {
-            let Some(conn) = worker.conn(key) else { continue };
-            conn.listed.leave(List::Paused);
-            if let Some(waker) = &conn.waker {
-                waker.wake_by_ref();
-            }
         }
     }
 
@@ -393,6 +374,9 @@ impl Driver {
 
     fn resume_large_packets(&self) {
         let mut worker = self.worker.borrow_mut();
+        for key in worker.resumed() {
+            self.input_budget.borrow_mut().release(*key);
+        }
         while let Some(key) = self.input_budget.borrow_mut().next_admitted(worker.now.monotonic) {
             if let Some(waker) = worker.conn(key).and_then(|conn| conn.waker.as_ref()) {
                 waker.wake_by_ref();

@@ -210,21 +210,21 @@ impl Inbound {
         self.deferred.push_back(DeferredPublish { number, ..publish });
     }
 
-    /// Drops the deferred publishes of QoS 1 and 2, at the end of the connection. Returns their bytes.
-    pub(crate) fn keep_only_qos0(&mut self) -> usize {
-        let mut bytes = 0;
+    /// Drops the deferred publishes of QoS 1 and 2, at the end of the connection. Returns them.
+    pub(crate) fn keep_only_qos0(&mut self) -> Vec<DeferredPublish> {
+        let mut dropped = Vec::new();
         for deferred in std::mem::take(&mut self.deferred) {
             match deferred.number {
                 Some(number) => {
                     self.settle(number, ReasonCode::UnspecifiedError);
-                    bytes += deferred.record.len();
+                    dropped.push(deferred);
                 }
                 None => self.deferred.push_back(deferred),
             }
         }
         self.refusals.clear();
         self.committing = self.committing.map(|_| 0);
-        bytes
+        dropped
     }
 
     /// Whether a QoS 0 publish without RETAIN has to wait behind an earlier one of QoS 0.
@@ -248,6 +248,11 @@ impl Inbound {
     pub fn unsettled(&self) -> usize {
         let deferred = self.deferred.iter().filter(|deferred| deferred.number.is_some()).count();
         self.queue.iter().filter(|queued| queued.done.is_none()).count() - deferred
+    }
+
+    /// Number of publishes in the order of acknowledgements.
+    pub(crate) fn unacknowledged(&self) -> usize {
+        self.queue.len()
     }
 
     /// Whether a publish may be unsettled. This is cheaper than counting.

@@ -234,7 +234,7 @@ pub enum List {
     Output = 2,
     /// Sessions that catch up.
     CatchingUp = 4,
-    /// Connections that are not read until publishers may continue.
+    /// Connections that are not read, because their next PUBLISH waits for room among the unsettled ones.
     Paused = 8,
     /// Connections with QoS 0 messages that wait behind their output.
     Queued = 16,
@@ -242,6 +242,8 @@ pub enum List {
     LargeOutput = 32,
     /// Connections that wait until the node has room for a large message.
     AwaitsRoom = 64,
+    /// Connections that were paused, and whose next PUBLISH has had its turn. It keeps that while it waits for something else.
+    HasTurn = 128,
 }
 
 /// The lists that a connection is in.
@@ -394,7 +396,7 @@ impl Conn {
             .filter(|bytes| *bytes > self.input.len())
     }
 
-    /// Whether reading is paused: an answer must be sent first, or be read by the client.
+    /// Whether reading is paused: a packet must wait, or an answer must be sent first or be read by the client.
     #[inline(always)]
     pub fn reads_paused(&self) -> bool {
         let waits = match &self.phase {
@@ -403,7 +405,8 @@ impl Conn {
             }
             Phase::Connecting(_) | Phase::Closing => true,
             Phase::Open(session) => {
-                session.requests.unanswered >= OPEN_REQUESTS_MAX
+                self.listed.has(List::Paused)
+                    || session.requests.unanswered >= OPEN_REQUESTS_MAX
                     || self.input.first().is_some_and(|first| session.defers(*first))
             }
             Phase::AwaitingConnect => false,

@@ -19,7 +19,7 @@ pub(super) fn keep_ended(
         return;
     }
     if !session.inbound.refusals.is_empty() {
-        publisher.unsettled_bytes -= session.inbound.keep_only_qos0();
+        publisher.budget.remove_deferred(session.inbound.keep_only_qos0());
     }
     session.outbound = Outbound::default();
     conns.ended.insert(key, session);
@@ -29,7 +29,7 @@ pub(super) fn keep_ended(
 /// The intents of an ended connection were not committed, because its session has a newer owner.
 pub(super) fn intents_stale(publisher: &mut Publisher, conns: &mut Connections, key: ConnectionKey) {
     let Some(session) = conns.ended.get_mut(&key) else { return };
-    publisher.unsettled_bytes -= session.inbound.keep_only_qos0();
+    publisher.budget.remove_deferred(session.inbound.keep_only_qos0());
     session.inbound.committing = None;
     publisher.deferring.push(key);
 }
@@ -45,5 +45,5 @@ pub(super) fn release_if_settled(publisher: &mut Publisher, conns: &mut Connecti
 /// The boot epoch has ended, so nothing continues.
 pub(super) fn drop_ended(publisher: &mut Publisher, conns: &mut Connections) {
     let deferred = conns.ended.drain().flat_map(|(_, session)| session.inbound.deferred);
-    publisher.unsettled_bytes -= deferred.map(|deferred| deferred.record.len()).sum::<usize>();
+    publisher.budget.remove_deferred(deferred);
 }

@@ -194,12 +194,13 @@ impl Worker {
         if self.conns.env.context.boot == 0 {
             return;
         }
-        self.conns.env.settle_times.settled(
+        let waited_ms = self.conns.env.settle_times.settled(
             partition,
             count,
             self.now.monotonic,
             self.conns.env.context.shared.totals(),
         );
+        let unsettled_bytes = self.publisher.budget.unsettled_bytes_of(partition);
         let mut run = self.publisher.begin_settle(partition, count, refused);
         while let Some(action) = self.publisher.settle(&mut self.conns, &mut run) {
             match action {
@@ -208,6 +209,10 @@ impl Worker {
                     self.closing.publish_settled(&mut self.conns.env, key);
                 }
             }
+        }
+        if refused.is_none() {
+            let budget = &mut self.publisher.budget;
+            budget.committed(partition, unsettled_bytes - budget.unsettled_bytes_of(partition), waited_ms);
         }
     }
 
@@ -397,6 +402,7 @@ impl Worker {
         self.release_ordered();
         delivery::backlogs::check(&mut self.conns, &mut self.delivery);
         self.delivery.shared_reads.release_late(&mut self.conns);
+        self.publisher.budget.tick(&self.conns.env);
         self.conns.resume_limited();
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.
@@ -412,7 +418,7 @@ impl Worker {
     }
 
     /// Closes a connection whose time limit has passed, unless this node is the slow one: bytes of the client may wait
-    /// to be read while the disk holds up publishers, or after the node was stalled.
+    /// to be read while it is paused, or after the node was stalled.
     fn check_timeout(&mut self, key: ConnectionKey, second: u32, unread: impl Fn(ConnectionKey) -> bool) {
         let wait = self.connect_timeout();
         let Some(conn) = self.conns.get(key) else { return };

@@ -9,15 +9,20 @@ use holdfast_node_channel::{ConnectionKey, FeedEvent, Request};
 use holdfast_node_state::session::op::Kind;
 
 use super::authentication::ConnectStep;
+use super::back_pressure::{Allowance, NextPublish};
 use super::client_topics::{resolve_filters, with_filters};
-use super::conn::AcceptedConnect;
+use super::conn::{AcceptedConnect, List};
 use super::delivery::{broadcasts, take_direct_pubacks};
 use super::delivery_cutoff::DeliveryCutoff;
+use super::publisher::Publisher;
 use super::walks;
 use super::{
     Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound, refusals,
     retained_limits,
 };
+
+/// Bytes of a read while the paused connections of a worker hold much input.
+const SHORT_READ_BYTES: usize = 2 * 1024;
 
 impl Worker {
     /// Handles the packets at the front of `bytes`. Returns the number of bytes that were used. The rest is a part of a
@@ -34,23 +39,56 @@ impl Worker {
         used
     }
 
-    /// Handles the packets that bridges have sent, unless publishers must pause.
+    /// Handles the packets that bridges have sent.
     pub(super) fn read_bridges(&mut self) {
         for key in self.feeds.with_input(&mut self.conns) {
-            if self.must_pause_publishers() {
-                return;
-            }
-            let mut bytes =
-                self.conns.get(key).map(|conn| std::mem::take(&mut conn.input)).unwrap_or_default();
-            let used = self.input(key, &bytes);
-            bytes.drain(..used);
-            if let Some(conn) = self.conns.get(key) {
-                conn.input = bytes;
-            }
+            self.handle_buffered_input(key);
+        }
+    }
+
+    /// End of turn: paused connections publish in turn, as far as there is room.
+    pub(super) fn resume_publishers(&mut self) {
+        for _ in 0..self.conns.env.step {
+            let is_above_bound = self.must_pause_publishers();
+            let Publisher { back_pressure, budget, .. } = &mut self.publisher;
+            let Some(key) = back_pressure.next_turn(budget, &mut self.conns, is_above_bound) else { return };
+            let used = self.handle_buffered_input(key);
             if used > 0 {
-                integration::notify(&mut self.conns, key, FeedEvent::Handled(used));
+                self.publisher.back_pressure.resumed.push(key);
+            }
+            if self.conns.get(key).is_some_and(|conn| !conn.listed.has(List::Paused)) {
+                self.conns.resume_reading(key);
             }
         }
+    }
+
+    /// The paused connections of which [`Worker::end_turn`] has handled packets.
+    pub(crate) fn resumed(&self) -> &[ConnectionKey] {
+        &self.publisher.back_pressure.resumed
+    }
+
+    /// Bytes that the next read of a socket should take at most, so that many paused connections need little memory.
+    pub(crate) fn read_bytes_max(&mut self, key: ConnectionKey) -> usize {
+        if self.publisher.back_pressure.buffered_bytes() <= self.conns.env.settings.outstanding_bytes_max {
+            return usize::MAX;
+        }
+        let missing =
+            self.conns.get(key).and_then(|conn| Some(conn.awaited_packet_bytes()? - conn.input.len()));
+        missing.unwrap_or(0).max(SHORT_READ_BYTES)
+    }
+
+    /// Handles the packets that wait in the input of a connection. Returns the number of bytes that were used.
+    fn handle_buffered_input(&mut self, key: ConnectionKey) -> usize {
+        let bytes = self.conns.get(key).map(|conn| std::mem::take(&mut conn.input)).unwrap_or_default();
+        let used = self.input(key, &bytes);
+        if let Some(conn) = self.conns.get(key) {
+            // A copy of the rest frees the memory of a large packet.
+            conn.input = if used == 0 { bytes } else { bytes[used..].to_vec() };
+        }
+        if used > 0 {
+            integration::notify(&mut self.conns, key, FeedEvent::Handled(used));
+        }
+        used
     }
 
     fn handle_input(&mut self, key: ConnectionKey, bytes: &[u8]) -> usize {
@@ -65,6 +103,7 @@ impl Worker {
             }
         }
         let mut used = 0;
+        let mut allowance = Allowance::default();
         loop {
             let Some(conn) = self.conns.get(key) else { return bytes.len() };
             if conn.reads_paused() || bytes.get(used).is_some_and(|first| conn.defers(*first)) {
@@ -91,9 +130,8 @@ impl Worker {
                 Ok(None) => return used,
                 Ok(Some((ref packet, taken))) => {
                     if let Packet::Publish(publish) = packet
-                        && (retained_limits::concern(publish)
-                            && retained_limits::must_wait(&mut self.conns, key, publish)
-                            || !self.conns.may_publish(key, rest[0]))
+                        && !self
+                            .admit(NextPublish { key, publish, bytes: taken, input: rest }, &mut allowance)
                     {
                         return used;
                     }
@@ -119,6 +157,36 @@ impl Worker {
                 }
             }
         }
+    }
+
+    /// Whether a PUBLISH may be handled now. Otherwise its connection waits: for the hub, the budget, or the total of the cluster.
+    #[inline(always)]
+    fn admit(&mut self, next: NextPublish<'_>, allowance: &mut Allowance) -> bool {
+        let NextPublish { key, publish, bytes, input } = next;
+        if retained_limits::concern(publish) && retained_limits::must_wait(&mut self.conns, key, publish) {
+            return false;
+        }
+        let allowed_bytes = allowance.of(publish);
+        let Some(left) = allowed_bytes.checked_sub(bytes) else {
+            return self.admit_by_budget(next, allowed_bytes);
+        };
+        *allowed_bytes = left;
+        self.conns.may_publish(key, input[0])
+    }
+
+    #[inline(never)]
+    fn admit_by_budget(&mut self, next: NextPublish<'_>, allowed_bytes: &mut usize) -> bool {
+        let free_bytes = self.free_publish_bytes();
+        let Publisher { back_pressure, budget, .. } = &mut self.publisher;
+        let Some(following) = back_pressure.admit(budget, &mut self.conns, next, free_bytes) else {
+            return false;
+        };
+        *allowed_bytes = following;
+        let may_publish = self.conns.may_publish(next.key, next.input[0]);
+        if may_publish && let Some(conn) = self.conns.get(next.key) {
+            conn.listed.leave(List::HasTurn);
+        }
+        may_publish
     }
 
     #[inline]

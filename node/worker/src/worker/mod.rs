@@ -16,6 +16,8 @@ mod ended_publishers;
 mod on_demand;
 mod integration;
 mod publisher;
+mod back_pressure;
+mod publish_budget;
 mod retained_limits;
 mod publish_checks;
 mod client_topics;
@@ -182,13 +184,17 @@ impl Worker {
         self.conns.mark_output(key.slot);
     }
 
-    /// Whether publishers must not be read now: too many of their bytes are not settled, or have not reached another
-    /// worker.
+    /// Whether every PUBLISH has to wait now: too many bytes are not settled, or have not reached another worker.
     pub fn must_pause_publishers(&self) -> bool {
+        self.free_publish_bytes().is_none()
+    }
+
+    /// Bytes that are left below that hard bound.
+    fn free_publish_bytes(&self) -> Option<usize> {
         let env = &self.conns.env;
         let most = env.settings.outstanding_bytes_max;
-        self.publisher.unsettled_bytes + self.qos0.unrouted_bytes() > most
-            || env.context.shared.is_any_above(most)
+        let used = self.publisher.budget.bounded_bytes(most) + self.qos0.unrouted_bytes();
+        most.checked_sub(used).filter(|_| !env.context.shared.is_any_above(most))
     }
 
     /// Whether the worker is stopping and has neither connections nor requests left.
@@ -200,6 +206,7 @@ impl Worker {
     /// Whether the next turn has work that waits for nothing.
     pub fn has_more(&self) -> bool {
         self.conns.catching_up() > 0
+            || self.publisher.back_pressure.resumed.len() >= self.conns.env.step
             || self.dispatcher.has_more()
             || self.delivery.has_ready_queues()
             || !self.delivery.broadcasts.is_empty()
@@ -226,6 +233,7 @@ impl Worker {
     pub fn end_turn(&mut self, outgoing: &mut Outgoing) {
         self.follow_clock();
         self.continue_boot_change();
+        self.publisher.back_pressure.resumed.clear();
         if self.walks.boot_change.is_none() {
             self.finish_work();
         }
@@ -240,8 +248,11 @@ impl Worker {
         }
         self.read_bridges();
         self.closing.answer_drains(&mut self.conns);
+        self.resume_publishers();
         let (publisher, conns, mut qos0) = self.publishing();
         publisher.continue_deferred(conns, &mut qos0);
+        self.publisher.back_pressure.resume_undeferred(&mut self.conns);
+        self.publisher.budget.report(&self.conns.env, 0);
         if !self.publisher.released.is_empty() {
             self.send_messages();
         }
@@ -389,6 +400,7 @@ impl Worker {
         // The client may connect again as soon as it learns of the end, before its socket is removed.
         conn.peer.release_permit();
         self.authentication.renewals.remove(key);
+        self.publisher.back_pressure.remove(key);
         let version = conn.session().map(|session| session.version);
         if has_connected {
             self.conns.env.context.connected_clients.fetch_sub(1, Ordering::Relaxed);

@@ -13,6 +13,7 @@ use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
 
+use super::back_pressure::BackPressure;
 use super::client_topics::resolve_topic;
 use super::close::Close;
 use super::conn::Phase;
@@ -20,6 +21,7 @@ use super::connections::Connections;
 use super::environment::Environment;
 use super::numbering::Numbering;
 use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
+use super::publish_budget::PublishBudget;
 use super::publish_checks::{check_limits, report_forbidden};
 use super::qos0::Qos0Path;
 use super::{client_events, refusals, retained_limits};
@@ -38,8 +40,8 @@ pub(super) struct Publisher {
     pub(super) deferring: Vec<ConnectionKey>,
     /// Ended connections whose last deferred publish was settled in this turn.
     pub(super) released: Vec<ConnectionKey>,
-    /// Bytes of publishes that are not settled.
-    pub(super) unsettled_bytes: usize,
+    pub(super) budget: PublishBudget,
+    pub(super) back_pressure: BackPressure,
     /// Bytes of copies and events that are not settled.
     pub(super) unawaited_bytes: usize,
     /// Buffer for the extension block of a record.
@@ -86,7 +88,8 @@ impl Publisher {
             is_urgent: false,
             deferring: Vec::new(),
             released: Vec::new(),
-            unsettled_bytes: 0,
+            budget: PublishBudget::new(partitions),
+            back_pressure: BackPressure::default(),
             unawaited_bytes: 0,
             block: Vec::new(),
             numbering: Numbering::default(),
@@ -95,10 +98,10 @@ impl Publisher {
 
     /// The node serves under another boot epoch: nothing of the old one is settled any more.
     pub(super) fn clear(&mut self) {
-        for batch in &mut self.batches {
+        for (partition, batch) in (0..).map(Partition::new).zip(&mut self.batches) {
             let unsettled = std::mem::take(&mut batch.unsettled);
             let awaited = unsettled.iter().filter(|record| matches!(record.waiter, Waiter::Client { .. }));
-            self.unsettled_bytes -= awaited.map(|record| record.bytes as usize).sum::<usize>();
+            self.budget.remove(Some(partition), awaited.map(|record| record.bytes as usize).sum());
             *batch = PartitionBatch::default();
         }
         self.filled.clear();
@@ -364,7 +367,7 @@ impl Publisher {
         let unsettled =
             UnsettledRecord { waiter, bytes: u32::try_from(bytes).expect("a record fits a packet") };
         match waiter {
-            Waiter::Client { .. } => self.unsettled_bytes += bytes,
+            Waiter::Client { .. } => self.budget.add(Some(partition), bytes),
             Waiter::Nobody(_) => self.unawaited_bytes += bytes,
         }
         batch.unsettled.push_back(unsettled);
@@ -422,7 +425,7 @@ impl Publisher {
                     continue;
                 }
             };
-            self.unsettled_bytes -= record.bytes as usize;
+            self.budget.remove(Some(run.partition), record.bytes as usize);
             let Some(session) = conns.session(key) else {
                 if self.settle_ended(conns, key, number, run.refused.is_some()) {
                     continue;
@@ -481,7 +484,7 @@ impl Publisher {
             let reason = "its message was refused, and MQTT 3 cannot be told so (storage.bytes_max, storage.reserve_bytes, memory_max, \
                 storage.retained_index_bytes, limits.action, quotas of its roles)";
             refusals::limit(conns, key, reason);
-            self.unsettled_bytes -= conns.open_session(key).inbound.keep_only_qos0();
+            self.budget.remove_deferred(conns.open_session(key).inbound.keep_only_qos0());
             return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
         }
         Ok(())
@@ -515,13 +518,16 @@ mod tests {
         let (mut publisher, mut conns) = (Publisher::new(4), Connections::sample());
         let key = conns.add_client("diver", Version::V4, 0);
         let partition = publish(&mut publisher, &mut conns, &[key, key]);
-        assert!(publisher.unsettled_bytes > 0 && output(&mut conns, key).is_empty());
+        assert!(publisher.budget.unsettled_bytes_of(partition) > 0 && output(&mut conns, key).is_empty());
         let mut run = publisher.begin_settle(partition, 1, None);
         assert_eq!(publisher.settle(&mut conns, &mut run), None);
         assert_eq!(output(&mut conns, key), [0x40, 2, 0, 1]);
         let mut run = publisher.begin_settle(partition, 1, None);
         assert_eq!(publisher.settle(&mut conns, &mut run), None);
-        assert_eq!((output(&mut conns, key), publisher.unsettled_bytes), (vec![0x40, 2, 0, 2], 0));
+        assert_eq!(
+            (output(&mut conns, key), publisher.budget.unsettled_bytes_of(partition)),
+            (vec![0x40, 2, 0, 2], 0)
+        );
     }
 
     #[test]

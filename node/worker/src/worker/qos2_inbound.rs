@@ -92,7 +92,7 @@ impl Publisher {
     /// Defers a publish behind earlier ones of its session.
     pub(super) fn defer(&mut self, conns: &mut Connections, key: ConnectionKey, deferred: DeferredPublish) {
         let inbound = &mut conns.open_session(key).inbound;
-        self.unsettled_bytes += deferred.record.len();
+        self.budget.add(deferred.partition, deferred.record.len());
         inbound.defer(deferred);
         // Later ones continue with the first.
         if inbound.committing.is_none() && inbound.deferred.len() == 1 {
@@ -111,7 +111,7 @@ impl Publisher {
         let Some(session) = conns.ended.get_mut(&key) else { return false };
         session.inbound.settle(number, ReasonCode::Success);
         if is_refused {
-            self.unsettled_bytes -= session.inbound.keep_only_qos0();
+            self.budget.remove_deferred(session.inbound.keep_only_qos0());
         }
         if self.deferring.last() != Some(&key) {
             self.deferring.push(key);
@@ -174,7 +174,7 @@ impl Publisher {
                 return;
             }
             let Some(deferred) = queue.pop_front() else { break };
-            self.unsettled_bytes -= deferred.record.len();
+            self.budget.remove(deferred.partition, deferred.record.len());
             if let Some(partition) = deferred.partition {
                 self.send_deferred_record(conns, key, partition, &deferred);
             } else {

@@ -51,7 +51,7 @@ pub struct Settings {
     pub subscriptions_max: usize,
     /// Filters of one SUBSCRIBE that are granted at most.
     pub subscribe_filters_max: usize,
-    /// Bytes of a worker's publishes that may be unsettled before its connections are no longer read.
+    /// Bytes of a worker's publishes that may be unsettled, however fast they are settled. Above this hard bound every PUBLISH waits.
     pub outstanding_bytes_max: usize,
     /// Bytes of the newest entries that a worker keeps, for sessions that lag a little.
     pub tail_bytes_max: u64,

@@ -16,9 +16,16 @@ impl SettleTimes {
         self.0[partition.index()].push_back((now, count));
     }
 
-    /// The oldest `count` records of a partition are settled.
-    pub(super) fn settled(&mut self, partition: Partition, mut count: u32, now: u64, totals: &NodeTotals) {
-        let Some(batches) = self.0.get_mut(partition.index()) else { return };
+    /// The oldest `count` records of a partition are settled. Returns how long the first of them has waited, ms.
+    pub(super) fn settled(
+        &mut self,
+        partition: Partition,
+        mut count: u32,
+        now: u64,
+        totals: &NodeTotals,
+    ) -> u64 {
+        let Some(batches) = self.0.get_mut(partition.index()) else { return 0 };
+        let waited = batches.front().map_or(0, |(sent, _)| now.saturating_sub(*sent));
         while count > 0
             && let Some((sent, left)) = batches.front_mut()
         {
@@ -29,6 +36,7 @@ impl SettleTimes {
                 batches.pop_front();
             }
         }
+        waited
     }
 
     /// Forgets all batches: they are never settled.

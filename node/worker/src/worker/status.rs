@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_node_api::answer::Subscription;
+use holdfast_node_base::metrics::Limited;
 use holdfast_node_base::offsets::messages_between;
 use holdfast_node_channel::query::status::{
     Connection, ConnectionStatus, CursorSubscription, SessionCursor, SlowConsumerSearch,
@@ -11,6 +12,7 @@ use holdfast_node_channel::topic_rates::UNCOUNTED;
 use holdfast_node_channel::{ConnectionKey, CountSubscribers, ReadConnections, ReadSubscriptions};
 use holdfast_node_state::session::SLOW_BEHIND;
 
+use super::conn::List;
 use super::connections::Connections;
 use super::delivery::Delivery;
 use super::delivery::backlogs::rewind_to_unsent;
@@ -101,6 +103,7 @@ fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<
     let conn = conns.get(key)?;
     let (listener, outgoing_bytes, delivered) =
         (settings.listeners.get(conn.peer.listener()), conn.unwritten(), conn.delivered);
+    let back_pressure = conn.listed.has(List::Paused).then_some(Limited::BackPressure);
     // Until a resumed session is restored, its record knows more.
     let session = conn.session().filter(|session| !session.outbound.commit.restoring)?;
     let (outbound, client) = (&session.outbound, &session.client);
@@ -124,7 +127,11 @@ fn status(conns: &mut Connections, tails: &Tails, key: ConnectionKey) -> Option<
             subscriptions_max: settings.subscriptions_max,
             replays: outbound.log_replays().count(),
             limits: client.limits(&limits, listener.map(String::as_str)),
-            limited_by: client.limited_by().map(|limit| limit.label().to_owned()).collect(),
+            limited_by: client
+                .limited_by()
+                .chain(back_pressure)
+                .map(|limit| limit.label().to_owned())
+                .collect(),
         },
     })
 }
