@@ -135,6 +135,11 @@ impl Reader {
         Some(self.journal.find(group)?.stamp_before(offset))
     }
 
+    /// Bytes of the log after an index, estimated by the marks and without a read. `None` for an unknown group.
+    pub fn bytes_after(&self, group: GroupId, index: Index) -> Option<u64> {
+        Some(self.journal.find(group)?.bytes_after(index))
+    }
+
     /// The next offset as of an index that is applied here: the records of entries up to it are below that offset,
     /// all later ones are not.
     pub fn next_at(&self, group: GroupId, index: Index) -> Result<Offset, ReadError> {

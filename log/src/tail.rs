@@ -295,6 +295,20 @@ impl Tail {
         self.total_bytes.saturating_sub(self.marks.front().map_or(0, |mark| mark.before))
     }
 
+    /// Bytes of the entries after `index`. Entries between two marks are taken to be of one size.
+    pub(crate) fn bytes_after(&self, index: Index) -> u64 {
+        let at = self.marks.partition_point(|mark| mark.index <= index);
+        let Some(low) = at.checked_sub(1).map(|at| self.marks[at]) else { return self.log_bytes() };
+        let (high_index, high_bytes) = self
+            .marks
+            .get(at)
+            .map_or((self.last().next(), self.total_bytes), |mark| (mark.index, mark.before));
+        let entries = high_index.get().saturating_sub(low.index.get()).max(1);
+        let entries_after = high_index.get().saturating_sub(index.next().get());
+        let between_marks = high_bytes.saturating_sub(low.before).saturating_mul(entries_after) / entries;
+        self.total_bytes.saturating_sub(high_bytes) + between_marks
+    }
+
     /// Bytes in memory.
     pub(crate) fn cached_bytes(&self) -> u64 {
         self.cached_bytes
@@ -357,6 +371,21 @@ mod tests {
         assert_eq!(around(201), [(20, 200), (30, 300)]);
         assert_eq!(around(500), [(30, 300), (38, 390)]);
         assert_eq!([9, 10, 29, 99].map(|at| tail.stamp_before(Offset::new(at)).get()), [100, 100, 200, 300]);
+    }
+
+    #[test]
+    fn marks_say_how_many_bytes_follow_an_index() {
+        let mut tail = Tail::new((Index::new(20), Term::new(1)));
+        let mark = |(index, before)| Mark {
+            index: Index::new(index),
+            base: Offset::default(),
+            stamp: Stamp::default(),
+            before,
+        };
+        tail.load_marks([(5, 100), (15, 200), (16, 1_200)].map(mark).into(), Index::new(16));
+        tail.total_bytes = 1_250;
+        let after = [0, 4, 5, 14, 15, 17, 20, 99].map(|index| tail.bytes_after(Index::new(index)));
+        assert_eq!(after, [1_150, 1_150, 1_140, 1_050, 50, 30, 0, 0]);
     }
 
     #[test]

@@ -147,6 +147,11 @@ impl HistoryCopies {
         Ok(())
     }
 
+    /// Bytes that the copy of a group has so far; 0 without a copy.
+    pub(super) fn copied_bytes(&self, group: GroupId) -> u64 {
+        self.copies.get(&group).and_then(|copy| copy.record.copied).map_or(0, |part| part.bytes)
+    }
+
     /// Ends the copy of a group. Its record stays on disk.
     pub(super) fn remove(&mut self, group: GroupId) {
         self.copies.remove(&group);

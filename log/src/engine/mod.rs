@@ -402,6 +402,11 @@ impl Engine {
         self.groups.status(group)
     }
 
+    /// Bytes of a group's history that are copied, and are not part of its log until the copy is complete.
+    pub fn copied_history_bytes(&self, group: GroupId) -> u64 {
+        self.transfers.copies.copied_bytes(group)
+    }
+
     /// All groups, in order.
     pub fn groups(&self) -> Vec<GroupId> {
         self.groups.ids()
