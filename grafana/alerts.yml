@@ -38,6 +38,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not connected to node {{ $labels.peer }}"
           description: "The node is down, or the network between the two is."
+      - alert: HoldfastLinkSaturated
+        expr: holdfast_peer_saturated == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the link from {{ $labels.instance }} to node {{ $labels.peer }} is saturated"
+          description: "Messages wait for it. `holdfast status` gives its rate. Publish less, or add bandwidth."
+      - alert: HoldfastLinkLossy
+        expr: holdfast_peer_lossy == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the link from {{ $labels.instance }} to node {{ $labels.peer }} loses packets"
+          description: "Lost packets delay acknowledgements. Check the network between the nodes, and its limits for UDP."
+      - alert: HoldfastCatchingUp
+        expr: holdfast_catch_up_bytes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is catching up, with {{ $value | humanize1024 }}B left"
+          description: "Stop no other node until it has caught up. `holdfast status` estimates the time."
       - alert: HoldfastLeadersRestless
         expr: max by (group) (increase(holdfast_leader_changes_total[10m])) > 100
         labels: {severity: warning}

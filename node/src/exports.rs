@@ -96,9 +96,9 @@ pub mod admin {
         open,
     };
     pub use holdfast_node_api::answer::{
-        Client, ClientFilter, Cluster, DeliveryState, Group, Lag, Moves, NO_LEASE, Node, NodeLoad,
-        NodePlacement, NodeState, Partition, Payload, Reason, Replica, ReplicaState, Retained, SessionCounts,
-        SessionState, ShareMemberView, SharedSubscription, Subscription, Time,
+        CatchUp, Client, ClientFilter, Cluster, DeliveryState, Group, Lag, LinkProblem, Moves, NO_LEASE,
+        Node, NodeLoad, NodePlacement, NodeState, Partition, Payload, Reason, Replica, ReplicaState,
+        Retained, SessionCounts, SessionState, ShareMemberView, SharedSubscription, Subscription, Time,
     };
     pub use holdfast_node_api::findings::{Finding, Health, Level};
     pub use holdfast_node_api::page::{Page, PageQuery};

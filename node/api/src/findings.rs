@@ -43,7 +43,7 @@ pub struct Finding {
     pub code: String,
     /// How bad it is.
     pub level: Level,
-    /// What it concerns: a node, a partition or a client id.
+    /// What it concerns: a node, two nodes such as `1-3`, a partition or a client id.
     pub subject: String,
     /// A sentence.
     pub detail: String,

@@ -23,6 +23,28 @@ pub fn rate(per_second: f64) -> String {
     format!("{per_second:.*}/s", usize::from(per_second < 10.0))
 }
 
+/// A size in its largest unit: `1.5 GiB`, `150 MiB`.
+pub fn size(bytes: u64) -> String {
+    scaled(bytes as f64, 1_024.0, ["B", "KiB", "MiB", "GiB", "TiB"])
+}
+
+/// A rate of bytes in the unit of networks: `20 Mbit/s`.
+pub fn bit_rate(bytes_per_second: u64) -> String {
+    scaled(bytes_per_second as f64 * 8.0, 1_000.0, ["bit/s", "kbit/s", "Mbit/s", "Gbit/s", "Tbit/s"])
+}
+
+/// A value with at most three digits. Each unit is `step` times the one before it.
+fn scaled(mut value: f64, step: f64, units: [&str; 5]) -> String {
+    let mut unit = 0;
+    while value.round() >= 1_000.0 && unit + 1 < units.len() {
+        value /= step;
+        unit += 1;
+    }
+    let decimals = i32::from(value < 100.0) + i32::from(value < 10.0);
+    let precision = 10_f64.powi(decimals);
+    format!("{} {}", (value * precision).round() / precision, units[unit])
+}
+
 /// A length of time in its largest unit: `13 min`.
 pub fn duration(seconds: u64) -> String {
     match seconds {
@@ -63,6 +85,16 @@ pub fn printable_lines(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_and_bit_rates_have_at_most_three_digits() {
+        let sizes = [0, 999, 1_000, 150 << 20, 3 << 29].map(size);
+        assert_eq!(sizes, ["0 B", "999 B", "0.98 KiB", "150 MiB", "1.5 GiB"]);
+        assert_eq!(
+            [150_000, 2_480_000, 124_990_000].map(bit_rate),
+            ["1.2 Mbit/s", "19.8 Mbit/s", "1 Gbit/s"]
+        );
+    }
 
     #[test]
     fn a_long_list_names_its_first_items_and_counts_the_rest() {

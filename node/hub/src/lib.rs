@@ -443,6 +443,12 @@ impl Hub {
                     self.peers.traffic.resent(resent);
                     set_retained_index_bytes(self.groups.machines.retained_memory.index_bytes());
                     self.maintenance.busy.publish(now.monotonic, self.peers.net().busy_time());
+                    self.maintenance.meters.sample(
+                        now.monotonic,
+                        &self.groups,
+                        &self.peers,
+                        self.lease.serving(),
+                    );
                     gauges::update_gauges(&self.view(), &self.maintenance)?;
                 }
             }

@@ -3,6 +3,7 @@
 Each test also fails by an exception in the page, an error in its log, a failed request, or a request to another host.
 """
 
+import json
 import os
 import re
 import subprocess
@@ -521,6 +522,21 @@ def test_a_part_that_fails_says_why_and_leaves_the_rest(tab):
     tab.sees("kelp/+/+/oxygen")
     tab.page.unroute_all()
     tab.sees("Connected to node 3")
+
+
+def test_a_node_that_catches_up_and_a_slow_link_are_shown(tab, farm):
+    cluster = farm.api("GET", "cluster")
+    cluster["nodes"][2]["catching_up"] = {"bytes": 150 << 20, "bytes_max": 400 << 20, "left_seconds": 130,
+                                          "elapsed_seconds": 200, "delays_serving": True}
+    cluster["link_problems"] = [{"from": 1, "to": 3, "saturated": True, "lossy": True, "bytes_per_second": 2_400_000,
+                                 "lost_per_thousand": 48}]
+    events = {"health": farm.api("GET", "health"), "cluster": cluster}
+    stream = "".join(f"event: {name}\ndata: {json.dumps(data)}\n\n" for name, data in events.items())
+    tab.page.route("**/v1/stream", lambda route: route.fulfill(body=stream))
+    tab.open("overview", re.compile("node 3.*catching up.*150 MiB left, about 2 min"))
+    tab.open("cluster", "Catching up: 150 MiB left, about 2 min. It serves clients when it has caught up.")
+    expect(tab.row("19.2 Mbit/s")).to_contain_text(re.compile("node 1 to node 3.*4.8 %.*saturated lossy"))
+    assert not tab.violations()
 
 
 def test_a_hidden_tab_closes_its_stream_and_goes_on_where_it_was(tab):

@@ -30,6 +30,7 @@ pub(crate) fn needs_attention(cluster: &Cluster, state: &MonitorState) -> Vec<Fi
     slow.sort_by_key(|client| std::cmp::Reverse(client.backlog));
     let mut findings = Vec::from_iter(missing_copies(cluster));
     findings.extend(mass_disconnect(state));
+    findings.extend(super::replication_findings::replication_findings(cluster));
     findings.extend(cluster.nodes.iter().filter_map(|node| certificate(node.id, state)));
     findings.extend(integrations(cluster, state));
     findings.extend(minutes.first().into_iter().flat_map(refusals));

@@ -12,6 +12,7 @@ use holdfast_node_api::rights::VIEWER;
 use holdfast_node_channel::query::Query;
 
 use super::attention::{ambiguous_roles, needs_attention};
+use super::replication_findings::{CATCHING_UP, lasting_catch_up};
 use crate::auth::requester::Requester;
 use crate::auth::routes::Routes;
 use crate::context::input::Shared;
@@ -110,7 +111,7 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
         // A drained node without votes may be stopped.
         let is_missed = is_silent(node) && (node.state == NodeState::Alive || node.votes > 0);
         let (code, level, detail) = match node.state {
-            NodeState::Dead if node.id == own => continue,
+            NodeState::Dead if node.id == own || node.catching_up.is_some() => continue,
             NodeState::Alive | NodeState::Draining if is_missed => {
                 ("node_down", Level::Warn, format!("Node {} does not answer.", node.id))
             }
@@ -140,6 +141,7 @@ fn summarize(cluster: &Cluster, mut findings: Vec<Finding>) -> Health {
     let outage = lost_majority(cluster);
     let detail = outage.as_ref().map_or_else(|| reserve(cluster), |outage| outage.advice.clone());
     let has_node_down = findings.iter().any(|finding| finding.code == "node_down");
+    let has_node_catching_up = findings.iter().any(|finding| finding.code == CATCHING_UP);
     for finding in &mut findings {
         match finding.code.as_str() {
             "not_serving"
@@ -155,6 +157,7 @@ fn summarize(cluster: &Cluster, mut findings: Vec<Finding>) -> Health {
                 finding.detail = finding.detail.replace(OTHERS_SERVE, "");
             }
             "copies_missing" if has_node_down => finding.cause = Some("node_down".to_owned()),
+            "copies_missing" if has_node_catching_up => finding.cause = Some(CATCHING_UP.to_owned()),
             _ => {}
         }
     }
@@ -239,6 +242,7 @@ fn reserve(cluster: &Cluster) -> String {
     // A full node may lack so many messages that it cannot take the place of another.
     let serving: BTreeSet<u64> = alive(cluster)
         .filter(|node| !node.disk_full && !node.placement.stopping && !is_silent(node))
+        .filter(|node| lasting_catch_up(node).is_none())
         .map(|node| node.id)
         .collect();
     let spare = |replicas: &Vec<Replica>| {
@@ -261,7 +265,7 @@ fn reserve(cluster: &Cluster) -> String {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_node_api::answer::{Group, NodeLoad};
+    use holdfast_node_api::answer::{CatchUp, Group, LinkProblem, NodeLoad};
     use holdfast_node_channel::query::status::NodeSample;
 
     use super::*;
@@ -277,6 +281,7 @@ mod tests {
             votes: 1,
             leads: 1,
             disk_full: false,
+            catching_up: None,
             placement: Default::default(),
             load: NodeLoad::default(),
         }
@@ -358,6 +363,69 @@ mod tests {
             details(&down),
             ["Partition 0 has no leader: its messages wait.", sessions, "Node 2 is down."]
         );
+    }
+
+    /// The health with the findings that need no monitor.
+    fn whole_health(cluster: &Cluster) -> Health {
+        assess(cluster, &[], needs_attention(cluster, &MonitorState::default()))
+    }
+
+    #[test]
+    fn a_node_that_catches_up_is_a_finding_and_no_reserve_only_if_that_lasts() {
+        let health = |delays_serving, elapsed_seconds, left_seconds| {
+            let mut cluster = cluster(&[]);
+            let bytes = 150 << 20;
+            cluster.nodes[2].catching_up =
+                Some(CatchUp { bytes, bytes_max: bytes, left_seconds, elapsed_seconds, delays_serving });
+            whole_health(&cluster)
+        };
+        for early in [health(true, 9, Some(130)), health(false, 29, Some(130))] {
+            assert_eq!((early.level, &*early.detail), (Level::Good, "Any one node may fail."));
+        }
+        for lasting in [health(true, 10, Some(130)), health(false, 30, Some(130))] {
+            assert_eq!(lasting.sentence, "Node 3 is catching up: 150 MiB left, about 2 min.");
+            assert_eq!((lasting.level, &*lasting.detail), (Level::Warn, "No other node may fail now."));
+        }
+        let stuck = health(false, 30, None);
+        assert_eq!(stuck.sentence, "Node 3 is catching up: 150 MiB left.");
+        assert!(stuck.findings[0].advice.starts_with("Its backlog does not shrink."));
+    }
+
+    #[test]
+    fn a_node_that_catches_up_without_a_lease_is_not_called_down() {
+        let mut cluster = cluster(&[(2, NodeState::Dead)]);
+        cluster.nodes[1].catching_up = Some(CatchUp { delays_serving: true, ..CatchUp::default() });
+        let findings = whole_health(&cluster).findings;
+        let codes: Vec<_> = findings.iter().map(|one| (&*one.code, one.cause.as_deref())).collect();
+        assert_eq!(codes, [(CATCHING_UP, None), ("copies_missing", Some(CATCHING_UP))]);
+    }
+
+    #[test]
+    fn each_pair_of_nodes_that_answer_has_one_finding_for_its_worse_direction() {
+        let link = |from, to, saturated, lost_per_thousand| LinkProblem {
+            from,
+            to,
+            saturated,
+            lossy: lost_per_thousand > 0,
+            bytes_per_second: 2_400_000,
+            lost_per_thousand,
+        };
+        let links = |cluster: &Cluster| -> Vec<String> {
+            let findings =
+                whole_health(cluster).findings.into_iter().filter(|one| one.code.starts_with("link_"));
+            findings.map(|one| format!("{} {}: {}", one.code, one.subject, one.detail)).collect()
+        };
+        let mut cluster = cluster(&[]);
+        cluster.link_problems =
+            vec![link(1, 2, false, 50), link(1, 3, true, 30), link(2, 1, true, 0), link(3, 2, false, 48)];
+        let expected = [
+            "link_saturated 1-2: The link from node 2 to node 1 is saturated at 19.2 Mbit/s.",
+            "link_saturated 1-3: The link from node 1 to node 3 is saturated at 19.2 Mbit/s and loses 3 % of its packets.",
+            "link_lossy 2-3: The link from node 3 to node 2 loses 4.8 % of its packets at 19.2 Mbit/s.",
+        ];
+        assert_eq!(links(&cluster), expected);
+        cluster.nodes[2].placement.unreachable = true;
+        assert_eq!(links(&cluster), expected[..1]);
     }
 
     #[test]

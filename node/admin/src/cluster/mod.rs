@@ -9,6 +9,7 @@ mod rates;
 mod health;
 mod attention;
 mod placement_findings;
+mod replication_findings;
 mod events;
 mod backup;
 

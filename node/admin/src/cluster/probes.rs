@@ -1,10 +1,12 @@
 //! Routes for probes and scrapers: liveness, readiness and metrics.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use holdfast_node_api::answer::Reason;
+use holdfast_node_api::answer::{CatchUp, Reason};
 use holdfast_node_api::rights::{Least, METRICS};
 use holdfast_node_channel::query::Query;
 use serde::Serialize;
@@ -52,6 +54,9 @@ async fn healthz(State(api): Shared) -> Result<&'static str, Problem> {
 struct Ready {
     ready: bool,
     reasons: Vec<Reason>,
+    /// The progress of this node, only while it is catching up. A ready node may be catching up too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    catching_up: Option<CatchUp>,
 }
 
 impl IntoResponse for Ready {
@@ -70,13 +75,23 @@ impl Describe for Ready {
 
 async fn readyz(State(api): Shared) -> Ready {
     if let Some(detail) = api.monitor.stall.beyond(api.monitor.stall.ready_max) {
-        return Ready { ready: false, reasons: vec![Reason { code: STALLED.into(), detail }] };
+        return Ready {
+            ready: false,
+            reasons: vec![Reason { code: STALLED.into(), detail }],
+            catching_up: None,
+        };
     }
     let reasons = match api.ask(|reply| Query::Ready { reply }).await {
         Ok(reasons) => reasons,
         Err(_) => vec![Reason { code: "no_answer".into(), detail: "the broker does not answer".into() }],
     };
-    Ready { ready: reasons.is_empty(), reasons }
+    // Anybody may ask, so the figures come from the last sample, which costs the hub nothing.
+    let sample = Arc::clone(&api.monitor.state().sample);
+    let local_node = sample.cluster.nodes.iter().find(|node| node.id == sample.cluster.node_id);
+    let ready = reasons.is_empty();
+    let catching_up =
+        local_node.and_then(|node| node.catching_up).filter(|own| !(ready && own.delays_serving));
+    Ready { ready, reasons, catching_up }
 }
 
 async fn metrics(State(api): Shared) -> Result<Response, Problem> {

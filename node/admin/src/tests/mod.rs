@@ -106,6 +106,7 @@ fn cluster() -> Cluster {
             votes: 24,
             leads: 23,
             disk_full: false,
+            catching_up: None,
             placement: Default::default(),
             load: NodeLoad::default(),
         }],

@@ -7,9 +7,11 @@ use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
 mod placement;
+mod replication;
 mod time;
 
 pub use placement::{Moves, NodePlacement};
+pub use replication::{CatchUp, LinkProblem};
 pub use time::{Date, Time};
 
 /// Answer of `/api/v1/cluster`.
@@ -64,6 +66,10 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required)]
     pub moves: Moves,
+    /// Links between nodes that are saturated or lossy.
+    #[serde(default)]
+    #[schema(required)]
+    pub link_problems: Vec<LinkProblem>,
 }
 
 /// Number of the sessions of the cluster.
@@ -146,6 +152,10 @@ pub struct Node {
     #[serde(default)]
     #[schema(required)]
     pub disk_full: bool,
+    /// Its progress while it is catching up, otherwise `None`.
+    #[serde(default)]
+    #[schema(required)]
+    pub catching_up: Option<CatchUp>,
     /// Its clients and its disk.
     #[serde(flatten)]
     pub load: NodeLoad,

@@ -7,6 +7,8 @@ use holdfast_cluster::placement::MoveTotals;
 use holdfast_log::NodeId;
 use metrics::{Counter, counter, gauge};
 
+use super::links::{LinkReport, set_verdict};
+
 /// Direction of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
@@ -174,9 +176,10 @@ pub fn set_cluster_gauges(gauges: &ClusterGauges) {
     }
 }
 
-/// Removes the gauge of a node that no longer belongs to the cluster, so that it causes no alert.
+/// Removes the gauges of a node that no longer belongs to the cluster, so that it causes no alert.
 pub fn forget_peer(node: NodeId) {
     gauge!("holdfast_peer_up", "peer" => node.get().to_string()).set(f64::NAN);
+    set_verdict(node, LinkReport::default());
 }
 
 /// Counts fences against silent nodes.
@@ -200,6 +203,7 @@ pub fn set_peer(figures: &PeerFigures) {
     total("holdfast_peer_packets_sent_total", figures.sent_packets);
     total("holdfast_peer_packets_lost_total", figures.lost_packets);
     total("holdfast_peer_congestion_events_total", figures.congestion_events);
+    total("holdfast_peer_saturated_seconds_total", figures.saturated.as_secs());
     for (direction, bytes) in [(Direction::In, figures.received_bytes), (Direction::Out, figures.sent_bytes)]
     {
         let label = direction.label();

@@ -10,7 +10,9 @@ use metrics::{Gauge, Histogram, gauge};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
 mod authentication;
+mod catch_up;
 mod cluster;
+mod links;
 mod totals;
 mod activity;
 mod counter;
@@ -23,6 +25,7 @@ mod table;
 
 pub use activity::Activity;
 pub use authentication::{count_provider_answer, record_authentication};
+pub use catch_up::{CatchUpMeter, CatchUpReport};
 pub use cluster::{
     ClusterGauges, Direction, GroupKind, Traffic, count_lost_entries, count_producer_fences, forget_peer,
     set_cluster_gauges, set_peer,
@@ -33,6 +36,7 @@ pub use health::{
     set_lease_ended, set_memory_low, set_retained_index_bytes, set_stall,
 };
 pub use integration::{IntegrationMetrics, IntegrationState, MessageResult, RequestOutcome};
+pub use links::{LinkMeter, LinkReport};
 #[doc(hidden)]
 pub use process::{cpu_seconds, resident_bytes};
 pub use table::{METRICS, Metric, Sort};

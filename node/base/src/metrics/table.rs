@@ -144,6 +144,17 @@ pub const METRICS: &[Metric] = &[
         "Groups that refuse new data because too many of their disks are full.",
     ),
     level("holdfast_replicas", "Groups of which this node has a replica."),
+    bytes(
+        "holdfast_catch_up_bytes",
+        Sort::Gauge,
+        "Committed bytes that the replicas of this node lack while it is catching up, otherwise 0.",
+    ),
+    metric(
+        "holdfast_catch_up_left_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Estimated time until this node has caught up. NaN while its backlog does not shrink.",
+    ),
     level(
         "holdfast_moves",
         "Groups of the cluster that have to move, by state (running, waiting, unplaceable).",
@@ -229,6 +240,14 @@ pub const METRICS: &[Metric] = &[
         "holdfast_peer_congestion_events_total",
         "Congestion events on the connection to the other node, by peer.",
     ),
+    metric(
+        "holdfast_peer_saturated_seconds_total",
+        Sort::Counter,
+        Unit::Seconds,
+        "Time for which data for the other node waited for the network, by peer.",
+    ),
+    level("holdfast_peer_saturated", "1 while the link to the other node is saturated, by peer."),
+    level("holdfast_peer_lossy", "1 while the link to the other node keeps losing packets, by peer."),
     bytes("holdfast_peer_bytes_total", Sort::Counter, "Bytes of frames, by peer and direction (in, out)."),
     bytes("holdfast_peer_queue_bytes", Sort::Gauge, "Bytes that wait for the other node, by peer and lane."),
     total(

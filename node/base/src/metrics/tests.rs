@@ -176,6 +176,8 @@ fn the_series_of_a_removed_node_and_of_a_moved_partition_end() {
 }
 
 fn set_health() {
+    forget_peer(NodeId::new(3));
+    CatchUpMeter::default().publish();
     count_torn_writes(0);
     set_stall(Duration::ZERO);
     set_certificate_end("link.pem".to_owned(), 1);

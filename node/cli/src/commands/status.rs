@@ -139,15 +139,21 @@ fn table(cluster: &Cluster) -> String {
         let _ = write!(text, ", storage.fsync = {}", cluster.fsync);
     }
     text.push_str("\n\n");
+    let any_catches_up = cluster.nodes.iter().any(|node| node.catching_up.is_some());
     let nodes = cluster.nodes.iter().map(|node| {
         let counts = [node.leads, node.votes, node.replicas].map(|count| count.to_string());
         let mut row = vec![node.id.to_string(), node.address.clone(), name(node.state).to_owned()];
         row.extend(counts);
         row.extend([node.version.clone(), node.feature_level.to_string()]);
         row.push(node.placement.zone.clone().unwrap_or_else(|| "-".to_owned()));
+        if any_catches_up {
+            row.push(node.catching_up.map_or_else(|| "-".to_owned(), |progress| progress.remainder()));
+        }
         row
     });
-    let head = ["node", "address", "state", "leads", "votes", "replicas", "version", "knows level", "zone"];
+    let mut head =
+        vec!["node", "address", "state", "leads", "votes", "replicas", "version", "knows level", "zone"];
+    head.extend(any_catches_up.then_some("catching up"));
     text.push_str(&columns(&head, nodes.collect()));
     text.push('\n');
     let partitions = cluster.partitions.iter().map(partition_row).collect();

@@ -74,6 +74,7 @@ fn why_unavailable(node: &Node) -> Option<&'static str> {
         _ if node.placement.unreachable || node.placement.suspected => Some("does not answer"),
         _ if node.placement.stopping => Some("is about to stop"),
         _ if node.disk_full => Some("has a full disk"),
+        _ if node.catching_up.is_some_and(|progress| progress.is_prolonged()) => Some("is catching up"),
         NodeState::Dead | NodeState::Joining => Some("does not serve"),
         NodeState::Removed => Some("is removed"),
         NodeState::Alive | NodeState::Draining => None,

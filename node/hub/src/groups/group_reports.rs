@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_cluster::placement::GroupMember;
-use holdfast_log::{GroupId, GroupStatus, Index, NodeId, ReplicaId, Standing};
+use holdfast_log::{GroupId, GroupStatus, Index, NodeId, Reader, ReplicaId, Standing};
 use holdfast_node_channel::sys_topics::Stored;
 
 /// The figures of one group.
@@ -53,6 +53,9 @@ pub(crate) struct ReplicaReport {
     /// Id of the replica. `None`: the leader's version uses the number of the node.
     #[prost(uint64, optional, tag = "4")]
     pub(crate) replica: Option<u64>,
+    /// Committed bytes that it lacks. `None`: the leader does not know, or its version does not report them.
+    #[prost(uint64, optional, tag = "5")]
+    pub(crate) missing_bytes: Option<u64>,
 }
 
 /// Whether a replica with this standing counts as a voter. A joint change still needs a majority of the former voters, so a
@@ -69,6 +72,7 @@ impl GroupReport {
             votes: votes(replica.standing),
             replica: Some(replica.replica.get()),
             matched: replica.matched.map(Index::get),
+            missing_bytes: None,
         });
         Self {
             group: status.group.get(),
@@ -83,6 +87,20 @@ impl GroupReport {
             log_bytes: status.log_bytes,
             replica_term: None,
         }
+    }
+
+    /// Adds the bytes that each replica lacks, by the log of this node, which leads the group.
+    pub(crate) fn with_missing_bytes(mut self, log: &Reader) -> Self {
+        let group = GroupId::new(self.group);
+        let bytes_after = |index| log.bytes_after(group, Index::new(index));
+        let uncommitted = bytes_after(self.committed).unwrap_or(0);
+        for replica in &mut self.replicas {
+            // A new leader has 0 for each follower that has not accepted an append yet.
+            let matched = replica.matched.filter(|matched| *matched > 0);
+            replica.missing_bytes =
+                matched.and_then(bytes_after).map(|bytes| bytes.saturating_sub(uncommitted));
+        }
+        self
     }
 
     /// The members of the group.

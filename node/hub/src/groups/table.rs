@@ -346,7 +346,8 @@ impl Groups {
 
     /// The reports of the groups that this node leads, for the other nodes.
     pub(crate) fn make_reports(&mut self) -> Vec<GroupReport> {
-        let reports: Vec<_> = self.led().filter_map(|(group, _)| self.figures(group)).collect();
+        let figures = self.led().filter_map(|(group, _)| self.figures(group));
+        let reports: Vec<_> = figures.map(|report| report.with_missing_bytes(&self.reader)).collect();
         self.receive_reports(reports.clone());
         reports
     }

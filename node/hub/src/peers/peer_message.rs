@@ -6,6 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_log::{Bulk, BulkError, NodeHeartbeat};
 use holdfast_node_base::limits::{QuotaGrant, QuotaReport};
+use holdfast_node_base::metrics::{CatchUpReport, LinkReport};
 use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::ShareMessage;
 use holdfast_node_channel::kafka::{CallMessage, Endpoint};
@@ -201,6 +202,12 @@ pub(crate) struct NodeFigures {
     /// Different filters of its clients that read all partitions.
     #[prost(uint64, optional, tag = "13")]
     pub(crate) wide_filters: Option<u64>,
+    /// Its progress. `None`: it is not catching up, or its version does not report that.
+    #[prost(message, optional, tag = "14")]
+    pub(crate) catch_up: Option<CatchUpReport>,
+    /// Its links to other nodes that are saturated or lossy.
+    #[prost(message, repeated, tag = "15")]
+    pub(crate) links: Vec<LinkReport>,
 }
 
 /// Request to confirm that a change of access control is in force.

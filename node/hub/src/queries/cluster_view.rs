@@ -3,9 +3,10 @@
 use holdfast_cluster::placement::{MemberState, MemberView, is_majority};
 use holdfast_log::{GroupId, NodeId};
 use holdfast_node_api::answer::{
-    Client, Cluster, Group, Moves, NO_LEASE, Node, NodeLoad, NodePlacement, NodeState,
+    CatchUp, Client, Cluster, Group, LinkProblem, Moves, NO_LEASE, Node, NodeLoad, NodePlacement, NodeState,
     Partition as PartitionView, Reason, Replica, ReplicaState, SessionCounts, Time,
 };
+use holdfast_node_base::metrics::CatchUpReport;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
@@ -150,6 +151,9 @@ impl ClusterView<'_> {
         if self.lease.serving() {
             return None;
         }
+        if let Some(progress) = self.catch_up().filter(|progress| progress.delays_serving) {
+            return Some(format!("it is catching up ({})", CatchUp::from(progress).remainder()));
+        }
         let Some(requested_ago) = self.lease.requested_ago(self.now.monotonic) else {
             return Some("earlier boots of this node are being closed".to_owned());
         };
@@ -160,6 +164,29 @@ impl ClusterView<'_> {
         } else {
             format!("it waits for a majority of the nodes (asked {requested_ago} ms ago)")
         })
+    }
+
+    /// The progress of this node while it is catching up. A full node does not: its leaders send it nothing.
+    fn catch_up(&self) -> Option<CatchUpReport> {
+        let sampled =
+            self.maintenance.meters.catch_up.report().filter(|_| !self.maintenance.space.is_full())?;
+        // The node may have begun to serve since the sample.
+        Some(CatchUpReport { delays_serving: sampled.delays_serving && !self.lease.serving(), ..sampled })
+    }
+
+    /// The saturated and lossy links of all nodes.
+    fn link_problems(&self) -> Vec<LinkProblem> {
+        let own = self.maintenance.meters.links.reports();
+        let others = self
+            .peers
+            .connected_nodes()
+            .filter_map(|node| Some((node, &self.peers.node_figures(node)?.links)));
+        let mut problems = Vec::new();
+        for (from, links) in others.chain([(self.groups.node, &own)]) {
+            problems.extend(links.iter().map(|link| LinkProblem::new(from.get(), *link)));
+        }
+        problems.sort_by_key(|problem| (problem.from, problem.to));
+        problems
     }
 
     /// Figures of this node for the others.
@@ -181,6 +208,8 @@ impl ClusterView<'_> {
             low_bytes: self.maintenance.space.low_bytes().map(|low| low + self.groups.removed_bytes()),
             sync_micros: self.maintenance.syncs.median().and_then(|time| time.as_micros().try_into().ok()),
             zone: self.nodes.planner.settings.zone.clone(),
+            catch_up: self.catch_up(),
+            links: self.maintenance.meters.links.reports(),
             slow_consumers: self
                 .slow_consumers()
                 .filter_map(|client| serde_json::to_string(&client).ok())
@@ -214,6 +243,7 @@ impl ClusterView<'_> {
             removed_nodes: meta.nodes().filter(|(_, row)| row.member_state() == MemberState::Removed).count(),
             partitions: route.all_partitions().map(|partition| self.partition(partition, &members)).collect(),
             moves: self.moves(),
+            link_problems: self.link_problems(),
             session_groups: (0..).zip(route.all_session_groups()).map(group).collect(),
             meta_group: Some(group((0, META))),
             sessions: SessionCounts { connected: stored.connected, disconnected: stored.disconnected },
@@ -336,6 +366,10 @@ impl ClusterView<'_> {
             votes,
             leads,
             disk_full,
+            catching_up: figures
+                .filter(|_| !unreachable)
+                .and_then(|figures| figures.catch_up)
+                .map(CatchUp::from),
             load,
             placement,
         })

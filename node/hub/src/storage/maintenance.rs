@@ -17,6 +17,7 @@ use holdfast_node_state::session::{Backlog, BacklogCount};
 use super::backup::Backups;
 use super::busy_times::BusyTimes;
 use super::disk_space::{DiskSpace, DiskUsage, StorageLimits, lacks_room};
+use super::replication_meters::ReplicationMeters;
 use super::retention::Retention;
 use super::sync_times::{FirstSlow, OtherDisks, SyncTimes};
 use crate::access::queries::delete_ended_blocks;
@@ -46,6 +47,7 @@ pub(crate) struct Maintenance {
     pub(crate) space: DiskSpace,
     pub(crate) syncs: SyncTimes,
     pub(crate) busy: BusyTimes,
+    pub(crate) meters: ReplicationMeters,
     pub(crate) retention: Retention,
     pub(crate) backups: Backups,
     /// Backlog of each session group that this node leads. Counting looks at each session, so it is done in steps.
@@ -83,6 +85,7 @@ impl Maintenance {
             limits,
             space: DiskSpace::default(),
             syncs: SyncTimes::default(),
+            meters: ReplicationMeters::default(),
             busy: BusyTimes::default(),
             retention: Retention::new(subscribe_time_max),
             backups: Backups::default(),

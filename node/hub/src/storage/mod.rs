@@ -8,3 +8,4 @@ pub(crate) mod disk_space;
 mod sync_times;
 pub(crate) mod log_writer;
 pub(crate) mod busy_times;
+pub(crate) mod replication_meters;

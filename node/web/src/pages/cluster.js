@@ -5,6 +5,7 @@ import { send } from 'lib/api.js';
 import { bytes, count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { cluster, health } from 'lib/live.js';
+import { CatchUpMeter, remainder } from 'ui/catch-up.js';
 import { Copy, needs } from 'ui/controls.js';
 import { Age } from 'ui/details.js';
 import { Confirm } from 'ui/forms.js';
@@ -13,6 +14,7 @@ import { Loading, Notice } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
 import { Leaders } from './cluster/leaders.js';
+import { Links } from './cluster/links.js';
 import { Legend, replicaColumn } from './cluster/replicas.js';
 
 /** The request and the effect of each action on a node. */
@@ -56,6 +58,7 @@ export default function Cluster() {
           ${isAdding && html`<${AddNode} nodes=${view.nodes} />`}
           <${Nodes} view=${view} />
           <${Legend} view=${view} />
+          ${view.link_problems.length > 0 && html`<${Links} links=${view.link_problems} />`}
           <${Leaders} view=${view} />
         `
       : html`<${Loading} rows=${3} height=${55} />`}
@@ -133,7 +136,15 @@ function Nodes({ view }) {
 }
 
 /** What a node that does not serve is doing, or what to do about it. */
-function progress({ state, since, clients, leads, votes, replicas }) {
+function progress({ state, since, clients, leads, votes, replicas, catching_up: catchUp }) {
+  if (catchUp) {
+    return html`<div class="catch-up">
+      <${Notice} level="warn" title="Catching up: ${remainder(catchUp)}.">
+        ${catchUp.delays_serving ? 'It serves clients when it has caught up.' : 'Its subscribers get messages late.'}
+      <//>
+      <${CatchUpMeter} ...${catchUp} />
+    </div>`;
+  }
   const left = `It has ${count(clients ?? 0, 'client')}, leads ${count(leads, 'group')} and votes in ${number(votes)}.`;
   switch (state) {
     case 'dead':

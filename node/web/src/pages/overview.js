@@ -5,6 +5,7 @@ import { html } from 'lib/html.js';
 import { clock, cluster, health, latest, level as worst } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
+import { CatchUpMeter, remainder } from 'ui/catch-up.js';
 import { Dot, Meter, NodeName, Time, nodeColor } from 'ui/marks.js';
 import { Loading } from 'ui/states.js';
 import { Chart, Ranges, Timeline, axis, place, range, series, spanStyle, useSteps } from 'ui/timeline.js';
@@ -132,8 +133,14 @@ function Findings({ findings, last_finding: last }) {
 }
 
 function Nodes({ nodes, partitions }) {
-  function entry({ id, state, since, address, clients, disk_bytes: size, disk_free_bytes: free }) {
+  function entry({ id, state, since, address, clients, disk_bytes: size, disk_free_bytes: free, catching_up: catchUp }) {
     const name = html`<b><${NodeName} id=${id} /></b>`;
+    if (catchUp) {
+      return html`<li>
+        <p class="row">${name}<b class="end warn">catching up</b></p>
+        <p class="row small soft">${remainder(catchUp)}<span class="end" /><${CatchUpMeter} ...${catchUp} /></p>
+      </li>`;
+    }
     if (state === 'dead') {
       return html`<li>
         <p class="row">${name}<b class="end bad">down ${since && `for ${duration(clock.value - Date.parse(since))}`}</b></p>

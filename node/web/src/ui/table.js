@@ -38,6 +38,18 @@ function useWindow(body, rowHeight, isWindowed) {
   return isWindowed ? [first, first + rows] : [0, Infinity];
 }
 
+/** Renders again when the table is in the document and when the window changes: a detail spans the visible columns. */
+function useWindowWidth(isWanted) {
+  const [, setWidth] = useState(0);
+  useLayoutEffect(() => {
+    if (!isWanted) return;
+    const measure = () => setWidth(innerWidth);
+    measure();
+    addEventListener('resize', measure);
+    return () => removeEventListener('resize', measure);
+  }, [isWanted]);
+}
+
 function openRow({ target, currentTarget }) {
   if (target.closest('a, button, input, label') || String(getSelection())) return;
   currentTarget.querySelector('[data-row]')?.click();
@@ -56,6 +68,7 @@ export function Table({ label, columns: all, items, keyOf, isSelected, detail, r
   const columns = all.filter(Boolean);
   const body = useRef();
   const [first, end] = useWindow(body, rowHeight, Boolean(rowHeight)).map((index) => Math.min(index, items.length));
+  useWindowWidth(Boolean(detail));
   const isNearEnd = rowHeight ? (items.length - end) * rowHeight < AHEAD_PX : items.length < SPARE_ROWS;
   useEffect(() => void (isNearEnd && onNearEnd?.()), [isNearEnd, items]);
 

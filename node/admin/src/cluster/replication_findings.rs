@@ -1,0 +1,99 @@
+//! Findings about replication: nodes that are catching up, and saturated or lossy links between nodes.
+
+use std::collections::BTreeMap;
+
+use holdfast_node_api::answer::{CatchUp, Cluster, LinkProblem, Node, NodeState};
+use holdfast_node_api::findings::{Finding, Level};
+use holdfast_node_api::format::bit_rate;
+
+/// Code of the finding about a node that is catching up.
+pub(super) const CATCHING_UP: &str = "node_catching_up";
+/// Time after which a missing estimate means that the backlog does not shrink.
+const ESTIMATE_SECONDS_MAX: u64 = 10;
+/// Pairs of nodes that are named. One bad network card affects the links to all other nodes.
+const LINKS_MAX: usize = 5;
+
+/// The findings.
+pub(super) fn replication_findings(cluster: &Cluster) -> Vec<Finding> {
+    // The finding `not_serving` has the progress of the node that answers.
+    let is_named =
+        |node: &Node| node.id == cluster.node_id && node.catching_up.is_some_and(|own| own.delays_serving);
+    let nodes = cluster.nodes.iter().filter(|node| !is_named(node));
+    let catching_up = nodes.filter_map(|node| Some(catching_up(node.id, lasting_catch_up(node)?)));
+    catching_up.chain(worst_directions(cluster).take(LINKS_MAX).map(link)).collect()
+}
+
+/// The progress of a node that has been catching up for long enough to need attention.
+pub(super) fn lasting_catch_up(node: &Node) -> Option<CatchUp> {
+    let progress = node.catching_up?;
+    // A node without a lease is a finding at once, and this one says more than `node_down`.
+    (node.state == NodeState::Dead || progress.is_prolonged()).then_some(progress)
+}
+
+fn catching_up(node: u64, progress: CatchUp) -> Finding {
+    let is_stuck = progress.left_seconds.is_none() && progress.elapsed_seconds >= ESTIMATE_SECONDS_MAX;
+    let advice = if is_stuck {
+        "Its backlog does not shrink. Publish less, or give the node a faster network or disk."
+    } else if progress.delays_serving {
+        "It serves clients when it has caught up. Stop no other node until then."
+    } else {
+        "Its subscribers get messages late. Stop no other node until it has caught up."
+    };
+    let detail = format!("Node {node} is catching up: {}.", progress.remainder());
+    warning(CATCHING_UP, node.to_string(), detail, advice)
+}
+
+/// The worse direction of each pair of nodes, in the order of their numbers.
+fn worst_directions(cluster: &Cluster) -> impl Iterator<Item = LinkProblem> {
+    // A node that does not answer has its own finding.
+    let answers = |id| cluster.nodes.iter().any(|node| node.id == id && !node.placement.unreachable);
+    let severity = |problem: &LinkProblem| (problem.saturated, problem.lossy, problem.bytes_per_second);
+    let mut pairs = BTreeMap::new();
+    for problem in cluster.link_problems.iter().filter(|problem| answers(problem.from) && answers(problem.to))
+    {
+        let worst = pairs.entry(pair(problem)).or_insert(*problem);
+        *worst = std::cmp::max_by_key(*worst, *problem, severity);
+    }
+    pairs.into_values()
+}
+
+/// The two nodes of a link, the lower number first.
+fn pair(problem: &LinkProblem) -> [u64; 2] {
+    [problem.from.min(problem.to), problem.from.max(problem.to)]
+}
+
+fn link(problem: LinkProblem) -> Finding {
+    let rate = bit_rate(problem.bytes_per_second);
+    let loss = format!("loses {} % of its packets", problem.lost_per_thousand as f64 / 10.0);
+    let (code, state, advice) = match (problem.saturated, problem.lossy) {
+        (true, false) => (
+            "link_saturated",
+            format!("is saturated at {rate}"),
+            "Messages wait for it. Publish less, or give the nodes more bandwidth.",
+        ),
+        (true, true) => (
+            "link_saturated",
+            format!("is saturated at {rate} and {loss}"),
+            "Messages wait for it. Publish less, or add bandwidth. If it should carry more, find the cause of the loss.",
+        ),
+        (false, _) => (
+            "link_lossy",
+            format!("{loss} at {rate}"),
+            "Lost packets delay acknowledgements. Check the network between the nodes, and its limits for UDP.",
+        ),
+    };
+    let [low, high] = pair(&problem);
+    let detail = format!("The link from node {} to node {} {state}.", problem.from, problem.to);
+    warning(code, format!("{low}-{high}"), detail, advice)
+}
+
+fn warning(code: &str, subject: String, detail: String, advice: &str) -> Finding {
+    Finding {
+        code: code.to_owned(),
+        level: Level::Warn,
+        subject,
+        detail,
+        advice: advice.to_owned(),
+        cause: None,
+    }
+}
