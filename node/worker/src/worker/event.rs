@@ -402,7 +402,7 @@ impl Worker {
         self.release_ordered();
         delivery::backlogs::check(&mut self.conns, &mut self.delivery);
         self.delivery.shared_reads.release_late(&mut self.conns);
-        self.publisher.budget.tick(&self.conns.env);
+        self.publisher.budget.tick(&self.conns);
         self.conns.resume_limited();
         self.conns.resume_totals();
         // An assigned message may wait for the entry of a partition that is no longer local.

@@ -6,6 +6,7 @@
 
 use holdfast_node_base::routing::Partition;
 
+use super::connections::Connections;
 use super::environment::Environment;
 use crate::session::DeferredPublish;
 
@@ -20,6 +21,8 @@ const DECAY_INTERVAL_MS: u64 = WINDOW_MS / DECAY_STEPS as u64;
 const DECAY_STEPS_MAX: u64 = 160;
 /// Recent bytes that the light publishers of a node may add beyond the budget.
 const LIGHT_BYTES_MAX: usize = 64 * 1024;
+/// Time without a commit after which a partition is stalled although it has a leader, ms. The largest message needs less at 1 MB/s.
+const STALL_MS: u64 = 10_000;
 
 /// The unsettled publishes of a worker's clients.
 #[derive(Debug, Default)]
@@ -29,8 +32,8 @@ pub(super) struct PublishBudget {
     unsettled_bytes: usize,
     /// Those of deferred QoS 0 messages, which go to no log.
     deferred_qos0_bytes: usize,
-    /// Those for partitions without a leader, at the last tick.
-    leaderless_bytes: usize,
+    /// Those for stalled partitions and the stranded ones, at the last tick. They use no link.
+    stalled_bytes: usize,
     /// Sum of the partitions' recently settled bytes.
     settled_bytes: usize,
     /// This worker's parts of the node's sums.
@@ -43,8 +46,21 @@ pub(super) struct PublishBudget {
 #[derive(Clone, Copy, Debug, Default)]
 struct PartitionLoad {
     unsettled_bytes: usize,
+    /// Those among them that ended connections had deferred at the last tick. Their session group may have no leader.
+    stranded_bytes: usize,
     /// Recently settled bytes.
     settled_bytes: usize,
+    /// Time for which bytes have been unsettled without a commit, ms.
+    silent_ms: u64,
+}
+
+impl PartitionLoad {
+    /// Whether the partition commits nothing now.
+    fn is_stalled(&self, env: &Environment, partition: Partition) -> bool {
+        let lead = env.context.shared.lead(partition);
+        let has_leader = lead.is_local() || lead.is_remote() || env.context.shared.is_single_node();
+        !has_leader || self.silent_ms >= STALL_MS
+    }
 }
 
 /// The budget from which a publish can be taken.
@@ -101,33 +117,43 @@ impl PublishBudget {
         self.partitions[partition.index()].settled_bytes
     }
 
-    /// The bytes that count for the hard bound. Partitions without a leader have as much again, so they stop no others.
+    /// The bytes that count for the hard bound. Stalled ones have as much again, so they stop no others.
     pub(super) fn bounded_bytes(&self, bytes_max: usize) -> usize {
-        self.unsettled_bytes.saturating_sub(self.leaderless_bytes.min(bytes_max))
+        self.unsettled_bytes.saturating_sub(self.stalled_bytes.min(bytes_max))
     }
 
     /// Raises the budget by bytes that were committed after `waited_ms`.
     pub(super) fn committed(&mut self, partition: Partition, bytes: usize, waited_ms: u64) {
         // A large message is settled at one moment, but the link has carried only a part of it within the window.
         let recent = (bytes as u64 * WINDOW_MS / waited_ms.max(WINDOW_MS)) as usize;
-        self.partitions[partition.index()].settled_bytes += recent;
+        let load = &mut self.partitions[partition.index()];
+        load.settled_bytes += recent;
+        load.silent_ms = 0;
         self.settled_bytes += recent;
     }
 
-    /// Lets recent bytes decay, and follows the leaders.
-    pub(super) fn tick(&mut self, env: &Environment) {
+    /// Lets recent bytes decay, and finds the stalled ones.
+    pub(super) fn tick(&mut self, conns: &Connections) {
+        let env = &conns.env;
+        self.partitions.iter_mut().for_each(|load| load.stranded_bytes = 0);
+        for deferred in conns.ended.values().flat_map(|session| &session.inbound.deferred) {
+            if let Some(partition) = deferred.partition {
+                self.partitions[partition.index()].stranded_bytes += deferred.record.len();
+            }
+        }
         let now = env.now.monotonic / DECAY_INTERVAL_MS;
         let steps = now.saturating_sub(self.decayed_at).min(DECAY_STEPS_MAX);
         self.decayed_at = now;
         let decay = |bytes: usize| (0..steps).fold(bytes, |left, _| left - left.div_ceil(DECAY_STEPS));
         self.settled_bytes = 0;
-        self.leaderless_bytes = 0;
+        self.stalled_bytes = 0;
         for (partition, load) in env.context.route.all_partitions().zip(&mut self.partitions) {
             load.settled_bytes = decay(load.settled_bytes).min(env.settings.outstanding_bytes_max);
             self.settled_bytes += load.settled_bytes;
-            if !has_leader(env, partition) {
-                self.leaderless_bytes += load.unsettled_bytes;
-            }
+            let is_awaited = load.unsettled_bytes > load.stranded_bytes;
+            load.silent_ms = if is_awaited { load.silent_ms + steps * DECAY_INTERVAL_MS } else { 0 };
+            let is_stalled = load.is_stalled(env, partition);
+            self.stalled_bytes += if is_stalled { load.unsettled_bytes } else { load.stranded_bytes };
         }
         let expired = self.light_bytes - decay(self.light_bytes);
         self.light_bytes -= expired;
@@ -138,22 +164,22 @@ impl PublishBudget {
     pub(super) fn room(&self, env: &Environment, partition: Partition, bytes: usize) -> Room {
         let load = self.partitions[partition.index()];
         let settled_bytes = load.settled_bytes.min(env.settings.outstanding_bytes_max);
-        if load.unsettled_bytes + bytes <= settled_bytes {
+        let unsettled_bytes = load.unsettled_bytes.saturating_sub(load.stranded_bytes);
+        if unsettled_bytes + bytes <= settled_bytes {
             Room::Partition
-        } else if load.unsettled_bytes >= settled_bytes + BASE_BYTES {
+        } else if unsettled_bytes >= settled_bytes + BASE_BYTES {
             Room::Exhausted
-        } else if has_leader(env, partition) {
-            Room::Node
-        } else {
+        } else if load.is_stalled(env, partition) {
             // These bytes use no link now.
             Room::Partition
+        } else {
+            Room::Node
         }
     }
 
     /// Tells the other workers of this one's load. `admitted_bytes` are about to be added.
     pub(super) fn report(&mut self, env: &Environment, admitted_bytes: usize) {
-        let under_way =
-            (self.unsettled_bytes - self.deferred_qos0_bytes).saturating_sub(self.leaderless_bytes);
+        let under_way = (self.unsettled_bytes - self.deferred_qos0_bytes).saturating_sub(self.stalled_bytes);
         let excess = (under_way + admitted_bytes) as i64 - self.settled_bytes as i64;
         let change = excess - std::mem::replace(&mut self.reported_excess_bytes, excess);
         if change != 0 {
@@ -179,9 +205,9 @@ impl PublishBudget {
         bytes: usize,
         backlog_bytes: usize,
     ) -> bool {
-        if !has_leader(env, partition) {
+        if self.partitions[partition.index()].is_stalled(env, partition) {
             // Devices go on through an election, so their pings are answered.
-            let has_room = self.leaderless_bytes < env.settings.outstanding_bytes_max / 2;
+            let has_room = self.stalled_bytes < env.settings.outstanding_bytes_max / 2;
             return has_room && backlog_bytes <= LIGHT_BYTES_MAX / 2;
         }
         let load = &env.context.shared.publish_load;
@@ -192,9 +218,4 @@ impl PublishBudget {
         }
         is_light
     }
-}
-
-fn has_leader(env: &Environment, partition: Partition) -> bool {
-    let lead = env.context.shared.lead(partition);
-    lead.is_local() || lead.is_remote() || env.context.shared.is_single_node()
 }

@@ -98,6 +98,8 @@ struct Node {
     stuck: Option<Partition>,
     stuck_batches: Vec<Batch>,
     stuck_bytes: usize,
+    /// Whether the session group commits no intents.
+    loses_intents: bool,
     detached: Vec<String>,
 }
 
@@ -127,6 +129,7 @@ impl Node {
             stuck: None,
             stuck_batches: Vec::new(),
             stuck_bytes: 0,
+            loses_intents: false,
             detached: Vec::new(),
         }
     }
@@ -212,6 +215,7 @@ impl Node {
                 let due = (self.link_busy_until / self.bytes_per_ms) as u64 + self.latency_ms;
                 self.link.push_back(Batch { due, ..batch });
             }
+            Request::SessionOp { op, .. } if self.loses_intents && matches!(*op, Kind::Intents(_)) => {}
             Request::SessionOp { from, op, .. } => {
                 let event = match (self.sessions.apply(0, &op, &mut Changes::default()), &*op) {
                     (Outcome::Attached, Kind::Attach(op)) => Event::Attached(
@@ -380,6 +384,32 @@ fn a_partition_without_a_leader_slows_no_publisher_of_another() {
     assert!(node.utilization(500) >= 95);
     node.elect_leader();
     assert!(node.round_trip(device, qos1(1, 100)) < 500);
+}
+
+#[test]
+fn a_partition_whose_leader_commits_nothing_gives_the_budget_of_the_node_back() {
+    let mut node = Node::new(2, FAST, 5);
+    let other = node.connect(0);
+    node.stuck = Some(Partition::new(1));
+    node.flood(1, qos1(1, 16_384));
+    node.run(100);
+    assert!(node.round_trip(other, qos1(0, 100)) < 20);
+    assert!(node.round_trip(other, qos1(0, 100_000)) < 10_200);
+    node.run(5_000);
+    assert!(node.round_trip(other, qos1(0, 100_000)) < 20);
+}
+
+#[test]
+fn qos_2_of_a_session_group_without_a_leader_holds_up_no_partition() {
+    let mut node = Node::new(1, FAST, 5);
+    let other = node.connect(0);
+    node.loses_intents = true;
+    let client = node.flood(1, Message { first: QOS_2, ..qos1(0, 20_000) }).start;
+    node.run(100);
+    assert!(node.is_paused(client));
+    // As when its group is stale.
+    node.workers[0].remove(node.clients[client].key);
+    assert!(node.round_trip(other, qos1(0, 100_000)) < 100);
 }
 
 #[test]
