@@ -1,5 +1,6 @@
 //! Events: messages to a worker from the hub, the log reader, the password pool and other workers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_codec::ReasonCode;
@@ -34,6 +35,15 @@ pub struct Accepted {
     pub permit: Permit,
     /// Number of the listener.
     pub listener: u16,
+}
+
+/// The partitions whose QoS 0 messages wait in their sessions, because a leader is about to move.
+#[derive(Debug, Default)]
+pub struct Qos0Pause {
+    /// Counts the notices of the hub.
+    pub number: u64,
+    /// They replace those of the last notice.
+    pub partitions: BTreeSet<Partition>,
 }
 
 /// An event for a worker.
@@ -141,6 +151,9 @@ pub enum Event {
     /// The workers have got so many bytes of this one's [`crate::Request::RouteQos0`].
     #[doc(hidden)]
     Qos0Routed(usize),
+    /// A notice of the paused partitions. Answered by `Qos0Paused`.
+    #[doc(hidden)]
+    Qos0Pause(Arc<Qos0Pause>),
     /// The worker has got all that it will get on these paths up to these points.
     #[doc(hidden)]
     PathsReached(Arc<[(Path, PathPoint)]>),

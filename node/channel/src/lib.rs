@@ -32,7 +32,8 @@ pub mod sockets;
 
 pub use access::{AccessChanged, CountClosed};
 pub use event::{
-    Accepted, Event, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedPage, SelectedRecords,
+    Accepted, Event, Qos0Pause, ReadAnswer, ReadRequest, ReplayPage, ReplayRequest, RetainedPage,
+    SelectedRecords,
 };
 pub use feed::{FeedEvent, FeedMessage, FeedRequest, OpenedFeed};
 pub use fetch::{Fetch, FetchEvent, FetchId, FetchKind, FetchRequest};

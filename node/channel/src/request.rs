@@ -68,6 +68,14 @@ pub enum Request {
     /// Records of the worker with this number wait for these points. Answered by `PathsReached`.
     #[doc(hidden)]
     AwaitPaths(u32, Vec<(Path, PathPoint)>),
+    /// A worker follows a `Qos0Pause`. It has sent all its earlier messages and changes of filters.
+    #[doc(hidden)]
+    Qos0Paused {
+        /// Number of the worker.
+        worker: u32,
+        /// Number of the notice.
+        number: u64,
+    },
     /// QoS 0 messages of the worker with this number, which this node routes. The hub adds their dependencies, and gives them to
     /// all workers and nodes. Answered by `Qos0Routed`.
     #[doc(hidden)]
@@ -169,6 +177,7 @@ impl Request {
         match self {
             Self::RouteQos0(..)
             | Self::Qos0(_)
+            | Self::Qos0Paused { .. }
             | Self::Interest(_)
             | Self::Query(_)
             | Self::Flushed(_)

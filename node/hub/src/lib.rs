@@ -37,12 +37,13 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use holdfast_log::{GroupId, LogWrite, Refusal};
+use holdfast_node_base::message::PathMasks;
 use holdfast_node_base::metrics::set_retained_index_bytes;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::{Event, Qos0Batch, Request};
 use holdfast_node_state::meta::{HIBERNATION_LEVEL, MetaKind};
-use holdfast_node_state::session::op::Kind;
+use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::record::Owner;
 
 use access::control::AccessControl;
@@ -159,6 +160,14 @@ impl Hub {
         let (batch, now) = (feeds::rounds::RoundBatch { batch, worker }, self.clock.monotonic());
         let proposals = self.serving.as_mut().map(|serving| &mut serving.proposals);
         feeds::rounds::add_to_round(&mut self.feeds, proposals, &self.groups, batch, now);
+    }
+
+    /// Proposes the end of a connection whose will depends on `paths`.
+    fn propose_detach(&mut self, detach: Detach, paths: PathMasks) {
+        let now = self.clock.now();
+        if let Some(serving) = &mut self.serving {
+            feeds::rounds::propose_detach(&mut serving.proposals, &self.groups, detach, paths, now);
+        }
     }
 
     /// Runs until [`Request::Stop`].

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::access::quotas::QuotaView;
 use crate::delivery::barriers::{self, Waiter};
-use crate::delivery::feeds::{self, path_progress, rounds};
+use crate::delivery::feeds::{self, path_progress};
 use crate::groups::error::HubError;
 use crate::membership::leadership;
 use crate::membership::lease::LEASE_ENDED;
@@ -60,12 +60,8 @@ impl Hub {
         match request {
             Request::Qos0(batch) => self.route_qos0(batch, None),
             Request::RouteQos0(worker, batch) => self.route_qos0(batch, Some(worker)),
-            Request::OrderedDetach(detach, paths) => {
-                let now = self.clock.now();
-                if let Some(serving) = &mut self.serving {
-                    rounds::propose_detach(&mut serving.proposals, &self.groups, *detach, paths, now);
-                }
-            }
+            Request::Qos0Paused { worker, number } => self.feeds.paused.notice_confirmed(worker, number),
+            Request::OrderedDetach(detach, paths) => self.propose_detach(*detach, paths),
             Request::AwaitPaths(worker, points) => {
                 let now = self.clock.monotonic();
                 path_progress::await_paths(&mut self.feeds, &mut self.workers, worker, points, now);

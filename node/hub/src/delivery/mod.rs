@@ -4,6 +4,7 @@ pub(crate) mod commit_waiters;
 pub(crate) mod fetches;
 pub(crate) mod barriers;
 pub(crate) mod feeds;
+mod pauses;
 mod qos0;
 mod interest;
 pub(crate) mod sys_topics;

@@ -5,8 +5,10 @@ use std::time::Duration;
 use holdfast_cluster::link::Lane;
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::NodeId;
+use holdfast_node_state::meta::QOS0_PAUSE_LEVEL;
 
 use crate::Hub;
+use crate::delivery::feeds::pausing;
 use crate::groups::error::HubError;
 use crate::groups::leaders::{Announcement, BalanceView};
 use crate::groups::table::Groups;
@@ -41,7 +43,7 @@ pub(crate) fn forget_absent_leaders(hub: &mut Hub) {
     }
 }
 
-/// Transfers the leadership of groups that another node should lead.
+/// Transfers the leadership of groups that another node should lead, once their QoS 0 is paused.
 pub(crate) fn balance_leaders(hub: &mut Hub) {
     let now = hub.clock.monotonic();
     if hub.peers.is_single_node() || !hub.groups.leaders.start_balancing(now) {
@@ -65,6 +67,11 @@ pub(crate) fn balance_leaders(hub: &mut Hub) {
     transfers.retain(|&(group, to)| {
         view.leave || groups.node_of(group, to).is_none_or(|node| !hub.peers.is_catching_up(node, group))
     });
+    // Clients wait for the groups of such a node already.
+    let is_failing = lacks_boot || groups.engine.is_stalled();
+    if !is_failing && groups.meta().level() >= QOS0_PAUSE_LEVEL {
+        pausing::postpone_transfers(&mut transfers, &mut hub.feeds, groups, &mut hub.peers, now);
+    }
     for (group, to) in transfers {
         hub.groups.engine.transfer(group, to);
     }

@@ -1,13 +1,15 @@
 //! Messages between a node with subscribers and the leaders of partitions: interest in one direction, feeds in the other.
 
+use std::collections::BTreeMap;
+
 use holdfast_node_base::message::Excerpt;
 use holdfast_node_base::message::{Path, PathPoint, Via};
 
-/// A message about interest or feeds.
+/// A message about interest, feeds or pauses of QoS 0.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct FeedMessage {
     /// `None` is a kind of a later version, which is ignored.
-    #[prost(oneof = "FeedMessageKind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "FeedMessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub(crate) kind: Option<FeedMessageKind>,
 }
 
@@ -29,6 +31,34 @@ pub(crate) enum FeedMessageKind {
     /// The answer about logs. That about a router travels with its QoS 0 messages.
     #[prost(message, tag = "5")]
     Applied(PathMarks),
+    /// The sender is about to transfer groups that it leads. From feature level 13.
+    #[prost(message, tag = "6")]
+    Pause(PauseRequest),
+    /// The answer to the request with this number.
+    #[prost(uint64, tag = "7")]
+    Paused(u64),
+    /// The sender leads paused groups now, and is ready for their QoS 0.
+    #[prost(message, tag = "8")]
+    Resume(Successors),
+}
+
+/// Asks a node to defer the QoS 0 messages that depend on the leaders of some groups.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct PauseRequest {
+    /// Counts the requests of the sender.
+    #[prost(uint64, tag = "1")]
+    pub(crate) number: u64,
+    /// The sender's term by number of the group.
+    #[prost(btree_map = "uint32, uint64", tag = "2")]
+    pub(crate) terms: BTreeMap<u32, u64>,
+}
+
+/// The groups that a node has taken over.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Successors {
+    /// Its term by number of the group.
+    #[prost(btree_map = "uint32, uint64", tag = "1")]
+    pub(crate) terms: BTreeMap<u32, u64>,
 }
 
 /// Changes of a node's interest, in order.

@@ -71,6 +71,11 @@ impl DispatcherTerms {
         self.terms.get(&group).is_some_and(|current| current.term == term)
     }
 
+    /// Whether this node assigns the messages of `group` in `term`: it waits for no more members.
+    pub(crate) fn is_ready(&self, group: GroupId, term: u64) -> bool {
+        self.terms.get(&group).is_some_and(|current| current.term == term && current.ready)
+    }
+
     /// Stops waiting for the members of a node that is no longer connected.
     pub(crate) fn node_disconnected(&mut self, node: NodeId, workers: &mut WorkerQueues) {
         for (group, term) in &mut self.terms {

@@ -16,7 +16,7 @@
 /// | 10 | databases: integrations and providers for them, `when`, `ndjson`, `${time}`, defaults with a type; logins by single sign-on, mass disconnects as events |
 /// | 11 | order across topics: numbers of records, dependencies of entries and wills, offsets ahead of a cursor |
 /// | 12 | Kafka consumers: views, consumer groups, `kafka_groups` of roles |
-/// | 13 | offsets between stamps and dates, jumps of the clock as events; `raw_line_breaks` of integrations; probes of proposers |
+/// | 13 | offsets between stamps and dates, jumps of the clock as events; `raw_line_breaks` of integrations; probes of proposers; pauses of QoS 0 |
 pub const LEVEL: u32 = 13;
 /// Feature level from which the meta group keeps the offsets between stamps and dates.
 pub const DATE_OFFSETS_LEVEL: u32 = 13;
@@ -26,6 +26,9 @@ pub const RAW_LINE_BREAKS_LEVEL: u32 = 13;
 
 /// Feature level from which leaders answer the probe of a proposer with its results.
 pub const PROBES_LEVEL: u32 = 13;
+
+/// Feature level from which nodes pause QoS 0 for a planned transfer of a leader.
+pub const QOS0_PAUSE_LEVEL: u32 = 13;
 
 /// Feature level from which views and consumer groups exist.
 pub const KAFKA_LEVEL: u32 = 12;

@@ -4,6 +4,7 @@ mod backlog;
 mod cluster_live;
 mod feeds;
 mod history;
+mod leader_moves;
 mod order;
 mod qos2_crash;
 mod remote_reads;

@@ -151,6 +151,9 @@ impl Inbound {
         if self.queue.is_empty() {
             self.queue = VecDeque::new();
         }
+        if self.deferred.is_empty() {
+            self.deferred = VecDeque::new();
+        }
     }
 
     /// Notes a PUBLISH with RETAIN.

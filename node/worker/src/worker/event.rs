@@ -91,6 +91,7 @@ impl Worker {
                 qos0.receive(conns, &batch);
             }
             Event::Qos0Routed(bytes) => self.qos0.routed(bytes),
+            Event::Qos0Pause(pause) => self.publisher.deferring.extend(self.qos0.set_pause(pause)),
             Event::PathsReached(points) => {
                 points.iter().for_each(|(path, point)| delivery.order.reached(*path, *point))
             }

@@ -238,6 +238,7 @@ impl Worker {
             self.finish_work();
         }
         self.delivery.subscriptions.send_filter_changes(&mut self.conns.env);
+        self.qos0.confirm_pause(&mut self.conns.env);
         std::mem::swap(&mut self.conns.env.out, outgoing);
     }
 

@@ -171,8 +171,8 @@ impl Publisher {
         }
         if publish.qos > Qos::AtMostOnce || publish.retain {
             self.store_with_names(conns, key, record, publish)?;
-        } else if follows_logged {
-            // An earlier message waits for its intent, or a retained one of QoS 0 for its commit.
+        } else if follows_logged || qos0.router.is_paused(conns.env.context.route, topic) {
+            // An earlier message waits for its intent, a retained one of QoS 0 for its commit, or a leader moves.
             self.defer(conns, key, DeferredPublish::qos0(&record));
         } else {
             self.publish_qos0(conns, qos0, key, &record);

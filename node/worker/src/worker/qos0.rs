@@ -5,6 +5,9 @@
 //! another node, they go to it through the hub, and come back as those of any publisher. On a single node everything
 //! is routed here. A record that needs dependencies gets them from the hub, which then gives it to all workers.
 //!
+//! Before a planned move of a leader the hub pauses its partition. New records are then deferred in their sessions, and all later
+//! publishes of these connections behind them.
+//!
 //! Invariant: a session gets the messages of one publisher and topic in the order in which they were published, also
 //! while leaders change. A term has one leader, there is one path to and from it, and a worker that has seen records of
 //! a higher term drops those of a lower one. In a cluster a subscription gets nothing before its barrier. From then on
@@ -15,6 +18,7 @@
 //! Invariant: a session that moved here from another node gets nothing twice. The other node delivered what was routed
 //! before, however late it arrives here.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,11 +26,11 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_base::message::Record;
 use holdfast_node_base::message::{Awaits, PathMasks};
 use holdfast_node_base::metrics::Dropped;
-use holdfast_node_base::routing::Partition;
+use holdfast_node_base::routing::{Partition, Routing};
 use holdfast_node_channel::shared_state::LeaderView;
 use holdfast_node_channel::sys_topics::Value;
 use holdfast_node_channel::{BatchOrder, ConnectionKey};
-use holdfast_node_channel::{Event, Qos0Batch, Request};
+use holdfast_node_channel::{Event, Qos0Batch, Qos0Pause, Request};
 
 use super::connections::Connections;
 use super::delivery::Delivery;
@@ -35,6 +39,7 @@ use super::environment::Environment;
 use super::order::Source;
 use super::origin::{Message, Origin};
 use super::shared::Dispatcher;
+use crate::session::DeferredPublish;
 
 /// Bytes of records that leave together, unless one record is larger.
 const BATCH_BYTES: usize = 256 * 1024;
@@ -53,6 +58,11 @@ pub(super) struct Qos0Router {
     routed_bytes: u64,
     /// Number of term changes of session groups when they were read last; `None`: never.
     terms_seen: Option<u64>,
+    /// The last notice of paused partitions, and whether the hub waits for its confirmation.
+    pause: Arc<Qos0Pause>,
+    is_pause_unconfirmed: bool,
+    /// Connections whose first deferred publish waits for the end of a pause.
+    paused_connections: BTreeSet<ConnectionKey>,
 }
 
 /// QoS 0 records of one partition.
@@ -217,7 +227,48 @@ impl Qos0Router {
             sealed: Vec::new(),
             hub_bytes: 0,
             routed_bytes: 0,
+            pause: Arc::default(),
+            is_pause_unconfirmed: false,
+            paused_connections: BTreeSet::new(),
         }
+    }
+
+    /// Follows a notice of the hub. Returns the connections whose deferred publishes may continue.
+    pub(super) fn set_pause(&mut self, pause: Arc<Qos0Pause>) -> BTreeSet<ConnectionKey> {
+        self.pause = pause;
+        self.is_pause_unconfirmed = true;
+        std::mem::take(&mut self.paused_connections)
+    }
+
+    /// Confirms the last notice. It has to be the last request of a turn.
+    pub(super) fn confirm_pause(&mut self, env: &mut Environment) {
+        if std::mem::take(&mut self.is_pause_unconfirmed) {
+            env.out
+                .requests
+                .push(Request::Qos0Paused { worker: env.context.worker, number: self.pause.number });
+        }
+    }
+
+    /// Whether QoS 0 messages to a topic have to be deferred.
+    #[inline]
+    pub(super) fn is_paused(&self, route: Routing, topic: &str) -> bool {
+        !self.pause.partitions.is_empty() && self.pause.partitions.contains(&route.partition(topic))
+    }
+
+    /// Whether the first deferred publish of a connection is such a message. The next notice then returns the connection.
+    pub(super) fn waits_for_pause(
+        &mut self,
+        route: Routing,
+        key: ConnectionKey,
+        first: Option<&DeferredPublish>,
+    ) -> bool {
+        let routed = first.filter(|first| first.partition.is_none() && !self.pause.partitions.is_empty());
+        let record = routed.and_then(|first| Record::decode(&first.record));
+        let waits = record.is_some_and(|(record, _)| self.is_paused(route, record.topic));
+        if waits {
+            self.paused_connections.insert(key);
+        }
+        waits
     }
 
     /// Drops the records of former leaders from now on. After a barrier the leader table has the confirmed terms.
@@ -326,7 +377,46 @@ fn others_subscribe(env: &Environment, to: Destination) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_codec::{Qos, Version};
+    use holdfast_node_channel::shared_state::SharedState;
+
     use super::*;
+    use crate::session::Ack;
+    use crate::worker::publisher::{AckForm, Publisher};
+
+    #[test]
+    fn a_paused_record_and_the_later_publishes_of_its_connection_wait_for_the_end_of_the_pause() {
+        let mut conns = Connections::sample();
+        let route = conns.env.context.route;
+        let paused = route.partition("a");
+        conns.env.context.shared = Arc::new(SharedState::new(route, 1, false));
+        let mut router = Qos0Router::new(&conns.env);
+        let (mut delivery, mut dispatcher) = (Delivery::new(&conns.env), Dispatcher::new(1));
+        let mut path = Qos0Path { router: &mut router, delivery: &mut delivery, dispatcher: &mut dispatcher };
+        let mut publisher = Publisher::new(route.partitions());
+        let key = conns.add_client("diver", Version::V5, 0);
+        let mut end_turn = |publisher: &mut Publisher, conns: &mut Connections, pause: Qos0Pause| {
+            publisher.deferring.extend(path.router.set_pause(Arc::new(pause)));
+            publisher.continue_deferred(conns, &mut path);
+            publisher.send_batches(&mut conns.env);
+            path.router.flush(&mut conns.env, path.dispatcher);
+            path.router.confirm_pause(&mut conns.env);
+            std::mem::take(&mut conns.env.out.requests)
+        };
+        let record = Record { qos: Qos::AtMostOnce, ..Record::sample("a", b"x") };
+        publisher.defer(&mut conns, key, DeferredPublish::qos0(&record));
+        let form = AckForm { ack: Ack::PubAck, packet_id: 1 };
+        publisher.publish_logged(&mut conns, key, Record::sample("b", b"y"), form);
+        let sent = end_turn(&mut publisher, &mut conns, Qos0Pause { number: 1, partitions: [paused].into() });
+        assert!(matches!(sent[..], [Request::Qos0Paused { number: 1, .. }]), "{sent:?}");
+        conns.env.context.shared.set_lead(paused, LeaderView::remote(6));
+        let sent = end_turn(&mut publisher, &mut conns, Qos0Pause { number: 2, partitions: [].into() });
+        let [Request::Publish(_), Request::Qos0(batch), Request::Qos0Paused { number: 2, .. }] = &sent[..]
+        else {
+            panic!("{sent:?}")
+        };
+        assert_eq!((batch.count, batch.lead), (1, LeaderView::remote(6)));
+    }
 
     #[test]
     fn records_of_a_lower_term_are_dropped() {
@@ -355,7 +445,7 @@ mod tests {
     #[test]
     fn a_barrier_ends_the_terms_of_former_leaders_before_any_record_of_the_new_one() {
         let mut conns = Connections::sample();
-        let shared = holdfast_node_channel::shared_state::SharedState::new(conns.env.context.route, 1, false);
+        let shared = SharedState::new(conns.env.context.route, 1, false);
         shared.set_lead(Partition::new(0), LeaderView::remote(5));
         conns.env.context.shared = Arc::new(shared);
         let mut router = Qos0Router::new(&conns.env);

@@ -121,6 +121,7 @@ impl Publisher {
 
     /// End of turn: deferred publishes continue as far as they may, with one commit for all intents of a session.
     pub(super) fn continue_deferred(&mut self, conns: &mut Connections, qos0: &mut Qos0Path<'_>) {
+        let route = conns.env.context.route;
         while let Some(key) = self.deferring.pop() {
             let Some(session) = conns.publisher(key) else { continue };
             let inbound = &mut session.inbound;
@@ -128,6 +129,11 @@ impl Publisher {
                 continue;
             }
             if inbound.refusals.is_empty() && self.waits_for_refusals(key, inbound.deferred.front()) {
+                continue;
+            }
+            if inbound.refusals.is_empty()
+                && qos0.router.waits_for_pause(route, key, inbound.deferred.front())
+            {
                 continue;
             }
             let ready = inbound.ready_deferred();
@@ -168,9 +174,12 @@ impl Publisher {
         key: ConnectionKey,
         count: usize,
     ) {
+        let route = conns.env.context.route;
         for _ in 0..count {
             let queue = &mut conns.known_publisher(key).inbound.deferred;
-            if self.waits_for_refusals(key, queue.front()) {
+            if self.waits_for_refusals(key, queue.front())
+                || qos0.router.waits_for_pause(route, key, queue.front())
+            {
                 return;
             }
             let Some(deferred) = queue.pop_front() else { break };

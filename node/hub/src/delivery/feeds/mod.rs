@@ -12,6 +12,7 @@
 
 pub(crate) mod rounds;
 pub(crate) mod path_progress;
+pub(crate) mod pausing;
 mod sink;
 mod source;
 #[cfg(test)]
@@ -33,12 +34,14 @@ use holdfast_node_channel::shared_state::{SharedState, Unwanted};
 use holdfast_node_channel::{FilterChange, Qos0Batch};
 
 use super::interest::{LocalInterest, PartitionLeader, RemoteInterest};
+use super::pauses::{PauseRequests, PausedGroups};
 use super::qos0::{Qos0Exchange, count_dropped};
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::feed_message::{FeedBatch, FeedBatches, FeedMessage, FeedMessageKind, InterestUpdate};
 use crate::peers::link::Peers;
 use crate::peers::peer_message::{self, PeerMessageKind};
+use crate::stop_phase::StopPhase;
 use crate::worker_queues::WorkerQueues;
 use sink::FeedSink;
 use source::{FeedSources, PartitionLogs};
@@ -66,6 +69,8 @@ pub(crate) struct PartitionFeeds {
     qos0: Qos0Exchange,
     round: Vec<rounds::RoundBatch>,
     paths: path_progress::PathProgress,
+    pub(crate) paused: PausedGroups,
+    pause_requests: PauseRequests,
     /// Partitions whose leader or source may have to change.
     changed: BTreeSet<Partition>,
     /// Time at which all partitions count as changed.
@@ -87,6 +92,8 @@ impl PartitionFeeds {
             qos0: Qos0Exchange::new(shared),
             round: Vec::new(),
             paths: path_progress::PathProgress::default(),
+            paused: PausedGroups::default(),
+            pause_requests: PauseRequests::default(),
             changed: BTreeSet::new(),
             check_at: Duration::ZERO,
         }
@@ -294,6 +301,15 @@ pub(crate) fn receive(
         Some(FeedMessageKind::Applied(frame)) => {
             path_progress::receive_answers(feeds, groups, workers, &frame.marks)
         }
+        Some(FeedMessageKind::Pause(request)) => {
+            feeds.paused.pause(from, request.number, pausing::known_terms(request.terms, groups.route), now)
+        }
+        Some(FeedMessageKind::Paused(number)) => feeds.pause_requests.answered(from, number),
+        Some(FeedMessageKind::Resume(successors)) => {
+            for (group, term) in pausing::known_terms(successors.terms, groups.route) {
+                feeds.paused.resume(group, term);
+            }
+        }
         None => {}
     }
 }
@@ -371,7 +387,7 @@ pub(crate) fn send_unlogged(hub: &mut Hub) {
 
 /// Sends the records of this turn. The workers of this node get theirs before any publisher here is answered.
 pub(crate) fn send_batches(hub: &mut Hub) {
-    let Hub { feeds, groups, peers, workers, clock, .. } = hub;
+    let Hub { feeds, groups, peers, workers, clock, serving, stop, .. } = hub;
     let (now, mut own) = (clock.monotonic(), Vec::new());
     if Fault::AcceptFormerFeed.is_in(groups.fault) {
         // The fault shows when a report of a former leader overtakes the records of the present one.
@@ -392,6 +408,17 @@ pub(crate) fn send_batches(hub: &mut Hub) {
     path_progress::answer_nodes(feeds, groups, peers, now);
     path_progress::answer_workers(feeds, groups, peers, workers, now);
     path_progress::ask_nodes(feeds, groups, peers, now);
+    if !feeds.paused.is_idle() {
+        // The workers end before the hub hands its leaders over.
+        feeds.paused.set_workers(if *stop == StopPhase::Stopping { 0 } else { workers.len() });
+        let dispatches =
+            |group, term| serving.as_ref().is_some_and(|serving| serving.dispatchers.is_ready(group, term));
+        pausing::resume_own_groups(feeds, groups, peers, dispatches);
+        pausing::update_workers(feeds, groups, peers, workers, now);
+    }
+    if feeds.pause_requests.is_open() {
+        pausing::continue_request(feeds, groups, peers, workers, now);
+    }
 }
 
 fn send(peers: &mut Peers, to: NodeId, lane: Lane, kind: FeedMessageKind) -> bool {

@@ -1,0 +1,121 @@
+//! QoS 0 messages while leaders move as planned.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::common::client::{Client, Received};
+use crate::common::cluster::Cluster;
+use crate::common::wire::Message;
+use crate::common::{eventually, holdfast, request};
+
+/// Enough to lie in every partition.
+const TOPICS: usize = 32;
+/// With a burst of [`TOPICS`] messages in each, a transfer always meets some.
+const BURST_INTERVAL: Duration = Duration::from_millis(5);
+/// Enough to lie in session groups of every leader.
+const SHARES: usize = 8;
+const PROBE: &[u8] = b"probe";
+const END: &[u8] = b"end";
+
+/// Ends the publisher, also when the test fails.
+struct StopOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A dispatcher may report its filter to the routers after the SUBACK of its first member.
+fn wait_for_dispatchers(publisher: &mut Client, member: &mut Client) {
+    let mut topics = BTreeSet::new();
+    eventually("each shared subscription gets QoS 0", || {
+        (0..SHARES).for_each(|topic| publisher.publish(&Message::new(&format!("plant/{topic}"), 0, PROBE)));
+        while let Received::Packet(packet) = member.receive(Duration::from_millis(50)) {
+            topics.insert(packet.message(5).topic);
+        }
+        topics.len() == SHARES
+    });
+}
+
+/// Publishes the numbers from 0 on, to one topic after the other. Returns their count.
+fn publish_numbers(publisher: &mut Client, stop: &AtomicBool) -> usize {
+    let mut count = 0;
+    while !stop.load(Ordering::Relaxed) {
+        for topic in 0..TOPICS {
+            publisher.publish(&Message::new(&format!("plant/{topic}"), 0, count.to_string().as_bytes()));
+            count += 1;
+        }
+        std::thread::sleep(BURST_INTERVAL);
+    }
+    (0..TOPICS).for_each(|topic| publisher.publish(&Message::new(&format!("plant/{topic}"), 0, END)));
+    count
+}
+
+/// The numbers that come until so many topics have ended.
+fn receive_numbers(mut subscriber: Client, mut topics: usize) -> Vec<usize> {
+    let mut numbers = Vec::new();
+    while topics > 0 {
+        let payload = subscriber.expect_message().payload;
+        if payload == END {
+            topics -= 1;
+        } else if payload != PROBE {
+            numbers.push(String::from_utf8_lossy(&payload).parse().expect("a number"));
+        }
+    }
+    numbers
+}
+
+fn assert_same(received: &[usize], published: &[usize], who: &str) {
+    let difference = received.iter().zip(published).find(|(one, other)| one != other);
+    assert_eq!((received.len(), difference), (published.len(), None), "{who}");
+}
+
+#[test]
+fn clients_of_other_nodes_lose_no_qos_0_while_a_node_hands_over_and_gets_its_leaders_back() {
+    let mut cluster = Cluster::new(3, &["--partitions", "6"]);
+    for number in 0..3 {
+        cluster.home(number).configure("session_groups = 3\nworkers = 2\n");
+        cluster.spawn(number);
+    }
+    (0..3).for_each(|number| cluster.wait_ready(number));
+    cluster.wait_preferred_leaders();
+    eventually("the feature level has pauses", || {
+        request(cluster.node(2), "GET", "/api/v1/cluster", "").1["feature_level"].as_u64() >= Some(13)
+    });
+    let subscribers = [0, 1].map(|number| {
+        let mut client = cluster.node(number).clean(5, &format!("listens-{number}"));
+        client.subscribe("plant/+", 0);
+        client
+    });
+    let mut member = cluster.node(1).clean(5, "member");
+    (0..SHARES).for_each(|topic| member.subscribe(&format!("$share/crew/plant/{topic}"), 0));
+    let mut publisher = cluster.node(0).clean(5, "speaks");
+    wait_for_dispatchers(&mut publisher, &mut member);
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let stop_on_drop = StopOnDrop(&stop);
+        let subscribers = subscribers.map(|client| scope.spawn(move || receive_numbers(client, TOPICS)));
+        let member = scope.spawn(move || receive_numbers(member, SHARES));
+        let publisher = scope.spawn(|| publish_numbers(&mut publisher, &stop));
+        for _ in 0..3 {
+            let http = cluster.node(2).http.to_string();
+            let (code, text) = holdfast(&["hand-over", "--force", "--http", &http]);
+            assert_eq!(code, 0, "{text}");
+            cluster.stop(2);
+            cluster.start(2);
+            cluster.wait_preferred_leaders();
+        }
+        drop(stop_on_drop);
+        let mut published: Vec<usize> = (0..publisher.join().expect("the publisher")).collect();
+        for subscriber in subscribers {
+            assert_same(&subscriber.join().expect("a subscriber"), &published, "a subscriber");
+        }
+        // Shared subscriptions have no order among each other.
+        let mut assigned = member.join().expect("the member");
+        assigned.sort_unstable();
+        published.retain(|number| number % TOPICS < SHARES);
+        assert_same(&assigned, &published, "the member");
+    });
+}
