@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::entry::Entry;
 use crate::envelope::{Header, Kind};
 use crate::error::LogError;
 use crate::group::GroupSpec;
@@ -19,7 +20,7 @@ use crate::load::{self, LoadedGroup};
 use crate::log_item::LogItem;
 use crate::members::{ChangeStep, Members, Standing};
 use crate::replica::ReplicaStart;
-use crate::store::{Batch, Space, Store};
+use crate::store::{Batch, Range, Space, Store};
 
 /// Bytes of a log that are examined at a time.
 const READ_BYTES: u64 = 4 << 20;
@@ -165,6 +166,41 @@ impl Recovery {
     /// The data of each group that has a replica in the directory.
     pub fn reports(&self) -> &[GroupReport] {
         &self.reports
+    }
+
+    /// Passes the flushed state of a group to `visit_row`, and then all later entries to `visit_entry`, also those that are not
+    /// committed. Passes nothing if the group cannot continue.
+    ///
+    /// # Errors
+    ///
+    /// [`LogError`] if the store fails.
+    #[doc(hidden)]
+    pub fn replay(
+        &self,
+        group: GroupId,
+        visit_row: &mut dyn FnMut(&[u8], &[u8]),
+        visit_entry: &mut dyn FnMut(&Entry),
+    ) -> Result<(), LogError> {
+        let Some(end) = self.ends.get(&group) else { return Ok(()) };
+        let journal = Journal::new(Arc::clone(&self.store), u64::MAX, u64::MAX);
+        journal.add_group(group);
+        let LoadedGroup::Ready(mut start) = load::load_group(&journal, &end.spec)? else { return Ok(()) };
+        let (from, to) = key::derived::range(group);
+        self.store.scan(Range { space: Space::State, from: &from, to: &to }, &mut |key, value| {
+            visit_row(key::derived::rest_of(key), value);
+            true
+        })?;
+        while start.progress.applied < end.last {
+            let items = journal.entries(group, (start.progress.applied.next(), end.last.next()), READ_BYTES);
+            let items = items.map_err(|error| LogError::of(group, error))?;
+            let mut entries = Vec::new();
+            let applied = start.progress.apply(&items, &mut entries);
+            let _changes = applied.map_err(|source| LogError::Replay { group, source })?;
+            for entry in &entries {
+                visit_entry(entry);
+            }
+        }
+        Ok(())
     }
 
     /// The highest id of a replica of the group that the directory knows, retired ones included.

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use holdfast_cluster::ClusterRecord;
 use holdfast_cluster::rollback::refusal;
 use holdfast_log::{Continuation, GroupSpec, NodeId, Recovery, ReplicaId};
-use holdfast_node_api::answer::Time;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_cli::commands::status::columns;
 
+use super::dates::Dates;
 use super::list::{ListError, ReplicaList};
 use super::plan::{GroupPlan, Plan};
 use super::{Directory, RecoverError, RecoveryReport, name, open};
@@ -55,7 +55,8 @@ pub fn write_list(dir: &Path, file: &Path) -> Result<RecoveryReport, RecoverErro
 pub fn report_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<RecoveryReport, RecoverError> {
     let (plan, directory, is_recovered) = prepare(dir, lists, lost)?;
     let may_start = directory.record.identity.check_node(dir, None).is_ok();
-    Ok(report(&plan, &if is_recovered && may_start { recovered_text(&plan, dir) } else { ADVICE.to_owned() }))
+    let advice = if is_recovered && may_start { recovered_text(&plan, dir) } else { ADVICE.to_owned() };
+    Ok(report(&plan, &Dates::read(&directory.recovery), &advice))
 }
 
 /// Carries out the part of the plan that concerns `dir`. The parameters are those of [`report_in_place`]. After a crash it
@@ -65,6 +66,7 @@ pub fn report_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<Re
 /// As for [`report_in_place`], and if the directory cannot be written.
 pub fn recover_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<RecoveryReport, RecoverError> {
     let (plan, Directory { mut record, mut recovery, .. }, is_recovered) = prepare(dir, lists, lost)?;
+    let dates = Dates::read(&recovery);
     if !plan.groups.is_empty() && !is_recovered {
         let identity = &mut record.identity;
         identity.cluster_id.clone_from(&plan.cluster_id);
@@ -80,7 +82,7 @@ pub fn recover_in_place(dir: &Path, lists: &[PathBuf], lost: &[u64]) -> Result<R
     }
     ClusterRecord::end_recovery(dir)?;
     refusal::remove_ended(dir, &record.identity);
-    Ok(report(&plan, &recovered_text(&plan, dir)))
+    Ok(report(&plan, &dates, &recovered_text(&plan, dir)))
 }
 
 /// Makes the plan and opens the directory. The flag says whether its replicas have followed the plan already.
@@ -125,25 +127,25 @@ fn recovered_text(plan: &Plan, dir: &Path) -> String {
     format!("{} is recovered, and belongs to cluster {}.\n{AFTERWARDS}", dir.display(), plan.cluster_id)
 }
 
-fn report(plan: &Plan, advice: &str) -> RecoveryReport {
+fn report(plan: &Plan, dates: &Dates, advice: &str) -> RecoveryReport {
     if plan.groups.is_empty() {
         return RecoveryReport { text: NOTHING_TO_RECOVER.to_owned(), whole: true };
     }
     let table = columns(
         &["group", "node", "term", "last entry", "until", "remark"],
-        plan.groups.iter().map(row).collect(),
+        plan.groups.iter().map(|group| row(group, dates)).collect(),
     );
     RecoveryReport { text: format!("{table}\n{MEANING}\n\n{advice}"), whole: true }
 }
 
-fn row(plan: &GroupPlan) -> Vec<String> {
+fn row(plan: &GroupPlan, dates: &Dates) -> Vec<String> {
     let none = || "-".to_owned();
     let rest = match &plan.replica {
         None => [none(), none(), none(), "no usable replica is left: ALL its data is lost".to_owned()],
         Some(replica) => [
             replica.term.to_string(),
             replica.last.to_string(),
-            if replica.stamp > 0 { Time(replica.stamp).to_string() } else { none() },
+            dates.text(replica.stamp),
             match replica {
                 _ if !replica.is_complete => "its copy was not complete: older messages are lost",
                 _ if !replica.votes => "was not a voter, and may be far behind",

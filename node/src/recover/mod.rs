@@ -9,6 +9,7 @@ mod damaged_wal;
 mod in_place;
 mod plan;
 mod list;
+mod dates;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -22,10 +23,11 @@ use holdfast_log::{
     Continuation, CopyError, GroupId, GroupReport, GroupWriter, KeptGroup, LogError, Members, NodeId,
     Recovery, RecoveryOutcome, RocksConfig, RocksStore, Standing, StoreError, read_groups,
 };
-use holdfast_node_api::answer::Time;
 use holdfast_node_base::offsets::RECOVERY_GAP;
 use holdfast_node_base::routing::{META, Partition, Routing};
 use holdfast_node_cli::commands::status::columns;
+
+use dates::Dates;
 
 pub use in_place::{recover_in_place, report_in_place, write_list};
 pub use list::ListError;
@@ -136,7 +138,7 @@ pub fn report(dir: &Path) -> Result<RecoveryReport, RecoverError> {
         opened => opened?,
     };
     let table = GroupTable::new(&record, recovery.reports());
-    let mut text = table.text(&record.identity, dir);
+    let mut text = table.text(&record.identity, dir, &Dates::read(&recovery));
     if table.elsewhere().is_some() {
         let _ = write!(text, "\n{MEANING}\n\n{SHARE_ADVICE}\n");
     } else if table.is_single_node() {
@@ -181,6 +183,7 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
     if let Some(at) = opened.iter().position(|one| one.record.identity.cluster_id != first.cluster_id) {
         return Err(RecoverError::OtherCluster(dirs[at].clone()));
     }
+    let dates: Vec<Dates> = opened.iter().map(|one| Dates::read(&one.recovery)).collect();
     let (mut sources, mut rows) = (Vec::new(), Vec::new());
     for group in Routing::new(first.partitions, first.session_groups).all_groups() {
         let replicas = opened.iter().enumerate().rev().filter_map(|(at, one)| {
@@ -193,7 +196,7 @@ pub fn merge(dirs: &[PathBuf], out: Option<&Path>) -> Result<RecoveryReport, Rec
         let (_, at, report) =
             replicas.max_by_key(|(end, ..)| *end).ok_or_else(|| RecoverError::Missing(name(group)))?;
         sources.push((group, &opened[at]));
-        rows.push([vec![dirs[at].display().to_string()], row(group, Some(report))].concat());
+        rows.push([vec![dirs[at].display().to_string()], row(group, Some(report), &dates[at])].concat());
     }
     let text = columns(&[&["directory"][..], &COLUMNS].concat(), rows);
     let Some(out) = out else {
@@ -255,7 +258,7 @@ fn make_single_node(
     if !table.has_meta {
         return Err(RecoverError::NoMeta { path: dir.to_owned() });
     }
-    let (mut text, whole) = (table.text(&record.identity, dir), table.whole);
+    let (mut text, whole) = (table.text(&record.identity, dir, &Dates::read(&recovery)), table.whole);
     let former = record.identity.cluster_id.clone();
     let members = recovery.reports().iter().flat_map(|report| &report.configurations).flat_map(Members::all);
     let others: BTreeSet<u64> =
@@ -366,10 +369,10 @@ impl<'a> GroupTable<'a> {
         self.whole && kept.all(|kept| kept.alone)
     }
 
-    fn text(&self, identity: &Identity, dir: &Path) -> String {
+    fn text(&self, identity: &Identity, dir: &Path, dates: &Dates) -> String {
         let Identity { node_id, cluster_id, .. } = identity;
         let head = format!("{}: node {node_id} of cluster {cluster_id}\n\n", dir.display());
-        let rows = self.groups.iter().map(|(group, report)| row(*group, *report)).collect();
+        let rows = self.groups.iter().map(|(group, report)| row(*group, *report, dates)).collect();
         head + &columns(&COLUMNS, rows)
     }
 
@@ -397,7 +400,7 @@ fn name(group: GroupId) -> String {
     }
 }
 
-fn row(group: GroupId, report: Option<&GroupReport>) -> Vec<String> {
+fn row(group: GroupId, report: Option<&GroupReport>, dates: &Dates) -> Vec<String> {
     let (partition, name) = (Partition::of_group(group), name(group));
     let Some(kept) = report.and_then(kept) else {
         let why = match report.map(|report| &report.outcome) {
@@ -418,7 +421,7 @@ fn row(group: GroupId, report: Option<&GroupReport>) -> Vec<String> {
         kept.committed.get().to_string(),
         offset(kept.next_offset),
         offset(kept.safe_offset),
-        if kept.stamp.get() > 0 { Time(kept.stamp.get()).to_string() } else { "-".to_owned() },
+        dates.text(kept.stamp.get()),
         remark(kept),
     ]
 }

@@ -6,6 +6,7 @@
 import contextlib
 import datetime
 import pathlib
+import re
 import socket
 import ssl
 import struct
@@ -184,6 +185,22 @@ def test_a_jump_outlasts_restart_and_restore_and_only_downtime_counts(site, tmp_
         restored.stop()
     site.restart(YEAR + 2 * HOUR)
     until(lambda: call(last, "GET", "clients/diver")[0] == 404)
+
+
+@pytest.mark.parametrize("site", [1], indirect=True)
+@pytest.mark.parametrize("end", [Broker.kill, Broker.stop])
+def test_recover_prints_dates_that_follow_a_jump(site, end):
+    """After a kill the offsets are only in the log, and after a stop in the state."""
+    site.cluster.start()
+    [node] = site.nodes
+    site.jump(YEAR)
+    leave_session(node)
+    end(node)
+    data, replicas = node.directory / "data", node.directory / "list.json"
+    holdfast("recover", "--data-dir", data, "--write-list", replicas)
+    for way in ([], ["--lists", replicas]):
+        printed = re.findall(r"\d{4}-\S+Z", holdfast("recover", "--data-dir", data, *way))
+        assert is_now(max(map(seconds, printed)), YEAR)
 
 
 def test_nodes_that_boot_in_1970_keep_their_sessions_and_the_last_known_date(site):
