@@ -89,6 +89,18 @@ def test_login_and_headers_have_fields_and_saving_again_changes_nothing(tab, nod
         assert saved() == first and first["auth"] == {"kind": "bearer", "token_file": "token"}
 
 
+def test_raw_line_breaks_of_influx_are_switched_on_and_off(tab, node):
+    with HttpTarget() as target:
+        node.save("lines", kind="influx", url=target.url, database="d", measurement="m", fields={"s": "${payload}"})
+        for stored in (True, None):
+            tab.open("integrations/lines?edit=1", "Further settings")
+            tab.field("Keep line breaks in fields (never for VictoriaMetrics)").click()
+            tab.click("Save")
+            tab.sees("Last errors")
+            assert node.api("GET", "lines")[1].get("raw_line_breaks") is stored
+        node.api("DELETE", "lines")
+
+
 def test_a_link_keeps_range_and_zoom_and_ticks_are_on_their_minutes(tab):
     tab.open("overview").page.get_by_role("link", name="6 h").click()
     tab.sees("Last 6 h")

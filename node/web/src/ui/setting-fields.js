@@ -9,7 +9,7 @@ import { Check, Field } from './forms.js';
  * @typedef {object} SettingField Further properties go to the control.
  * @property {string} path Names with dots between them.
  * @property {string} label
- * @property {'lines' | 'pairs' | 'number' | 'set' | 'table'} [as] By default a text. A `table` is there or not.
+ * @property {'lines' | 'pairs' | 'number' | 'set' | 'table' | 'flag'} [as] By default a text. A `table` is there or not, and a `flag` is `true` or absent.
  * @property {(settings: Settings) => unknown} [when] Otherwise the field is hidden, and not saved.
  * @property {[string, string][]} [options] For `pairs` an example.
  * @property {boolean} [half]
@@ -51,6 +51,7 @@ function Control({ as, stored, set, ...rest }) {
   const { label, options = [] } = rest;
   if (as === 'pairs') return html`<${Pairs} initial=${initial} set=${set} ...${rest} />`;
   if (as === 'table') return html`<${Check} label=${label} checked=${Boolean(stored)} onChange=${() => set(stored ? undefined : {})} />`;
+  if (as === 'flag') return html`<${Check} label=${label} checked=${Boolean(stored)} onChange=${() => set(stored ? undefined : true)} />`;
   if (as === 'set') {
     /** @type {string[]} An empty list means all, so the last one stays. */
     const chosen = stored?.length ? stored : options.map(([name]) => name);

@@ -78,6 +78,7 @@ export const KINDS = {
       { path: 'measurement', label: 'Measurement', placeholder: 'temperature', required },
       pairs('tags', 'Tags', 'device', '${topic.2}'),
       pairs('fields', 'Fields', 'celsius', '${payload.c}'),
+      { path: 'raw_line_breaks', label: 'Keep line breaks in fields (never for VictoriaMetrics)', as: 'flag' },
     ],
     initial: { api: 2, tags: { topic: '${topic}' }, fields: { value: '${payload}' } },
     example: '"time": "${payload.at}"',
