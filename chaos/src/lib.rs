@@ -16,8 +16,6 @@ mod report;
 pub mod verdict;
 pub mod cluster;
 pub mod proxy;
-pub mod check;
-pub mod history;
 mod rows;
 pub mod broker;
 pub mod client;
@@ -30,3 +28,5 @@ pub mod children;
 pub mod seed;
 pub mod wire;
 mod wait;
+
+pub use holdfast_chaos_checkers::{check, history};

@@ -15,9 +15,9 @@ use crate::groups::table::Groups;
 use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::proposals::queue::ProposalQueue;
 use crate::sessions::outbox::OutboxProgress;
-use crate::sessions::takeover::Takeovers;
 use crate::sessions::watermarks::{KnownWatermarks, WatermarkCommits};
 use crate::shared::dispatcher_terms::DispatcherTerms;
+use holdfast_node_takeover::Takeovers;
 
 /// State of one boot epoch, from its grant on.
 #[derive(Debug)]

@@ -7,12 +7,14 @@ use crate::source::{manifest, members, none, rust};
 /// Each crate, by the last name of its folder, and the crates right below it. It may also use what these may use.
 const BELOW: &[(&str, &[&str])] = &[
     ("tidy", &[]),
-    ("chaos", &["node"]),
+    ("chaos", &["checkers"]),
+    ("checkers", &["node"]),
     ("node", &["admin", "cli", "hub", "worker", "kafka"]),
     ("admin", &["runner", "config"]),
     ("cli", &["import", "config"]),
     ("import", &["state", "api", "integration"]),
-    ("hub", &["channel"]),
+    ("hub", &["takeover"]),
+    ("takeover", &["channel"]),
     ("worker", &["transport", "authentication"]),
     ("kafka", &["transport", "authentication", "reader"]),
     ("authentication", &["channel"]),
@@ -47,7 +49,8 @@ fn may_use(user: &str, dependency: &str) -> bool {
         (_, "rocksdb" | "raft") => user == "log",
         ("codec" | "log", "tokio") => false,
         // The checkers see the broker as other programs do.
-        ("chaos", ours) if ours.starts_with("holdfast-") => {
+        ("chaos", "holdfast-chaos-checkers") => true,
+        ("chaos" | "checkers", ours) if ours.starts_with("holdfast-") => {
             matches!(ours, "holdfast-node" | "holdfast-codec")
         }
         _ => dependency

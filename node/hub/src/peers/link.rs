@@ -16,11 +16,11 @@ use prost::Message as _;
 use super::lanes;
 use super::leader_queries::LeaderQueries;
 use super::peer_message::{self, NodeFigures, NodeStatus, PeerMessageKind};
-use super::producer_gate::producer_of;
 use super::result_queue::ResultQueue;
 use super::silence::Silence;
 use crate::groups::leaders::SILENCE_MAX;
 use crate::groups::table::Groups;
+use holdfast_node_takeover::producer_gate::producer_of;
 
 /// Bytes of messages in one frame, unless a single message is larger.
 pub(crate) const FRAME_BYTES: usize = 512 * 1024;

@@ -2,9 +2,7 @@
 
 pub(crate) mod link;
 pub(crate) mod lanes;
-pub(crate) mod producer_gate;
 pub(crate) mod peer_message;
-pub(crate) mod takeover_message;
 pub(crate) mod fetch_message;
 pub(crate) mod feed_message;
 pub(crate) mod leader_queries;

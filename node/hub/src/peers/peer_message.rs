@@ -63,7 +63,7 @@ pub(crate) enum PeerMessageKind {
     NodeHeartbeat(NodeHeartbeat),
     /// Messages about the owners of sessions.
     #[prost(message, tag = "2")]
-    Takeover(super::takeover_message::Batch),
+    Takeover(holdfast_node_takeover::message::Batch),
     /// An operator wants a connection closed.
     #[prost(message, tag = "3")]
     Disconnect(Owner),

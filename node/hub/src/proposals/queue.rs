@@ -23,8 +23,8 @@ use super::sent_paths::SentPaths;
 use crate::groups::group_time::Now;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
-use crate::peers::producer_gate::ProducerGate;
 use crate::worker_queues::WorkerQueues;
+use holdfast_node_takeover::producer_gate::ProducerGate;
 
 /// Operations of one entry. A replica applies an entry without a pause.
 const ENTRY_OPS_MAX: usize = 64;

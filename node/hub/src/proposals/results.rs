@@ -14,8 +14,8 @@ use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::link::Peers;
 use crate::peers::peer_message::PeerMessageKind;
-use crate::peers::producer_gate::producer_of;
 use crate::peers::result_queue::{GroupResult, ProposalResults};
+use holdfast_node_takeover::producer_gate::producer_of;
 
 /// Appends a proposal of another node. It gets the group time of this node.
 pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Proposal, wants_result: bool) {

@@ -1,7 +1,6 @@
 //! Sessions across nodes: takeovers, watermarks, limits and the outbox.
 
 pub(crate) mod takeover_driver;
-pub(crate) mod takeover;
 pub(crate) mod watermarks;
 pub(crate) mod session_questions;
 mod connect_checks;

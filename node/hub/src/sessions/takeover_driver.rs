@@ -1,4 +1,4 @@
-//! Passes events of the hub to [`super::takeover::Takeovers`], and carries out its actions.
+//! Passes events of the hub to [`holdfast_node_takeover::Takeovers`], and carries out its actions.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use holdfast_node_state::session::{Outcome, Sessions};
 use tokio::sync::oneshot;
 
 use super::connect_checks;
-use super::takeover::{Action, Event, View};
 use crate::Hub;
 use crate::groups::table::Groups;
 use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
 use crate::peers::link::Peers;
 use crate::peers::peer_message::PeerMessageKind;
-use crate::peers::takeover_message::{Batch, ConnectRefusal};
 use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::worker_queues::WorkerQueues;
+use holdfast_node_takeover::message::{Batch, ConnectRefusal};
+use holdfast_node_takeover::{Action, Event, View};
 
 /// Time for which an operator's request waits for a leader.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(4);

@@ -30,7 +30,8 @@ mod state_machine_safety;
 mod will_once;
 
 pub use excerpt::{excerpt, lines};
-pub(crate) use progress::progress;
+#[doc(hidden)]
+pub use progress::progress;
 
 /// A violation of a promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +60,8 @@ pub struct Promise {
 /// Liveness promises: something happens eventually. A history that ended early cannot show a violation of them.
 const LIVENESS: [&str; 4] = ["acked_is_delivered", "retained_converges", "shared_loses_none", "will_once"];
 /// Promises whose checkers need events that only simulations record.
-pub(crate) const SIMULATED_ONLY: [&str; 2] = ["order_per_connection", "shared_key_order"];
+#[doc(hidden)]
+pub const SIMULATED_ONLY: [&str; 2] = ["order_per_connection", "shared_key_order"];
 
 impl Promise {
     /// Whether the history is long enough to check this promise.

@@ -12,7 +12,7 @@ use holdfast_node_state::session::record::{Owner, Window};
 use holdfast_node_state::session::{Attached, Outcome, Sessions};
 use prost::Message as _;
 
-use crate::peers::takeover_message::{Batch, ConnectRefusal, Message, MessageKind};
+use crate::message::{Batch, ConnectRefusal, Message, MessageKind};
 
 /// Interval at which a question without an answer is repeated.
 pub(super) const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,7 +20,7 @@ pub(super) const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 const BATCH_BYTES: usize = 256 * 1024;
 
 /// The cluster, as far as a node without replicas can know it.
-pub(crate) trait View {
+pub trait View {
     /// Monotonic time.
     fn now(&self) -> Duration;
     /// Node and term of the leader of a group.
@@ -39,9 +39,14 @@ pub(crate) trait View {
 
 /// Input of [`super::Takeovers`].
 #[derive(Debug)]
-pub(crate) enum Event<'a> {
-    /// A client has connected here. `only_replaces`: it may only take the place of its own connection to this node.
-    Connect { attach: Box<Attach>, only_replaces: bool },
+pub enum Event<'a> {
+    /// A client has connected here.
+    Connect {
+        /// What the session group has to commit for it.
+        attach: Box<Attach>,
+        /// Whether it may only take the place of its own connection to this node.
+        only_replaces: bool,
+    },
     /// Result of [`Action::Admit`].
     Admitted(u64, Result<Box<Attach>, ConnectRefusal>),
     /// A connection here has read its input and is still open.
@@ -68,7 +73,7 @@ pub(crate) enum Event<'a> {
 
 /// Output of [`super::Takeovers`].
 #[derive(Debug)]
-pub(crate) enum Action {
+pub enum Action {
     /// Send a batch to this node.
     Send(u64, Batch),
     /// Check user and session limit for the CONNECT with this request number. Answered by [`Event::Admitted`].
@@ -84,7 +89,12 @@ pub(crate) enum Action {
     /// Read the input of a connection here.
     DrainInput(Owner, DrainId),
     /// Close a connection here. Answered by [`Event::Released`].
-    Close { owner: Owner, taken_over: bool },
+    Close {
+        /// The connection.
+        owner: Owner,
+        /// Whether another connection has taken its session.
+        taken_over: bool,
+    },
     /// Close the connections of a session group.
     GroupStale(GroupId),
     /// End the boot: its producer epoch is fenced, and it gets no other.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use holdfast_log::GroupId;
 use holdfast_node_state::session::record::Owner;
 
-use crate::peers::takeover_message::RequestAttach;
+use crate::message::RequestAttach;
 
 /// Client ids with an open CONNECT in all groups together, and in one at least.
 const NODE_MAX: usize = 1_024;

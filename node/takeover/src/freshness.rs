@@ -16,8 +16,7 @@ use holdfast_node_state::session::op::Kind;
 use prost::Message;
 
 use super::context::{Action, Context, REPEAT_INTERVAL, Route};
-use crate::groups::group_time::millis;
-use crate::peers::takeover_message::{FreshnessQuery, GroupReport, MessageKind, ReportPage, SessionLost};
+use crate::message::{FreshnessQuery, GroupReport, MessageKind, ReportPage, SessionLost};
 
 /// Longest interval between two queries.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
@@ -102,7 +101,8 @@ impl Freshness {
         let usual = QUERY_INTERVAL.min(self.age_max / 4);
         self.next_query = cx.now + if self.unregistered.is_empty() { usual } else { REPEAT_INTERVAL };
         for node in cx.view.connected().into_iter().chain([cx.own.node]) {
-            let query = FreshnessQuery { producer: self.producer, asked_at: millis(cx.now) };
+            let asked_at = u64::try_from(cx.now.as_millis()).unwrap_or(u64::MAX);
+            let query = FreshnessQuery { producer: self.producer, asked_at };
             cx.send(Route::direct(node), MessageKind::FreshnessQuery(query));
         }
     }

@@ -15,11 +15,11 @@ const NUMBER_SHIFT: u32 = 32;
 
 /// Decides which records this node may propose.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ProducerGate<'a> {
+pub struct ProducerGate<'a> {
     /// Number of the producer epoch; `None`: the last one is fenced, and the next one is not registered yet.
-    pub(crate) number: Option<u32>,
+    pub number: Option<u32>,
     /// Publisher and epoch of the records that are left out. Their connections are closed, so nothing acknowledges them.
-    pub(crate) dropped: &'a BTreeSet<(u64, u32)>,
+    pub dropped: &'a BTreeSet<(u64, u32)>,
 }
 
 impl ProducerGate<'_> {
@@ -27,7 +27,7 @@ impl ProducerGate<'_> {
     ///
     /// # Errors
     /// [`Refusal::NotReady`] while there is no producer epoch. The caller tries again later.
-    pub(crate) fn pass(self, mut proposal: Proposal) -> Result<Proposal, Refusal> {
+    pub fn pass(self, mut proposal: Proposal) -> Result<Proposal, Refusal> {
         let Body::Records { bytes, .. } = &proposal.body else { return Ok(proposal) };
         let number = self.number.ok_or(Refusal::NotReady)?;
         if !self.dropped.is_empty() {
@@ -43,7 +43,7 @@ impl ProducerGate<'_> {
 }
 
 /// The producer epoch of a proposal that has passed the gate.
-pub(crate) fn producer_of(proposal: &Proposal) -> ProducerEpoch {
+pub fn producer_of(proposal: &Proposal) -> ProducerEpoch {
     let packed = proposal.boot.get();
     let number = u32::try_from(packed >> NUMBER_SHIFT).expect("the upper half");
     ProducerEpoch { node: proposal.node.get(), boot: packed % (1 << NUMBER_SHIFT), number }

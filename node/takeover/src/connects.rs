@@ -12,7 +12,7 @@ use prost::Message as _;
 use super::connect_window::ConnectWindow;
 use super::context::{Action, Context, REPEAT_INTERVAL, Route};
 use super::freshness::Freshness;
-use crate::peers::takeover_message::{AttachRefused, AttachedPart, MessageKind, RequestAttach};
+use crate::message::{AttachRefused, AttachedPart, MessageKind, RequestAttach};
 
 /// Time after which a request is sent again. It grows by as much with each repetition.
 const RETRY: Duration = Duration::from_millis(250);

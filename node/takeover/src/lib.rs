@@ -11,7 +11,7 @@
 //! If the old node is silent, its producer epoch is fenced in all partitions instead, once for all its sessions. The
 //! progress of a takeover is in the log of the group, and every message is repeated, so any new leader continues it.
 //!
-//! [`Takeovers`] is pure: events and a view of the cluster in, actions out. [`super::takeover_driver`] connects it with the hub.
+//! [`Takeovers`] is pure: events and a view of the cluster in, actions out. The hub's `takeover_driver` connects it.
 
 mod leader;
 mod connects;
@@ -21,6 +21,8 @@ mod freshness;
 mod fences;
 mod probes;
 mod context;
+pub mod producer_gate;
+pub mod message;
 
 #[cfg(test)]
 mod tests;
@@ -33,19 +35,19 @@ use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::DrainId;
 use holdfast_node_state::producer::ProducerEpoch;
 
-use crate::peers::producer_gate::ProducerGate;
-use crate::peers::takeover_message::{Batch, GroupReport, MessageKind};
+use crate::message::{Batch, GroupReport, MessageKind};
+use crate::producer_gate::ProducerGate;
 use connects::PendingConnects;
 use context::{Context, Outgoing, Route};
 use freshness::Freshness;
 use leader::LeaderSide;
 use lost_sessions::LostSessions;
 
-pub(crate) use context::{Action, Event, View};
+pub use context::{Action, Event, View};
 
 /// The part of one boot of a node in all takeovers: as leader, as node of new connections, and as node of old ones.
 #[derive(Debug)]
-pub(crate) struct Takeovers {
+pub struct Takeovers {
     route: Routing,
     leader: LeaderSide,
     connects: PendingConnects,
@@ -58,7 +60,7 @@ pub(crate) struct Takeovers {
 
 impl Takeovers {
     /// Begins a boot of `node`. `lease` is the length of a lease.
-    pub(crate) fn new(node: u64, boot: u64, route: Routing, lease: Duration) -> Self {
+    pub fn new(node: u64, boot: u64, route: Routing, lease: Duration) -> Self {
         Self {
             route,
             leader: LeaderSide::default(),
@@ -71,17 +73,17 @@ impl Takeovers {
     }
 
     /// Whether the leader of a session group has not answered for nine tenths of a lease.
-    pub(crate) fn is_stale(&self, group: GroupId) -> bool {
+    pub fn is_stale(&self, group: GroupId) -> bool {
         self.freshness.is_stale(group)
     }
 
     /// The records that this node may propose now.
-    pub(crate) fn gate(&self) -> ProducerGate<'_> {
+    pub fn gate(&self) -> ProducerGate<'_> {
         ProducerGate { number: self.freshness.usable_number(), dropped: self.lost.dropped() }
     }
 
     /// Handles one event. Reads the cluster through `view`; appends what the hub has to do to `actions`.
-    pub(crate) fn handle(&mut self, event: Event<'_>, view: &dyn View, actions: &mut Vec<Action>) {
+    pub fn handle(&mut self, event: Event<'_>, view: &dyn View, actions: &mut Vec<Action>) {
         let (own, outgoing) = (self.freshness.producer(), std::mem::take(&mut self.outgoing));
         let mut cx = Context { view, now: view.now(), own, route: self.route, actions, outgoing };
         self.dispatch(event, &mut cx);

@@ -8,7 +8,7 @@ use holdfast_node_state::session::op::{Attach, Forget, Kind, OutboxDone, Subscri
 use holdfast_node_state::session::record::{Owner, Subscription, Will};
 
 use super::*;
-use crate::peers::takeover_message::ConnectRefusal;
+use crate::message::ConnectRefusal;
 use cluster::{Cluster, GROUP};
 
 /// The node with the lowest number, which coordinates fences.

@@ -7,34 +7,35 @@ use holdfast_node_state::session::{Attached, PreviousOwner};
 
 /// Messages of one turn for one node. Another node that receives them passes them on.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Batch {
+pub struct Batch {
     /// Node that has written them.
     #[prost(uint64, tag = "1")]
-    pub(crate) from: u64,
+    pub from: u64,
     /// Boot of that node.
     #[prost(uint64, tag = "2")]
-    pub(crate) boot: u64,
+    pub boot: u64,
     /// Rises with each batch of the boot.
     #[prost(uint64, tag = "3")]
-    pub(crate) number: u64,
+    pub number: u64,
     /// Destination.
     #[prost(uint64, tag = "4")]
-    pub(crate) to: u64,
+    pub to: u64,
+    /// The messages, in order.
     #[prost(message, repeated, tag = "5")]
-    pub(crate) messages: Vec<Message>,
+    pub messages: Vec<Message>,
 }
 
 /// One message.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Message {
+pub struct Message {
     /// `None` is a kind of a later version, which is ignored.
     #[prost(oneof = "MessageKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
-    pub(crate) kind: Option<MessageKind>,
+    pub kind: Option<MessageKind>,
 }
 
 /// Kinds of messages.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub(crate) enum MessageKind {
+pub enum MessageKind {
     /// To the leader: a client has connected.
     #[prost(message, tag = "1")]
     RequestAttach(Box<RequestAttach>),
@@ -84,48 +85,51 @@ pub(crate) enum MessageKind {
 
 /// A CONNECT. Repeating it changes nothing, because the connection identifies it.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct RequestAttach {
+pub struct RequestAttach {
     /// The operation, with the term of the leader that may propose it.
     #[prost(message, required, tag = "1")]
-    pub(crate) attach: Attach,
+    pub attach: Attach,
     /// The node is full: the client may only take the place of its own connection there.
     #[prost(bool, tag = "2")]
-    pub(crate) only_replaces: bool,
+    pub only_replaces: bool,
     /// Rises with each repetition.
     #[prost(uint32, tag = "3")]
-    pub(crate) attempt: u32,
+    pub attempt: u32,
     /// Bytes of a large answer that have arrived.
     #[prost(uint64, tag = "4")]
-    pub(crate) received: u64,
+    pub received: u64,
     /// The connection has ended. The request only finds out whether an earlier attempt has made it the owner.
     #[prost(bool, tag = "5")]
-    pub(crate) has_ended: bool,
+    pub has_ended: bool,
 }
 
 /// A part of an encoded [`Attached`].
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct AttachedPart {
+pub struct AttachedPart {
+    /// Client id of the CONNECT.
     #[prost(string, tag = "1")]
-    pub(crate) client_id: String,
+    pub client_id: String,
+    /// The connection that has sent the CONNECT.
     #[prost(message, required, tag = "2")]
-    pub(crate) owner: Owner,
+    pub owner: Owner,
     /// Position of the part in the encoded answer.
     #[prost(uint64, tag = "3")]
-    pub(crate) start: u64,
+    pub start: u64,
+    /// Bytes of the part.
     #[prost(bytes = "vec", tag = "4")]
-    pub(crate) bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     /// Length of the encoded answer.
     #[prost(uint64, tag = "5")]
-    pub(crate) total: u64,
+    pub total: u64,
     /// Hash of the encoded answer. Parts with different hashes do not belong together.
     #[prost(fixed64, tag = "6")]
-    pub(crate) hash: u64,
+    pub hash: u64,
 }
 
 /// Reason why a CONNECT is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
-pub(crate) enum ConnectRefusal {
+pub enum ConnectRefusal {
     /// The session belongs to another user.
     NotAuthorized = 0,
     /// There are too many sessions or connections.
@@ -134,82 +138,90 @@ pub(crate) enum ConnectRefusal {
 
 /// The refusal of a CONNECT.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct AttachRefused {
+pub struct AttachRefused {
+    /// Client id of the CONNECT.
     #[prost(string, tag = "1")]
-    pub(crate) client_id: String,
+    pub client_id: String,
+    /// The connection that has sent the CONNECT.
     #[prost(message, required, tag = "2")]
-    pub(crate) owner: Owner,
+    pub owner: Owner,
     /// The refused attempt. A later one may still be accepted.
     #[prost(uint32, tag = "3")]
-    pub(crate) attempt: u32,
+    pub attempt: u32,
+    /// A [`ConnectRefusal`].
     #[prost(enumeration = "ConnectRefusal", tag = "4")]
-    pub(crate) reason: i32,
+    pub reason: i32,
 }
 
 /// Request to read the input of a connection.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct DrainInput {
+pub struct DrainInput {
+    /// The connection.
     #[prost(message, required, tag = "1")]
-    pub(crate) owner: Owner,
+    pub owner: Owner,
     /// Number of the request at the leader.
     #[prost(uint64, tag = "2")]
-    pub(crate) request: u64,
+    pub request: u64,
 }
 
 /// A connection that has lost its session.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct SessionLost {
+pub struct SessionLost {
+    /// Client id of the session.
     #[prost(string, tag = "1")]
-    pub(crate) client_id: String,
+    pub client_id: String,
+    /// The connection, as the session group knows it.
     #[prost(message, required, tag = "2")]
-    pub(crate) previous: PreviousOwner,
+    pub previous: PreviousOwner,
 }
 
 /// Question of a node to the leaders of session groups.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct FreshnessQuery {
+pub struct FreshnessQuery {
     /// Producer epoch of the node. A group that has a lower one registers it.
     #[prost(message, required, tag = "1")]
-    pub(crate) producer: ProducerEpoch,
+    pub producer: ProducerEpoch,
     /// Monotonic time of the node, milliseconds.
     #[prost(uint64, tag = "2")]
-    pub(crate) asked_at: u64,
+    pub asked_at: u64,
 }
 
 /// The state of one boot of a node in a session group.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct GroupReport {
+pub struct GroupReport {
+    /// Number of the session group.
     #[prost(uint32, tag = "1")]
-    pub(crate) group: u32,
+    pub group: u32,
     /// Time of the query; `None`: the report answers none.
     #[prost(uint64, optional, tag = "2")]
-    pub(crate) asked_at: Option<u64>,
+    pub asked_at: Option<u64>,
     /// Highest producer epoch that the boot has registered.
     #[prost(message, required, tag = "3")]
-    pub(crate) registered: ProducerEpoch,
+    pub registered: ProducerEpoch,
     /// Whether that epoch is fenced.
     #[prost(bool, tag = "4")]
-    pub(crate) is_fenced: bool,
+    pub is_fenced: bool,
     /// Its connections that have lost their session and not released it. The pages together have all of them.
     #[prost(message, repeated, tag = "5")]
-    pub(crate) lost: Vec<SessionLost>,
+    pub lost: Vec<SessionLost>,
+    /// Position of this page in the report.
     #[prost(message, required, tag = "6")]
-    pub(crate) page: ReportPage,
+    pub page: ReportPage,
 }
 
 /// Position of a [`GroupReport`] among the pages of one report.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct ReportPage {
+pub struct ReportPage {
     /// Boot of the leader.
     #[prost(uint64, tag = "1")]
-    pub(crate) boot: u64,
+    pub boot: u64,
     /// Rises with each report of that boot.
     #[prost(uint64, tag = "2")]
-    pub(crate) report: u64,
+    pub report: u64,
     /// Number of pages before this one.
     #[prost(uint64, tag = "3")]
-    pub(crate) before: u64,
+    pub before: u64,
     /// Whether another page follows.
     #[prost(bool, tag = "4")]
-    pub(crate) has_more: bool,
+    pub has_more: bool,
 }

@@ -436,7 +436,8 @@ impl History {
     }
 
     /// Has to follow new events if the history was checked before: the times of messages are cached.
-    pub(crate) fn forget_times(&mut self) {
+    #[doc(hidden)]
+    pub fn forget_times(&mut self) {
         self.times.take();
     }
 

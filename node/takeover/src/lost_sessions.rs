@@ -8,7 +8,7 @@ use holdfast_node_state::session::op::{Detach, Kind, OwnerReleased};
 use holdfast_node_state::session::record::{Owner, Window};
 
 use super::context::{Action, Context, Route};
-use crate::peers::takeover_message::{MessageKind, SessionLost};
+use crate::message::{MessageKind, SessionLost};
 
 /// Time for which a release is remembered after the last notice of the leader.
 const KEEP_RELEASED: Duration = Duration::from_secs(2);

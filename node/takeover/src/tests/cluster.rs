@@ -13,9 +13,9 @@ use holdfast_node_state::session::op::{Attach, Detach, Kind};
 use holdfast_node_state::session::record::{Flight, Owner, Window};
 use holdfast_node_state::session::{Attached, Outcome, Sessions};
 
-use crate::peers::producer_gate::producer_of;
-use crate::peers::takeover_message::{Batch, ConnectRefusal, MessageKind};
-use crate::sessions::takeover::{Action, Event, Takeovers, View};
+use crate::message::{Batch, ConnectRefusal, MessageKind};
+use crate::producer_gate::producer_of;
+use crate::{Action, Event, Takeovers, View};
 
 pub(super) const GROUP: GroupId = GroupId::new(1);
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::context::{Context, REPEAT_INTERVAL, Route};
-use crate::peers::takeover_message::MessageKind;
+use crate::message::MessageKind;
 
 /// Intervals without an answer after which a node is silent: half a second.
 const SILENT_INTERVALS: u32 = 5;

@@ -11,7 +11,7 @@ use holdfast_node_state::producer::{HighestEpochs, ProducerEpoch};
 use holdfast_node_state::session::op::Kind;
 
 use super::context::{Action, Context, REPEAT_INTERVAL, Route};
-use crate::peers::takeover_message::MessageKind;
+use crate::message::MessageKind;
 
 /// Time after which the next node is asked to coordinate a fence.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(2);

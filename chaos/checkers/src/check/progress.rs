@@ -5,7 +5,7 @@ use super::Violation;
 use crate::history::{EventKind, History, ProgressEvent};
 
 /// Finds what went wrong while nothing else failed. This is no [`Promise`](super::Promise): few histories have such a time.
-pub(crate) fn progress(history: &History) -> Vec<Violation> {
+pub fn progress(history: &History) -> Vec<Violation> {
     let mut is_judged = false;
     let mut violations = Vec::new();
     for event in &history.events {

@@ -22,7 +22,7 @@ use super::context::{Action, Context, REPEAT_INTERVAL, Route};
 use super::fences::Fences;
 use super::freshness;
 use super::probes::Probes;
-use crate::peers::takeover_message::{
+use crate::message::{
     AttachRefused, AttachedPart, ConnectRefusal, DrainInput, MessageKind, RequestAttach, SessionLost,
 };
 

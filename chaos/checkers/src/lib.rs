@@ -1,0 +1,4 @@
+//! The history of a storm or a simulation, and the checkers that judge it. `holdfast-chaos` exports both modules.
+
+pub mod check;
+pub mod history;
