@@ -12,6 +12,8 @@ use crate::session::DeferredPublish;
 
 /// Bytes that may be unsettled before any are settled: one full entry.
 pub(super) const BASE_BYTES: usize = 256 * 1024;
+/// The smallest part of them for one partition.
+const PARTITION_BASE_BYTES_MIN: usize = BASE_BYTES / 16;
 /// Time for which settled bytes count on average, ms. It is several times a commit on a slow disk or between distant sites.
 const WINDOW_MS: u64 = 400;
 /// Recent bytes lose one of so many parts, so many times in a window.
@@ -167,7 +169,7 @@ impl PublishBudget {
         let unsettled_bytes = load.unsettled_bytes.saturating_sub(load.stranded_bytes);
         if unsettled_bytes + bytes <= settled_bytes {
             Room::Partition
-        } else if unsettled_bytes >= settled_bytes + BASE_BYTES {
+        } else if unsettled_bytes >= settled_bytes + self.base_bytes_of(load) {
             Room::Exhausted
         } else if load.is_stalled(env, partition) {
             // These bytes use no link now.
@@ -175,6 +177,16 @@ impl PublishBudget {
         } else {
             Room::Node
         }
+    }
+
+    /// The part of [`BASE_BYTES`] for a partition, by its part of the traffic. With the whole for each, the budget of the node would
+    /// gather in the few partitions behind the slowest link, and their other publishers would wait for all of it.
+    fn base_bytes_of(&self, load: PartitionLoad) -> usize {
+        if load.settled_bytes == 0 {
+            return BASE_BYTES;
+        }
+        let part = BASE_BYTES as u64 * load.settled_bytes as u64 / self.settled_bytes as u64;
+        (part as usize).max(PARTITION_BASE_BYTES_MIN)
     }
 
     /// Tells the other workers of this one's load. `admitted_bytes` are about to be added.
