@@ -50,6 +50,7 @@ pub(crate) fn run(config: &Config) -> u8 {
                     | NodeError::FewFiles { .. }
                     | NodeError::Identity(_)
                     | NodeError::Alone { .. }
+                    | NodeError::CopyOfSingleNode { .. }
                     | NodeError::Refused { .. }
                     | NodeError::MovedWithoutSeeds { .. }
                     | NodeError::Duplicate { .. }

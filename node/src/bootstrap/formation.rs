@@ -173,9 +173,13 @@ impl FormationContext<'_> {
         let mut requests = Vec::new();
         let own = loop {
             let checked = check.step(&link, now(&**self.clock));
-            match checked.map_err(|source| NodeError::Alone { path: dir.clone(), source })? {
-                Some(own) => break own,
-                None => self.pass_time(&mut requests, &state)?,
+            match checked {
+                Ok(Some(own)) => break own,
+                Ok(None) => self.pass_time(&mut requests, &state)?,
+                Err(other) if other.cluster_id == record.identity.cluster_id => {
+                    return Err(NodeError::CopyOfSingleNode { path: dir.clone(), seed: other.seed });
+                }
+                Err(source) => return Err(NodeError::Alone { path: dir.clone(), source }),
             }
         };
         let record = record.open_to_others(dir, own)?;

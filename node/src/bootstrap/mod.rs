@@ -141,6 +141,18 @@ pub enum NodeError {
         /// The seed.
         source: OtherClusterError,
     },
+    /// The data directory is a copy of a single node, whose cluster runs at a seed.
+    #[error(
+        "{path} is an old copy, from the time when its cluster was a single node; that cluster now runs at {seed}. Replace it by \
+         the current directory, or start this node with an empty one and run `holdfast remove` for its old number. Without \
+         --seeds it would serve its old data beside the cluster"
+    )]
+    CopyOfSingleNode {
+        /// The directory.
+        path: PathBuf,
+        /// The seed.
+        seed: String,
+    },
     /// The cluster of the seeds refuses this node.
     #[error(transparent)]
     Join(#[from] JoinError),

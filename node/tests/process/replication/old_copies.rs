@@ -154,6 +154,20 @@ fn nodes_that_were_all_restored_from_snapshots_continue_after_a_recovery() {
 }
 
 #[test]
+fn a_copy_from_before_the_growth_is_not_advised_to_run_alone() {
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.home(0).start().stop();
+    let copy = copy_of(cluster.home(0));
+    (0..3).for_each(|number| cluster.start(number));
+    cluster.kill(0);
+    swap_data(cluster.home(0), &copy);
+    let code = cluster.spawn(0).exit().code();
+    let text = cluster.ended(0);
+    assert_eq!(code, Some(MISUSED), "{text}");
+    assert!(text.contains("is an old copy") && !text.contains("start the node without --seeds"), "{text}");
+}
+
+#[test]
 fn a_copy_on_other_ports_leaves_the_running_node_alone() {
     let mut cluster = cluster_with_session();
     publish(cluster.node(0));
