@@ -348,6 +348,8 @@ impl Hub {
         }
         if number == self.node() && state != MemberState::Full {
             self.stop_serving("it was drained or removed");
+            // Its shared subscriptions have no dispatcher until their groups have moved.
+            self.groups.leaders.balance_soon();
         }
     }
 

@@ -67,8 +67,8 @@ pub(crate) fn balance_leaders(hub: &mut Hub) {
     transfers.retain(|&(group, to)| {
         view.leave || groups.node_of(group, to).is_none_or(|node| !hub.peers.is_catching_up(node, group))
     });
-    // Clients wait for the groups of such a node already.
-    let is_failing = lacks_boot || groups.engine.is_stalled();
+    // Clients wait for the groups of such a node already. A drained node has no boot epoch either, but it routes as before.
+    let is_failing = lacks_boot && state == MemberState::Full || groups.engine.is_stalled();
     if !is_failing && groups.meta().level() >= QOS0_PAUSE_LEVEL {
         pausing::postpone_transfers(&mut transfers, &mut hub.feeds, groups, &mut hub.peers, now);
     }

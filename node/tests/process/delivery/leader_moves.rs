@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::common::client::{Client, Received};
 use crate::common::cluster::Cluster;
 use crate::common::wire::Message;
-use crate::common::{eventually, holdfast, request};
+use crate::common::{Node, eventually, holdfast, request};
 
 /// Enough to lie in every partition.
 const TOPICS: usize = 32;
@@ -72,8 +72,14 @@ fn assert_same(received: &[usize], published: &[usize], who: &str) {
     assert_eq!((received.len(), difference), (published.len(), None), "{who}");
 }
 
-#[test]
-fn clients_of_other_nodes_lose_no_qos_0_while_a_node_hands_over_and_gets_its_leaders_back() {
+/// The numbers for the shared subscriptions, in ascending order.
+struct SharedNumbers {
+    published: Vec<usize>,
+    assigned: Vec<usize>,
+}
+
+/// Publishes while the leaders of node 3 move, and checks that subscribers on the other nodes get everything in order.
+fn publish_during(move_leaders: impl FnOnce(&mut Cluster)) -> SharedNumbers {
     let mut cluster = Cluster::new(3, &["--partitions", "6"]);
     for number in 0..3 {
         cluster.home(number).configure("session_groups = 3\nworkers = 2\n");
@@ -99,14 +105,7 @@ fn clients_of_other_nodes_lose_no_qos_0_while_a_node_hands_over_and_gets_its_lea
         let subscribers = subscribers.map(|client| scope.spawn(move || receive_numbers(client, TOPICS)));
         let member = scope.spawn(move || receive_numbers(member, SHARES));
         let publisher = scope.spawn(|| publish_numbers(&mut publisher, &stop));
-        for _ in 0..3 {
-            let http = cluster.node(2).http.to_string();
-            let (code, text) = holdfast(&["hand-over", "--force", "--http", &http]);
-            assert_eq!(code, 0, "{text}");
-            cluster.stop(2);
-            cluster.start(2);
-            cluster.wait_preferred_leaders();
-        }
+        move_leaders(&mut cluster);
         drop(stop_on_drop);
         let mut published: Vec<usize> = (0..publisher.join().expect("the publisher")).collect();
         for subscriber in subscribers {
@@ -116,6 +115,35 @@ fn clients_of_other_nodes_lose_no_qos_0_while_a_node_hands_over_and_gets_its_lea
         let mut assigned = member.join().expect("the member");
         assigned.sort_unstable();
         published.retain(|number| number % TOPICS < SHARES);
-        assert_same(&assigned, &published, "the member");
+        SharedNumbers { published, assigned }
+    })
+}
+
+fn run(command: &[&str], node: &Node) {
+    let (code, text) = holdfast(&[command, &["--http", &node.http.to_string()]].concat());
+    assert_eq!(code, 0, "{text}");
+}
+
+#[test]
+fn clients_of_other_nodes_lose_no_qos_0_while_a_node_hands_over_and_gets_its_leaders_back() {
+    let shared = publish_during(|cluster| {
+        for _ in 0..3 {
+            run(&["hand-over", "--force"], cluster.node(2));
+            cluster.stop(2);
+            cluster.start(2);
+            cluster.wait_preferred_leaders();
+        }
     });
+    assert_same(&shared.assigned, &shared.published, "the member");
+}
+
+#[test]
+fn subscribers_of_other_nodes_lose_no_qos_0_while_a_node_is_drained_and_returns() {
+    let shared = publish_during(|cluster| {
+        run(&["drain", "3"], cluster.node(0));
+        run(&["drain", "3", "--undo"], cluster.node(0));
+        cluster.wait_preferred_leaders();
+    });
+    // The dispatchers of the node end before their groups move, so the member may miss messages.
+    assert!(shared.assigned.is_sorted_by(|one, next| one < next), "the member gets nothing twice");
 }
