@@ -13,6 +13,8 @@ struct Trio {
     slow: usize,
     write: Option<LogWrite>,
     proposed: u64,
+    /// Whether the slow follower also gets the entries for the other one, as from a leader of an earlier release, which has no budget.
+    gets_all_entries: bool,
 }
 
 impl Trio {
@@ -27,6 +29,7 @@ impl Trio {
             slow: if is_leader_slow { leader } else { (leader + 1) % 3 },
             write: None,
             proposed: 0,
+            gets_all_entries: false,
         }
     }
 
@@ -67,7 +70,11 @@ impl Trio {
             }
             self.fleet.reads.append(&mut effects.reads);
             for message in effects.send_now.into_iter().chain(effects.send_after) {
-                self.fleet.engine_mut(index(message.node().unwrap())).step(message);
+                let to = index(message.node().unwrap());
+                if self.gets_all_entries && message.has_entries() && to != self.slow {
+                    self.fleet.engine_mut(self.slow).step(readdressed(&message, self.slow));
+                }
+                self.fleet.engine_mut(to).step(message);
             }
             for (to, heartbeat) in effects.heartbeats {
                 self.fleet.engine_mut(index(to)).step_heartbeat(node_id(at), heartbeat);
@@ -89,6 +96,15 @@ impl Trio {
     fn applied_records(&self) -> [u64; 3] {
         [0, 1, 2].map(|at| self.status(at).next_offset.get())
     }
+}
+
+/// The same message for the replica of another node.
+fn readdressed(message: &Message, to: usize) -> Message {
+    const TO_FIELD: std::ops::Range<usize> = 8..16;
+    let mut bytes = bytes::BytesMut::new();
+    message.encode(&mut bytes);
+    bytes[TO_FIELD].copy_from_slice(&node_id(to).get().to_le_bytes());
+    Message::decode(bytes.freeze()).unwrap()
 }
 
 #[test]
@@ -126,8 +142,18 @@ fn a_stalled_leader_has_a_successor_after_one_election_timeout() {
 }
 
 #[test]
-fn a_follower_drops_appends_above_64_mib_of_unsynced_entries_and_gets_them_later() {
+fn a_follower_whose_disk_hangs_is_sent_one_budget_and_the_rest_later() {
     let mut trio = Trio::new(false);
+    let before = trio.status(trio.slow).last.get();
+    (0..10).for_each(|_| trio.propose(8 * MIB).unwrap());
+    assert_eq!(trio.status(trio.slow).last.get(), before + 1);
+    (0..10).for_each(|_| trio.finish_write());
+    assert_eq!(trio.applied_records(), [10; 3]);
+}
+
+#[test]
+fn a_follower_drops_appends_above_64_mib_of_unsynced_entries_and_gets_them_later() {
+    let mut trio = Trio { gets_all_entries: true, ..Trio::new(false) };
     let before = trio.status(trio.slow).last.get();
     (0..10).for_each(|_| trio.propose(8 * MIB).unwrap());
     assert_eq!(trio.status(trio.slow).last.get(), before + 8);
