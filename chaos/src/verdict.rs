@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::check::{self, PROMISES, Violation};
-use crate::history::History;
+use holdfast_chaos_checkers::check::{self, PROMISES, Violation};
+use holdfast_chaos_checkers::history::History;
 
 /// Result of one promise.
 #[derive(Clone, Debug, Serialize)]

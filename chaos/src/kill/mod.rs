@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::broker::{Instance, Launcher};
-use crate::history::{EventKind, History};
 use crate::verdict::{self, PromiseResult};
+use holdfast_chaos_checkers::history::{EventKind, History};
 
 mod run;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::history::{EventKind, History, Message};
+use holdfast_chaos_checkers::history::{EventKind, History, Message};
 
 /// Points of a line, at most.
 const POINTS_MAX: f64 = 600.0;
@@ -140,7 +140,7 @@ pub(super) fn ack_ms(history: &History) -> [f64; 3] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Event, PublisherFacts, View};
+    use holdfast_chaos_checkers::history::{Event, PublisherFacts, View};
 
     fn view(term: u64, leader: Option<u16>) -> EventKind {
         let (at, start) = (Duration::ZERO, 1);

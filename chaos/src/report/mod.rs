@@ -8,9 +8,9 @@ use serde::Serialize;
 use serde_json::Value;
 
 use self::charts::{Gap, LeaderTimeline, Series};
-use crate::check;
-use crate::history::{EventKind, History};
 use crate::verdict::{self, PromiseResult};
+use holdfast_chaos_checkers::check;
+use holdfast_chaos_checkers::history::{EventKind, History};
 
 /// HTML page, in which the placeholder is replaced by the report.
 const PAGE: &str = include_str!("page.html");

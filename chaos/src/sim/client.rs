@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::publisher::Publisher;
 use super::recorder::Recorder;
 use super::subscriber::Subscriber;
-use crate::history::{EventKind, Message};
 use crate::wire::{self, Connect, Level, Packet, Will};
 use crate::workload::payload;
+use holdfast_chaos_checkers::history::{EventKind, Message};
 
 /// Session expiry in seconds; longer than any simulation, also when a wall clock jumps.
 const EXPIRY: u32 = 600_000;

@@ -126,7 +126,12 @@ impl Cluster {
             NodeConfig { log: Default::default(), workers: 1, step: None, is_fleet, ..config.clone() }
                 .of_cluster(count, &mut seed);
         let members = configs[count - 1].members.clone();
-        let settings = NetworkSettings { idle_micros: 10_000_000, lane_bytes_max: 1 << 24, delay: (200, 50) };
+        let settings = NetworkSettings {
+            idle_micros: 10_000_000,
+            lane_bytes_max: 1 << 24,
+            delay: (200, 50),
+            checks_lineage: false,
+        };
         let (network, mut nodes) = (Arc::new(SimNetwork::new(count, settings, seed.branch())), Vec::new());
         for (at, own) in configs.into_iter().enumerate() {
             let own = NodeConfig {

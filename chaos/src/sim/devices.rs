@@ -10,9 +10,9 @@ use super::node_config::NodeConfig;
 use super::publisher::Publisher;
 use super::scenario::{self, PUBLISHERS_COUNT, Scenario, SubscriberSpec};
 use super::subscriber::Subscriber;
-use crate::history::{History, PublisherFacts, ShareKey};
 use crate::seed::Seed;
 use crate::wire::Level;
+use holdfast_chaos_checkers::history::{History, PublisherFacts, ShareKey};
 
 /// The topics of a stream.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use super::isolation::Isolation;
 use super::world::World;
-use crate::history::EventKind;
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Largest error of a wall clock, in milliseconds: some hours.
 const JUMP_MS: u64 = 5 * 3_600_000;

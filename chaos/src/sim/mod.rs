@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clap::{Args, ValueEnum};
 use holdfast_node::config::Fault;
 
-use crate::check;
-use crate::history::{EventKind, History};
+use holdfast_chaos_checkers::check;
+use holdfast_chaos_checkers::history::{EventKind, History};
 
 mod costs;
 mod kafka;

@@ -52,12 +52,12 @@ pub(super) struct NodeEnvironment {
 }
 
 impl NodeEnvironment {
-    fn net(&self, config: &NodeConfig) -> Box<dyn Net + Send> {
+    fn net(&self) -> Box<dyn Net + Send> {
         match self.network.clone() {
             None => Box::new(SingleNodeNet),
             Some((network, node)) => {
                 let (time, disk) = (Arc::clone(&self.time), Arc::clone(&self.disk));
-                Box::new(SimNet { network, time, disk, node, checks_lineage: config.checks_lineage })
+                Box::new(SimNet { network, time, disk, node })
             }
         }
     }
@@ -134,7 +134,7 @@ impl Node {
             advertised: String::new(),
             members: config.members.clone(),
             joined: config.joins,
-            net: environment.net(config),
+            net: environment.net(),
             answer_non_member: Box::new(|_| None),
             lease: config.lease,
             access: Arc::default(),

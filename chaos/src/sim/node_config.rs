@@ -45,8 +45,6 @@ pub(super) struct NodeConfig {
     pub(super) has_kafka: bool,
     /// Whether the few publishers stand for many that seldom send: none is urgent, and all nodes have the same commit interval.
     pub(super) is_fleet: bool,
-    /// Whether the nodes compare their data directories before they use a connection.
-    pub(super) checks_lineage: bool,
 }
 
 fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
@@ -138,7 +136,6 @@ impl NodeConfig {
             joins: false,
             has_kafka: false,
             is_fleet: false,
-            checks_lineage: false,
             step: [None, None, Some(1), Some(2)][key_seed.below(4) as usize],
             placement: PlacementSettings {
                 zone: None,

@@ -2,7 +2,7 @@
 
 use super::world::World;
 use super::{Sim, scenario};
-use crate::history::EventKind;
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Virtual time between two rounds without faults, in microseconds.
 const QUIET_ROUND_MICROS: u64 = 20_000;

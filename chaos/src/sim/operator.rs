@@ -15,9 +15,9 @@ use super::host::{Host, Presence};
 use super::node_config::REPLICAS;
 use super::rot::Rot;
 use super::world::World;
-use crate::history::EventKind;
 use crate::rows;
 use crate::seed::Seed;
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Added to the seed, to get another random stream.
 const STREAM: u64 = 0x6d6f_7665;

@@ -12,8 +12,8 @@ use super::node::Node;
 use super::recorder::{ConnectionRef, Recorder};
 use super::socket::Socket;
 use super::worker_thread::Sockets;
-use crate::history::OrderEvent;
 use crate::workload::payload;
+use holdfast_chaos_checkers::history::OrderEvent;
 
 /// Size of one read from the log, in bytes.
 const READ_BYTES: u64 = 1 << 20;

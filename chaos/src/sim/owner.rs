@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::recorder::Recorder;
-use crate::history::EventKind;
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Additional time after the lease, in microseconds, because threads have to be scheduled.
 const GRACE_MICROS: u64 = 3_000_000;

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use super::bursts::{Bursts, Publication};
 use super::recorder::Recorder;
-use crate::history::{EventKind, Message};
 use crate::wire::{self, Ack, Level, Packet, Publish};
 use crate::workload::payload;
+use holdfast_chaos_checkers::history::{EventKind, Message};
 
 /// Messages that an impatient publisher sends when it reconnects, so that each topic gets some.
 const BACKLOG: usize = 5;

@@ -8,8 +8,8 @@ use holdfast_node::log::{Message, Store, StoreError};
 
 use super::disk::SimDisk;
 use super::recorder::Recorder;
-use crate::history::EventKind;
 use crate::rows;
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Leaders that were seen: node, group, term. Only a leader sends appends, heartbeats and snapshots.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clock::Time;
-use crate::history::{Event, EventKind, History, Message, OrderEvent};
+use holdfast_chaos_checkers::history::{Event, EventKind, History, Message, OrderEvent};
 
 pub(super) struct Recorder {
     time: Arc<Time>,

@@ -11,8 +11,8 @@ use holdfast_node::log::store::{Range, Space};
 use super::Sim;
 use super::disk::SimDisk;
 use super::world::World;
-use crate::history::EventKind;
 use crate::seed::Seed;
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Flipped bits in a storm, at most.
 const FLIPS_MAX: u64 = 6;

@@ -5,9 +5,9 @@ use clap::ValueEnum;
 use super::client::{Client, Role, WillMessage};
 use super::publisher::Publisher;
 use super::subscriber::Subscriber;
-use crate::history::{History, PublisherFacts, SubscriberFacts};
 use crate::seed::Seed;
 use crate::wire::Level;
+use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
 
 /// The clients of a simulation, and what may fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

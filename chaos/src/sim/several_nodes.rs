@@ -11,7 +11,7 @@ use super::scenario::Scenario;
 use super::targeted_faults::TargetedFaults;
 use super::world::World;
 use super::{Sim, scenario};
-use crate::history::EventKind;
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Longest wait for clients or deliveries, in microseconds.
 const WAIT_MICROS_MAX: u64 = 120_000_000;

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::recorder::Recorder;
-use crate::history::{EventKind, Message, OrderEvent, SubscriberFacts};
 use crate::wire::{Level, Packet};
 use crate::workload::payload;
 use crate::workload::receiver::Receiver;
+use holdfast_chaos_checkers::history::{EventKind, Message, OrderEvent, SubscriberFacts};
 
 pub(super) struct Subscriber {
     receiver: Receiver,

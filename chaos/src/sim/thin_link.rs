@@ -8,8 +8,8 @@ use super::publisher::{FLOOD_PADDING_BYTES, Publisher};
 use super::scenario::PUBLISHERS_COUNT;
 use super::several_nodes::step;
 use super::world::World;
-use crate::history::{EventKind, ProgressEvent, PublisherFacts};
 use crate::wire::Level;
+use holdfast_chaos_checkers::history::{EventKind, ProgressEvent, PublisherFacts};
 
 /// Client identifier of the publisher that floods.
 const FLOOD: &str = "flood";
@@ -111,7 +111,7 @@ fn wait_for_settled_leaders(world: &mut World) {
 mod tests {
     use super::super::{Scenario, several_nodes};
     use super::*;
-    use crate::check;
+    use holdfast_chaos_checkers::check;
 
     #[test]
     fn a_link_that_is_too_thin_for_heartbeats_fails_the_check_of_progress() {

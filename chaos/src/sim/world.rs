@@ -20,8 +20,8 @@ use super::scenario::Scenario;
 use super::socket::Socket;
 use super::worker_thread::Sockets;
 use super::{Sim, devices, scenario, trace};
-use crate::history::{EventKind, OrderEvent};
 use crate::seed::Seed;
+use holdfast_chaos_checkers::history::{EventKind, OrderEvent};
 
 /// Totals that are not in the history.
 #[derive(Clone, Debug, Default)]
@@ -88,8 +88,6 @@ impl World {
         config.is_fleet = nodes > 1 && sim.seed % 5 == 4;
         if sim.scenario == Scenario::ThinLink {
             config.allow_flood();
-            // A planted fault that loses writes has to reach its checker, and not end in a refused node.
-            config.checks_lineage = sim.fault.is_none();
         }
         let time = Arc::new(Time::default());
         let is_narrow = sim.ignore_local_replicas && seed.below(2) == 0;
@@ -110,7 +108,10 @@ impl World {
         history.nodes = nodes as u16;
         history.clients = clients.iter().map(|client| client.name.clone()).collect();
         let (network, hosts) = if nodes > 1 {
-            let network = Arc::new(SimNetwork::new(nodes, NetworkSettings::draw(&mut seed), seed.branch()));
+            // A planted fault that loses writes has to reach its checker, and not end in a refused node.
+            let checks_lineage = sim.scenario == Scenario::ThinLink && sim.fault.is_none();
+            let settings = NetworkSettings { checks_lineage, ..NetworkSettings::draw(&mut seed) };
+            let network = Arc::new(SimNetwork::new(nodes, settings, seed.branch()));
             let configs = config.of_cluster(nodes, &mut seed).into_iter().enumerate();
             let host = |(at, config)| Host::new(config, &time, Some((Arc::clone(&network), at)));
             let hosts = configs.map(host).collect();

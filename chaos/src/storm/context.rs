@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::cluster::{Cluster, Node, View};
-use crate::history::{Event, EventKind};
 use crate::proxy::Proxy;
 use crate::seed::Seed;
 use crate::workload::NodeAddresses;
 use crate::workload::recorder::Signals;
+use holdfast_chaos_checkers::history::{Event, EventKind};
 
 /// Cluster, signals to the clients, and log of the faults.
 pub(super) struct StormContext<'a> {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use holdfast_node::log::store::{RocksConfig, RocksStore};
 
-use crate::history::{Event, EventKind};
 use crate::rows::{self, Entry};
+use holdfast_chaos_checkers::history::{Event, EventKind};
 
 /// Reads all entries of a data directory that no process uses.
 ///

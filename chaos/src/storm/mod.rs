@@ -16,9 +16,9 @@ use std::time::Duration;
 pub use args::StormArgs;
 
 use self::nemesis::Nemesis;
-use crate::check;
 use crate::cluster::Cluster;
 use crate::report::Report;
+use holdfast_chaos_checkers::check;
 
 /// Settings of a storm.
 pub struct Storm {

@@ -11,15 +11,15 @@ use super::nemesis::NEED_ETHERNET_MTU;
 use super::schedule::{Round, Schedule};
 use super::watch::{self, NodeObservation};
 use super::{Storm, disk_logs};
-use crate::check;
 use crate::cluster::Cluster;
-use crate::history::{Event, History};
 use crate::report::{Report, RoundResult, StormRecord};
 use crate::seed::Seed;
 use crate::wait::wait_until;
 use crate::workload::drain::{drain, read_retained};
 use crate::workload::recorder::{LastProgress, Recorder, Signals};
 use crate::workload::{ClientThread, clients};
+use holdfast_chaos_checkers::check;
+use holdfast_chaos_checkers::history::{Event, History};
 
 /// Time that all clients have to connect and subscribe before the first fault.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::context::StormContext;
 use crate::cluster;
-use crate::history::{Event, EventKind, View};
 use crate::process;
 use crate::workload::recorder::Signals;
+use holdfast_chaos_checkers::history::{Event, EventKind, View};
 
 /// Time between two requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -12,9 +12,9 @@ use super::recorder::{ConnectionRef, Recorder, Signals};
 use super::subscriber::Subscriber;
 use super::will_message::WillMessage;
 use crate::client::Client;
-use crate::history::{Event, EventKind};
 use crate::seed::Seed;
 use crate::wire::{self, Connect, Level};
+use holdfast_chaos_checkers::history::{Event, EventKind};
 
 /// Pause before the next connection.
 const RETRY_DELAY: Duration = Duration::from_millis(10);

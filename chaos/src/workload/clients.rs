@@ -8,9 +8,9 @@ use super::publisher::Publisher;
 use super::reader::Reader;
 use super::subscriber::Subscriber;
 use super::will_message::WillMessage;
-use crate::history::{History, PublisherFacts, SubscriberFacts};
 use crate::seed::Seed;
 use crate::wire::Level;
+use holdfast_chaos_checkers::history::{History, PublisherFacts, SubscriberFacts};
 
 /// A publisher: name, QoS, RETAIN, topics, behavior.
 type PublisherSpec = (&'static str, u8, bool, Range<u16>, Behavior);

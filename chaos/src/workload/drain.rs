@@ -8,8 +8,8 @@ use super::reader::FILTER;
 use super::recorder::{Recorder, Signals};
 use crate::client;
 use crate::endpoint::Endpoint;
-use crate::history::EventKind;
 use crate::wait::wait_until;
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Time that publishers have to finish the messages in flight.
 const FINISH_WAIT: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@
 //! | any | zeros, in a flood |
 //! | 4 | CRC-32 of topic name and all bytes before |
 
-use crate::history::Message;
+use holdfast_chaos_checkers::history::Message;
 
 const HEAD: usize = 12;
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::payload;
 use super::recorder::Recorder;
-use crate::history::EventKind;
 use crate::wire::{self, Ack, Level, Packet};
+use holdfast_chaos_checkers::history::EventKind;
 
 /// Filter of the retained messages.
 pub(crate) const FILTER: &str = "kept/#";

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::payload;
-use crate::history::{EventKind, Message, SubscriberFacts};
 use crate::wire::{self, Ack, Level, Packet};
+use holdfast_chaos_checkers::history::{EventKind, Message, SubscriberFacts};
 
 pub(crate) struct Receiver {
     pub(crate) index: u16,

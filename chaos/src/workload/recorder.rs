@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::history::{Event, EventKind};
+use holdfast_chaos_checkers::history::{Event, EventKind};
 
 /// Signals of the test to its clients, and their counters.
 pub(crate) struct Signals {

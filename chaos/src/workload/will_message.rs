@@ -2,8 +2,8 @@
 
 use super::payload;
 use super::recorder::Recorder;
-use crate::history::{EventKind, Message};
 use crate::wire::Will;
+use holdfast_chaos_checkers::history::{EventKind, Message};
 
 /// The will of a client.
 pub(crate) struct WillMessage {

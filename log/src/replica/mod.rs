@@ -61,8 +61,6 @@ pub(crate) struct Replica {
     /// The role that was last reported to the driver.
     role: Option<Role>,
     state: RunState,
-    /// Whether the commit index on disk is below the one with which the replica has started.
-    stale_commit: bool,
     unsynced: Unsynced,
     peers: Peers,
     /// At a leader, the followers to which it streams entries.
@@ -126,8 +124,7 @@ impl Replica {
             admission: Admission::new(config.uncommitted_bytes_max),
             role: None,
             state: RunState::Running,
-            stale_commit,
-            unsynced: Unsynced::default(),
+            unsynced: Unsynced::new(stale_commit),
         })
     }
 
@@ -331,7 +328,7 @@ impl Replica {
             }
             return Ok(());
         }
-        if self.raft.has_ready() || self.stale_commit {
+        if self.raft.has_ready() || self.unsynced.stale_commit {
             self.take_ready(writes, effects)?;
         }
         if self.may_apply() {
@@ -355,7 +352,7 @@ impl Replica {
         }
         let items = ready.take_entries().into_iter().map(|entry| LogItem::from_raft(group, entry)).collect();
         self.journal.append(group, items, &mut writes.batch);
-        if std::mem::take(&mut self.stale_commit) || blocks_all || ready.hs().is_some() {
+        if std::mem::take(&mut self.unsynced.stale_commit) || blocks_all || ready.hs().is_some() {
             writes.set_hard_state(group, self.current_hard_state());
         }
         if blocks_all || ready.must_sync() {

@@ -22,6 +22,8 @@ pub(super) struct Unsynced {
     pub(super) committed: Index,
     /// The last change of members whose commit index this leader has put into a write.
     pub(super) written_change: Index,
+    /// Whether the commit index on disk is below the one with which the replica has started.
+    pub(super) stale_commit: bool,
 }
 
 /// The part of one replica in a write.
@@ -35,6 +37,10 @@ pub(super) struct AwaitedWrite {
 }
 
 impl Unsynced {
+    pub(super) fn new(stale_commit: bool) -> Self {
+        Self { stale_commit, ..Self::default() }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }

@@ -5,5 +5,5 @@ pub mod rights;
 pub mod secret;
 pub mod page;
 pub mod findings;
-pub mod format;
 pub mod answer;
+pub mod format;

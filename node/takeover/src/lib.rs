@@ -35,13 +35,13 @@ use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::DrainId;
 use holdfast_node_state::producer::ProducerEpoch;
 
-use crate::message::{Batch, GroupReport, MessageKind};
-use crate::producer_gate::ProducerGate;
 use connects::PendingConnects;
 use context::{Context, Outgoing, Route};
 use freshness::Freshness;
 use leader::LeaderSide;
 use lost_sessions::LostSessions;
+use message::{Batch, GroupReport, MessageKind};
+use producer_gate::ProducerGate;
 
 pub use context::{Action, Event, View};
 

@@ -52,6 +52,8 @@ pub(super) struct NetworkSettings {
     pub(super) lane_bytes_max: usize,
     /// Smallest delay of a frame and its variation, in microseconds.
     pub(super) delay: (u64, u64),
+    /// Whether the nodes compare their data directories before they use a connection.
+    pub(super) checks_lineage: bool,
 }
 
 impl NetworkSettings {
@@ -61,6 +63,7 @@ impl NetworkSettings {
             idle_micros: of([1_500_000, 3_000_000, 10_000_000]),
             lane_bytes_max: of([8_192, 65_536, 1 << 24]) as usize,
             delay: (of([50, 200, 1_000]), of([50, 500, 5_000])),
+            checks_lineage: false,
         }
     }
 }
@@ -392,8 +395,6 @@ pub(super) struct SimNet {
     pub(super) disk: Arc<SimDisk>,
     /// Index of the node.
     pub(super) node: usize,
-    /// Whether the nodes compare their data directories before they use a connection.
-    pub(super) checks_lineage: bool,
 }
 
 /// Number of a node, from its index.
@@ -443,7 +444,7 @@ impl Net for SimNet {
     fn set_peers(&mut self, _: Vec<Peer>) {}
 
     fn checks_lineage(&self, _: NodeId) -> bool {
-        self.checks_lineage
+        self.network.lock().settings.checks_lineage
     }
 
     fn bulk_senders(&self) -> Vec<NodeId> {

@@ -4,8 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use super::super::context::StormContext;
-use crate::history::EventKind;
 use crate::seed::Seed;
+use holdfast_chaos_checkers::history::EventKind;
 
 pub(super) fn inject(context: &StormContext<'_>, seed: &mut Seed, duration: Duration) -> io::Result<()> {
     let target = context.random_node(seed);

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::super::context::StormContext;
 use crate::cluster::{Moves, Node, Terms, wait_for_preferred_leaders};
-use crate::history::{EventKind, ProgressEvent};
 use crate::wait::wait_until;
 use crate::workload::link_load::{ClientReport, LinkClient, LinkLoad, Messages};
+use holdfast_chaos_checkers::history::{EventKind, ProgressEvent};
 
 /// First level of the topics. Its `$` keeps them from the subscribers of `#`, who know only the storm's own payloads.
 pub(super) const ROOT: &str = "$link";

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use super::payload;
 use super::recorder::{Recorder, Signals};
-use crate::history::{EventKind, Message, PublisherFacts};
 use crate::wire::{self, Ack, Level, Packet, Publish};
+use holdfast_chaos_checkers::history::{EventKind, Message, PublisherFacts};
 
 /// Messages in flight, at most; below the default Receive Maximum of any broker.
 const IN_FLIGHT_MAX: usize = 16;

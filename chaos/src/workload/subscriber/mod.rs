@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::receiver::Receiver;
 use super::recorder::Recorder;
-use crate::history::{EventKind, SubscriberFacts};
 use crate::wire::{Level, Packet};
+use holdfast_chaos_checkers::history::{EventKind, SubscriberFacts};
 
 /// Pause before a refused SUBSCRIBE is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -1,10 +1,10 @@
 //! Messages that a subscriber delivers to its application, and those that it recognizes as repeated.
 
 use super::*;
-use crate::history::Message;
 use crate::wire::Ack;
 use crate::workload::payload;
 use crate::workload::recorder::Signals;
+use holdfast_chaos_checkers::history::Message;
 
 struct Bench {
     subscriber: Subscriber,
