@@ -167,7 +167,8 @@ impl PublishBudget {
         let load = self.partitions[partition.index()];
         let settled_bytes = load.settled_bytes.min(env.settings.outstanding_bytes_max);
         let unsettled_bytes = load.unsettled_bytes.saturating_sub(load.stranded_bytes);
-        if unsettled_bytes + bytes <= settled_bytes {
+        // A disk takes a large write in little more time than a small one, so without links only the hard bound applies.
+        if unsettled_bytes + bytes <= settled_bytes || env.context.shared.is_single_node() {
             Room::Partition
         } else if unsettled_bytes >= settled_bytes + self.base_bytes_of(load) {
             Room::Exhausted
