@@ -24,6 +24,9 @@ use holdfast_node_takeover::producer_gate::producer_of;
 
 /// Bytes of messages in one frame, unless a single message is larger.
 pub(crate) const FRAME_BYTES: usize = 512 * 1024;
+/// The same for Raft messages. A follower acknowledges nothing of a frame before its end, so a frame with the whole append budget
+/// would leave the link idle for a round trip.
+const RAFT_FRAME_BYTES: usize = 32 * 1024;
 /// Interval between two status messages to the other nodes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// Age of its last status from which on operators are told that a node does not answer: two in a row are missing.
@@ -398,7 +401,7 @@ impl Peers {
             self.traffic.raft(message.kind(), Direction::Out, bytes.len());
             *size += bytes.len();
             packed.push(bytes.freeze());
-            if *size >= FRAME_BYTES {
+            if *size >= RAFT_FRAME_BYTES {
                 *size = 0;
                 let frame = Frame::Raft(std::mem::take(packed));
                 let _ = self.net.send(node, lane, &frame);
