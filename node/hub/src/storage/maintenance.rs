@@ -172,6 +172,9 @@ impl Maintenance {
             };
             self.syncs.check(now.monotonic, OtherDisks { medians: peers.sync_times(), first_slow });
             actions.push(MaintenanceAction::UpdateGauges);
+        } else if !self.space.refusing().is_empty() {
+            // A full node that starts refuses until its peers are connected, and may serve before the next check.
+            self.find_refusing(groups, peers);
         }
         Ok(())
     }
