@@ -199,3 +199,21 @@ fn a_replica_that_is_gone_does_not_keep_the_budget_of_its_node() {
     assert_eq!(cluster.lag(1), 0);
     assert_eq!(cluster.engines[THIN].reader().bounds(GroupId::new(1)).unwrap().1, Offset::new(100));
 }
+
+#[test]
+fn a_snapshot_is_seldom_requested_again_while_a_frame_is_arriving() {
+    let requests = [false, true].map(|is_arriving| {
+        let mut engine = engine(1);
+        let voters = vec![(ReplicaId::new(2), NodeId::new(2))];
+        let id = GroupId::new(PARTITIONS + 1);
+        engine.open(GroupSpec { id, history: false, replica: ReplicaId::new(4), voters }).unwrap();
+        let mut effects = Effects::default();
+        for tick in 1..=40 {
+            engine.tick(TICK * tick);
+            engine.collect(&mut effects).unwrap();
+            engine.set_bulk_arriving(is_arriving);
+        }
+        effects.bulk.len()
+    });
+    assert_eq!(requests, [10, 1]);
+}
