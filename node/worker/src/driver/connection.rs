@@ -167,9 +167,7 @@ impl ConnectionReader {
             buffer.resize(kept + READ_BYTES, 0);
         }
         buffer[..kept].copy_from_slice(&partial);
-        let end =
-            buffer.len().min(kept.saturating_add(self.driver.worker.borrow_mut().read_bytes_max(self.key)));
-        let mut into = ReadBuf::new(&mut buffer[kept..end]);
+        let mut into = self.limited_read(&mut buffer[kept..]);
         let polled = self.poll_socket(context, &mut into);
         let fresh = into.filled().len();
         let result = match polled {
@@ -211,9 +209,7 @@ impl ConnectionReader {
         if buffer.len() < kept + READ_BYTES {
             buffer.resize(kept + READ_BYTES, 0);
         }
-        let end =
-            buffer.len().min(kept.saturating_add(self.driver.worker.borrow_mut().read_bytes_max(self.key)));
-        let mut into = ReadBuf::new(&mut buffer[kept..end]);
+        let mut into = self.limited_read(&mut buffer[kept..]);
         let polled = self.poll_socket(context, &mut into);
         let fresh = into.filled().len();
         let result = match polled {
@@ -284,6 +280,12 @@ impl ConnectionReader {
         tracing::debug!(%peer, %error, "closing");
         worker.count_transport_failure(self.key);
         worker.close_because(self.key, Close::Lost, reason);
+    }
+
+    /// The part of `free` that the next read may fill.
+    fn limited_read<'a>(&self, free: &'a mut [u8]) -> ReadBuf<'a> {
+        let bytes = free.len().min(self.driver.worker.borrow_mut().read_bytes_max(self.key));
+        ReadBuf::new(&mut free[..bytes])
     }
 
     fn poll_socket(
