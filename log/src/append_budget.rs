@@ -6,12 +6,13 @@
 //! Groups without a history have a budget of their own, so that leases and sessions never wait for partitions.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use crate::config::Config;
 use crate::id::{GroupId, NodeId};
 
-/// Ticks whose acknowledged bytes are the budget: half a second by default. It has to exceed a round trip with its sync.
-const RATE_TICKS: usize = 10;
+/// Time whose acknowledged bytes are the budget. It has to exceed a round trip with its sync.
+const RATE_TIME: Duration = Duration::from_millis(500);
 /// The budget of a link that has been idle, in bytes: a tenth of a second at 20 Mbit/s.
 const BUDGET_BYTES_MIN: u64 = 256 << 10;
 /// A follower may have so many bytes in flight without a budget, so that a quiet group does not wait for busy ones.
@@ -39,21 +40,29 @@ pub(crate) struct AppendTurn {
 /// The budgets of all leaders of this node.
 pub(crate) struct AppendBudgets {
     bytes_max: u64,
+    /// [`RATE_TIME`] in ticks.
+    rate_ticks: usize,
     budgets: BTreeMap<Destination, AppendBudget>,
 }
 
 #[derive(Default)]
 struct AppendBudget {
     in_flight_bytes: u64,
-    /// Acknowledged bytes of the last ticks, the present one first.
-    acknowledged: [u64; RATE_TICKS],
+    /// Bytes that were acknowledged in the present tick.
+    acknowledged_now: u64,
+    /// Those of the ticks before it, the newest first.
+    acknowledged_before: VecDeque<u64>,
     /// Groups with unsent entries, each once, in the order of their turns.
     waiting: VecDeque<GroupId>,
 }
 
 impl AppendBudget {
     fn bytes(&self, bytes_max: u64) -> u64 {
-        self.acknowledged.iter().sum::<u64>().max(BUDGET_BYTES_MIN).min(bytes_max)
+        self.acknowledged_bytes().max(BUDGET_BYTES_MIN).min(bytes_max)
+    }
+
+    fn acknowledged_bytes(&self) -> u64 {
+        self.acknowledged_now + self.acknowledged_before.iter().sum::<u64>()
     }
 
     fn has_room(&self, bytes_max: u64) -> bool {
@@ -64,7 +73,10 @@ impl AppendBudget {
 impl AppendBudgets {
     pub(crate) fn new(config: &Config) -> Self {
         // A follower drops appends at twice the limit of uncommitted bytes, so it has room for four leaders.
-        Self { bytes_max: (config.uncommitted_bytes_max / 2).max(1), budgets: BTreeMap::new() }
+        let bytes_max = (config.uncommitted_bytes_max / 2).max(1);
+        // With a single tick, each one would begin with the smallest budget.
+        let rate_ticks = (RATE_TIME.div_duration_f64(config.tick).round() as usize).max(2);
+        Self { bytes_max, rate_ticks, budgets: BTreeMap::new() }
     }
 
     /// Whether an append may leave now, without waiting for a turn.
@@ -82,7 +94,7 @@ impl AppendBudgets {
         let budget = self.budgets.entry(to).or_default();
         // The bytes of a follower that was silent are not counted any more.
         budget.in_flight_bytes = budget.in_flight_bytes.saturating_sub(bytes);
-        budget.acknowledged[0] += bytes;
+        budget.acknowledged_now += bytes;
     }
 
     /// Lets a group wait for a turn, unless it does already.
@@ -112,9 +124,9 @@ impl AppendBudgets {
     pub(crate) fn tick(&mut self) {
         self.budgets.retain(|_, budget| {
             budget.in_flight_bytes = 0;
-            budget.acknowledged.rotate_right(1);
-            budget.acknowledged[0] = 0;
-            !budget.waiting.is_empty() || budget.acknowledged != [0; RATE_TICKS]
+            budget.acknowledged_before.push_front(std::mem::take(&mut budget.acknowledged_now));
+            budget.acknowledged_before.truncate(self.rate_ticks - 1);
+            !budget.waiting.is_empty() || budget.acknowledged_bytes() > 0
         });
     }
 }
@@ -146,18 +158,21 @@ mod tests {
             bytes >> 10
         });
         assert_eq!(rounds, [256, 256, 512, 1_024, 2_048, 4_096, 8_192, 16_384, 16_384]);
-        (0..RATE_TICKS).for_each(|_| budgets.tick());
+        (0..budgets.rate_ticks).for_each(|_| budgets.tick());
         assert_eq!(fill(&mut budgets), BUDGET_BYTES_MIN);
     }
 
     #[test]
     fn the_budget_is_half_a_second_of_what_a_thin_link_carries() {
-        let mut budgets = AppendBudgets::new(&Config::default());
-        for _ in 0..100 {
-            budgets.tick();
-            budgets.acknowledged(TO, 125_000);
+        for tick_millis in [5, 50, 250] {
+            let config = Config { tick: Duration::from_millis(tick_millis), ..Config::default() };
+            let mut budgets = AppendBudgets::new(&config);
+            for _ in 0..200 {
+                budgets.tick();
+                budgets.acknowledged(TO, 2_500 * tick_millis);
+            }
+            assert_eq!(fill(&mut budgets), 1_250_000, "ticks of {tick_millis} ms");
         }
-        assert_eq!(fill(&mut budgets), 1_250_000);
     }
 
     #[test]
