@@ -72,7 +72,8 @@ impl Trio {
             for message in effects.send_now.into_iter().chain(effects.send_after) {
                 let to = index(message.node().unwrap());
                 if self.gets_all_entries && message.has_entries() && to != self.slow {
-                    self.fleet.engine_mut(self.slow).step(readdressed(&message, self.slow));
+                    let copy = readdressed(&message, self.status(self.slow).replica);
+                    self.fleet.engine_mut(self.slow).step(copy);
                 }
                 self.fleet.engine_mut(to).step(message);
             }
@@ -98,12 +99,12 @@ impl Trio {
     }
 }
 
-/// The same message for the replica of another node.
-fn readdressed(message: &Message, to: usize) -> Message {
+/// The same message for another replica.
+fn readdressed(message: &Message, to: ReplicaId) -> Message {
     const TO_FIELD: std::ops::Range<usize> = 8..16;
     let mut bytes = bytes::BytesMut::new();
     message.encode(&mut bytes);
-    bytes[TO_FIELD].copy_from_slice(&node_id(to).get().to_le_bytes());
+    bytes[TO_FIELD].copy_from_slice(&to.get().to_le_bytes());
     Message::decode(bytes.freeze()).unwrap()
 }
 
@@ -147,7 +148,11 @@ fn a_follower_whose_disk_hangs_is_sent_one_budget_and_the_rest_later() {
     let before = trio.status(trio.slow).last.get();
     (0..10).for_each(|_| trio.propose(8 * MIB).unwrap());
     assert_eq!(trio.status(trio.slow).last.get(), before + 1);
-    (0..10).for_each(|_| trio.finish_write());
+    // The leader reads old entries at a limited rate.
+    for _ in 0..100 {
+        trio.finish_write();
+        trio.tick(1);
+    }
     assert_eq!(trio.applied_records(), [10; 3]);
 }
 
