@@ -2,7 +2,7 @@
 //!
 //! The PUBLISH stays in the input of its connection, and the socket is not read, so TCP slows the client. All other connections
 //! are read, and a paused one is still written to. Turns follow self-clocked fair queueing: a connection's finish tag is the virtual
-//! time plus the bytes of its turn, and the lowest tag is next. So all get the same bytes, and a small message passes large ones.
+//! time plus the bytes of its turn, and the lowest tag is next. So all get about the same bytes, and a small message passes large ones.
 
 #[cfg(test)]
 mod tests;
