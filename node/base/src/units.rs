@@ -28,16 +28,24 @@ pub fn duration(text: &str) -> Option<Duration> {
     number.checked_mul(seconds).map(Duration::from_secs)
 }
 
-/// Parses a size such as `16MiB`. Unit: bytes.
+/// Parses a size such as `16MiB` or `10GB`. Unit: bytes.
 pub fn size(text: &str) -> Option<u64> {
     let (number, unit) = split_unit(text)?;
-    let shift = match unit {
-        "" | "B" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        "TiB" => 40,
+    number.checked_mul(unit_bytes(unit)?)
+}
+
+/// Bytes in a unit of size. `KB` and its like are powers of ten, `KiB` and its like powers of two.
+pub(crate) fn unit_bytes(unit: &str) -> Option<u64> {
+    Some(match unit {
+        "" | "B" => 1,
+        "KB" | "kB" => 1_000,
+        "MB" => 1_000_000,
+        "GB" => 1_000_000_000,
+        "TB" => 1_000_000_000_000,
+        "KiB" => 1 << 10,
+        "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
+        "TiB" => 1 << 40,
         _ => return None,
-    };
-    number.checked_mul(1 << shift)
+    })
 }

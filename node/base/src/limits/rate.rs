@@ -7,6 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::units::unit_bytes;
+
 /// Highest number of a rate, so that a token bucket does not overflow.
 const AMOUNT_MAX: u64 = 1 << 36;
 /// Longest time of a rate, ms.
@@ -19,6 +21,7 @@ const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 const PERIODS: [(&str, u64); 4] = [("d", DAY), ("h", HOUR), ("m", MINUTE), ("s", SECOND)];
+/// Units in which a rate is written. Earlier releases read stored rates, and know no others.
 const SIZES: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 /// A number in a time: `100/s`, `300/m`, `100/10s` or, for bytes, `1MiB/s`.
@@ -63,7 +66,7 @@ impl FromStr for Rate {
             let (amount, period) = text.trim().split_once('/')?;
             let (number, size) = split(amount)?;
             let in_bytes = !size.is_empty();
-            let size = if in_bytes { unit(&SIZES, size)? } else { 1 };
+            let size = unit_bytes(size)?;
             let (count, time) = split(period)?;
             let amount = number?.checked_mul(size)?;
             let period = count.unwrap_or(1).checked_mul(unit(&PERIODS, time)?)?;

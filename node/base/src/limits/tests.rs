@@ -30,13 +30,15 @@ fn a_rate_is_a_number_in_a_time() {
         ("1024/h", "1024/h"),
         ("1024KiB/2d", ""),
         ("1024KiB/d", "1MiB/d"),
+        ("1MB/s", "1000000/s"),
+        ("128KB/m", "125KiB/m"),
         (" 1/1s ", "1/s"),
     ] {
         let rate = text.parse::<Rate>().map(|rate| rate.to_string()).unwrap_or_default();
         assert_eq!(rate, written, "{text}");
     }
     for text in
-        ["", "100", "/s", "100/", "0/s", "-1/s", "1.5/s", "1/0s", "1/ms", "1MB/s", "99999999999/s", "1/s/s"]
+        ["", "100", "/s", "100/", "0/s", "-1/s", "1.5/s", "1/0s", "1/ms", "1Mb/s", "99999999999/s", "1/s/s"]
     {
         assert_eq!(text.parse::<Rate>(), Err(RateFault::Form(text.to_owned())));
     }
