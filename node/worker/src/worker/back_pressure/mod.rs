@@ -26,8 +26,6 @@ const TURN_BYTES_MIN: usize = 8 * 1024;
 const TURN_BYTES_MAX: usize = 64 * 1024;
 /// Between them a turn has one of so many parts of its partition's budget.
 const TURNS_IN_BUDGET: usize = 64;
-/// Finish tags that are kept of connections which do not wait, beside one for each that does.
-const LAST_TAGS_SPARE: usize = 64;
 
 /// Bytes that a connection may still publish from one read, without another look at the budget.
 #[derive(Debug, Default)]
@@ -67,8 +65,6 @@ pub(super) struct BackPressure {
     /// empty.
     queues: BTreeMap<Option<Partition>, BTreeMap<(u64, ConnectionKey), Waiting>>,
     places: HashMap<ConnectionKey, Place, RandomState>,
-    /// Finish tags of recent turns. A connection whose input ran out in its turn continues from there when its socket has been read.
-    last_tags: HashMap<ConnectionKey, u64, RandomState>,
     /// Connections whose QoS 0 waits until their own deferred publishes have continued.
     behind_deferred: Vec<ConnectionKey>,
     /// Sum of [`Waiting::buffered_bytes`].
@@ -127,7 +123,7 @@ impl BackPressure {
         });
         // One that has nothing under way is likely to send only this message.
         let cost = bytes.max(earlier_bytes.min(turn_bytes));
-        let tag = self.start_tag(key, env.context.shared.publish_load.virtual_time()) + cost as u64;
+        let tag = env.context.shared.publish_load.virtual_time() + cost as u64;
         let place = Place { partition, tag };
         if let Some(free_bytes) = free_bytes {
             if has_turn || self.admit_without_turn(budget, env, place, bytes) {
@@ -142,20 +138,6 @@ impl BackPressure {
         self.enqueue(key, place, Waiting { bytes, buffered_bytes: next.input.len() - bytes });
         pause(conns, key);
         None
-    }
-
-    /// The virtual time from which the next turn of a connection counts. It keeps up to [`BASE_BYTES`] of the turns that it has missed.
-    fn start_tag(&self, key: ConnectionKey, virtual_time: u64) -> u64 {
-        let earliest = virtual_time.saturating_sub(BASE_BYTES as u64);
-        self.last_tags.get(&key).map_or(virtual_time, |last| earliest.max(*last))
-    }
-
-    /// Notes the turn of a connection, and forgets those that are long past.
-    fn note_turn(&mut self, key: ConnectionKey, tag: u64) {
-        if self.last_tags.len() > 2 * self.places.len() + LAST_TAGS_SPARE {
-            self.last_tags.retain(|key, _| self.places.contains_key(key));
-        }
-        self.last_tags.insert(key, tag);
     }
 
     /// Whether the budget has room for a publish, and nobody waits for that room.
@@ -242,7 +224,6 @@ impl BackPressure {
         load.advance_virtual_time(tag);
         budget.report(env, bytes);
         self.remove(key);
-        self.note_turn(key, tag);
         if let Some(conn) = conns.get(key) {
             conn.listed.leave(List::Paused);
             conn.listed.enter(List::HasTurn);
