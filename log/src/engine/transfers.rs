@@ -20,8 +20,8 @@ use crate::store::StoreError;
 use crate::throttle::{Budget, transfer_bytes};
 use crate::write_queue::WriteQueue;
 
-/// While a frame is arriving, the timers of requests count only one of so many ticks. A request is then repeated after five
-/// seconds, which is before its peer deletes the snapshot.
+/// While a frame is arriving, the timers of requests count only one of so many ticks. With the default tick a request is then
+/// repeated after five seconds, which is before its peer deletes the snapshot.
 const ARRIVING_TICKS: u32 = 25;
 
 /// All transfers of a node.

@@ -68,7 +68,7 @@ pub(crate) fn regulate(replica: &mut Replica, budgets: &mut AppendBudgets) {
     }
 }
 
-/// Sends one append in the turn of the group. If Raft makes none, the group asks again after its next message or tick.
+/// Sends one append in the turn of the group. If Raft makes none, the group asks again when it next has output.
 pub(crate) fn take_turn(replica: &mut Replica, turn: AppendTurn, budgets: &mut AppendBudgets) {
     let is_due = |flow: &FollowerFlow| flow.to == turn.to && has_unsent(replica, flow.follower);
     let Some(at) = replica.flows.iter().position(is_due) else { return };
