@@ -72,7 +72,8 @@ fn documents_name_tests_that_exist() {
     let promises = headings.filter_map(|heading| heading.split(' ').next()?.parse::<u32>().ok());
     let untested = promises.filter(|number| !text(invariants).contains(&format!("\n- Promise {number}, ")));
     faults.extend(untested.map(|number| format!("{invariants} lacks promise {number}")));
-    faults.extend(unproved("docs/failures.md", text("docs/failures.md"), &tests, failure));
+    let failures = "docs/internals/failures.md";
+    faults.extend(unproved(failures, text(failures), &tests, failure));
     none(faults);
 }
 
