@@ -14,10 +14,10 @@ use crate::wire::Login;
 /// Arguments of commands whose clients connect to a running broker.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClientArgs {
-    /// What carries MQTT
+    /// Transport for MQTT
     #[arg(long, value_enum, default_value_t)]
     pub transport: Transport,
-    /// Certificate of the authority that the broker's certificate comes from, for TLS
+    /// CA certificate that verifies the broker's certificate, for TLS
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// User name of all clients

@@ -32,7 +32,7 @@ struct Cli {
 enum Command {
     /// Run one workload against a running broker; prints one JSON object
     Load(LoadArgs),
-    /// Kill a broker again and again under load, then check its promises; exit code 1 if one was broken
+    /// Kill a broker repeatedly under load, then check its guarantees; exit code 1 if one was broken
     Kill(KillArgs),
     /// Compare holdfast with mosquitto over a table of workloads; prints a Markdown table
     Bench(BenchArgs),
@@ -40,17 +40,17 @@ enum Command {
     Scale(ScaleArgs),
     /// Measure acknowledgements while a node joins, is drained or dies; prints a Markdown table
     Moves(MovesArgs),
-    /// Measure three nodes on thin and lossy links, and a node that returns; prints a Markdown table
+    /// Measure three nodes on slow and lossy links, and a node that rejoins; prints a Markdown table
     Links(LinksArgs),
-    /// Inject faults into a cluster under load, and check its promises; exit code 1 if one was broken
+    /// Inject faults into a cluster under load, and check its guarantees; exit code 1 if one was broken
     Storm(StormArgs),
-    /// Kill the leader of a partition again and again, and measure the interruption; prints a Markdown table
+    /// Kill the leader of a partition repeatedly, and measure the interruption; prints a Markdown table
     Failover(FailoverArgs),
-    /// Simulate a cluster on virtual time, decided by a seed alone; exit code 1 if a promise was broken
+    /// Simulate a cluster deterministically from a seed, in virtual time; exit code 1 if a guarantee was broken
     Sim(SimArgs),
     /// Count what each node of a large simulated cluster does for its clients; prints a Markdown table
     Costs(CostsArgs),
-    /// Take real nodes with millions of clients in memory through traffic and failures; exit code 1 if an event fails
+    /// Run traffic and failures on real nodes with millions of in-memory clients; exit code 1 if an event fails
     Fleet(FleetArgs),
     #[command(hide = true)]
     FleetNode,
@@ -58,7 +58,7 @@ enum Command {
 
 #[derive(Args)]
 struct KillArgs {
-    /// Path of the holdfast binary [default: the one beside this program, else on the PATH]
+    /// Path of the holdfast binary [default: the one beside holdfast-chaos, else on the PATH]
     #[arg(long, group = "broker")]
     holdfast: Option<PathBuf>,
     /// Path of a mosquitto binary, which is started without persistence
@@ -76,7 +76,7 @@ struct KillArgs {
     /// Longest time between two kills, in milliseconds
     #[arg(long, default_value_t = 2000, value_name = "MS")]
     duration_per_round: u64,
-    /// Messages per second of each of the six publishers, at most
+    /// Maximum messages per second for each of the six publishers
     #[arg(long, default_value_t = 200)]
     rate: u32,
     /// Longest time from a start of the broker to its first CONNACK, in seconds

@@ -21,7 +21,7 @@ const CLOSE: u8 = 0x88;
 /// What carries MQTT.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Transport {
-    /// TCP alone
+    /// Plain TCP
     #[default]
     Tcp,
     /// TLS 1.3, with a full handshake for each connection

@@ -42,7 +42,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Arguments of `holdfast-chaos bench`.
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
-    /// Path of the holdfast binary, a release build [default: the one beside this program, else on the PATH]
+    /// Path of the holdfast binary, a release build [default: the one beside holdfast-chaos, else on the PATH]
     #[arg(long)]
     pub holdfast: Option<PathBuf>,
     /// Path of another holdfast binary to compare with, such as the build before a change

@@ -35,7 +35,7 @@ const SLOW_SYNC_MICROS: u32 = 500_000;
 /// Arguments of `holdfast-chaos moves`.
 #[derive(Clone, Debug, Args)]
 pub struct MovesArgs {
-    /// Path of the holdfast binary, a release build [default: the one beside this program, else on the PATH]
+    /// Path of the holdfast binary, a release build [default: the one beside holdfast-chaos, else on the PATH]
     #[arg(long)]
     pub holdfast: Option<PathBuf>,
     /// Measured seconds of a load without moves

@@ -30,25 +30,25 @@ const CACHE_EXPIRY: Duration = Duration::from_secs(70);
 /// Arguments of `holdfast-chaos scale`.
 #[derive(Clone, Debug, Args)]
 pub struct ScaleArgs {
-    /// Path of the holdfast binary, a release build [default: the one beside this program, else on the PATH]
+    /// Path of the holdfast binary, a release build [default: the one beside holdfast-chaos, else on the PATH]
     #[arg(long)]
     pub holdfast: Option<PathBuf>,
     /// Sizes of the clusters
     #[arg(long, value_delimiter = ',', default_value = "3,9", value_parser = clap::value_parser!(u16).range(3..=15))]
     pub nodes: Vec<u16>,
-    /// Measured seconds of a steady load; a multiple of 10 suits, because nodes exchange their rates at that interval
+    /// Measured seconds of a steady load; use a multiple of 10, because nodes exchange their rates every 10 seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub duration: u64,
-    /// Measurements of the slow load on each cluster; its figures are their medians
+    /// Measurements of the slow load on each cluster; the medians are reported
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub rounds: u16,
-    /// Durable sessions whose clients are absent
+    /// Durable sessions whose clients are offline
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1_000..))]
     pub sessions: u32,
     /// Messages of the backlog; each takes about 150 bytes in the log
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..))]
     pub messages: u32,
-    /// A tenth of the sessions and messages, and no wait for caches to expire
+    /// Use a tenth of the sessions and messages, and do not wait for caches to expire
     #[arg(long)]
     pub quick: bool,
     /// Parent of the data directories, which are removed after each run

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Arguments of `holdfast-chaos failover`.
 #[derive(Args, Debug)]
 pub struct FailoverArgs {
-    /// Path of the holdfast binary [default: the one beside this program, else on the PATH]
+    /// Path of the holdfast binary [default: the one beside holdfast-chaos, else on the PATH]
     #[arg(long)]
     pub holdfast: Option<PathBuf>,
     /// Number of nodes

@@ -36,9 +36,9 @@ const LISTS: [&str; 9] = [
 pub(super) enum Event {
     /// The devices publish to a shared subscription
     FanIn,
-    /// Each publishes to another one
+    /// Each device publishes to another device
     Pairs,
-    /// The API answers what the console asks
+    /// The API serves the requests of the console
     Lists,
     /// One message goes to all, twice; for this each device has a second subscription
     Broadcast,
@@ -50,9 +50,9 @@ pub(super) enum Event {
     Snapshot,
     /// A node is drained, and its devices resume at the others
     Drain,
-    /// A node hands its leaders over
+    /// A node transfers leadership of its groups
     Leaders,
-    /// A user is added, and its password changes; a hundredth as many clients have it
+    /// A user is added, and its password changes; it has one client for every 100 devices
     Password,
     /// All devices leave, and their sessions expire together
     Expiry,

@@ -22,25 +22,25 @@ use self::nodes::Nodes;
 /// Arguments of `holdfast-chaos fleet`.
 #[derive(Args, Clone, Debug)]
 pub struct FleetArgs {
-    /// Clients of each node; several numbers give several runs
+    /// Clients per node; several numbers give several runs
     #[arg(long, value_delimiter = ',', default_value = "100000,1000000", value_parser = clap::value_parser!(u32).range(100..=50_000_000))]
     clients: Vec<u32>,
-    /// Nodes; one may fail from three on
+    /// Number of nodes; with three or more, one may fail
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=9))]
     nodes: u32,
     /// The events after the first connect [default: all that the cluster allows]
     #[arg(long, value_delimiter = ',')]
     only: Vec<Event>,
-    /// Messages a second of fan-in and pairs
+    /// Messages per second in the events fan-in and pairs
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     rate: u32,
-    /// Time of each of the two
+    /// Duration of each of the events fan-in and pairs
     #[arg(long, default_value = "60s", value_parser = duration)]
     duration: Duration,
     /// Parent of the data directories, which are removed unless an event fails
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The report with plots
+    /// File for the report with plots
     #[arg(long, default_value = "fleet.html", value_name = "FILE")]
     report: PathBuf,
 }

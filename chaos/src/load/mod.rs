@@ -44,24 +44,24 @@ pub enum Workload {
     FanOut,
     /// Pairs of one publisher and one subscriber (50)
     P2p,
-    /// CONNECT, CONNACK, DISCONNECT, again and again (50 at a time)
+    /// CONNECT, CONNACK, DISCONNECT, in a loop (50 at a time)
     Connect,
     /// Idle connections (10,000), with one subscription each
     Idle,
     /// Messages (100,000) for a disconnected durable subscriber, which then returns
     Backlog,
-    /// Few messages (1,000) for a disconnected subscriber among many others (1,000,000), then its return
+    /// A disconnected subscriber resumes; few messages (1,000) of many (1,000,000) are for it
     Resume,
     /// Retained messages (10,000): set them all, then read them all
     Retained,
-    /// The time of single requests of each kind, beside pairs that send at --rate
+    /// Latency of single requests of each kind, while pairs send at --rate
     Latency,
 }
 
 /// Arguments of `holdfast-chaos load`.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
-    /// Kind of the load
+    /// Workload to run
     pub workload: Workload,
     /// Broker host
     #[arg(long, default_value = "127.0.0.1")]
@@ -87,10 +87,10 @@ pub struct LoadArgs {
     /// Payload size in bytes; the first eight bytes are a timestamp
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(8..=1_000_000))]
     pub payload: u32,
-    /// Unacknowledged messages of each publisher at QoS 1 and 2, at most
+    /// Maximum unacknowledged messages per publisher at QoS 1 and 2
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=60_000))]
     pub inflight: u32,
-    /// Messages on their way to subscribers, in all, before publishers wait
+    /// Total messages in transit to subscribers before publishers wait
     #[arg(long)]
     pub window: Option<u64>,
     /// Length of the measurement, in seconds
@@ -108,7 +108,7 @@ pub struct LoadArgs {
     /// Subscribers use durable sessions
     #[arg(long)]
     pub durable: bool,
-    /// Messages per second, in all; 0: as many as flow control permits
+    /// Total messages per second; 0: as many as flow control permits
     #[arg(long, default_value_t = 0)]
     pub rate: u64,
     /// With --rate: publishers send single messages in turn, as devices do, and a pair subscribes to its one topic

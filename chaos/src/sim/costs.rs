@@ -37,7 +37,7 @@ pub struct CostsArgs {
     /// Session groups
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=512))]
     session_groups: u16,
-    /// Devices of each node, with a topic of their own and a wildcard filter that all have
+    /// Devices per node; each has its own topic, and all share one wildcard filter
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..))]
     clients: u16,
 }

@@ -85,7 +85,7 @@ pub struct SimArgs {
     /// Let each node serve as if it had no replicas of partitions and session groups
     #[arg(long)]
     pub ignore_local_replicas: bool,
-    /// Fault of the node's code that the checkers have to find; only in builds with debug assertions
+    /// Bug to inject into the node, which the checkers must find; only in builds with debug assertions
     #[arg(long, value_parser = parse_fault)]
     pub fault: Option<Fault>,
 }

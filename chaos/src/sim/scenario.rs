@@ -22,7 +22,7 @@ pub enum Scenario {
     OrderFaults,
     /// The standard clients, and Kafka consumers in groups.
     Kafka,
-    /// The standard clients, and one that publishes more than the links carry. Nothing fails, and progress is judged
+    /// The standard clients, and one that publishes more than the links carry. No faults; checks that the cluster makes progress
     ThinLink,
 }
 

@@ -20,7 +20,7 @@ const SETTINGS: [(&str, &str); 2] = [("HOLDFAST_RETENTION_AGE", "1m"), ("HOLDFAS
 /// Arguments of `holdfast-chaos storm`.
 #[derive(Args, Debug)]
 pub struct StormArgs {
-    /// Path of the holdfast binary; nodes are started on this machine [default: the one beside this program, else on
+    /// Path of the holdfast binary; nodes are started on this machine [default: the one beside holdfast-chaos, else on
     /// the PATH]
     #[arg(long, conflicts_with = "targets")]
     holdfast: Option<PathBuf>,
@@ -51,7 +51,7 @@ pub struct StormArgs {
     /// Command that starts the node again
     #[arg(long, value_name = "CMD", requires = "targets")]
     hook_start: Option<String>,
-    /// Command that stops the node gracefully, and returns when it has ended
+    /// Command that stops the node gracefully, and returns when it has exited
     #[arg(long, value_name = "CMD", requires = "targets")]
     hook_stop: Option<String>,
     /// Command that freezes the node
@@ -60,16 +60,16 @@ pub struct StormArgs {
     /// Command that resumes the frozen node
     #[arg(long, value_name = "CMD", requires = "targets")]
     hook_resume: Option<String>,
-    /// Length of the time with faults: expected a number and s, m or h
+    /// How long to inject faults: a number followed by s, m or h
     #[arg(long, default_value = "60s", value_parser = duration)]
     duration: Duration,
     /// Seed of the faults, and of what the clients do
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Names of faults, or `all` that are possible; see the README
+    /// Names of faults, or `all` for every possible fault; see chaos/README.md
     #[arg(long, default_value = "all", value_name = "NAMES", value_delimiter = ',')]
     nemesis: Vec<String>,
-    /// Messages per second of each publisher, at most
+    /// Maximum messages per second for each publisher
     #[arg(long, default_value_t = 50)]
     rate: u32,
     /// Longest time from the end of a fault until all clients are served again

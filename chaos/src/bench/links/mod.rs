@@ -37,9 +37,9 @@ enum Case {
     Large,
     /// 82 ms round trip and 5 % loss; 80 small messages a second
     Lossy,
-    /// 100 Mbit/s; a node returns that missed 150 MB, beside 2 MB/s of new messages
+    /// 100 Mbit/s; a node rejoins after missing 150 MB, while 2 MB/s of new messages arrive
     ReturnBusy,
-    /// 20 Mbit/s; a node returns that missed 30 MB
+    /// 20 Mbit/s; a node rejoins after missing 30 MB
     ReturnIdle,
     /// 100 Mbit/s, 20 ms round trip and 1 % loss; the load of one-topic
     Throughput,
@@ -48,7 +48,7 @@ enum Case {
 /// Arguments of `holdfast-chaos links`.
 #[derive(Clone, Debug, Args)]
 pub struct LinksArgs {
-    /// Path of the holdfast binary [default: the one beside this program, else on the PATH]
+    /// Path of the holdfast binary [default: the one beside holdfast-chaos, else on the PATH]
     #[arg(long)]
     holdfast: Option<PathBuf>,
     /// Cases to run [default: all]
@@ -57,7 +57,7 @@ pub struct LinksArgs {
     /// Seconds of each load
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     duration: u64,
-    /// Seconds that a returning node has to serve and to catch up
+    /// Seconds within which a rejoining node must serve and catch up
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     patience: u64,
     /// Mbit/s that each node can send, and receive; 0 for no limit [default: that of the case]
