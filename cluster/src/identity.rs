@@ -98,7 +98,7 @@ pub enum IdentityError {
         detail: String,
     },
     /// A newer version of the program wrote the file.
-    #[error("{path} has layout {found}; this program reads layout {FORMAT}")]
+    #[error("{path} has layout {found}; this version of holdfast reads layout {FORMAT}")]
     Newer {
         /// The file.
         path: PathBuf,
@@ -107,8 +107,8 @@ pub enum IdentityError {
     },
     /// A version before the first release wrote the file.
     #[error(
-        "{path} has layout {found}, which this program does not read any more (it reads layout {FORMAT}); give this node \
-         an empty directory, or start the version that wrote this one"
+        "{path} has layout {found}, which this version of holdfast no longer reads (it reads layout {FORMAT}); \
+         give this node an empty directory, or start the version that wrote this one"
     )]
     Older {
         /// The file.
@@ -130,7 +130,7 @@ pub enum IdentityError {
     },
     /// The log has been opened before and is missing now.
     #[error(
-        "{path} was in use and its log is gone; a node that lost acknowledged data must not start under its old number"
+        "{path} was in use, but its log is missing; a node that lost acknowledged data must not start under its old node id"
     )]
     LogMissing {
         /// The directory.
@@ -138,7 +138,7 @@ pub enum IdentityError {
     },
     /// The node was removed from its cluster.
     #[error(
-        "{path} was node {node}, which was removed from its cluster; to return, join with an empty directory"
+        "{path} was node {node}, which was removed from its cluster; to rejoin, start the node with an empty directory"
     )]
     Removed {
         /// The directory.

@@ -9,7 +9,7 @@ use crate::reason::ReasonCode;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     /// The Remaining Length is longer than four bytes. Section 1.5.5.
-    #[error("remaining length over four bytes")]
+    #[error("remaining length longer than four bytes")]
     RemainingLengthTooLong,
     /// The packet exceeds the maximum size: [MQTT-3.2.2-15] from a Client, [MQTT-3.1.2-24] from a Server.
     #[error("packet of {bytes} bytes, {max} allowed")]
@@ -43,7 +43,7 @@ pub enum Violation {
     #[error("variable byte integer is not minimal")]
     IntegerNotMinimal,
     /// A Variable Byte Integer is longer than four bytes. Section 1.5.5.
-    #[error("variable byte integer over four bytes")]
+    #[error("variable byte integer longer than four bytes")]
     IntegerTooLong,
     /// The packet ends inside a field. Section 1.2, Malformed Packet.
     #[error("packet ends inside a field")]
@@ -55,7 +55,7 @@ pub enum Violation {
     #[error("string is not UTF-8")]
     StringNotUtf8,
     /// A string contains U+0000 [MQTT-1.5.4-2].
-    #[error("string holds U+0000")]
+    #[error("string contains U+0000")]
     StringHasNul,
     /// A Packet Identifier is 0 [MQTT-2.2.1-3].
     #[error("packet identifier 0")]
@@ -85,7 +85,7 @@ pub enum Violation {
     #[error("topic alias 0")]
     TopicAliasZero,
     /// The Response Topic is not a valid Topic Name [MQTT-3.3.2-14].
-    #[error("response topic is not a topic name")]
+    #[error("response topic is not a valid topic name")]
     ResponseTopicInvalid,
     /// PUBLISH from a Client has a Subscription Identifier [MQTT-3.3.4-6].
     #[error("PUBLISH from a client with a subscription identifier")]
@@ -112,7 +112,7 @@ pub enum Violation {
         id: u8,
     },
     /// The property may occur only once. Section 2.2.2.2.
-    #[error("property {id:#04x} twice")]
+    #[error("property {id:#04x} appears twice")]
     PropertyTwice {
         /// Property Identifier.
         id: u8,

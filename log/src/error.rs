@@ -67,7 +67,7 @@ impl LogError {
             JournalError::Compacted => Self::Damaged {
                 group,
                 index: Index::new(0),
-                detail: "an entry was read that had been cut".into(),
+                detail: "tried to read an entry that was already truncated".into(),
             },
         }
     }

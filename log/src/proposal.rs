@@ -74,7 +74,7 @@ pub enum ChangeRefusal {
     #[error("another change is in progress")]
     UnderWay,
     /// The replica is not a member, or its standing does not allow the change.
-    #[error("{0} is not a member, or its standing does not allow the change")]
+    #[error("{0} is not a member, or its state does not allow the change")]
     Member(ReplicaId),
     /// The id is not higher than all that were ever used in the group.
     #[error("{replica} may have been a member before: the next id must be above {highest}")]
@@ -85,7 +85,7 @@ pub enum ChangeRefusal {
         highest: ReplicaId,
     },
     /// The change would take the vote of the leader. Transfer the leadership first.
-    #[error("{0} leads: transfer the leadership first")]
+    #[error("{0} is the leader: transfer the leadership first")]
     Leads(ReplicaId),
     /// The log of the replica is too far behind, or the replica does not answer.
     #[error("{0} is too far behind, or does not answer")]

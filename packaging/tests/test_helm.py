@@ -149,7 +149,7 @@ def test_without_a_majority_nothing_is_founded_or_removed(release, pods, replica
     pods.wait_for("the empty pods keep waiting",
                   lambda: len(pods.containers) == replicas and all(pods[ordinal].log().count(waits) > 2 for ordinal in lost))
     assert not any(identity(pods[ordinal]) for ordinal in lost) and not any(map(pods.is_ready, pods.containers))
-    with pytest.raises(AssertionError, match="majority|not serve"):
+    with pytest.raises(AssertionError, match="majority|not serv(e|ing)"):
         survivor.run("remove", "1", "--wait", "5")
 
 

@@ -29,9 +29,9 @@ fn sections<T: PemObject + From<Vec<u8>>>(bytes: &[u8], kind: &str) -> Result<Ve
         return Ok(vec![bytes.to_vec().into()]);
     }
     match T::pem_slice_iter(normalized(bytes).as_bytes()).collect::<std::result::Result<Vec<T>, _>>() {
-        Ok(all) if all.is_empty() => Err(Error::other(format!("it holds no {kind} in PEM or DER"))),
+        Ok(all) if all.is_empty() => Err(Error::other(format!("it contains no {kind} in PEM or DER"))),
         Ok(all) => Ok(all),
-        Err(_) => Err(Error::other("a section of its PEM is incomplete or no base64")),
+        Err(_) => Err(Error::other("a PEM section is incomplete or is not valid Base64")),
     }
 }
 
@@ -45,7 +45,7 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
         |der: &mut CertificateDer<'_>| Sequence::from_der(der).is_ok_and(|(rest, _)| !rest.is_empty());
     if all.extract_if(.., has_trust_settings).count() > 0 {
         let reason =
-            "a certificate with trust settings is not used; remove them with `openssl x509 -in FILE`";
+            "certificates with trust settings are not supported; remove them with `openssl x509 -in FILE`";
         if all.is_empty() {
             return Err(Error::other(reason));
         }
@@ -58,7 +58,7 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
 fn parse<'a>(all: &'a [CertificateDer<'_>]) -> Result<Vec<X509Certificate<'a>>> {
     let invalid = |_| {
         Error::other(
-            "it holds something that is no X.509 certificate; unpack PKCS #12 with `openssl pkcs12 -nodes -in FILE`",
+            "it contains data that is not an X.509 certificate; unpack PKCS #12 with `openssl pkcs12 -nodes -in FILE`",
         )
     };
     all.iter().map(|der| Ok(X509Certificate::from_der(der).map_err(invalid)?.1)).collect()
@@ -74,17 +74,17 @@ pub fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>> {
     let text = normalized(bytes);
     let key = if is_der(bytes) {
         PrivateKeyDer::try_from(bytes.to_vec()).map_err(|_| {
-            "it is encrypted or no key; decrypt it with `openssl pkey -in FILE`, or unpack it with `openssl pkcs12 -nodes -in FILE`"
+            "it is encrypted or is not a key; decrypt it with `openssl pkey -in FILE`, or unpack it with `openssl pkcs12 -nodes -in FILE`"
         })
     } else {
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| match text.contains("ENCRYPTED") {
             true => "the key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW`",
-            false => "it holds no private key in PEM or DER",
+            false => "it contains no private key in PEM or DER",
         })
     };
     let key = key.map_err(Error::other)?;
-    let unsupported = "the key is none of RSA with 2048 to 8192 bits, P-256, P-384, P-521 and Ed25519; make a new key and \
-        certificate, for example with `holdfast cert server`, or unpack PKCS #12 with `openssl pkcs12 -nodes -in FILE`";
+    let unsupported = "the key is not RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519; make a new key and certificate, for \
+        example with `holdfast cert server`, or unpack PKCS #12 with `openssl pkcs12 -nodes -in FILE`";
     any_supported_type(&key).map_err(|_| Error::other(unsupported))?;
     Ok(key)
 }
@@ -102,7 +102,9 @@ pub fn certified_key(all: &[CertificateDer<'static>], key: &PrivateKeyDer<'_>) -
     let (key, parsed) = (any_supported_type(key).map_err(Error::other)?, parse(all)?);
     let leaf = parsed.iter().position(|leaf| key.public_key().as_deref() == Some(leaf.public_key().raw));
     let leaf = leaf.ok_or_else(|| {
-        Error::other("none of its certificates belongs to the private key; name the key of this certificate")
+        Error::other(
+            "none of its certificates matches the private key; use the key that belongs to this certificate",
+        )
     })?;
     Ok(CertifiedKey::new(order_from(leaf, &parsed).map(|at| all[at].clone()).collect(), key))
 }

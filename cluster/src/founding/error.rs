@@ -8,7 +8,7 @@ use super::Difference;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FoundingError {
     /// Two founders have different settings.
-    #[error("{here} (this node) and {there} were started with different {}; start all founders with the same", list(.differences))]
+    #[error("{here} (this node) and {there} were started with different {}; start all seed nodes with the same settings", list(.differences))]
     Disagree {
         /// Seed address of this node.
         here: String,
@@ -18,7 +18,7 @@ pub enum FoundingError {
         differences: Vec<Difference>,
     },
     /// Two founders have the same node id.
-    #[error("{} and {} were both started with --node-id {number}; give each a number of its own, or none", .nodes[0], .nodes[1])]
+    #[error("{} and {} were both started with --node-id {number}; give each node its own id, or omit --node-id", .nodes[0], .nodes[1])]
     NumberTaken {
         /// The node id.
         number: u64,
@@ -38,14 +38,14 @@ pub enum FoundingError {
         found: usize,
     },
     /// The settings changed after the node had promised to found a cluster.
-    #[error("this directory has promised to found a cluster with other settings, and now differs in {}; start it as before until the cluster is founded, or remove FOUNDING from the directories of all founders if none has an IDENTITY", list(.differences))]
+    #[error("this data directory began to bootstrap a cluster with other settings, and now differs in {}; start the node with its earlier settings until the cluster has formed, or, if no seed node has an IDENTITY file, delete the FOUNDING file on all seed nodes", list(.differences))]
     PromisedOtherwise {
         /// Settings that differ: `here` is the command line, `there` the promise.
         differences: Vec<Difference>,
     },
     /// The node id changed after the node had promised to found a cluster.
     #[error(
-        "this directory has promised to be node {promised}, not node {wanted}; start it with --node-id {promised} or none"
+        "this data directory began to bootstrap a cluster as node {promised}, not as node {wanted}; start it with --node-id {promised}, or omit --node-id"
     )]
     PromisedNumber {
         /// Node id in the promise.
@@ -55,7 +55,7 @@ pub enum FoundingError {
     },
     /// A seed belongs to another cluster than the promised one.
     #[error(
-        "{seed} belongs to cluster {founded}, but this directory has promised to found cluster {promised}; if no founder of the latter has an IDENTITY, remove FOUNDING from this directory, and the node joins"
+        "{seed} belongs to cluster {founded}, but this data directory began to bootstrap cluster {promised}; if no seed node of that new cluster has an IDENTITY file, delete the FOUNDING file here, and the node will join"
     )]
     OtherCluster {
         /// The seed.
@@ -133,22 +133,29 @@ impl fmt::Display for WaitReason {
                     seeds.len(),
                     list_with_reasons(seeds)
                 )?;
-                f.write_str("; all must be up when a cluster is founded")
+                f.write_str("; all must be up to bootstrap a cluster")
             }
             Self::Decision { proposer, reason } => {
-                write!(f, "promised; waiting for {} to decide", with_reason(proposer, reason))
+                write!(
+                    f,
+                    "agreed to bootstrap the cluster; waiting for {} to decide",
+                    with_reason(proposer, reason)
+                )
             }
             Self::Proposal { proposer, reason } => {
                 write!(f, "waiting for {} to propose the cluster", with_reason(proposer, reason))
             }
-            Self::Promises { seeds } => write!(f, "waiting for the promise of {}", list_with_reasons(seeds)),
+            Self::Promises { seeds } => {
+                write!(f, "waiting for {} to agree to the new cluster", list_with_reasons(seeds))
+            }
             Self::NotASeed => f.write_str(
                 "this node is not in the seed list, and no seed belongs to a cluster that it could join",
             ),
             Self::Stranded { seed, proposer } => write!(
                 f,
-                "{seed} has promised to found a cluster with a former node at {proposer}; bring its directory \
-                 back, or remove FOUNDING from the directories of all founders if none has an IDENTITY"
+                "{seed} began to bootstrap a cluster with an earlier node at {proposer}; restore that \
+                 node's data directory, or, if no seed node has an IDENTITY file, delete the FOUNDING \
+                 file on all seed nodes"
             ),
         }
     }

@@ -284,7 +284,7 @@ impl JoinClient {
                     return Err(JoinError::Refused { cluster_id: self.cluster_id.clone(), reason });
                 };
                 self.request.node = spare;
-                self.last_reason = format!("asking for the spare number {spare}");
+                self.last_reason = format!("asking for the spare node id {spare}");
                 // A late refusal of the old number must not use up another one.
                 self.unanswered.clear();
                 self.next_ask_ms = 0;
@@ -295,7 +295,7 @@ impl JoinClient {
                 self.next += 1;
             }
             Some(JoinOutcome::Joined(_)) | None => {
-                "a seed sent an unexpected answer".clone_into(&mut self.last_reason);
+                "a seed sent an unexpected response".clone_into(&mut self.last_reason);
                 self.next += 1;
             }
         }
@@ -306,7 +306,7 @@ impl JoinClient {
     fn write_identity(&self, grant: JoinGrant) -> Result<ClusterRecord, JoinError> {
         let invalid = |what: &str| JoinError::Refused {
             cluster_id: self.cluster_id.clone(),
-            reason: format!("its answer has an invalid {what}"),
+            reason: format!("its response has an invalid {what}"),
         };
         let narrow = |number: u32, what| u16::try_from(number).map_err(|_| invalid(what));
         let identity = Identity {

@@ -87,16 +87,16 @@ pub struct Answer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The bytes are not protobuf of this message.
-    #[error("not a founding message")]
+    #[error("not a bootstrap message")]
     Bytes,
     /// The message has another version.
-    #[error("founding message of version {found}; this node uses version {VERSION}")]
+    #[error("bootstrap message of version {found}; this node uses version {VERSION}")]
     Version {
         /// Version of the message.
         found: u32,
     },
     /// The content is invalid.
-    #[error("founding message with invalid content")]
+    #[error("bootstrap message with invalid content")]
     Content,
 }
 

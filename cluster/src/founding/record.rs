@@ -93,7 +93,7 @@ impl DirectoryState {
             return Ok(Self::Blank { uuid: asked.map_or_else(Identity::new_uuid, |asked| asked.node_uuid) });
         };
         if !promise.proposal.is_valid() || promise.proposal.member(&promise.node_uuid).is_none() {
-            let detail = "its proposal is not one that this node could have promised".to_owned();
+            let detail = "its proposal for a new cluster is invalid or does not include this node".to_owned();
             return Err(IdentityError::Damaged { path, detail });
         }
         Ok(Self::Promised(promise))

@@ -253,10 +253,10 @@ fn a_missing_seed_is_reported_repeatedly() {
     handle(&mut a, at(2), Input::Failed { seed: C.to_owned(), reason: "refused".to_owned() });
     handle(&mut a, at(3), Input::Tick);
     let line = waiting(&handle(&mut a, at(6_000), Input::Tick)).expect("a line");
-    assert_eq!(line, format!("waiting for the promise of {C} (refused)"));
+    assert_eq!(line, format!("waiting for {C} (refused) to agree to the new cluster"));
     handle(&mut b, at(3), Input::Tick);
     let line = waiting(&handle(&mut b, at(6_000), Input::Tick)).expect("a line");
-    assert_eq!(line, format!("promised; waiting for {A} to decide"));
+    assert_eq!(line, format!("agreed to bootstrap the cluster; waiting for {A} to decide"));
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn a_proposer_that_lost_its_disk_proposes_nothing_and_reports_it() {
     effects.extend(handle(&mut wiped, at(9_000), Input::Tick));
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Persist(_))), "{effects:?}");
     let line = waiting(&effects).expect("a line");
-    assert!(line.contains(B) && line.contains(&format!("a former node at {A}")), "{line}");
+    assert!(line.contains(B) && line.contains(&format!("an earlier node at {A}")), "{line}");
 }
 
 #[test]
@@ -323,7 +323,7 @@ fn a_changed_command_line_is_refused_after_a_promise() {
     };
     assert_eq!(start(config(&[A, B, C]), Some(2)), Ok(()));
     let error = start(config(&[A, B, C]), Some(5)).expect_err("another number").to_string();
-    assert!(error.contains("node 2, not node 5"), "{error}");
+    assert!(error.contains("node 2, not as node 5"), "{error}");
     let error = start(config(&[B, C]), None).expect_err("another list").to_string();
     assert!(error.contains(&format!("only there: {A}")), "{error}");
     let error = Founding::new(

@@ -20,7 +20,7 @@ const NODE_URI: &str = "holdfast://node/";
 #[derive(Debug, thiserror::Error)]
 pub enum CertError {
     /// A file exists and may be in use.
-    #[error("{0} exists and is not overwritten")]
+    #[error("{0} already exists and will not be overwritten")]
     Exists(PathBuf),
     /// A file or folder cannot be written.
     #[error("cannot write {path}")]

@@ -33,7 +33,7 @@ codes! {
     /// The connection has served its purpose.
     Done = 0, "done";
     /// The node is stopping.
-    Leaving = 1, "the node stops";
+    Leaving = 1, "the node is stopping";
     /// A frame is larger than allowed.
     TooLarge = 2, "a frame is too large";
     /// A stream ended within a frame.
@@ -49,7 +49,7 @@ codes! {
     /// The nodes belong to different clusters.
     OtherCluster = 8, "the nodes belong to different clusters";
     /// The nodes have no protocol version in common.
-    Protocol = 9, "the nodes have no version of the protocol in common";
+    Protocol = 9, "the nodes have no protocol version in common";
     /// The certificate does not name the node that uses it.
     Certificate = 10, "the certificate does not name this node";
     /// Two directories use the same node id.
@@ -59,7 +59,7 @@ codes! {
     /// The node is not a member.
     UnknownNode = 13, "the node is not a member";
     /// The node is already connected from a later start.
-    Stale = 14, "a later start of the node is connected";
+    Stale = 14, "the node has restarted and is already connected";
     /// A newer connection of the same node replaced this one.
     Replaced = 15, "a newer connection replaced it";
     /// The node with the higher id has dialed. The one with the lower id must.

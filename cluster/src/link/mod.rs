@@ -105,7 +105,9 @@ impl Link {
         let file_versions = config.certificates.file_versions();
         let credentials = config.certificates.load()?;
         if matches!(config.certificates, Certificates::Development) {
-            warn!("cluster link: development identity, any node on this machine may join; set [cluster.tls]");
+            warn!(
+                "cluster link: using a development identity, so any node on this machine may join; set [cluster.tls]"
+            );
         }
         enlarge_buffers(&config.socket)?;
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;

@@ -85,7 +85,7 @@ impl fmt::Debug for Reply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// The queue of the lane is full.
-    #[error("the lane is full")]
+    #[error("the send queue of the lane is full")]
     Full,
     /// The node is not connected, or is not a peer.
     #[error("the node is not connected")]

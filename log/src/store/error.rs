@@ -30,7 +30,7 @@ pub enum StoreError {
         detail: String,
     },
     /// Synced writes of the write-ahead log are damaged or missing. The directory was not changed.
-    #[error("{} is damaged: {detail}; `holdfast recover --data-dir DIR` names the ways out", path.display())]
+    #[error("{} is damaged: {detail}; `holdfast recover --data-dir DIR` lists the recovery options", path.display())]
     WalDamaged {
         /// The directory.
         path: PathBuf,
@@ -38,7 +38,7 @@ pub enum StoreError {
         detail: String,
     },
     /// Written by a version that this one does not know.
-    #[error("{} has format {found}, this version knows {known}", path.display())]
+    #[error("{} has format {found}, but this version reads format {known}", path.display())]
     Format {
         /// The directory.
         path: PathBuf,
@@ -56,6 +56,6 @@ pub enum StoreError {
         detail: String,
     },
     /// An earlier write has failed, so the store refuses all others.
-    #[error("an earlier write has failed, and nothing is written any more")]
+    #[error("an earlier write failed, so the store accepts no more writes")]
     Stopped,
 }

@@ -48,10 +48,10 @@ pub struct Block {
 #[derive(Debug, thiserror::Error)]
 pub enum BlockFault {
     /// The value is no address and no network.
-    #[error("\"{0}\" is no address and no network")]
+    #[error("\"{0}\" is not an IP address or a network")]
     Address(String),
     /// The value is no regular expression, or too large.
-    #[error("the pattern is no regular expression, or too large")]
+    #[error("the pattern is not a valid regular expression, or is too large")]
     Pattern,
     /// The value is empty.
     #[error("the value is empty")]

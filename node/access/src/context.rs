@@ -37,7 +37,7 @@ pub enum AccessRefusal {
     #[error(transparent)]
     UnusableName(#[from] UnusableName),
     /// The user was removed or has another password, or its authentication provider was changed.
-    #[error("the user was removed or has another password, or its authentication provider was changed")]
+    #[error("the user was removed or its password was changed, or its authentication provider was changed")]
     Withdrawn,
     /// It has no usable mount point.
     #[error(transparent)]

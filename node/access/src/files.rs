@@ -46,9 +46,8 @@ pub fn parse_password_file(text: &str) -> Result<Users, Vec<FileFault>> {
     for (line, entry) in password_lines(text) {
         match entry {
             Err(text) => faults.push(FileFault { line, text }),
-            Ok((name, _)) if users.contains_key(name) => {
-                faults.push(FileFault { line, text: format!("`{name}` has an entry above") })
-            }
+            Ok((name, _)) if users.contains_key(name) => faults
+                .push(FileFault { line, text: format!("`{name}` already has an entry on an earlier line") }),
             Ok((name, hash)) => drop(users.insert(name.into(), Arc::new(hash))),
         }
     }
@@ -105,7 +104,7 @@ pub fn acl_lines(text: &str) -> Result<Vec<AclLine<'_>>, Vec<FileFault>> {
             ("pattern", rest) => {
                 rule(rest).map(|rule| rules.push(AclLine { line, scope: AclScope::Everybody, rule }))
             }
-            _ => Err("begins with none of `topic`, `user` and `pattern`".to_owned()),
+            _ => Err("does not begin with `topic`, `user` or `pattern`".to_owned()),
         };
         faults.extend(found.err().map(|text| FileFault { line, text }));
     }
@@ -151,10 +150,10 @@ fn rule(text: &str) -> Result<Rule, String> {
         "write" => (true, Actions::Only(Action::Publish)),
         "readwrite" => (true, Actions::Both),
         "deny" => (false, Actions::Both),
-        _ => return Err(format!("`{access}` is none of read, write, readwrite and deny")),
+        _ => return Err(format!("`{access}` is not read, write, readwrite or deny")),
     };
     if !is_filter(filter) {
-        return Err(format!("`{filter}` is no topic filter"));
+        return Err(format!("`{filter}` is not a valid topic filter"));
     }
     Ok(Rule { allows, actions, filter: filter.into() })
 }

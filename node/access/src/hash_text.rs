@@ -7,7 +7,7 @@ use base64::prelude::*;
 pub enum HashFault {
     /// The format is unknown.
     #[error(
-        "is no password hash that begins with $6$, $7$, $argon2id$, $2a$ or PBKDF2$; `holdfast passwd` and mosquitto_passwd create them"
+        "has no supported password hash; a hash begins with $6$, $7$, $argon2id$, $2a$ or PBKDF2$; `holdfast passwd` and mosquitto_passwd create such hashes"
     )]
     Unknown,
     /// The format is known, but the content is invalid.
@@ -15,7 +15,7 @@ pub enum HashFault {
     Damaged,
     /// Verifying it would take too long.
     #[error(
-        "has a password hash that costs too much time or memory to verify; bcrypt may have the cost 14, and PBKDF2 2,000,000 iterations"
+        "has a password hash that costs too much time or memory to verify; the maximum is cost 14 for bcrypt and 2,000,000 iterations for PBKDF2"
     )]
     Costly,
 }

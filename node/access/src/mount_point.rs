@@ -14,11 +14,11 @@ pub struct MountPoint(String);
 pub enum MountFault {
     /// Its name could reach the topics of another.
     #[error(
-        "its `mount_point` has ${{user}}, and its user name is missing, was not verified, has `/`, `+` or `#`, or begins with `$`"
+        "its `mount_point` contains ${{user}}, but its user name is missing, was not verified, contains `/`, `+` or `#`, or begins with `$`"
     )]
     Name,
     /// It has several.
-    #[error("its listener and its roles differ in `mount_point`")]
+    #[error("its listener and its roles set different values for `mount_point`")]
     Conflict,
     /// It has another one than when it connected.
     #[error("its `mount_point` has changed")]
@@ -29,13 +29,13 @@ impl MountPoint {
     /// Checks a setting. The error follows the name of the setting.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let text = translate(text).ok().filter(|text| !text.replace(USER, "u").contains("${"));
-        let text = text.ok_or("may have no other placeholder than ${user}")?;
+        let text = text.ok_or("must not contain a placeholder other than ${user}")?;
         if !text.ends_with('/') {
             Err("must end with `/`")
         } else if text.replace(USER, "u").starts_with('$') || text.contains(['+', '#', '\0']) {
-            Err("may have no wildcard, and may not begin with `$`")
+            Err("must not contain a wildcard or begin with `$`")
         } else if text.len() > BYTES_MAX {
-            Err("may have 256 bytes")
+            Err("must not be longer than 256 bytes")
         } else {
             Ok(Self(text))
         }

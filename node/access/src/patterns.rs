@@ -20,7 +20,7 @@ const COMPILED_BYTES_MAX: usize = 4 * 1024 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum PatternFault {
     /// The pattern is too long, or all patterns together are.
-    #[error("patterns may have {PATTERN_BYTES_MAX} bytes each, and {PATTERNS_BYTES_MAX} in all")]
+    #[error("patterns are limited to {PATTERN_BYTES_MAX} bytes each and {PATTERNS_BYTES_MAX} bytes in total")]
     TooLong,
     /// The pattern is not a valid regular expression, or needs too much memory.
     #[error(transparent)]

@@ -6,14 +6,14 @@ use utoipa::ToSchema;
 /// Memory of one level of a filter in the index of subscriptions, about.
 const LEVEL_BYTES: usize = 256;
 
-/// Limits of state. A missing one does not limit; of several roles the lowest counts.
+/// Limits on what clients may store. An omitted quota is unlimited. If several roles set a quota, the lowest applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quotas {
     /// Sessions of a user, connected or not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<u64>,
-    /// Bytes of the subscriptions of a session. A filter counts with its length, and 256 for each level.
+    /// Bytes of the subscriptions of a session. Each filter counts as its length plus 256 bytes per level.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subscription_bytes: Option<u64>,
     /// Bytes of the will of a session: topic, properties and payload.

@@ -23,30 +23,30 @@ pub struct RoleDocument {
     /// The rules.
     #[serde(default)]
     pub rules: Vec<RuleDocument>,
-    /// Regular expressions that allow more.
+    /// Regular expressions for additional allowed topics.
     #[serde(default, skip_serializing_if = "PatternsDocument::is_empty")]
     pub patterns: PatternsDocument,
-    /// What happens to a subscription of which a part is allowed.
+    /// What happens to a subscription that is only partly allowed.
     #[serde(default)]
     pub partial: Partial,
     /// Rate limits of each client with the role.
     #[serde(default, skip_serializing_if = "ClientLimits::is_empty")]
     pub limits: ClientLimits,
-    /// Limits of the state that its clients keep.
+    /// Limits on what clients with this role may store.
     #[serde(default, skip_serializing_if = "Quotas::is_empty")]
     pub quotas: Quotas,
-    /// Prefix of all topics of its clients. It ends with `/`, and may have `${user}`.
+    /// Prefix for all topics of clients with this role. It must end with `/`, and may contain `${user}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mount_point: Option<String>,
-    /// Rules of which the first that matches decides. Imports write them.
+    /// Ordered rules: the first that matches decides. Imports create them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub first_match: Vec<FirstMatchRule>,
-    /// `read`: its users may describe all Kafka consumer groups, as lag tools do.
+    /// With `read`, users with this role may describe all Kafka consumer groups, as lag monitoring tools do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kafka_groups: Option<KafkaGroups>,
 }
 
-/// The right to the consumer groups of other users.
+/// Permission for the consumer groups of other users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KafkaGroups {
@@ -54,15 +54,15 @@ pub enum KafkaGroups {
     Read,
 }
 
-/// A rule: either `allow` or `deny` is there.
+/// A rule. It has either `allow` or `deny`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Rule)]
 pub struct RuleDocument {
-    /// What it allows.
+    /// The actions that the rule allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow: Option<ActionsName>,
-    /// What it denies.
+    /// The actions that the rule denies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deny: Option<ActionsName>,
     /// Topic Filter, which may contain placeholders.
@@ -72,14 +72,14 @@ pub struct RuleDocument {
     pub escapes: bool,
 }
 
-/// What happens to a subscription of which only a part is allowed.
+/// What happens to a subscription that is only partly allowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Partial {
-    /// It is refused.
+    /// The subscription is refused.
     #[default]
     Refuse,
-    /// It is granted, and each message is checked.
+    /// The subscription is granted, and each message is checked.
     Filter,
 }
 
@@ -102,21 +102,21 @@ pub enum RoleFault {
     #[error("rule {0} needs either `allow` or `deny`")]
     Effect(usize),
     /// A rule has no valid Topic Filter.
-    #[error("rule {0}: \"{1}\" is no Topic Filter")]
+    #[error("rule {0}: \"{1}\" is not a valid topic filter")]
     Filter(usize, String),
     /// A rule has an unknown placeholder.
     #[error(
-        "rule {0}: {1} is no placeholder; use ${{user}}, ${{client_id}} or ${{cn}}, or ${{$}} for a literal $"
+        "rule {0}: {1} is not a known placeholder; use ${{user}}, ${{client_id}} or ${{cn}}, or ${{$}} for a literal $"
     )]
     Placeholder(usize, String),
     /// A quota is too high.
-    #[error("quotas.retained_messages may be {} at most", Quotas::RETAINED_MESSAGES_MAX)]
+    #[error("quotas.retained_messages must be at most {}", Quotas::RETAINED_MESSAGES_MAX)]
     Quota,
     /// The mount point is invalid.
     #[error("mount_point {0}")]
     MountPoint(&'static str),
     /// There are too many rules.
-    #[error("a role may have {RULES_MAX} rules")]
+    #[error("a role may have at most {RULES_MAX} rules")]
     TooMany,
     /// A pattern cannot be used.
     #[error(transparent)]

@@ -32,7 +32,7 @@ pub(crate) const MARKS: Marks<'_> =
 /// The name of a client cannot be part of a Topic Filter: it is empty, contains `/` or a wildcard, or would form a
 /// topic that begins with `$`. Or a role names what the client lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a rule has a placeholder for a name that the client lacks, or that cannot be part of a topic")]
+#[error("a rule has a placeholder whose value is missing for this client or cannot be part of a topic")]
 pub struct UnusableName;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

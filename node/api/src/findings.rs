@@ -5,47 +5,47 @@ use utoipa::ToSchema;
 
 use crate::answer::Time;
 
-/// Answer of `/api/v1/health`.
+/// Response of `/api/v1/health`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
-    /// How bad it is.
+    /// Overall severity.
     pub level: Level,
-    /// The most important fact.
+    /// A one-sentence summary.
     pub sentence: String,
-    /// What may still fail.
+    /// Which further failures the cluster can tolerate.
     pub detail: String,
     /// What needs attention, the worst first.
     pub findings: Vec<Finding>,
-    /// Time at which something needed attention last; `None` while something does.
+    /// The last time that something needed attention; `null` while something still does.
     #[schema(required)]
     pub last_finding: Option<Time>,
 }
 
-/// How bad something is.
+/// Severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// Clients notice it.
+    /// Clients are affected.
     Bad,
-    /// It needs somebody.
+    /// An operator should act.
     Warn,
-    /// It is intended.
+    /// The state is intended.
     Plain,
-    /// All is well.
+    /// Healthy.
     Good,
 }
 
 /// Something that needs attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Finding {
-    /// Name of the kind, for programs.
+    /// Machine-readable name of the kind of finding.
     #[schema(pattern = "^[a-z_]+$", example = "node_down")]
     pub code: String,
-    /// How bad it is.
+    /// Severity of the finding.
     pub level: Level,
-    /// What it concerns: a node, two nodes such as `1-3`, a partition or a client id.
+    /// What the finding is about: a node, two nodes such as `1-3`, a partition or a client id.
     pub subject: String,
-    /// A sentence.
+    /// A description in one sentence.
     pub detail: String,
     /// A sentence about the cause or the remedy. It may be empty.
     #[serde(default)]

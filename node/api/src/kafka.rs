@@ -5,18 +5,18 @@ use utoipa::ToSchema;
 
 use crate::answer::Time;
 
-/// Where a consumer group is in its protocol.
+/// State of a consumer group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ConsumerGroupState {
-    /// It has no members.
+    /// The group has no members.
     #[default]
     Empty,
-    /// It waits for its members to join.
+    /// The group is waiting for its members to join.
     PreparingRebalance,
-    /// It waits for the assignment.
+    /// The group is waiting for the partition assignment.
     CompletingRebalance,
-    /// Its members read.
+    /// The members are consuming.
     Stable,
 }
 
@@ -40,24 +40,24 @@ pub struct ConsumerGroup {
     pub protocol: String,
     /// Number of its members.
     pub member_count: usize,
-    /// Empty in a list.
+    /// The members. Empty when groups are listed.
     pub members: Vec<ConsumerGroupMember>,
-    /// Offsets from the first unread record to the end, in all its views.
+    /// Consumer lag: offsets from the first unread record to the end, over all of the group's views.
     pub behind: u64,
-    /// Bytes of the log that they take, about.
+    /// Approximate size of that lag in the log, in bytes.
     pub bytes: u64,
     /// Age of the oldest unread record.
     pub age_seconds: u64,
-    /// Offsets that were removed before they were committed.
+    /// Offsets that were deleted before they were committed.
     pub lost: u64,
-    /// The views in which it has committed.
+    /// The views in which the group has committed offsets.
     pub views: Vec<ViewLag>,
 }
 
 /// A member of a consumer group.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ConsumerGroupMember {
-    /// Given by the coordinator.
+    /// Member id, assigned by the coordinator.
     pub id: String,
     /// `group.instance.id` of a static member.
     #[schema(required)]
@@ -70,34 +70,34 @@ pub struct ConsumerGroupMember {
     pub partitions: std::collections::BTreeMap<String, Vec<i32>>,
 }
 
-/// How far a consumer group is behind in a view.
+/// Lag of a consumer group in a view.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ViewLag {
     /// Name of the view.
     pub view: String,
     /// Offsets from the first unread record to the end. Messages outside the view count too.
     pub behind: u64,
-    /// Bytes of the log that they take, about.
+    /// Approximate size of that lag in the log, in bytes.
     pub bytes: u64,
     /// Age of the oldest unread record.
     pub age_seconds: u64,
-    /// Whether it is above half of `backlog_max` or `backlog_age`.
+    /// Whether the lag exceeds half of `backlog_max` or `backlog_age`.
     pub near_limit: bool,
-    /// Offsets that were removed before they were committed.
+    /// Offsets that were deleted before they were committed.
     pub lost: u64,
-    /// When that last happened.
+    /// The last time that offsets were lost.
     #[schema(required)]
     pub last_loss: Option<Time>,
     /// Time of the last commit.
     pub last_commit: Time,
-    /// Empty in a list.
+    /// The position in each partition. Empty when groups are listed.
     pub partitions: Vec<PartitionPosition>,
 }
 
 /// The position of a consumer group in a partition.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PartitionPosition {
-    /// Its number.
+    /// Number of the partition.
     pub partition: u16,
     /// The committed offset.
     #[schema(required)]
@@ -110,10 +110,10 @@ pub struct PartitionPosition {
     pub behind: u64,
 }
 
-/// The Kafka listener of a node that serves.
+/// The Kafka listener of a serving node.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct KafkaListener {
-    /// The node, which is the broker id.
+    /// The node id, which is also the Kafka broker id.
     pub node: u64,
     /// Name of the listener.
     pub name: String,

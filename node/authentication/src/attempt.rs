@@ -23,11 +23,10 @@ const UNKNOWN: &str = "unknown name or wrong password";
 
 const NO_PASSWORD: &str = "the client has sent no password";
 
-const NO_COMMON_NAME: &str =
-    "listener.*.user_from_certificate needs a certificate with one Common Name, and no SCRAM";
+const NO_COMMON_NAME: &str = "listener.*.user_from_certificate needs a certificate with exactly one Common Name, and does not work with SCRAM";
 
 /// Reason why a secret is not looked at.
-pub(crate) const HELD_UP: &str = "too many wrong secrets came from the address of the client";
+pub(crate) const HELD_UP: &str = "too many failed logins came from the client's address";
 
 /// What one provider has said.
 #[derive(Clone, Debug)]
@@ -279,7 +278,9 @@ impl Attempt {
                 self.awaits_client = true;
                 AttemptStep::Challenge(message)
             }
-            Err(_) => self.refuse(ProviderAnswer::Unavailable("the system gives no random numbers".into())),
+            Err(_) => self.refuse(ProviderAnswer::Unavailable(
+                "the operating system could not provide random numbers".into(),
+            )),
         }
     }
 
@@ -393,7 +394,7 @@ impl Attempt {
                 Method::Basic(_) => return AttemptStep::FindCredentials,
                 Method::Certificate => match certificate {
                     Some(certificate) => policy.admit_certificate(certificate, client_id),
-                    None => ProviderAnswer::Skipped("the client has shown no certificate".into()),
+                    None => ProviderAnswer::Skipped("the client has presented no certificate".into()),
                 },
                 Method::Token(tokens) => match tokens.find(user.as_deref(), password.as_deref()) {
                     Some(token) => {
@@ -414,7 +415,7 @@ impl Attempt {
                     let (user, password) = (user.as_deref(), password.as_deref());
                     match service.body(Shown { client_id, user, password, common_name }) {
                         Some(body) => return self.login.ask(&provider, body),
-                        None => ProviderAnswer::Skipped("the password is no text".into()),
+                        None => ProviderAnswer::Skipped("the password is not valid UTF-8".into()),
                     }
                 }
                 Method::Database(_) if password.is_none() => ProviderAnswer::Skipped(NO_PASSWORD.into()),

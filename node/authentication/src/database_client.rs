@@ -59,7 +59,7 @@ impl DatabaseClient {
                 .or_insert_with(new),
         );
         pool.used_at.set(Instant::now());
-        let late = |_| Err(Failure::unavailable("the database did not answer in time"));
+        let late = |_| Err(Failure::unavailable("the database did not respond in time"));
         tokio::time::timeout_at(deadline.into(), pool.query(database, names)).await.unwrap_or_else(late)
     }
 

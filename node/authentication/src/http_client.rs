@@ -37,15 +37,15 @@ const REDIRECTS_MAX: usize = 3;
 /// Reason why a request has no answer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RequestError {
-    #[error("the service did not answer within {} s", TOTAL_MAX.as_secs())]
+    #[error("the service did not respond within {} s", TOTAL_MAX.as_secs())]
     Late,
     #[error("the service cannot be reached: {0} (see `ca` and `proxy` of the provider)")]
     Unreachable(String),
-    #[error("the certificate authorities for the service cannot be used")]
+    #[error("the CA certificates for the service cannot be used")]
     Authorities,
     #[error("the service does not speak HTTP: {0}")]
     Http(#[from] hyper::Error),
-    #[error("the answer of the service is too long or incomplete")]
+    #[error("the service's response is too long or incomplete")]
     Body,
     #[error(
         "a redirect leads to another scheme, host or port, or there are more than {REDIRECTS_MAX}; set jwt.jwks_url to its target"
@@ -116,7 +116,7 @@ impl HttpClient {
                 .ok()
                 .and_then(|ip| refusal_for_providers(SocketAddr::new(ip, target.port)))
             {
-                return Err(RequestError::Unreachable(format!("{target} is not called: {why}")));
+                return Err(RequestError::Unreachable(format!("calls to {target} are not allowed: {why}")));
             }
             let next_hop = server(connection.proxy.as_ref().unwrap_or(url));
             let stream = connect(

@@ -88,7 +88,8 @@ impl ServiceClient {
             let waiting = self.waiting.fetch_add(bytes, Ordering::Relaxed);
             if waiting + bytes > WAITING_BYTES_MAX || self.calls.try_send(call).is_err() {
                 self.waiting.fetch_sub(bytes, Ordering::Relaxed);
-                let answer = ProviderAnswer::Unavailable("too many clients wait for the service".into());
+                let answer =
+                    ProviderAnswer::Unavailable("too many clients are waiting for the service".into());
                 client.reply(&self.workers, answer);
             }
         }
@@ -169,7 +170,7 @@ impl ServiceThread {
             let (http, provider) = (Rc::clone(http), Arc::clone(provider));
             tokio::task::spawn_local(async move {
                 if let Err(error) = http.read_keys(&provider).await {
-                    tracing::warn!(provider = %provider.name(), error, "cannot read the key set; the old keys stay in force");
+                    tracing::warn!(provider = %provider.name(), error, "cannot read the key set; the old keys stay in use");
                 }
             });
         }
@@ -204,7 +205,9 @@ impl Http {
         let ServiceQuestion { provider, client_id, user, body } = question;
 
         if !self.may_ask(&provider) {
-            return ProviderAnswer::Unavailable("the service has not answered several times in a row".into());
+            return ProviderAnswer::Unavailable(
+                "the service has failed to respond several times in a row".into(),
+            );
         }
         if let Method::Database(database) = provider.method() {
             let found = self
@@ -224,7 +227,7 @@ impl Http {
             };
         }
         let Method::Service(service) = provider.method() else {
-            return ProviderAnswer::Unavailable("the provider is no service".into());
+            return ProviderAnswer::Unavailable("the provider is not an HTTP service".into());
         };
         let mut request = request(HttpMethod::POST, service.url(), body.into());
         let headers = request.headers_mut();
@@ -247,7 +250,7 @@ impl Http {
         let Some(set) = tokens.key_set() else { return Ok(()) };
         match self.client.get(set.url(), tokens.connection()).await {
             Ok(answer) if answer.status() == StatusCode::OK => set.replace(answer.body()),
-            Ok(answer) => Err(format!("the answer is {}", answer.status())),
+            Ok(answer) => Err(format!("the server responded with {}", answer.status())),
             Err(error) => Err(error.to_string()),
         }
     }

@@ -42,7 +42,7 @@ async fn ask(provider: Arc<Provider>, client: Shown<'_>, now: u64) -> ProviderAn
             ProviderAnswer::Success(identity)
         }
         ProviderAnswer::Unverified(Some(_)) => {
-            ProviderAnswer::Skipped("the password does not fit the hash of its row".into())
+            ProviderAnswer::Skipped("the password does not match the hash in its row".into())
         }
         ProviderAnswer::Unverified(None) => ProviderAnswer::Skipped("the query returns no row".into()),
         answer => answer,

@@ -68,7 +68,7 @@ impl fmt::Display for HistoryPosition {
 
 /// The text is no position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is no position of a message")]
+#[error("this is not a valid message position")]
 pub struct NoPosition;
 
 impl FromStr for HistoryPosition {

@@ -33,7 +33,7 @@ const TEXT_BYTES_MAX: usize = 256;
 pub enum ClientLogKind {
     /// The broker has accepted a CONNECT.
     Connected = 0,
-    /// The connection has ended.
+    /// The connection was closed.
     Closed = 1,
     /// Another connection has taken the session over.
     TakenOver = 2,

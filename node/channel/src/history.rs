@@ -243,7 +243,7 @@ pub enum HistoryError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// No node with a complete replica answered in time.
-    #[error("no replica of partition {0} answers")]
+    #[error("no replica of partition {0} responds")]
     NoReplica(Partition),
 }
 

@@ -124,7 +124,7 @@ impl TokenCheck {
         let names = Names { user: self.user.as_deref(), client_id: &self.client_id, common_name: None };
         match self.provider.method() {
             Method::Token(tokens) => tokens.verify(&self.token, names, self.now),
-            _ => ProviderAnswer::Unavailable("the provider verifies no tokens".into()),
+            _ => ProviderAnswer::Unavailable("the provider does not verify tokens".into()),
         }
     }
 }

@@ -22,22 +22,22 @@ const BACKLOG_SECONDS_MAX: u64 = 3_650 * 24 * 3_600;
 #[serde(deny_unknown_fields)]
 #[schema(as = View)]
 pub struct ViewDocument {
-    /// Topic Filters. They cannot change.
+    /// Topic filters. They cannot be changed later.
     #[schema(min_items = 1, max_items = 64, example = json!(["sensors/#"]))]
     pub topics: Vec<String>,
-    /// `user:NAME`, `role:NAME` or `*`. Without the field: clients on loopback, while there is no access control.
+    /// `user:NAME`, `role:NAME` or `*`. If omitted, only loopback clients can read, and only while access control is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readers: Option<Vec<String>>,
-    /// Whether messages of QoS 0 are stored for it. It cannot change.
+    /// Whether QoS 0 messages are stored for the view. This cannot be changed later.
     #[serde(default)]
     pub qos0: ViewQos0,
     /// Whether records have headers.
     #[serde(default = "default_headers")]
     pub headers: bool,
-    /// Size of the log that each consumer group may hold.
+    /// Maximum size of the backlog that is kept for each consumer group.
     #[serde(default = "default_backlog_max")]
     pub backlog_max: ByteSize,
-    /// Age up to which it may hold messages.
+    /// Maximum age of the backlog that is kept for each consumer group.
     #[serde(default = "default_backlog_age")]
     pub backlog_age: String,
 }
@@ -54,7 +54,7 @@ fn default_backlog_age() -> String {
     "7d".into()
 }
 
-/// A number of bytes, or a text such as `10GiB`.
+/// A number of bytes, or a string such as `10GiB`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged, expecting = "expected a size such as 10GiB")]
 pub enum ByteSize {
@@ -68,7 +68,7 @@ pub enum ByteSize {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ViewQos0 {
-    /// They get a copy in the log.
+    /// They are also written to the log.
     #[default]
     Forward,
     /// They are left out, unless they are retained.
@@ -116,15 +116,15 @@ impl View {
             || name.len() > NAME_BYTES_MAX
         {
             return Err(format!(
-                "the name of a view has up to {NAME_BYTES_MAX} of a-z, A-Z, 0-9, `.`, `_` and `-`, and does not begin with `__`"
+                "the name of a view must have at most {NAME_BYTES_MAX} characters from a-z, A-Z, 0-9, `.`, `_` and `-`, and must not begin with `__`"
             ));
         }
         if !(1..=FILTERS_MAX).contains(&document.topics.len()) {
-            return Err(format!("topics: a view has 1 to {FILTERS_MAX} Topic Filters"));
+            return Err(format!("topics: a view needs 1 to {FILTERS_MAX} topic filters"));
         }
         for filter in &document.topics {
             if TopicFilter::parse(filter, &Limits::default()).is_none() || filter.contains('\0') {
-                return Err(format!("topics: {filter:?} is no Topic Filter"));
+                return Err(format!("topics: {filter:?} is not a valid topic filter"));
             }
             if is_reserved(filter)
                 && !["$events/", "$dead_letter/"].iter().any(|prefix| filter.starts_with(prefix))
@@ -138,7 +138,7 @@ impl View {
             text == "*" || matches!(text.split_once(':'), Some(("user" | "role", name)) if !name.is_empty())
         };
         if let Some(wrong) = document.readers.iter().flatten().find(|reader| !is_reader(reader)) {
-            return Err(format!("readers: {wrong:?} is none of user:NAME, role:NAME and *"));
+            return Err(format!("readers: {wrong:?} is not user:NAME, role:NAME or *"));
         }
         let bytes = match &document.backlog_max {
             ByteSize::Number(bytes) => Some(*bytes),
@@ -148,7 +148,7 @@ impl View {
             bytes.filter(|bytes| *bytes > 0).ok_or("backlog_max: expected a size above 0, such as 10GiB")?;
         let age =
             duration(&document.backlog_age).filter(|age| (1..=BACKLOG_SECONDS_MAX).contains(&age.as_secs()));
-        let backlog_ms = age.ok_or("backlog_age: expected a time from 1s to 3650d")?.as_millis() as u64;
+        let backlog_ms = age.ok_or("backlog_age: expected a duration from 1s to 3650d")?.as_millis() as u64;
         Ok(Self { created, document, backlog_bytes, backlog_ms })
     }
 

@@ -36,7 +36,7 @@ pub(crate) fn follow_meta(clock: &mut HubClock, groups: &Groups, term: Term) {
 /// Tells the operator of a committed jump.
 pub(crate) fn log(ahead_ms: i64) {
     tracing::warn!(
-        "the clock {}; dates follow it, and no session or message expires by it",
+        "the clock {}; dates follow it, but the jump does not make any session or message expire",
         jump_text(ahead_ms)
     );
 }

@@ -285,7 +285,7 @@ impl Hub {
             MetaOutcome::LastServingMember(node) => answer = Err(last_serving_member_refusal(node)),
             MetaOutcome::NoBoot { node, nonce, state } => {
                 if node == own && self.lease.is_last_request(&nonce) {
-                    tracing::info!(?state, "the cluster grants this node no boot epoch");
+                    tracing::info!(?state, "the cluster refused to grant this node a lease");
                 }
             }
             MetaOutcome::Granted { node, nonce, boot } => {
@@ -316,9 +316,9 @@ impl Hub {
                 let (node, boot) = (expired.node, expired.boot);
                 self.lease.cluster.remove(node, boot);
                 if node == own && self.boot().is_some_and(|current| boot >= current) {
-                    self.stop_serving("the others regard it as dead");
+                    self.stop_serving("the other nodes consider it dead");
                 }
-                tracing::warn!(node, boot, "the lease of a node has ended");
+                tracing::warn!(node, boot, "the lease of a node has expired");
                 self.close_boots_in_led_groups();
             }
             MetaOutcome::Recovered => {

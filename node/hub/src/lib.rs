@@ -310,7 +310,7 @@ impl Hub {
         for round in 0..ROUNDS_MAX {
             let new = match self.propose() {
                 Err(Refusal::Closed) => {
-                    self.stop_serving("its boot is closed");
+                    self.stop_serving("the cluster has revoked its lease");
                     false
                 }
                 other => other.map_err(HubError::Refused)?,
@@ -424,7 +424,7 @@ impl Hub {
             && !self.peers.is_single_node()
             && self.maintenance.syncs.note_stall(now.monotonic)
         {
-            tracing::warn!("a write of the log hangs: this node gives its leaders away");
+            tracing::warn!("a write to the log hangs: this node transfers leadership to other nodes");
             self.peers.send_status_soon();
         }
         let mut actions = Vec::new();

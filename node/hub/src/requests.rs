@@ -358,7 +358,7 @@ impl Hub {
             && serving.proposals.belong_to(node, boot)
             && serving.proposals.refused(group, seq, refusal, now)
         {
-            self.stop_serving("its boot is closed");
+            self.stop_serving("the cluster has revoked its lease");
         }
     }
 

@@ -8,7 +8,9 @@ pub(crate) fn literal(text: &str) -> String {
 /// The expression that matches the same here. Classes such as `\w` have only ASCII there, and would have more here.
 pub(crate) fn translate(pattern: &str) -> Result<String, String> {
     let refuse = |what: &str| {
-        Err(format!("the pattern {pattern:?} has {what}, which is not supported; write it without"))
+        Err(format!(
+            "the pattern {pattern:?} has {what}, which is not supported; rewrite the pattern without it"
+        ))
     };
     let (mut translated, mut chars, mut depth) = (String::new(), pattern.chars(), 0_usize);
     while let Some(char) = chars.next() {

@@ -115,7 +115,7 @@ impl AccessPlan {
             parts.last_mut().expect("there is a first").first_match.push(rule);
         }
         if parts.len() > PARTS_MAX {
-            self.report.error(place, "the rules that count for one client, or for no single user, take more than 2 MiB; use placeholders");
+            self.report.error(place, "the rules that apply to one client, or to no particular user, take more than 2 MiB; use placeholders");
             return Vec::new();
         }
         parts.into_iter().map(|part| self.add_role(place, content_name(prefix, &part), part)).collect()
@@ -136,7 +136,7 @@ impl AccessPlan {
         if id.group_name().is_empty() {
             return self.report.error(place, "there is neither a user name nor a client id");
         } else if !id.is_valid() {
-            return self.report.error(place, "a name has from 1 to 1024 bytes, and no U+0000");
+            return self.report.error(place, "a name must have 1 to 1024 bytes and must not contain U+0000");
         } else if let Some(first) = self.indices.get(id) {
             return self.report.error(place, format!("{label} is also in {}", self.users[*first].place));
         } else if let Some(Err(fault)) = credential.password.as_deref().map(PasswordHash::parse) {

@@ -110,7 +110,7 @@ impl Report {
         let advice = if self.has_errors() {
             ""
         } else {
-            "\nWithout these, clients may get more rights or lose data. --allow-unsupported goes on without them."
+            "\nWithout these, clients may get more permissions or lose data. --allow-unsupported imports without them."
         };
         Err(ImportFailed(format!("nothing was imported:{text}{more}{advice}")))
     }

@@ -74,7 +74,7 @@ fn find_columns<const N: usize>(
             let known = columns.map(|spellings| spellings.split('|').next().unwrap_or_default()).join(", ");
             // Such a row may have a password.
             if header.iter().all(|name| column_of(name).is_none()) {
-                return Err(format!("the first row is no header; it may name: {known}"));
+                return Err(format!("the first row is not a header; it may name: {known}"));
             }
             return Err(format!(
                 "the column {:?} is unknown; the first row may name: {known}",
@@ -82,7 +82,7 @@ fn find_columns<const N: usize>(
             ));
         };
         if found[column].replace(at).is_some() {
-            return Err(format!("the column {name:?} is there twice"));
+            return Err(format!("the column {name:?} appears twice"));
         }
     }
     Ok(found)

@@ -109,12 +109,17 @@ impl Condition {
         let cause = match scope.resolve(&self.expression) {
             Ok(Value::Bool(result)) => return Ok(result),
             Err(ExecutionError::NoSuchKey(_) | ExecutionError::IndexOutOfBounds(_)) => return Ok(false),
-            Err(ExecutionError::Interrupted) => "its loops are too long for so large a message".to_owned(),
+            Err(ExecutionError::Interrupted) => {
+                "its loops run too long for a message of this size".to_owned()
+            }
             Ok(_) => "its result is neither true nor false".to_owned(),
             Err(
                 error @ (ExecutionError::NoSuchOverload(_) | ExecutionError::IterationBudgetExceeded { .. }),
             ) => error.to_string(),
-            Err(_) => "a value does not fit its operation; the numbers of a payload are doubles".to_owned(),
+            Err(_) => {
+                "a value has the wrong type or range for its operation; numbers in a payload are doubles"
+                    .to_owned()
+            }
         };
         Err(Failure::refused(format!("skipped a message for which `when` fails: {cause}")))
     }
@@ -179,7 +184,7 @@ impl References {
                 self.patterns.insert(pattern.inner().to_owned(), regex);
                 Ok(())
             }
-            ("matches", _) => Err("the pattern of `matches` must be a text in quotes".to_owned()),
+            ("matches", _) => Err("the pattern of `matches` must be a quoted string".to_owned()),
             (name, _) if name.starts_with(char::is_alphabetic) && ENV.function(name).is_none() => {
                 Err(format!("there is no function `{name}`"))
             }
@@ -273,7 +278,7 @@ mod tests {
             ("topic.starts('a')", "no function `starts`"),
             ("qos = 1", "column"),
             ("", "column"),
-            ("topic.matches(payload)", "in quotes"),
+            ("topic.matches(payload)", "a quoted string"),
             ("topic.matches('(')", "unclosed"),
             ("topic", "neither"),
             ("payload[0] * 2 > 1", "skipped"),

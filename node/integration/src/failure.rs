@@ -98,7 +98,7 @@ pub struct Step {
     pub step: &'static str,
     /// Its duration.
     pub seconds: f64,
-    /// The reason why it failed.
+    /// Why the step failed.
     #[schema(required)]
     pub error: Option<String>,
 }

@@ -25,7 +25,7 @@ pub struct Reply {
     pub payload: Bytes,
 }
 
-/// An HTTP request or a Kafka record as it would leave. Secrets appear as `***`.
+/// An HTTP request or a Kafka record as it would be sent. Secrets appear as `***`.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct Preview {
     /// Method and URL, or the Kafka topic.

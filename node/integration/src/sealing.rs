@@ -92,7 +92,7 @@ pub fn seal(
         let sealed = match (secret.as_str(), key) {
             _ if fields.contains_key(&file) => Err(format!("`{file}` is set as well")),
             (Some(MASK), _) if !has_same_servers => {
-                Err("enter the secret again for another server".to_owned())
+                Err("the server has changed, so enter the secret again".to_owned())
             }
             (Some(MASK), _) => {
                 let old = if table.is_empty() {
@@ -102,7 +102,7 @@ pub fn seal(
                 };
                 old.cloned().ok_or_else(|| "no secret is stored".to_owned())
             }
-            (None | Some(""), _) => Err("expected a text".to_owned()),
+            (None | Some(""), _) => Err("expected a string".to_owned()),
             (Some(_), None) => Err(format!("set `access.key_file` on all nodes, or use `{file}`")),
             (Some(secret), Some(key)) => Ok(key.seal(secret).into()),
         };

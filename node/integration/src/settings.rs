@@ -167,12 +167,12 @@ impl IntegrationSettings {
             http.check_without_role()?;
         }
         if self.filters.len() > FILTERS_MAX {
-            return Err(InvalidSetting::new("topics", format!("at most {FILTERS_MAX} Topic Filters")));
+            return Err(InvalidSetting::new("topics", format!("at most {FILTERS_MAX} topic filters")));
         }
         for (filter, _) in &self.filters {
             let is_logged = ["$events/", "$dead_letter/"].iter().any(|prefix| filter.starts_with(prefix));
             if TopicFilter::parse(filter, &Limits::default()).is_none() || filter.contains('\0') {
-                return Err(InvalidSetting::new("topics", format!("{filter:?} is no Topic Filter")));
+                return Err(InvalidSetting::new("topics", format!("{filter:?} is not a valid topic filter")));
             }
             if is_reserved(filter) && !is_logged {
                 let reason = "of the reserved topics only `$events/` and `$dead_letter/` can be read";
@@ -251,7 +251,7 @@ impl KindParts {
         target.check(schedule.messages_max)?;
         let topics: Vec<String> = fields.take("topics")?.unwrap_or_default();
         if topics.is_empty() && !has_events {
-            return Err(InvalidSetting::new("topics", "name at least one Topic Filter, or `events`"));
+            return Err(InvalidSetting::new("topics", "name at least one topic filter, or `events`"));
         }
         let filters = topics.into_iter().map(|filter| (filter, Qos::AtLeastOnce)).collect();
         Ok(Self { kind: KindSettings::Target(target), filters, schedule })

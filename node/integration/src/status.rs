@@ -82,11 +82,11 @@ pub struct Progress {
 /// Distance of a committed cursor from the end of the log.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct IntegrationLag {
-    /// Unfinished messages, and all behind the cursor, whether they match or not.
+    /// Messages in progress, plus all messages after the cursor, whether or not they match.
     pub messages: u64,
-    /// Bytes of the log from the oldest of them on, about.
+    /// Approximate size of the log from the oldest of these messages on, in bytes.
     pub bytes: u64,
-    /// Age of the oldest of them, about.
+    /// Approximate age of the oldest of these messages.
     pub seconds: u64,
 }
 

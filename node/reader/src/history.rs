@@ -71,7 +71,7 @@ impl HistoryReader {
     pub fn run(self, stop: &AtomicBool) {
         // Linux applies this to the thread that calls it. Without the right to it, the thread runs as the others.
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
-            tracing::debug!(%error, "the history is read with the priority of the other threads");
+            tracing::debug!(%error, "cannot lower the priority of the thread that reads the history");
         }
         let (mut requests, mut topics) = (Vec::new(), TopicRates::default());
         let mut open = FuturesUnordered::new();

@@ -87,7 +87,7 @@ impl Outbound {
         let (files, name) = (self.shared.secrets(), name.as_str());
         if name.starts_with(SEALED_PREFIX) {
             let wrong =
-                || Failure::misconfigured("`access.key_file` of this node does not open a stored secret");
+                || Failure::misconfigured("`access.key_file` of this node cannot decrypt a stored secret");
             return self
                 .sealing_key()
                 .and_then(|key| key.open(name))

@@ -115,7 +115,9 @@ impl Run {
             if outcome.await == Ok(PublishOutcome::Stored) {
                 return;
             }
-            self.record_failure(&Failure::unavailable("the log takes no dead letter or reply now"));
+            self.record_failure(&Failure::unavailable(
+                "the log cannot accept a dead letter or reply at the moment",
+            ));
             tokio::time::sleep(PUBLISH_RETRY).await;
         }
     }

@@ -106,7 +106,7 @@ def test_a_program_connects_with_any_origin_and_a_browser_only_with_a_password(n
     place, headers = listener(node, "ws"), {"Host": "broker:8084", "Origin": origin}
     assert over_websocket(place, **headers) == over_websocket(place, User_Agent="arduino-WebSocket-Client", **headers) == 0
     assert [over_websocket(place, login=login, User_Agent=BROWSER, **headers) for login in (None, ANN)] == [0x87, 0]
-    refusal(node, "or its site in listener.*.origins")
+    refusal(node, "or an entry in listener.*.origins")
 
 
 def test_a_password_that_nobody_verifies_admits_no_foreign_page(tmp_path):

@@ -95,7 +95,7 @@ def test_version_1_counts_only_as_a_valid_leaf_of_a_configured_authority(tmp_pat
               "--key localhost.key -t a -m b -q 1", certs)
         for name in ["localhost", "pump", "modern", "ca", "middle"]:
             assert handshake(node, certs, name, version), name
-        for name, reason in [("thief", "its key does not fit"), ("forged", "no authority in listener.*.client_ca"),
+        for name, reason in [("thief", "its key does not match"), ("forged", "no CA in listener.*.client_ca"),
                              ("deep", ""), ("child", ""), ("heir", ""), ("sha1", ""), ("weak", "RSA below 2048"),
                              ("constrained", "name constraints"), (None, "listener.*.client_certificate")]:
             assert not handshake(node, certs, name, version), name
@@ -128,7 +128,7 @@ def test_a_revocation_list_of_version_1_counts_if_its_authority_has_signed_it(tm
         use("forged")
         node.restart()
         assert not any(handshake(node, certs, name) for name in clients)
-        refusal(node, "client_crl has no list")
+        refusal(node, "client_crl has no revocation list")
 
 
 def test_the_certificate_of_a_browser_admits_no_foreign_page(tmp_path, certs):
@@ -155,7 +155,7 @@ def test_der_and_a_reversed_chain_serve(tmp_path, certs, cert, key):
 
 
 @pytest.mark.parametrize(("key", "cause"), [("pkcs8", "is encrypted; decrypt"), ("pkcs1", "is encrypted; decrypt"),
-                                            ("weak", "RSA with 2048"), ("pump", "belongs to the private key")])
+                                            ("weak", "RSA with 2048"), ("pump", "matches the private key")])
 def test_an_unusable_key_is_named_once_with_the_way_out(tmp_path, certs, key, cause):
     (tmp_path / "a.toml").write_text(settings(certs, key=key))
     with pytest.raises(subprocess.CalledProcessError) as failure:

@@ -78,8 +78,8 @@ def test_the_lists_of_emqx_have_placeholders_and_exact_topics(node):
 def test_what_is_not_understood_refuses_the_client(node):
     for acl, named in [([rule("deny", "all", "${zone}/#")], "${zone}"), ({"pub": ["${peerhost}"]}, "${peerhost}"),
                        ([rule("allow", "all", "#", ipaddr="192.0.2.1")], "ipaddr"),
-                       ({"all": ["#"], "deny": ["a"]}, "none of pub"),
-                       ([rule("deny", "connect", "#")], "none of publish"), ([{"deny": "both", "topic": "eq a"}], "`eq`")]:
+                       ({"all": ["#"], "deny": ["a"]}, "is not pub, sub"),
+                       ([rule("deny", "connect", "#")], "is not publish"), ([{"deny": "both", "topic": "eq a"}], "`eq`")]:
         assert attempt(node, "pump", login(acl=acl))[1] == 0x87
         refusal(node, named)
 

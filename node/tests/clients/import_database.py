@@ -188,7 +188,7 @@ def test_a_session_without_a_user_does_not_get_that_of_the_one_before(site):
 
     with site.mosquitto():
         assert set(visit()) == {b"\0\0"}
-    assert "3 sessions show no verified user" in succeeds(*site.command())
+    assert "3 sessions have no verified user" in succeeds(*site.command())
     with site.node():
         assert set(visit()) == {b"\1\0"}
 

@@ -323,7 +323,7 @@ def test_a_silent_target_is_pinged_and_then_left(node, listener, name):
     save(node, name, document(listener, [name], timeout="3s"))
     target = Accepted(listener, props=b"\x13\0\1")
     target.expect(PINGREQ)
-    node.status(name, lambda status: "does not answer" in str(status["errors"]))
+    node.status(name, lambda status: "does not respond" in str(status["errors"]))
     Accepted(listener).close()
 
 

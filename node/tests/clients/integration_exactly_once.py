@@ -90,7 +90,7 @@ def test_the_database_refuses_the_rows_of_an_earlier_epoch(tmp_path, db):
         assert_once(out, db, 1)
         db.sql("UPDATE holdfast_positions SET epoch = epoch + 1000", "postgres")
         publish(node, [1])
-        out.wait(lambda status: "later runner" in str(status["reason"]))
+        out.wait(lambda status: "a newer run" in str(status["reason"]))
         assert count(db) == 1
 
 

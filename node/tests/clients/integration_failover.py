@@ -76,7 +76,7 @@ def test_a_frozen_runner_sends_and_commits_nothing_when_it_continues(tmp_path, t
         try:
             frozen.set()
             assert_arrive(target, range(200))
-            until(lambda: any("the lease of a node has ended" in line for line in out.node.lines[seen:]))
+            until(lambda: any("the lease of a node has expired" in line for line in out.node.lines[seen:]))
             time.sleep(sized(0, 14))
             out.wait(lambda status: status["epoch"] and not status["lag"]["messages"])
             before, seen = len(target.requests), len(runner.lines)

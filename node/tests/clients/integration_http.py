@@ -171,9 +171,9 @@ def test_an_oauth2_token_is_shared_and_renewed_after_a_401_and_by_its_age(node, 
     assert node.wait_error(name, "no OAuth2 token")["messages"]["dead_letter"] == 0
 
 
-@pytest.mark.parametrize("reason", ["unknown authority", "has expired", "another host name"])
+@pytest.mark.parametrize("reason", ["unknown certificate authority", "has expired", "another host name"])
 def test_a_bad_certificate_is_named_and_gets_no_request(node, serve, client, name, tmp_path, reason):
-    if reason == "unknown authority":
+    if reason == "unknown certificate authority":
         holdfast("cert", "server", "--out", tmp_path)
         tls = node.server_tls(tmp_path)
     else:
@@ -218,7 +218,7 @@ def test_internal_addresses_are_never_called(holdfast_only, target, tmp_path):
             node.save(f"i{number}", topics=["t"], **settings)
         node.publish_all([("t", b"x")])
         for number in range(len(cases)):
-            node.wait_error(f"i{number}", "is not called")
+            node.wait_error(f"i{number}", "are not allowed")
         assert "targets_allowed" in node.steps("i0", send=True)["resolve"]
     assert target.connections == 0
 
@@ -245,7 +245,7 @@ def test_a_connection_is_kept_and_a_closed_one_is_replaced_without_a_failure(nod
 
 @pytest.mark.parametrize("answer, settings, reason, state", [
     (Answer(headers={"Content-Length": 9}, close=True), {"reply": {"topic": "back"}}, "incomplete", "retrying"),
-    (Answer(100), {"timeout": "300ms"}, "did not answer", "retrying"),
+    (Answer(100), {"timeout": "300ms"}, "did not respond", "retrying"),
     (Answer(headers={"X-Long": "x" * 70_000}), {}, "too large", "misconfigured"),
     (None, {}, "connection", "retrying"),
 ])
@@ -362,7 +362,7 @@ def test_a_token_is_renewed_after_a_403_and_after_a_life_with_a_fraction(node, s
 def test_a_raw_secret_is_sent_as_it_is_written(node, target, client, name):
     node.save(name, kind="http", url=target.url + "/services/${raw_secret:spaced}")
     client.publish(name, "x", 1)
-    node.wait_error(name, "no valid part of a URL")
+    node.wait_error(name, "is not valid in a URL")
     node.save(name, kind="http", url=target.url + "/services/${raw_secret:hook}")
     assert target.wait_accepted(1)[0].path == "/services/T0/B0/X?sv=1&sig=a%2Bb"
     assert node.api("POST", f"{name}/preview", {})[1]["requests"][0]["destination"].endswith("/services/***")

@@ -209,8 +209,8 @@ def test_the_producer_logs_in_over_tls(node, tansu, name, mechanism):
 
 @pytest.mark.parametrize("request_key, edit, reason", [
     (SASL_AUTHENTICATE, lambda answer: answer[:-8] + b"AAAAAAA=" if answer[12:14] == b"v=" else answer, "did not prove"),
-    (METADATA, lambda answer: answer[:8] + struct.pack(">i", 2 ** 31 - 1), "not Kafka's protocol"),
-    (METADATA, lambda answer: answer.replace(b"127.0.0.1", b"127.0.0.9"), "is not called"),
+    (METADATA, lambda answer: answer[:8] + struct.pack(">i", 2 ** 31 - 1), "not in the Kafka protocol"),
+    (METADATA, lambda answer: answer.replace(b"127.0.0.1", b"127.0.0.9"), "are not allowed"),
 ])
 def test_a_hostile_kafka_server_gets_no_record(node, tansu, name, request_key, edit, reason):
     tansu.sasl, tansu.edit = ("SCRAM-SHA-256", "hf", "kelp"), lambda key, answer: edit(answer) if key == request_key else answer

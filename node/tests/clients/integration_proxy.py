@@ -57,7 +57,7 @@ def test_the_rules_for_addresses_hold_for_the_proxy_and_behind_it(node, proxy):
 def test_a_refused_tunnel_is_named(node):
     with HttpTarget() as no_proxy:
         node.save("out", kind="http", url=f"https://localhost:{no_proxy.port}", proxy=no_proxy.url)
-        assert "the proxy answers with 501" in node.steps("out")["connect"]
+        assert "the proxy responded with 501" in node.steps("out")["connect"]
 
 
 def test_a_file_is_refused_at_saving_without_a_directory_of_secrets(proxy, tmp_path):

@@ -97,7 +97,7 @@ def test_a_reader_has_to_be_named_and_needs_the_whole_right(node, name):
     listed = kcat(address(node), "-L", settings=librdkafka_login(("PLAIN", *unnamed))).stdout
     assert '"public"' in listed and "sensors" not in listed
     logged_in(node, unnamed).ask(request(3, 1, array(string("sensors"))))
-    refusal(node, "does not name it")
+    refusal(node, "does not name this client")
 
 
 def test_a_group_belongs_to_its_user_until_it_is_released(node, name):

@@ -59,7 +59,7 @@ def test_the_acl_file_of_a_listener_counts_for_its_clients_and_their_wills(nodes
     (nodes[0].directory.parent / "acl").write_text("user bob\ntopic own/#")
     for node in nodes:
         node.process.send_signal(signal.SIGHUP)
-        until(lambda node=node: "have changed, and are in force" in "".join(node.lines))
+        until(lambda node=node: "reloaded the changed password and ACL files" in "".join(node.lines))
     assert store(ann, "own/ann") == 0x87
     for client in (ann, bob):
         client.send(b"\xe0\1\4").expect_closed()
@@ -101,7 +101,7 @@ def test_a_client_without_a_usable_mount_point_is_refused(nodes):
     assert [attempt(at(nodes[2], "tenants"), "", login)[1] for login in (None, ("ann/x", "kelp"))] == [0x87, 0x87]
     refusal(nodes[2], "its user name is missing")
     assert attempt(at(nodes[2], "stored"), "", add_user(nodes[2], "cod", mount_point="elsewhere/"))[1] == 0x87
-    refusal(nodes[2], "differ in `mount_point`")
+    refusal(nodes[2], "different values for `mount_point`")
     enter(at(nodes[2], "stored"), "", add_user(nodes[2], "ray", mount_point="t/ray/"))
     for bad in ["a", "$SYS/", "a/+/", "${client_id}/"]:
         assert call(nodes[2], "PUT", "access/roles/bad", {"mount_point": bad})[0] == 400

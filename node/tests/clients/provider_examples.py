@@ -65,7 +65,7 @@ def test_the_examples_of_the_manual_admit_their_clients_and_lock_nobody_out(tmp_
         alias = f'holdfast() {{ command holdfast "$@" --http {node.http} --data-dir data; }}\n'
         assert '"status"' not in shell(alias + script, tmp_path)
         node.process.send_signal(signal.SIGHUP)
-        until(lambda: "are in force" in "".join(node.lines))
+        until(lambda: "reloaded the changed" in "".join(node.lines))
         assert store(stored, "plant/ann/a") == store(enter(node, "again", login), "plant/ann/a") == 0
         key, claims = (tmp_path / "secrets/jwt.key").read_bytes(), {"sub": "bob", "aud": "holdfast", "device": "bob"}
         assert store(enter(node, "bob", ("bob", token(key, exp=time.time() + 600, **claims))), "plant/bob/a") == 0
@@ -77,7 +77,7 @@ def test_the_examples_of_the_manual_admit_their_clients_and_lock_nobody_out(tmp_
         assert call(node, "PUT", "access/certificates/pumps", {"common_name": ".*", "roles": ["device"]}, operator)[0] == 204
         assert with_certificate(node, "/CN=pump-2", "pump-2")[1] == 0x85
         refusals = json.dumps(call(node, "GET", "access/refusals", headers=operator))
-        assert "several Common Names" in refusals and "a name that the client lacks" in refusals
+        assert "several Common Names" in refusals and "whose value is missing for this client" in refusals
 
 
 def test_only_a_public_key_that_can_verify_is_stored(own, tmp_path):

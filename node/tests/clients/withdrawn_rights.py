@@ -21,7 +21,7 @@ def test_a_deny_in_the_spelling_of_another_broker_denies(own):
     assert {topic: store(client, topic) for topic in topics} == topics
     assert "role_ambiguous" not in findings(own)
     status, problem = call(own, "PUT", "access/roles/ann", {"rules": [{"deny": "both", "topic": "a/${zone}"}]})
-    assert status == 400 and "${zone} is no placeholder" in problem["detail"]
+    assert status == 400 and "${zone} is not a known placeholder" in problem["detail"]
 
 
 def answer(node, method, path, headers, body=None):

@@ -100,7 +100,7 @@ pub(super) fn accept(head: &[u8], peer: SocketAddr, rules: &WebSocketRules) -> R
     if rules.path.as_deref().is_some_and(|served| path.split('?').next() != Some(served)) {
         return Err(refusal("404 Not Found", "MQTT is served at another path (listener.*.path)"));
     }
-    let host = headers.one("host")?.ok_or(bad_request("the request needs a Host"))?;
+    let host = headers.one("host")?.ok_or(bad_request("the request needs a Host header"))?;
     if headers.one("transfer-encoding")?.is_some()
         || headers.one("content-length")?.is_some_and(|len| len != "0")
     {
@@ -203,7 +203,7 @@ impl<'b> Headers<'_, 'b> {
                 let text = std::str::from_utf8(value).map_err(|_| bad_request("a header is not text"))?;
                 Ok(Some(text.trim()))
             }
-            _ => Err(bad_request("a header is repeated that may occur only once")),
+            _ => Err(bad_request("a header that may occur only once is repeated")),
         }
     }
 

@@ -89,7 +89,7 @@ pub enum FrameError {
     #[error("unknown frame version {0}")]
     Version(u8),
     /// The kind of the frame, or of a part of it, is unknown.
-    #[error("unknown kind of frame or of a part of it")]
+    #[error("the frame, or a part of it, is of an unknown kind")]
     Kind,
     /// The body is not valid protobuf.
     #[error("malformed frame")]

@@ -40,7 +40,8 @@ impl Condition {
                 Self::Pattern(|names| names.common_name, compile(text)?)
             }
             ClientCondition::Address(text) => Self::Address(
-                Networks::parse([&**text]).map_err(|text| format!("{text:?} is no address or network"))?,
+                Networks::parse([&**text])
+                    .map_err(|text| format!("{text:?} is not an IP address or a network"))?,
             ),
             ClientCondition::All(parts) => Self::All(each(parts)?),
             ClientCondition::Any(parts) => Self::Any(each(parts)?),

@@ -3,35 +3,37 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A rule of which the order counts. Either `allow` or `deny` is there.
+/// An ordered rule: the first rule that matches decides. It has either `allow` or `deny`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FirstMatchRule {
-    /// What it allows.
+    /// The actions that the rule allows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<Permission>,
-    /// What it denies.
+    /// The actions that the rule denies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deny: Vec<Permission>,
-    /// Its topics, with placeholders. Without it: all, but of the reserved ones it allows only `$SYS`.
+    /// The topic, which may contain placeholders. If omitted, the rule matches all topics, but allows no reserved topic except
+    /// `$SYS`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
     /// How the topic is compared.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compare: Comparison,
-    /// Whether a shared subscription is compared with its `$share/NAME/`.
+    /// Whether the `$share/NAME/` prefix of a shared subscription is part of the comparison.
     #[serde(default, skip_serializing_if = "is_default")]
     pub with_share: bool,
-    /// Only with one of these QoS.
+    /// The rule applies only to these QoS levels.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub qos: Option<Vec<u8>>,
-    /// Only messages with this RETAIN flag.
+    /// The rule applies only to messages with this RETAIN flag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retain: Option<bool>,
-    /// Only for these clients.
+    /// The rule applies only to these clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub who: Option<ClientCondition>,
-    /// The lowest is tested first. Among equal ones, those of the user come first, then its roles in their order.
+    /// Rules are tested from the lowest position up. At equal positions the user's rules come first, then those of each role in
+    /// order.
     #[serde(default, skip_serializing_if = "is_default")]
     pub position: u32,
 }
@@ -61,7 +63,7 @@ pub enum Permission {
     Subscribe,
     /// The delivery of a message.
     Receive,
-    /// The delivery of a message, and a SUBSCRIBE that can bring it.
+    /// The delivery of a message, and a SUBSCRIBE that could lead to that delivery.
     Read,
 }
 
@@ -69,42 +71,42 @@ pub enum Permission {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Comparison {
-    /// It is a Topic Filter that matches all of it.
+    /// The rule's topic is a topic filter that must cover the whole topic or filter.
     #[default]
     Filter,
-    /// The same, and a wildcard also stands for a first level with `$`.
+    /// Like `filter`, but a wildcard also matches a first level that begins with `$`.
     Levels,
-    /// As `levels`, and `+` also stands for `#`.
+    /// Like `levels`, but `+` also matches `#`.
     Words,
-    /// It is the same text.
+    /// The two strings must be equal.
     Exact,
-    /// It is a regular expression for the whole text.
+    /// The rule's topic is a regular expression that must match the whole string.
     Pattern,
-    /// The rule has no topic, and is for all filters with a wildcard.
+    /// The rule has no topic, and applies to every filter that contains a wildcard.
     Wildcards,
 }
 
-/// Clients for which a rule counts. A pattern is a regular expression that is found anywhere in the name.
+/// The clients to which a rule applies. A pattern is a regular expression that may match anywhere in the name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientCondition {
-    /// By its verified user name.
+    /// The verified user name.
     User(String),
-    /// By a pattern for it.
+    /// A pattern for the verified user name.
     UserPattern(String),
-    /// By its client id.
+    /// The client id.
     ClientId(String),
-    /// By a pattern for it.
+    /// A pattern for the client id.
     ClientIdPattern(String),
-    /// By a pattern for the Common Name of its certificate.
+    /// A pattern for the Common Name of the client certificate.
     CommonNamePattern(String),
-    /// By its address or network.
+    /// The client's IP address or network.
     Address(String),
     /// All of these conditions.
     // The description of the API writes such schemas out, so none may contain itself.
     #[schema(value_type = Vec<Object>)]
     All(Vec<ClientCondition>),
-    /// One of these conditions.
+    /// At least one of these conditions.
     #[schema(value_type = Vec<Object>)]
     Any(Vec<ClientCondition>),
 }

@@ -36,14 +36,14 @@ impl PreparedRule {
         } else if written.compare == Comparison::Pattern && !allows {
             return Err("a pattern can only allow".to_owned());
         } else if written.qos.iter().flatten().any(|qos| *qos > 2) {
-            return Err("`qos` is no list of 0, 1 and 2".to_owned());
+            return Err("`qos` must be a list of the values 0, 1 and 2".to_owned());
         }
         let topic = written.topic.as_deref();
         let marks = ["${user}", "${client_id}", "${cn}", "${$}", "${%}"];
         if let Some(topic) = topic.filter(|topic| {
             topic.match_indices("${").any(|(at, _)| !marks.iter().any(|mark| topic[at..].starts_with(mark)))
         }) {
-            return Err(format!("{topic:?} has a placeholder that is none of {}", marks.join(" ")));
+            return Err(format!("{topic:?} has an unknown placeholder; use one of {}", marks.join(" ")));
         }
         let mut template = topic.and_then(|topic| {
             Template::parse(&Rule { allows, actions: Actions::Both, filter: topic.into() }, MARKS)

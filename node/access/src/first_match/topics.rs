@@ -32,7 +32,9 @@ impl Topics {
                 Patterns::new(&[], &[&text]).map_err(|fault| fault.to_string())?.into(),
                 filter_of(&text),
             ),
-            (_, Some(text)) if !is_filter(&text) => return Err(format!("{text:?} is no Topic Filter")),
+            (_, Some(text)) if !is_filter(&text) => {
+                return Err(format!("{text:?} is not a valid topic filter"));
+            }
             (Comparison::Filter, Some(filter)) => Self::Filter(filter),
             (Comparison::Exact, Some(text)) => Self::Exact(text),
             (Comparison::Levels | Comparison::Words, Some(filter)) => {

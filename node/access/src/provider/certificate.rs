@@ -30,12 +30,12 @@ pub struct ClientCertificate {
 #[serde(deny_unknown_fields)]
 #[schema(as = CertificateRule)]
 pub struct CertificateRuleDocument {
-    /// Place in the order of the rules: the lowest is tested first.
+    /// Position in the list of rules. The lowest is tested first.
     #[serde(default)]
     pub position: u32,
     /// Regular expression for the whole Common Name.
     pub common_name: String,
-    /// Regular expression for the whole client id, or `${cn}`: it must be the Common Name of the client's certificate.
+    /// Regular expression for the whole client id, or `${cn}` to require the Common Name of the client certificate.
     #[serde(default = "any")]
     #[schema(default = ".*")]
     pub client_id: String,

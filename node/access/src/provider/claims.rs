@@ -9,16 +9,16 @@ use crate::template::Names;
 
 pub(super) type Claims = Map<String, Value>;
 
-/// Values that a claim must have. The values of a list are its elements, and those of `scope` and `scp` their words.
+/// Values that a claim must have. Each element of a list is a value, and so is each word of `scope` and `scp`.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequiredClaim {
-    /// Name of the claim. Dots lead into objects, as in `realm_access.roles`.
+    /// Name of the claim. Dots select nested claims, as in `realm_access.roles`.
     pub claim: String,
-    /// It has at least one of these values.
+    /// The claim must have at least one of these values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub any_of: Vec<Value>,
-    /// It has each of these values.
+    /// The claim must have all of these values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub all_of: Vec<Value>,
 }
@@ -27,9 +27,9 @@ pub struct RequiredClaim {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum RolesClaim {
-    /// Its name.
+    /// The name of the claim.
     Named(String),
-    /// `true`: `roles`. `false`: none.
+    /// `true` uses the claim `roles`. `false` takes no roles from the token.
     Switch(bool),
 }
 

@@ -20,7 +20,7 @@ impl Connection {
     pub(super) fn new(ca: Option<&str>, proxy: Option<&str>) -> Result<Self, ProviderFault> {
         let is_proxy = |url: &Uri| url.scheme_str() == Some("http") && url.path() == "/";
         let invalid =
-            || ProviderFault::Setting("proxy", "is no address of the form http://HOST:PORT".to_owned());
+            || ProviderFault::Setting("proxy", "is not a URL of the form http://HOST:PORT".to_owned());
         let proxy = proxy.map(|text| url(text).ok().filter(is_proxy).ok_or_else(invalid)).transpose()?;
         Ok(Self { ca: ca.map(Into::into), proxy })
     }
@@ -29,7 +29,7 @@ impl Connection {
     pub(super) fn check(&self) -> Result<(), ProviderFault> {
         let fault = match self.ca.as_deref().map(|ca| (ca, pem::certificates(ca.as_bytes()))) {
             Some((ca, _)) if ca.contains("PRIVATE KEY") => {
-                "has a private key; give only the certificates".to_owned()
+                "contains a private key; give only the certificates".to_owned()
             }
             Some((_, Err(error))) => format!("must be the content of a PEM file: {error}"),
             _ => return Ok(()),

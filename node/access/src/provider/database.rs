@@ -23,14 +23,14 @@ const ROW_MAX: usize = 16_384;
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DatabaseSettings {
-    /// `postgres://USER@HOST:PORT/DATABASE`; with `?sslmode=verify-full` over TLS.
+    /// `postgres://USER@HOST:PORT/DATABASE`. Add `?sslmode=verify-full` to use TLS.
     url: String,
     /// The file in `access.secrets_dir` with the password of that user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) password_file: Option<String>,
     /// A SELECT with `${user}`, `${client_id}` or both. It returns `password_hash`, and may return `roles`.
     query: String,
-    /// Certificates of the authorities for TLS, in PEM format; unset: those of the system.
+    /// CA certificates for TLS, in PEM format. Default: the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca: Option<String>,
 }
@@ -122,7 +122,8 @@ impl Database {
 fn read_row(row: &str, client: Identity) -> Result<ProviderAnswer, String> {
     let row: Value =
         serde_json::from_str(row).map_err(|_| format!("the row has more than {ROW_MAX} characters"))?;
-    let hash = row["password_hash"].as_str().ok_or("the row has no text in a column `password_hash`")?;
+    let hash =
+        row["password_hash"].as_str().ok_or("the row has no string in a column named `password_hash`")?;
     let hash = PasswordHash::parse(hash.trim())
         .map_err(|fault| format!("`password_hash` cannot be used: {fault}"))?;
     let roles = row.get("roles").map(|roles| match roles {
@@ -130,7 +131,7 @@ fn read_row(row: &str, client: Identity) -> Result<ProviderAnswer, String> {
         Value::String(names) => {
             Ok(names.split(',').map(str::trim).filter(|name| !name.is_empty()).map(Box::from).collect())
         }
-        names => Vec::deserialize(names).map_err(|_| "`roles` is neither a text nor an array of texts"),
+        names => Vec::deserialize(names).map_err(|_| "`roles` is neither a string nor an array of strings"),
     });
     Ok(ProviderAnswer::Unverified(Some((
         Box::new(Identity { roles: roles.transpose()?, ..client }),

@@ -14,10 +14,10 @@ use crate::template::Names;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Dialect {
-    /// This one.
+    /// Holdfast.
     #[default]
     Holdfast,
-    /// EMQX from version 5 on.
+    /// EMQX 5 or later.
     Emqx,
     /// TBMQ.
     Tbmq,
@@ -95,7 +95,7 @@ impl Dialect {
             user: names.user.map(Into::into),
             ..Identity::default()
         };
-        let by_status = || format!("the service answers with {status}").into();
+        let by_status = || format!("the service responded with {status}").into();
         let understood = match (self, status.as_u16()) {
             (Self::Holdfast, 200) => of_holdfast(body, client),
             (Self::Emqx, 200) => of_emqx(body, client, names),
@@ -109,7 +109,7 @@ impl Dialect {
         };
         understood.unwrap_or_else(|error| {
             ProviderAnswer::Unavailable(
-                format!("the answer of the service is invalid: {error} (http.dialect)").into(),
+                format!("the service's response is invalid: {error} (http.dialect)").into(),
             )
         })
     }
@@ -144,7 +144,7 @@ fn of_emqx(body: &[u8], client: Identity, names: Names<'_>) -> Understood {
         (Some("allow"), Err(fault)) => ProviderAnswer::Failure(fault.into()),
         (Some("deny"), _) => ProviderAnswer::Failure(DENIED.into()),
         (Some("ignore") | None, _) => ProviderAnswer::Skipped(IGNORED.into()),
-        (Some(_), _) => return Err("`result` is none of allow, deny and ignore".into()),
+        (Some(_), _) => return Err("`result` must be allow, deny or ignore".into()),
     })
 }
 

@@ -41,19 +41,19 @@ pub(super) fn rules(acl: &Value, names: Names<'_>) -> Result<Value, String> {
         }
         Value::Array(rules) => Ok(json!({ "rules": rules })),
         Value::Object(lists) => of_lists(lists, names),
-        _ => Err("it is neither lists of topics nor rules".to_owned()),
+        _ => Err("it contains neither lists of topics nor rules".to_owned()),
     };
-    rules.map_err(|fault| format!("`acl` is not understood: {fault}"))
+    rules.map_err(|fault| format!("`acl` is invalid: {fault}"))
 }
 
 fn of_lists(lists: &Map<String, Value>, names: Names<'_>) -> Result<Value, String> {
     let (mut as_role, mut as_ordered, mut has_exact) = (Vec::new(), Vec::new(), false);
     for (action, topics) in lists {
         if !["pub", "sub", "all"].contains(&action.as_str()) {
-            return Err(format!("{action:?} is none of pub, sub and all"));
+            return Err(format!("{action:?} is not pub, sub or all"));
         }
         for topic in
-            Vec::<String>::deserialize(topics).map_err(|_| format!("`{action}` is no list of topics"))?
+            Vec::<String>::deserialize(topics).map_err(|_| format!("`{action}` is not a list of topics"))?
         {
             has_exact |= topic.starts_with("eq ");
             as_role.push(json!({ "allow": actions(action)?, "topic": topic }));
@@ -96,13 +96,13 @@ fn filled(rule: &OrderedRule, names: Names<'_>) -> Result<Option<Box<str>>, Stri
     let topic = &rule.topic;
     // Rules decide about the filter behind a Share Name.
     if !is_filter(topic) || !rule.allows && (topic.starts_with("$share/") || topic.starts_with("$queue/")) {
-        return Err(format!("{topic:?} is no plain Topic Filter"));
+        return Err(format!("{topic:?} is not a plain topic filter"));
     }
-    let filter = translate(topic).map_err(|unknown| format!("{unknown:?} is no placeholder"))?;
+    let filter = translate(topic).map_err(|unknown| format!("{unknown:?} is not a known placeholder"))?;
     let rule = Rule { allows: rule.allows, actions: rule.to.into(), filter: filter.into() };
     let Some(mut template) = Template::parse(&rule, MARKS) else { return Ok(Some(unescape(&rule.filter))) };
     if template.lacks_name(names) {
-        return Err(format!("{topic:?} has a name that the client lacks"));
+        return Err(format!("{topic:?} has a placeholder whose value is missing for this client"));
     }
     template.unescape();
     Ok(template.fill_safely(names).map(|rule| rule.filter))
@@ -113,7 +113,7 @@ fn actions(name: &str) -> Result<ActionsName, String> {
         "pub" | "publish" => Ok(ActionsName::Publish),
         "sub" | "subscribe" => Ok(ActionsName::Subscribe),
         "all" => Ok(ActionsName::Both),
-        _ => Err(format!("the action {name:?} is none of publish, subscribe and all")),
+        _ => Err(format!("the action {name:?} is not publish, subscribe or all")),
     }
 }
 
@@ -126,7 +126,7 @@ fn qos_levels(qos: &Value) -> Result<Option<Vec<u8>>, String> {
         _ => u8::deserialize(qos).ok().map(|level| vec![level]),
     };
     let levels = levels.filter(|levels| !levels.is_empty() && levels.iter().all(|level| *level <= 2));
-    let levels = levels.ok_or("`qos` is no list of 0, 1 and 2")?;
+    let levels = levels.ok_or("`qos` must be a list of the values 0, 1 and 2")?;
     Ok((0..=2).any(|level| !levels.contains(&level)).then_some(levels))
 }
 

@@ -17,14 +17,16 @@ pub enum ProviderFault {
     Key,
     /// The public key cannot be used.
     #[error(
-        "`jwt.public_key` is no public key in PEM format (RSA of 2048 to 8192 bits, P-256, P-384 or Ed25519)"
+        "`jwt.public_key` is not a public key in PEM format (RSA of 2048 to 8192 bits, P-256, P-384 or Ed25519)"
     )]
     PublicKey,
     /// The key is private.
-    #[error("`jwt.public_key` has a private key; get its public key with `openssl pkey -pubout -in FILE`")]
+    #[error(
+        "`jwt.public_key` contains a private key; get its public key with `openssl pkey -pubout -in FILE`"
+    )]
     PrivateKey,
     /// An address cannot be called.
-    #[error("\"{0}\" is no address of the form http://HOST/PATH or https://HOST/PATH")]
+    #[error("\"{0}\" is not a URL of the form http://HOST/PATH or https://HOST/PATH")]
     Url(String),
     /// A setting cannot be used: its name, and the reason.
     #[error("`{0}` {1}")]
@@ -33,7 +35,7 @@ pub enum ProviderFault {
     #[error("the header \"{0}\" is invalid")]
     Header(String),
     /// The name of a secret is a path.
-    #[error("\"{0}\" is no plain file name in `access.secrets_dir`")]
+    #[error("\"{0}\" is not a plain file name in `access.secrets_dir`")]
     SecretName(String),
     /// This node does not have the secret.
     #[error("there is no file \"{0}\" in `access.secrets_dir` of this node, or it is empty")]

@@ -27,7 +27,7 @@ const EXPIRY_MAX: u64 = 253_402_300_800_000;
 
 pub(super) const EXPIRED: &str = "the token has expired";
 
-/// Settings for tokens. Exactly one key is there.
+/// JWT settings. Set exactly one of `secret_file`, `public_key` and `jwks_url`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenSettings {
@@ -37,29 +37,29 @@ pub struct TokenSettings {
     /// Public key of the issuer, in PEM format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_key: Option<String>,
-    /// Address of the public keys of the issuer (a JSON Web Key Set).
+    /// URL of the issuer's public keys (a JSON Web Key Set).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jwks_url: Option<String>,
     /// Where the client sends its token.
     #[serde(default)]
     #[schema(default = "password")]
     pub token_in: TokenPlace,
-    /// Claims that the token must have, with their values. `${client_id}` and `${user}` stand for names of the client.
+    /// Claims that the token must have, with their values. `${client_id}` and `${user}` stand for the client id and the user name.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub claims: Map<String, Value>,
-    /// Further claims that it must have: nested ones, or those with one or each of several values.
+    /// More required claims: nested claims, and claims that must have any or all of several values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub require: Vec<RequiredClaim>,
-    /// The claim with the name of the user; unset: `sub`.
+    /// The claim that holds the user name. Default: `sub`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_claim: Option<String>,
-    /// The claim with the names of the roles; unset: `roles`; `false`: none.
+    /// The claim that holds the role names. Default: `roles`. With `false`, no roles are taken from the token.
     #[serde(default, deserialize_with = "RolesClaim::given", skip_serializing_if = "Option::is_none")]
     pub roles_claim: Option<RolesClaim>,
-    /// Certificates of the authorities of `jwks_url`, in PEM format; unset: those of the system.
+    /// CA certificates for `jwks_url`, in PEM format. Default: the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// An HTTP proxy for its calls, as `http://HOST:PORT`.
+    /// An HTTP proxy for requests to `jwks_url`, as `http://HOST:PORT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<String>,
 }
@@ -253,7 +253,9 @@ impl Tokens {
             Ok(token) => token.claims,
             Err(error) => {
                 let reason = match error.kind() {
-                    ErrorKind::InvalidAlgorithm => "the token has an algorithm of another kind of key",
+                    ErrorKind::InvalidAlgorithm => {
+                        "the token uses an algorithm that does not match the type of the key"
+                    }
                     ErrorKind::InvalidSignature => "the signature of the token is wrong",
                     _ => "the token cannot be read",
                 };
@@ -281,7 +283,7 @@ impl Tokens {
             };
             if !is_met {
                 return Err(format!(
-                    "the claim `{name}` of the token is missing or has another value (jwt.claims; jwt.require takes lists, scopes and nested claims)"
+                    "the claim `{name}` of the token is missing or has the wrong value (jwt.claims; jwt.require takes lists, scopes and nested claims)"
                 ));
             }
         }
@@ -289,7 +291,7 @@ impl Tokens {
             self.settings.require.iter().find(|required| !required.is_met(claims, names))
         {
             return Err(format!(
-                "the claim `{claim}` of the token is missing or has another value (jwt.require)"
+                "the claim `{claim}` of the token is missing or has the wrong value (jwt.require)"
             ));
         }
         // The name that the client has sent counts only if the token names it too.
@@ -299,7 +301,7 @@ impl Tokens {
         let claim = self.settings.user_claim.as_deref().unwrap_or("sub");
         let user = find(claims, claim).and_then(Value::as_str).or(claimed).filter(|name| !name.is_empty());
         let user = user.ok_or_else(|| {
-            format!("the token has no `{claim}`; jwt.user_claim names the claim of the user")
+            format!("the token has no `{claim}`; jwt.user_claim selects the claim that holds the user name")
         })?;
         Ok(Identity {
             subject: user.into(),
@@ -319,7 +321,7 @@ fn expiry(claims: &Map<String, Value>, now: u64) -> Result<u64, String> {
         |name: &str| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1_000.0) as u64);
     let expires_at = time("exp").ok_or("the token has no `exp`")?;
     if expires_at > EXPIRY_MAX {
-        return Err("`exp` of the token is no time in seconds since 1970".to_owned());
+        return Err("`exp` of the token is not a time in seconds since 1970".to_owned());
     }
     if expires_at <= now {
         return Err(EXPIRED.to_owned());
@@ -338,7 +340,7 @@ fn roles(claims: &Claims, setting: Option<&RolesClaim>) -> Result<Option<Vec<Box
         _ => ("roles", claims.get("roles").cloned()),
     };
     let names = roles.map(serde_json::from_value).transpose();
-    names.map_err(|_| format!("the claim `{claim}` of the token is no list of names (jwt.roles_claim)"))
+    names.map_err(|_| format!("the claim `{claim}` of the token is not a list of names (jwt.roles_claim)"))
 }
 
 /// The claim `acl`, or without it the lists of Topic Filters `pub` and `sub`.

@@ -240,7 +240,7 @@ impl ScramExchange {
     /// The reason, for operators, why the client must be refused.
     pub fn verify(&self, last: &[u8]) -> Result<Vec<u8>, Reason> {
         let wrong = || Reason::Borrowed("unknown name or wrong password");
-        let broken = || Reason::Borrowed("the client does not follow SCRAM");
+        let broken = || Reason::Borrowed("the client violates the SCRAM protocol");
         let (keys, challenge) = self.challenge.as_ref().ok_or_else(broken)?;
         let last = std::str::from_utf8(last).map_err(|_| broken())?;
         let (unproved, proof) = last.rsplit_once(",p=").ok_or_else(broken)?;

@@ -24,23 +24,23 @@ const SECRET_END: char = '}';
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceSettings {
-    /// Address of the service, `http://` or `https://`.
+    /// URL of the service, with `http://` or `https://`.
     pub url: String,
     /// Headers of the request. `${secret:NAME}` stands for a file in `access.secrets_dir`.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub headers: Map<String, Value>,
-    /// The JSON body of the request. `${client_id}`, `${user}`, `${password}` and `${cn}` stand for what the client shows, or
-    /// for `null`.
+    /// The JSON body of the request. `${client_id}`, `${user}`, `${password}` and `${cn}` stand for the client's values, or
+    /// for `null` if the client sent none.
     #[serde(default = "default_body")]
     pub body: Value,
-    /// Certificates of the authorities that the service may have its certificate from, in PEM format; unset: those of the
-    /// system.
+    /// CA certificates that verify the certificate of the service, in PEM format. Default: the system's
+    /// CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// An HTTP proxy for its calls, as `http://HOST:PORT`.
+    /// An HTTP proxy for requests to the service, as `http://HOST:PORT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<String>,
-    /// The broker for which the service was written; unset: this one.
+    /// The broker for which the service was written. Default: Holdfast.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dialect: Option<Dialect>,
 }
@@ -75,7 +75,10 @@ impl ServiceSettings {
         if let Some(unknown) = unknown_placeholder(&self.body) {
             return Err(ProviderFault::Setting(
                 "body",
-                format!("has {unknown:?}; its values may have {}", PLACEHOLDERS.join(", ")),
+                format!(
+                    "has the unknown placeholder {unknown:?}; its values may use {}",
+                    PLACEHOLDERS.join(", ")
+                ),
             ));
         }
         if self.url.contains("${") {

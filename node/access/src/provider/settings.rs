@@ -13,16 +13,16 @@ use super::secrets::Secrets;
 use super::service::{Service, ServiceSettings};
 use crate::CredentialId;
 
-/// A provider. Exactly one of the methods is there.
+/// An authentication provider. It has exactly one method.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Provider)]
 pub struct ProviderDocument {
-    /// Place in the order of the providers: the lowest is asked first. Providers with the same position are asked in the
+    /// Position in the list of providers. The lowest is asked first. Providers with the same position are asked in the
     /// order of their names.
     #[serde(default)]
     pub position: u32,
-    /// Whether it is asked.
+    /// Whether the provider is used.
     #[serde(default = "switched_on")]
     #[schema(default = true)]
     pub enabled: bool,
@@ -30,25 +30,25 @@ pub struct ProviderDocument {
     #[serde(default)]
     #[schema(default = "refuse")]
     pub on_error: OnError,
-    /// Roles of its clients, if it names no others.
+    /// Roles for the clients that the provider admits, unless it returns other roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<Box<str>>,
-    /// By passwords of stored credentials.
+    /// Authenticates with the passwords of stored credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub basic: Option<BasicSettings>,
-    /// By client certificates and the certificate rules.
+    /// Authenticates with client certificates and the certificate rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<CertificateSettings>,
-    /// By signed tokens.
+    /// Authenticates with signed tokens (JWT).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jwt: Option<TokenSettings>,
-    /// By SCRAM with stored credentials.
+    /// Authenticates with SCRAM and stored credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scram: Option<ScramSettings>,
-    /// By an HTTP service.
+    /// Authenticates through an HTTP service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<ServiceSettings>,
-    /// By the hashes in a PostgreSQL database.
+    /// Authenticates with password hashes in a PostgreSQL database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postgres: Option<DatabaseSettings>,
 }
@@ -57,7 +57,7 @@ pub struct ProviderDocument {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OnError {
-    /// It is refused.
+    /// The client is refused.
     #[default]
     Refuse,
     /// The next provider is asked.
@@ -68,7 +68,7 @@ pub enum OnError {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BasicSettings {
-    /// Kinds of credentials that count; empty: all.
+    /// Kinds of credentials that are accepted. An empty list accepts all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub credentials: Vec<CredentialKind>,
 }
@@ -89,7 +89,7 @@ pub enum CredentialKind {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScramSettings {
-    /// Mechanisms that clients may use; empty: all.
+    /// Mechanisms that clients may use. An empty list allows all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mechanisms: Vec<Mechanism>,
 }

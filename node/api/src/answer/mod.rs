@@ -14,21 +14,21 @@ pub use placement::{Moves, NodePlacement};
 pub use replication::{CatchUp, LinkProblem};
 pub use time::{Date, Time};
 
-/// Answer of `/api/v1/cluster`.
+/// Response of `/api/v1/cluster`.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Cluster {
     /// UUID of the cluster.
     pub cluster_id: String,
-    /// Number of the node that answers.
+    /// Id of the node that responds.
     pub node_id: u64,
-    /// Feature level of the cluster. Nodes of the first version do not report it.
+    /// Feature level of the cluster. Nodes of release 0.1.0 do not report it.
     #[serde(default)]
     #[schema(required, minimum = 1)]
     pub feature_level: u32,
     /// Value of `storage.fsync`.
     #[schema(pattern = "^(always|unsafe-none)$")]
     pub fsync: String,
-    /// Routing rules of the founding.
+    /// Routing rules, which were set when the cluster was created.
     #[serde(default)]
     #[schema(required)]
     pub routing_rules: Vec<String>,
@@ -36,18 +36,18 @@ pub struct Cluster {
     #[serde(default)]
     #[schema(required)]
     pub slot_table_version: u64,
-    /// Requested replicas of each group. The number of nodes limits them.
+    /// Requested number of replicas per group. A group never has more replicas than there are nodes.
     #[serde(default)]
     #[schema(required)]
     pub replicas: u32,
     /// All nodes.
     pub nodes: Vec<Node>,
-    /// Number of the nodes that have ever been removed.
+    /// Number of nodes that have ever been removed.
     #[serde(default)]
     pub removed_nodes: usize,
     /// All partitions.
     pub partitions: Vec<Partition>,
-    /// Nodes whose files in `integrations.dir` differ from the settings in force. The HTTP server fills it in.
+    /// Nodes whose files in `integrations.dir` differ from the active settings.
     #[serde(default)]
     #[schema(required)]
     pub integration_files_differ: Vec<u64>,
@@ -58,7 +58,7 @@ pub struct Cluster {
     /// The meta group.
     #[schema(required)]
     pub meta_group: Option<Group>,
-    /// Number of the sessions.
+    /// Session counts.
     #[serde(default)]
     #[schema(required)]
     pub sessions: SessionCounts,
@@ -72,12 +72,12 @@ pub struct Cluster {
     pub link_problems: Vec<LinkProblem>,
 }
 
-/// Number of the sessions of the cluster.
+/// Session counts of the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SessionCounts {
     /// Sessions with a connection.
     pub connected: u64,
-    /// Sessions without one.
+    /// Sessions without a connection.
     pub disconnected: u64,
 }
 
@@ -86,10 +86,10 @@ pub struct SessionCounts {
 pub struct Group {
     /// Number among the groups of its kind, from 0.
     pub id: u32,
-    /// Number of the leader's node, if there is a leader.
+    /// Node id of the leader, if there is one.
     #[schema(required)]
     pub leader: Option<u64>,
-    /// The node that leads it while all nodes are well.
+    /// The node that leads the group while all nodes are healthy.
     #[schema(required)]
     pub preferred_leader: Option<u64>,
     /// Term of the leader.
@@ -98,7 +98,7 @@ pub struct Group {
     pub replicas: Vec<Replica>,
 }
 
-/// Figures that a node reports. They are `None` while it is silent.
+/// Figures that a node reports. They are `null` while the node is not reporting.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeLoad {
     /// Connected clients.
@@ -113,10 +113,10 @@ pub struct NodeLoad {
     /// Bytes of its log and state.
     #[schema(required)]
     pub stored_bytes: Option<u64>,
-    /// Start of its process. For a dead node: the time at which it was heard last.
+    /// Start time of the process. For a dead node, the time of the last contact.
     #[schema(required)]
     pub since: Option<Time>,
-    /// Different Topic Filters of its clients that read all partitions. A single node reports 0.
+    /// Distinct topic filters of the node's clients that read all partitions. A single node reports 0.
     #[serde(default)]
     pub wide_filters: Option<u64>,
 }
@@ -124,7 +124,7 @@ pub struct NodeLoad {
 /// One node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Node {
-    /// Number of the node.
+    /// Node id.
     pub id: u64,
     /// Address of its cluster link.
     pub address: String,
@@ -132,7 +132,7 @@ pub struct Node {
     pub state: NodeState,
     /// Version of its software.
     pub version: String,
-    /// Highest feature level that it knows; 0 before its first start.
+    /// Highest feature level that the node supports; 0 before its first start.
     #[serde(default)]
     #[schema(required)]
     pub feature_level: u32,
@@ -152,7 +152,7 @@ pub struct Node {
     #[serde(default)]
     #[schema(required)]
     pub disk_full: bool,
-    /// Its progress while it is catching up, otherwise `None`.
+    /// Progress while the node is catching up, otherwise `null`.
     #[serde(default)]
     #[schema(required)]
     pub catching_up: Option<CatchUp>,
@@ -168,15 +168,15 @@ pub struct Node {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
-    /// Its lease is valid.
+    /// The node has a valid lease.
     Alive,
-    /// Its lease has ended.
+    /// The node's lease has expired.
     Dead,
-    /// It has joined and not served yet.
+    /// The node has joined, but has not served clients yet.
     Joining,
-    /// It is drained.
+    /// The node is being drained, or has been drained.
     Draining,
-    /// It was removed, and its replicas are being removed.
+    /// The node was removed, and its replicas are being removed.
     Removed,
 }
 
@@ -185,10 +185,10 @@ pub enum NodeState {
 pub struct Partition {
     /// Number of the partition, from 0.
     pub id: u32,
-    /// Number of the leader's node, if there is a leader.
+    /// Node id of the leader, if there is one.
     #[schema(required)]
     pub leader: Option<u64>,
-    /// The node that leads it while all nodes are well.
+    /// The node that leads the partition while all nodes are healthy.
     #[schema(required)]
     pub preferred_leader: Option<u64>,
     /// Whether it refuses new messages, because too many of its disks are full.
@@ -205,11 +205,11 @@ pub struct Partition {
     pub next_offset: u64,
     /// Committed index of the log.
     pub committed: u64,
-    /// Term in which `committed` was known. It is above `term` while this node has not heard from the present leader.
+    /// Term in which `committed` was learned. It is higher than `term` until this node hears from the current leader.
     #[serde(default)]
     #[schema(required)]
     pub committed_term: u64,
-    /// Entries that no replica can read, as far as this node has found out since its start. Their messages are lost.
+    /// Entries that no replica can read, as found by this node since it started. Their messages are lost.
     #[serde(default)]
     #[schema(required)]
     pub lost_entries: u64,
@@ -218,14 +218,14 @@ pub struct Partition {
 /// One replica of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Replica {
-    /// Number of its node.
+    /// Id of the replica's node.
     pub node: u64,
     /// Role of the replica.
     pub state: ReplicaState,
-    /// Last index that is known to be on its disk. Only the leader knows that of other nodes.
+    /// Last index known to be on the replica's disk. Only the leader knows this for other nodes.
     #[schema(required)]
     pub r#match: Option<u64>,
-    /// Committed entries that it lacks, as the leader reports once a second.
+    /// Lag of the replica in committed entries. The leader reports it once a second.
     #[serde(default)]
     #[schema(required)]
     pub behind: u64,
@@ -235,13 +235,13 @@ pub struct Replica {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaState {
-    /// It leads.
+    /// The replica is the leader.
     Leader,
-    /// It votes and follows.
+    /// The replica follows the leader and votes.
     Follower,
-    /// It asks for votes.
+    /// The replica is asking for votes.
     Candidate,
-    /// It follows without a vote.
+    /// The replica follows the leader but does not vote.
     Learner,
 }
 
@@ -265,7 +265,7 @@ pub struct Client {
     pub client_id: String,
     /// Whether it has a connection.
     pub state: SessionState,
-    /// Number of the node with its connection, while it is connected.
+    /// Id of the node that the client is connected to, if any.
     #[schema(required)]
     pub node: Option<u64>,
     /// Protocol version of the last connection: `3.1`, `3.1.1` or `5.0`.
@@ -288,7 +288,7 @@ pub struct Client {
     pub subscriptions: u64,
     /// Number of unacknowledged QoS 1 and 2 messages to the client.
     pub inflight: u64,
-    /// Number of messages after its cursor.
+    /// Backlog: the number of messages after the session's cursor.
     pub backlog: u64,
 }
 
@@ -314,9 +314,9 @@ pub struct ClientFilter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SessionState {
-    /// It has a connection.
+    /// The client is connected.
     Connected,
-    /// It has none.
+    /// The client is offline.
     Disconnected,
 }
 
@@ -343,7 +343,7 @@ pub struct Subscription {
     /// Subscription Identifier.
     #[schema(required)]
     pub subscription_id: Option<u32>,
-    /// Lag of the session. Only in the list of one session.
+    /// Lag of the session. Present only when the subscriptions of one session are listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag: Option<Vec<Lag>>,
 }
@@ -355,16 +355,16 @@ pub struct SharedSubscription {
     pub share: String,
     /// Topic Filter.
     pub filter: String,
-    /// The node that gives its messages to the members.
+    /// The node that distributes messages to the members.
     #[schema(required)]
     pub node: Option<u64>,
     /// The first 100 members, in the order of their client ids.
     pub members: Vec<ShareMemberView>,
     /// Number of all members.
     pub member_count: u64,
-    /// Messages that were given to members and are not acknowledged.
+    /// Messages that were sent to members and are not yet acknowledged.
     pub unacknowledged: u64,
-    /// Messages after its cursor, whether they match the filter or not.
+    /// Backlog: messages after the cursor, whether or not they match the filter.
     pub behind: u64,
 }
 
@@ -376,7 +376,7 @@ pub struct ShareMemberView {
     /// The node to which it is connected.
     #[schema(required)]
     pub node: Option<u64>,
-    /// Messages that it was given and has not acknowledged. `None`: its session ends with its connection, so there is no record.
+    /// Messages that the member has not acknowledged yet. `null` if its session is not durable, because they are not recorded then.
     #[schema(required)]
     pub unacknowledged: Option<u64>,
 }
@@ -407,15 +407,15 @@ pub struct Retained {
     pub payload: Payload,
 }
 
-/// What has become of a message for a session.
+/// Delivery state of a message for a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DeliveryState {
-    /// The client has acknowledged it, or got it at QoS 0.
+    /// The client has acknowledged the message, or it was sent at QoS 0.
     Acknowledged,
-    /// It was sent and is not acknowledged.
+    /// The message was sent and is not yet acknowledged.
     Sent,
-    /// It waits in the log.
+    /// The message is waiting in the log.
     Waiting,
 }
 

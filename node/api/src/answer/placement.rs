@@ -5,24 +5,24 @@ use utoipa::ToSchema;
 
 use super::Time;
 
-/// The moves of replicas that are necessary for a balanced cluster.
+/// The replica moves that are needed to balance the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Moves {
-    /// Groups that move now.
+    /// Groups that are moving.
     pub running: usize,
     /// Groups whose move has not begun.
     pub waiting: usize,
-    /// Groups that need another replica, which no node can take.
+    /// Groups that need another replica, but for which no node is available.
     #[serde(default)]
     #[schema(required)]
     pub unplaceable: usize,
     /// Bytes of the replicas that these moves copy.
     pub bytes: u64,
-    /// Time that they take at `cluster.move_rate`, about.
+    /// Estimated duration of the moves at `cluster.move_rate`.
     pub seconds: u64,
-    /// Whether an operator has paused them, so that none begins.
+    /// Whether an operator has paused moves, so that no new move starts.
     pub paused: bool,
-    /// Whether too many nodes are missing for an automatic replacement.
+    /// Whether automatic replacement is suspended because too many nodes are down.
     pub replacement_blocked: bool,
 }
 
@@ -33,28 +33,29 @@ pub struct NodePlacement {
     /// Its zone, `cluster.zone`.
     #[schema(required)]
     pub zone: Option<String>,
-    /// Whether it stores more than `storage.low`, so that it gets no replica.
+    /// Whether the node stores more than `storage.low`, so that it gets no new replicas.
     #[schema(required)]
     pub disk_low: bool,
-    /// Whether its disk is much slower than the others, so that it leads nothing.
+    /// Whether the node's disk is much slower than the others, so that it leads no group.
     #[schema(required)]
     pub disk_slow: bool,
-    /// Whether it is near its memory limit, so that the cluster refuses new state.
+    /// Whether the node is near its memory limit, so that the cluster refuses new durable sessions, subscriptions and retained
+    /// messages.
     #[serde(default)]
     pub memory_low: bool,
-    /// End of its maintenance. Until then it gets no replica, and is not replaced automatically.
+    /// End of the maintenance window. Until then the node gets no new replicas and is not replaced automatically.
     #[schema(required)]
     pub maintenance_until: Option<Time>,
-    /// Whether it is dead, and its replicas move to other nodes.
+    /// Whether the node is dead and its replicas are moving to other nodes.
     #[schema(required)]
     pub replaced: bool,
-    /// Whether the node that answers has no connection to it, or has not heard from it for 2.5 seconds.
+    /// Whether the responding node has no connection to this node, or has not heard from it for 2.5 seconds.
     #[serde(default)]
     pub unreachable: bool,
-    /// The same after about one second. The node may only be busy.
+    /// Like `unreachable`, but after about one second. The node may only be busy.
     #[serde(default)]
     pub suspected: bool,
-    /// Whether it hands its leaders over, because it is about to stop.
+    /// Whether the node is transferring leadership because it is about to stop.
     #[serde(default)]
     pub stopping: bool,
 }

@@ -11,14 +11,14 @@ const WAITING_SECONDS_MAX: u64 = 10;
 /// The same for a node that serves meanwhile.
 const BEHIND_SECONDS_MAX: u64 = 30;
 
-/// Progress of a node whose replicas are far behind their leaders.
+/// Progress of a node whose replicas lag far behind their leaders.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CatchUp {
     /// Committed bytes that its replicas lack.
     pub bytes: u64,
     /// Highest value of `bytes` since it began to catch up.
     pub bytes_max: u64,
-    /// Estimate of the remaining time. `None` in the first seconds, and while the backlog does not shrink.
+    /// Estimated remaining time. `null` in the first seconds, and while the backlog is not shrinking.
     #[schema(required)]
     pub left_seconds: Option<u64>,
     /// Time since it began to catch up.
@@ -40,7 +40,7 @@ pub struct LinkProblem {
     pub lossy: bool,
     /// Rate of the data that was sent. For a saturated link this is about what it can carry.
     pub bytes_per_second: u64,
-    /// Lost packets of a thousand.
+    /// Lost packets per thousand.
     #[schema(maximum = 1000)]
     pub lost_per_thousand: u64,
 }

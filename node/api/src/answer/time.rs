@@ -19,7 +19,9 @@ impl Serialize for Time {
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let time = parse_rfc_3339(&String::deserialize(deserializer)?);
-        time.map(stamp_of).map(Self).ok_or_else(|| serde::de::Error::custom("this is no time as in RFC 3339"))
+        time.map(stamp_of)
+            .map(Self)
+            .ok_or_else(|| serde::de::Error::custom("expected a time in RFC 3339 format"))
     }
 }
 

@@ -39,10 +39,10 @@ pub struct Rate {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RateFault {
     /// It has another form, or a number out of range.
-    #[error("`{0}` is no rate such as 100/s, 3000/m, 100/10s or 1MiB/s")]
+    #[error("`{0}` is not a valid rate; expected a rate such as 100/s, 3000/m, 100/10s or 1MiB/s")]
     Form(String),
     /// A list has too many rates.
-    #[error("a list may have {RATES_MAX} rates")]
+    #[error("a list may have at most {RATES_MAX} rates")]
     TooMany,
 }
 
@@ -92,7 +92,7 @@ impl fmt::Display for Rate {
     }
 }
 
-/// Rates that all apply. An empty list is no limit.
+/// A list of rates, all of which apply. An empty list means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 #[schema(as = ClientLimitsRates)]

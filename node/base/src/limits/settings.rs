@@ -8,14 +8,14 @@ use utoipa::ToSchema;
 
 use super::rate::Rates;
 
-/// What happens to a client that is over a limit of what it sends.
+/// What happens to a client that sends more than a limit allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// It is not read until the limit allows it.
+    /// The node stops reading from the client until the limit allows more.
     #[default]
     Wait,
-    /// Its packets are refused with 0x97.
+    /// The client's packets are refused with reason code 0x97.
     Refuse,
 }
 
@@ -40,17 +40,17 @@ pub struct ClientLimits {
     pub messages_out: Option<Rates>,
 }
 
-/// Limits of connects.
+/// Limits on the rate of new connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConnectLimits {
-    /// Connects with one client id.
+    /// New connections with one client id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_id: Option<Rates>,
-    /// Connects from one address.
+    /// New connections from one address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<Rates>,
-    /// Connects to one node.
+    /// New connections to one node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<Rates>,
 }
@@ -71,19 +71,19 @@ pub struct ClusterLimits {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// What happens over a limit of a client.
+    /// What happens when a client exceeds a limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<Action>,
-    /// Limits of a client whose roles and listener have none.
+    /// Limits for a client whose roles and listener set none.
     pub client: ClientLimits,
-    /// Limits of a client whose roles have none, by the name of its listener.
+    /// Limits for a client whose roles set none, by listener name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub listeners: BTreeMap<String, ClientLimits>,
-    /// Limits of connects.
+    /// Limits on the rate of new connections.
     pub connects: ConnectLimits,
     /// Limits of all clients together.
     pub cluster: ClusterLimits,
-    /// Sessions of the cluster, connected and absent ones; 0: no limit.
+    /// Maximum number of sessions in the cluster, connected or offline. 0 means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions_max: Option<u64>,
 }

@@ -51,15 +51,15 @@ impl RequestOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum IntegrationState {
-    /// It sends messages as they come.
+    /// The integration sends messages as they arrive.
     Running,
-    /// Messages wait for another attempt.
+    /// Messages are waiting for a retry.
     Retrying,
-    /// It waits for an operator.
+    /// The integration is waiting for an operator to correct a problem.
     Misconfigured,
-    /// An operator has paused it.
+    /// An operator has paused the integration.
     Paused,
-    /// No node runs it.
+    /// No node is running the integration.
     NoLeader,
 }
 

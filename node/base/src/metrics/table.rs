@@ -50,38 +50,41 @@ const fn bytes(name: &'static str, sort: Sort, help: &'static str) -> Metric {
 pub const METRICS: &[Metric] = &[
     level("holdfast_build_info", "Always 1; the version is a label."),
     level("holdfast_connections", "Open MQTT connections."),
-    level("holdfast_listener_connections", "Open connections for MQTT, by the name of their listener."),
-    total("holdfast_connects_total", "Finished attempts to connect, by result."),
+    level("holdfast_listener_connections", "Open MQTT connections, by listener name."),
+    total("holdfast_connects_total", "Completed connection attempts, by result."),
     total(
         "holdfast_auth_total",
-        "Answers about clients that authenticate, by provider and result (success, failure, skipped, unavailable).",
+        "Client authentication attempts, by provider and result (success, failure, skipped, unavailable).",
     ),
-    seconds("holdfast_auth_seconds", "Time from a CONNECT until its client is known or refused."),
+    seconds("holdfast_auth_seconds", "Time from a CONNECT until its client is authenticated or refused."),
     level(
         "holdfast_verified_secrets",
-        "Secrets that this node or another has verified: their clients reconnect without another slow hash.",
+        "Cached secrets that this node or another has verified. Their clients reconnect without another slow hash.",
     ),
     total(
         "holdfast_integration_messages_total",
-        "Finished messages, by integration and result (delivered, dead_letter, skipped, expired, lost).",
+        "Messages that integrations have finished processing, by integration and result (delivered, dead_letter, skipped, expired, lost).",
     ),
     total(
         "holdfast_integration_requests_total",
-        "Requests, by integration and outcome (success, unavailable, misconfigured, refused, unclear).",
+        "Requests to targets, by integration and outcome (success, unavailable, misconfigured, refused, unclear).",
     ),
     seconds("holdfast_integration_request_seconds", "Duration of requests to targets, by integration."),
-    level("holdfast_integration_state", "1 for the state of an integration, on the node that runs it."),
+    level(
+        "holdfast_integration_state",
+        "1 for the current state of an integration, on the node that runs it.",
+    ),
     level(
         "holdfast_integration_lag_messages",
-        "Messages that are unfinished or behind the cursor, by integration.",
+        "Backlog of an integration: messages in progress or not yet read, by integration.",
     ),
     metric(
         "holdfast_integration_lag_seconds",
         Sort::Gauge,
         Unit::Seconds,
-        "Age of the oldest message that is unfinished or behind the cursor, by integration.",
+        "Age of the oldest message in the backlog, by integration.",
     ),
-    total("holdfast_disconnects_total", "Connections that ended, by reason."),
+    total("holdfast_disconnects_total", "Closed connections, by reason."),
     level(
         "holdfast_sessions",
         "Sessions in the groups that this node leads, by state (connected, disconnected).",
@@ -93,16 +96,16 @@ pub const METRICS: &[Metric] = &[
         "Bytes of MQTT packets, by type and direction (in, out).",
     ),
     total("holdfast_messages_total", "Application messages, by QoS and direction (in, out)."),
-    total("holdfast_messages_dropped_total", "Messages that a subscriber did not get, by reason."),
+    total("holdfast_messages_dropped_total", "Messages that were not delivered to a subscriber, by reason."),
     total(
         "holdfast_limited_total",
-        "Times that a limit held up a client, or refused a packet or a connect, by limit.",
+        "Times that a limit throttled a client or refused a packet or a connection, by limit.",
     ),
     level("holdfast_subscriptions", "Subscriptions in the session groups that this node leads."),
     level("holdfast_retained_messages", "Retained messages in the partitions that this node leads."),
     level(
         "holdfast_backlog_messages",
-        "Messages behind the committed cursors of durable sessions, or of shared subscriptions, whether they match or not, in the groups that this node leads.",
+        "Backlog of durable sessions and shared subscriptions in the groups that this node leads: messages after their committed cursors, including those that match no filter.",
     ),
     seconds("holdfast_append_seconds", "Time to gather one batch for the log from all groups."),
     seconds(
@@ -111,7 +114,7 @@ pub const METRICS: &[Metric] = &[
     ),
     seconds(
         "holdfast_commit_seconds",
-        "Time from proposing messages or changes of sessions to their commit, with the wait for other nodes.",
+        "Time from proposing messages or changes of sessions to their commit, including the wait for other nodes.",
     ),
     seconds("holdfast_apply_seconds", "Time to apply one batch of committed entries."),
     seconds(
@@ -125,20 +128,20 @@ pub const METRICS: &[Metric] = &[
     level("holdfast_partition_lag_entries", "Entries committed and not yet applied, by partition."),
     level(
         "holdfast_partition_replica_lag_entries",
-        "Entries that the replica furthest behind has still to get, by partition; 0 where this node does not lead.",
+        "Entries by which the slowest replica lags, by partition; 0 where this node is not the leader.",
     ),
-    level("holdfast_partition_first_offset", "First message offset that is kept, by partition."),
-    level("holdfast_partition_next_offset", "Offset that the next message gets, by partition."),
+    level("holdfast_partition_first_offset", "Offset of the oldest stored message, by partition."),
+    level("holdfast_partition_next_offset", "Offset of the next message, by partition."),
     level("holdfast_serving", "1 while this node serves clients."),
     metric(
         "holdfast_lease_left_seconds",
         Sort::Gauge,
         Unit::Seconds,
-        "Time until this node stops serving unless it renews its lease; only among several nodes.",
+        "Time until this node stops serving unless it renews its lease; only in a cluster of several nodes.",
     ),
     level("holdfast_nodes", "Nodes of the cluster, by state (alive, dead, draining) as this node knows it."),
     level("holdfast_groups_led", "Groups that this node leads, by group (meta, session, partition)."),
-    level("holdfast_groups_without_leader", "Groups without a leader that this node knows, by group."),
+    level("holdfast_groups_without_leader", "Groups for which this node knows no leader, by group."),
     level(
         "holdfast_groups_without_room",
         "Groups that refuse new data because too many of their disks are full.",
@@ -153,7 +156,7 @@ pub const METRICS: &[Metric] = &[
         "holdfast_catch_up_left_seconds",
         Sort::Gauge,
         Unit::Seconds,
-        "Estimated time until this node has caught up. NaN while its backlog does not shrink.",
+        "Estimated time until this node has caught up. NaN while its backlog is not shrinking.",
     ),
     level(
         "holdfast_moves",
@@ -169,13 +172,13 @@ pub const METRICS: &[Metric] = &[
     level("holdfast_moves_paused", "1 while an operator has paused the moves."),
     level(
         "holdfast_replacement_blocked",
-        "1 while so many nodes are down that none is replaced automatically.",
+        "1 while so many nodes are down that automatic replacement is suspended.",
     ),
     level(
         "holdfast_disk_slow",
-        "1 while this node leads nothing because its disk is much slower than the others.",
+        "1 while this node leads no group because its disk is much slower than the others.",
     ),
-    total("holdfast_leader_changes_total", "Changes of the leader that this node has seen, by group."),
+    total("holdfast_leader_changes_total", "Leader changes that this node has seen, by group."),
     total("holdfast_elections_won_total", "Times that this node became leader, by group."),
     level("holdfast_proposals_open", "Proposals of this node that are not committed yet."),
     total(
@@ -194,17 +197,17 @@ pub const METRICS: &[Metric] = &[
     total("holdfast_forwarded_messages_total", "QoS 0 messages between nodes, by direction (in, out)."),
     total(
         "holdfast_log_torn_writes_total",
-        "Unfinished writes that the start of this node has dropped. None was acknowledged.",
+        "Unfinished writes that this node discarded at startup. None was acknowledged.",
     ),
     metric(
         "holdfast_thread_busy_ratio",
         Sort::Gauge,
         Unit::Count,
-        "Share of the last five seconds in which a thread (hub, writer, link) was busy, from 0 to 1.",
+        "Fraction of the last five seconds in which a thread (hub, writer, link) was busy, from 0 to 1.",
     ),
     total(
         "holdfast_order_timeouts_total",
-        "Waits for an earlier message of a connection that were given up, so that it may come late.",
+        "Times that delivery stopped waiting for an earlier message of the same connection, which may then arrive out of order.",
     ),
     total(
         "holdfast_window_commits_total",
@@ -214,25 +217,30 @@ pub const METRICS: &[Metric] = &[
         "holdfast_stall_seconds",
         Sort::Gauge,
         Unit::Seconds,
-        "Time for which the node has made no progress, as when a sync hangs.",
+        "How long the node has made no progress, for example because a sync hangs.",
     ),
     metric(
         "holdfast_certificate_end_timestamp_seconds",
         Sort::Gauge,
         Unit::Seconds,
-        "First end of a certificate of the listeners, the link or its authority, by file.",
+        "Earliest expiry time of the certificates of the listeners, the cluster link and its CA, by file.",
     ),
     level(
         "holdfast_memory_low",
-        "1 while this node is near its memory limit, so that the cluster refuses new state.",
+        "1 while this node is near its memory limit, so that the cluster refuses new durable sessions, subscriptions and retained messages.",
     ),
     bytes(
         "holdfast_retained_index_bytes",
         Sort::Gauge,
-        "Memory of the retained topics of this node, which storage.retained_index_bytes bounds.",
+        "Memory used by the index of retained topics on this node; limited by storage.retained_index_bytes.",
     ),
     level("holdfast_peer_up", "1 while the other node is connected, by peer."),
-    metric("holdfast_peer_rtt_seconds", Sort::Gauge, Unit::Seconds, "Round trip to the other node, by peer."),
+    metric(
+        "holdfast_peer_rtt_seconds",
+        Sort::Gauge,
+        Unit::Seconds,
+        "Round-trip time to the other node, by peer.",
+    ),
     bytes("holdfast_peer_window_bytes", Sort::Gauge, "Congestion window to the other node, by peer."),
     total("holdfast_peer_packets_sent_total", "UDP packets to the other node, by peer."),
     total("holdfast_peer_packets_lost_total", "UDP packets to the other node that were lost, by peer."),
@@ -244,19 +252,19 @@ pub const METRICS: &[Metric] = &[
         "holdfast_peer_saturated_seconds_total",
         Sort::Counter,
         Unit::Seconds,
-        "Time for which data for the other node waited for the network, by peer.",
+        "Time that data for the other node spent waiting for the network, by peer.",
     ),
     level("holdfast_peer_saturated", "1 while the link to the other node is saturated, by peer."),
     level("holdfast_peer_lossy", "1 while the link to the other node keeps losing packets, by peer."),
     bytes("holdfast_peer_bytes_total", Sort::Counter, "Bytes of frames, by peer and direction (in, out)."),
-    bytes("holdfast_peer_queue_bytes", Sort::Gauge, "Bytes that wait for the other node, by peer and lane."),
+    bytes("holdfast_peer_queue_bytes", Sort::Gauge, "Bytes queued for the other node, by peer and lane."),
     total(
         "holdfast_peer_frames_dropped_total",
-        "Frames that found no room or were lost with the connection, by peer and lane.",
+        "Frames dropped because the queue was full or the connection was lost, by peer and lane.",
     ),
     total(
         "holdfast_producer_fences_total",
-        "Fences against nodes that did not release a session in time. One node counts each.",
+        "Times that a node was fenced because it did not release a session in time. Only one node counts each fence.",
     ),
     total(
         "holdfast_log_lost_entries_total",
@@ -268,11 +276,11 @@ pub const METRICS: &[Metric] = &[
     bytes("holdfast_kafka_bytes_total", Sort::Counter, "Bytes of records sent to Kafka consumers, by view."),
     total(
         "holdfast_kafka_skipped_offsets_total",
-        "Offsets that fetches passed because the log no longer had them, by view.",
+        "Offsets that fetches skipped because the log no longer had them, by view.",
     ),
     level(
         "holdfast_kafka_group_behind",
-        "Offsets from the first unread record to the end, by group and view.",
+        "Consumer lag: offsets from the first unread record to the end, by group and view.",
     ),
     metric(
         "holdfast_kafka_group_age_seconds",
@@ -282,14 +290,14 @@ pub const METRICS: &[Metric] = &[
     ),
     total(
         "holdfast_kafka_group_lost_total",
-        "Offsets that were removed before they were committed, by group and view.",
+        "Offsets that were deleted before they were committed, by group and view.",
     ),
     bytes("holdfast_storage_bytes", Sort::Gauge, "Bytes of the data directory."),
     bytes("holdfast_storage_free_bytes", Sort::Gauge, "Free bytes of the data directory's file system."),
     bytes(
         "holdfast_memory_bytes",
         Sort::Gauge,
-        "Memory that storage.memory bounds, by part (tail_cache, memtables, block_cache).",
+        "Memory limited by storage.memory, by part (tail_cache, memtables, block_cache).",
     ),
     bytes(
         "holdfast_rocksdb_bytes",

@@ -19,16 +19,18 @@ pub struct RoutingRules(Vec<String>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RoutingRuleError {
     /// There are too many rules.
-    #[error("{0} rules are more than {RULES_MAX}; one with `+` may replace several")]
+    #[error("{0} rules exceed the limit of {RULES_MAX}; one rule with `+` may replace several")]
     TooMany(usize),
     /// A rule is too long.
     #[error("`{0}` is longer than {RULE_BYTES_MAX} bytes")]
     TooLong(String),
     /// A rule is no Topic Filter, or has `#` or an empty last level.
-    #[error("`{0}` is no rule; expected the first levels of topics, each a name or `+`, such as `device/+`")]
+    #[error(
+        "`{0}` is not a valid routing rule; expected the first levels of topics, each a name or `+`, such as `device/+`"
+    )]
     Malformed(String),
     /// A rule is for topics of the broker.
-    #[error("`{0}` begins with `$`; topics of the broker have no rules")]
+    #[error("`{0}` begins with `$`; routing rules do not apply to the broker's own topics")]
     Reserved(String),
     /// Two rules apply to one topic.
     #[error("`{0}` and `{1}` apply to the same topics; keep one of them")]

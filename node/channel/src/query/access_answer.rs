@@ -15,7 +15,7 @@ pub struct AccessAnswer {
     pub pending: Vec<u64>,
 }
 
-/// A change that is stored, and not in force everywhere yet.
+/// A change that is stored, but not yet in effect on all nodes.
 #[derive(Serialize, ToSchema)]
 pub struct Pending {
     pending: Vec<u64>,

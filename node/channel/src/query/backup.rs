@@ -8,8 +8,8 @@ use serde::Deserialize;
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
-/// A part of a backup. The sessions come first, so that none is ahead of the messages. The meta group comes last, so
-/// that it knows every boot that the others name.
+/// A part of a backup. Sessions are copied first, so that no session is ahead of the messages. The meta group is copied
+/// last, so that it includes every node start that the other parts refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupPart {

@@ -127,7 +127,7 @@ pub struct LeaderChange {
     pub to: u64,
 }
 
-/// Answer of `/api/v1/clients/{client_id}`.
+/// Response of `/api/v1/clients/{client_id}`.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[schema(as = WholeClient)]
 pub struct SessionStatus {
@@ -137,15 +137,15 @@ pub struct SessionStatus {
     /// Will Topic.
     #[schema(required)]
     pub will_topic: Option<String>,
-    /// `None`: the client is not connected, or its node does not answer.
+    /// `null` if the client is not connected or its node does not respond.
     #[schema(required)]
     pub connection: Option<Connection>,
-    /// Its place in the log.
+    /// The session's position in the log.
     #[serde(skip)]
     pub cursor: SessionCursor,
 }
 
-/// The window and the limits of a connection.
+/// The in-flight window and the limits of a connection.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Connection {
     /// Name of its listener.
@@ -163,17 +163,17 @@ pub struct Connection {
     /// Maximum Packet Size of the client, if it has one.
     #[schema(required)]
     pub packet_bytes_max: Option<u32>,
-    /// Bytes that wait for its socket.
+    /// Bytes queued for the client's socket.
     pub outgoing_bytes: usize,
-    /// Waiting bytes above which QoS 0 is dropped.
+    /// Queue size in bytes above which QoS 0 messages are dropped.
     pub outgoing_bytes_max: usize,
-    /// Subscriptions that it may have.
+    /// Maximum number of subscriptions.
     pub subscriptions_max: usize,
     /// Replays of the log that are not finished.
     pub replays: usize,
     /// Its rate limits.
     pub limits: ClientLimits,
-    /// Names of the limits for which it waits now.
+    /// Names of the limits that are throttling the client.
     pub limited_by: Vec<String>,
 }
 

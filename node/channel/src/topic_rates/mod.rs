@@ -97,7 +97,7 @@ impl TopicBatch {
     }
 }
 
-/// Order of the levels of an answer.
+/// Sort order of the topic levels in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TopicOrder {

@@ -156,7 +156,7 @@ impl AccessControl {
         let stored: Limits = stored
             .transpose()
             .unwrap_or_else(|error| {
-                tracing::error!(%error, "the stored limits cannot be read; those of the settings apply");
+                tracing::error!(%error, "the stored limits cannot be read; the limits from the configuration apply");
                 None
             })
             .unwrap_or_default();
@@ -247,7 +247,7 @@ impl AccessControl {
         self.in_force[worker as usize] = number;
         if self.files_sent.is_some_and(|sent| sent <= self.in_force()) {
             self.files_sent = None;
-            tracing::info!("the files of users and rules have changed, and are in force");
+            tracing::info!("reloaded the changed password and ACL files");
         }
     }
 

@@ -77,7 +77,7 @@ pub(crate) fn advance(hub: &mut Hub) {
             ViewAction::Stale(groups) => {
                 tracing::warn!(
                     ?groups,
-                    "changes of credentials may be missing: their clients are disconnected"
+                    "this node may have missed changes to credentials: disconnecting the affected clients"
                 );
                 hub.access.credentials_stale(&groups, &mut hub.workers);
             }

@@ -333,7 +333,9 @@ impl Configuration {
                 let settings = IntegrationSettings::parse(&row.settings);
                 (row, settings.map(Arc::new).map_err(|invalid| invalid.to_string()))
             }
-            Err(error) => (IntegrationRow::default(), Err(format!("its row cannot be read: {error}"))),
+            Err(error) => {
+                (IntegrationRow::default(), Err(format!("its stored configuration cannot be read: {error}")))
+            }
         };
         Self { version: stored.version, created: stored.created, row, settings }
     }

@@ -30,7 +30,7 @@ use crate::peers::link::Peers;
 use crate::proposals::queue::meta_command;
 
 /// The reason that the log names when the lease has ended by the clock.
-pub(crate) const LEASE_ENDED: &str = "its lease has ended";
+pub(crate) const LEASE_ENDED: &str = "its lease has expired";
 /// Time that the first request for a boot epoch waits for its answer. Each further one waits twice as long.
 const REQUEST_RETRY: Duration = Duration::from_millis(500);
 const REQUEST_RETRY_MAX: Duration = Duration::from_secs(4);

@@ -85,7 +85,7 @@ fn request_renewal(hub: &mut Hub) {
         let Some(answer) = answer.filter(|_| hub.boot() == Some(boot)) else { return };
         match answer.index {
             Some(index) => hub.lease.renewed(sent, Index::new(index)),
-            None => hub.stop_serving("its lease has ended for the others"),
+            None => hub.stop_serving("the other nodes consider its lease expired"),
         }
     });
 }

@@ -231,7 +231,7 @@ impl ClusterNodes {
         let JoinRequest { uuid, node, address, .. } = request.clone();
         let join = Join { uuid, node, address };
         let Some(proposals) = proposals else {
-            return JoinOutcome::Wait("the node that was asked does not serve at the moment".to_owned());
+            return JoinOutcome::Wait("the node that was asked is not serving at the moment".to_owned());
         };
         if let Err(reason) = meta.may_join(&join) {
             return JoinOutcome::Refused(reason);
@@ -348,7 +348,7 @@ pub(crate) fn node_operation(
     match action {
         NodeAction::Maintain { length } => place(NodeChange { maintenance: Some(millis(length)), ..change }),
         NodeAction::Replace if usage.alive || state != MemberState::Full => {
-            refuse(format!("node {number} is not dead: a drain moves the replicas of a node that runs"))
+            refuse(format!("node {number} is not dead: to move the replicas of a running node, drain it"))
         }
         NodeAction::Replace => place(NodeChange { replaced_boot: row.map(|row| row.boot), ..change }),
         NodeAction::Drain { on } if on == (state == MemberState::Draining) => Ok(None),
@@ -372,8 +372,9 @@ pub(crate) fn node_operation(
             }
             if usage.is_needed && !force {
                 return refuse(format!(
-                    "a group has no majority without node {number}, and a removed node cannot return: start it or \
-                     another node that is down, or force it and run `holdfast recover`"
+                    "a group would have no majority without node {number}, and a removed node \
+                     cannot return: start it or another node that is down, or force it and run \
+                     `holdfast recover`"
                 ));
             }
             Ok(Some(MetaKind::Remove(Remove { node: number })))

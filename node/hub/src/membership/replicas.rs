@@ -79,7 +79,10 @@ fn plan(hub: &mut Hub) {
         hub.nodes.planner.next_operation(&view, |group| hub.nodes.target_nodes(group, groups, &members))
     {
         op.nodes.iter().filter(|change| change.replaced_boot.is_some()).for_each(|change| {
-            tracing::warn!(node = change.node, "a node is dead for too long: other nodes take its replicas");
+            tracing::warn!(
+                node = change.node,
+                "a node has been dead for too long: other nodes take over its replicas"
+            );
         });
         serving.proposals.push_meta(MetaKind::Placement(op), OnCommit::Nothing);
     }
@@ -187,7 +190,7 @@ pub(crate) fn update_local(hub: &mut Hub, group: GroupId) {
     if !groups.leaders.shared().set_local(group, is_local) {
         return;
     }
-    tracing::debug!(%group, is_local, "changed between the own replica and the leader");
+    tracing::debug!(%group, is_local, "switched between reading from the local replica and from the leader");
     if is_local {
         serve_from_replica(hub, group);
     } else {

@@ -155,14 +155,14 @@ impl ClusterView<'_> {
             return Some(format!("it is catching up ({})", CatchUp::from(progress).remainder()));
         }
         let Some(requested_ago) = self.lease.requested_ago(self.now.monotonic) else {
-            return Some("earlier boots of this node are being closed".to_owned());
+            return Some("the cluster is closing the leases of earlier runs of this node".to_owned());
         };
         Some(if self.groups.meta().is_draining(self.groups.node.get()) {
             "this node is drained".to_owned()
         } else if !self.groups.has_meta() {
-            "this node still copies data from the others".to_owned()
+            "this node is still copying data from the other nodes".to_owned()
         } else {
-            format!("it waits for a majority of the nodes (asked {requested_ago} ms ago)")
+            format!("it is waiting for a majority of the nodes (asked {requested_ago} ms ago)")
         })
     }
 

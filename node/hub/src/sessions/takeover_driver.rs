@@ -174,10 +174,10 @@ fn carry_out(hub: &mut Hub, action: Action) {
             });
         }
         Action::GroupStale(group) => {
-            tracing::warn!(%group, "no news of a session group for a lease: its clients are disconnected");
+            tracing::warn!(%group, "no contact with a session group for a whole lease period: disconnecting its clients");
             hub.workers.send_to_all(|| channel::Event::GroupStale(group));
         }
-        Action::StopServing => hub.stop_serving("it was fenced, and a session group does not answer"),
+        Action::StopServing => hub.stop_serving("it was fenced, and a session group does not respond"),
     }
 }
 

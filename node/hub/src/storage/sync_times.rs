@@ -89,7 +89,7 @@ impl SyncTimes {
         {
             (self.is_slow, self.differs_since) = (is_slow, None);
             if is_slow {
-                tracing::warn!(median = ?self.median, "the disk is slow: this node gives its leaders away");
+                tracing::warn!(median = ?self.median, "the disk is slow: this node transfers leadership to other nodes");
             }
         }
         self.is_slow &= others.first_slow != FirstSlow::Lower;

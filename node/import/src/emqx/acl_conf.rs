@@ -17,7 +17,7 @@ pub(super) fn read(source: &Source, profile: Option<&str>, report: &mut Report) 
         let place = source.place_of(start);
         let Some(term) = report.ok(&place, parser.statement()) else { break };
         if profile.is_none() && start[..start.len() - parser.0.len()].contains("security_profile") {
-            report.note(&place, "without --security-profile this rule counts only if it denies");
+            report.note(&place, "without --security-profile this rule applies only if it denies");
         }
         let found = report.ok(&place, rule(&term, profile).and_then(Rule::translate)).unwrap_or_default();
         if found.iter().any(|rule| {
@@ -78,7 +78,7 @@ fn topic(term: &Term<'_>) -> Result<String, String> {
     match (term, parts(term)) {
         (Text(topic), _) => Ok(topic.clone()),
         (_, [Atom("eq"), Text(topic)]) => Ok(format!("eq {topic}")),
-        _ => Err("a topic is a text in quotes, or {eq, TEXT}".to_owned()),
+        _ => Err("a topic is a quoted string, or {eq, TEXT}".to_owned()),
     }
 }
 

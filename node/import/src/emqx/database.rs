@@ -74,7 +74,7 @@ impl WrittenRule {
             if conditions.len() > 1 { Some(ClientCondition::All(conditions)) } else { conditions.pop() };
         let retain = match self.retain.to_string().trim_matches('"') {
             "null" | "all" => None,
-            flag => Some(flag.parse().map_err(|_| "`retain` is none of true, false and all")?),
+            flag => Some(flag.parse().map_err(|_| "`retain` must be true, false or all")?),
         };
         Rule {
             permission: &self.permission,
@@ -120,10 +120,8 @@ pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<FirstMatchRul
         if page.data.as_ref().is_some_and(Vec::is_empty) {
             empty_lists += 1;
             if page.meta["count"].as_u64() > Some(0) || page.meta["page"].as_u64() > Some(1) {
-                report.error(
-                    &source.place,
-                    "this page lies behind the end of its list; give the pages before it",
-                );
+                report
+                    .error(&source.place, "this page is past the end of its list; give the pages before it");
             }
         }
         let (is_list, mut meta) = (page.data.is_some(), Some((source.place.clone(), page.meta)));
@@ -133,7 +131,7 @@ pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<FirstMatchRul
                 (None, Some(name)) => (Kind::Users, Some(ClientCondition::User(name.clone())), name),
                 (None, None) if !is_list => (Kind::All, None, String::new()),
                 _ => {
-                    report.error(&place, "an entry has either `clientid` or `username`");
+                    report.error(&place, "an entry must have either `clientid` or `username`");
                     continue;
                 }
             };
@@ -150,7 +148,7 @@ pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<FirstMatchRul
     if let Some(first) = sources.first().filter(|_| listings.len() + empty_lists < 3) {
         report.note(
             &first.place,
-            "one of the answers `clients`, `users` and `all` is missing, and with it what it denies",
+            "one of the responses `clients`, `users` and `all` is missing, so its deny rules would be lost",
         );
     }
     listings.values().for_each(|listing| listing.check_pages(report));

@@ -46,7 +46,7 @@ pub(crate) fn convert(
     } else if args.first.is_none() && acl.is_some() && !rules.is_empty() {
         report.error(
             place,
-            "the order of authorization.sources decides; name it with `--first acl` or `--first rules`",
+            "the result depends on the order of authorization.sources; specify it with `--first acl` or `--first rules`",
         );
     }
     if args.no_match == "allow" {
@@ -63,7 +63,7 @@ pub(crate) fn convert(
         report.note(place, "users of an earlier import keep their rules; name them again with --users");
     }
     if args.user_id_type == "clientid" || args.anonymous {
-        report.note(place, "a user name that no password proves does not count for the rules");
+        report.note(place, "rules do not apply to a user name that was not verified by a password");
     }
     distribute(place, lists.into_iter().flatten(), users, args.anonymous, plan);
 }
@@ -123,7 +123,7 @@ fn distribute(
     plan.report.note(
         place,
         format!(
-            "the rules for all are in the role {}; give it also to the providers of other clients",
+            "the rules for all clients are in the role {}; give it also to the providers of other clients",
             roles.join(", ")
         ),
     );

@@ -28,11 +28,11 @@ pub(super) struct Rule<'a> {
 fn with_placeholders(topic: &str) -> Result<String, String> {
     if PLACEHOLDERS.iter().fold(topic.to_owned(), |rest, (known, _)| rest.replace(known, "")).contains("${") {
         return Err(format!(
-            "{topic:?} has another placeholder than ${{username}}, ${{clientid}} and ${{cert_common_name}}"
+            "{topic:?} has a placeholder other than ${{username}}, ${{clientid}} and ${{cert_common_name}}"
         ));
     } else if topic.split('/').any(|level| ["%u", "%c"].contains(&level)) {
         return Err(format!(
-            "{topic:?} has a placeholder in EMQX 4, and none from 5 on; write ${{username}} or ${{clientid}}"
+            "{topic:?} has an EMQX 4 placeholder, which is literal text in EMQX 5 and later; write ${{username}} or ${{clientid}}"
         ));
     }
     Ok(PLACEHOLDERS.iter().fold(topic.to_owned(), |topic, (theirs, ours)| topic.replace(theirs, ours)))
@@ -49,7 +49,7 @@ impl Rule<'_> {
             "publish" | "pub" => &[Permission::Publish],
             "subscribe" | "sub" => &[Permission::Subscribe],
             "all" | "pubsub" => &[Permission::Publish, Permission::Subscribe],
-            other => return Err(format!("the action {other:?} is none of publish, subscribe and all")),
+            other => return Err(format!("the action {other:?} is not publish, subscribe or all")),
         };
         let qos = self.qos.filter(|levels| *levels != [0, 1, 2]);
         let common = FirstMatchRule {
@@ -68,7 +68,7 @@ impl Rule<'_> {
             };
             if topic.starts_with("$share/") || topic.starts_with("$queue/") {
                 return Err(format!(
-                    "{topic:?} names a shared subscription, but only the filter behind its name is checked"
+                    "{topic:?} names a shared subscription, but only the filter after the share name is checked"
                 ));
             }
             rules.push(FirstMatchRule { compare, topic: Some(topic), ..common.clone() });

@@ -67,7 +67,7 @@ impl<'a> Parser<'a> {
             );
             self.0 = rest;
             if atom.is_empty() {
-                Err("expected a name, a text in quotes, `{` or `[`".to_owned())
+                Err("expected a name, a quoted string, `{` or `[`".to_owned())
             } else {
                 Ok(Term::Atom(atom))
             }

@@ -52,7 +52,7 @@ pub(super) fn read(source: &Source, args: &EmqxArgs, report: &mut Report) -> Vec
     {
         report.note(
             &source.place,
-            "hexadecimal hashes are taken for SHA; PBKDF2 looks the same, and needs --hash pbkdf2",
+            "hexadecimal hashes are assumed to be SHA; PBKDF2 looks the same, and needs --hash pbkdf2",
         );
     }
     entries
@@ -89,12 +89,12 @@ impl Entry {
                     .or(salted.strip_suffix(salt));
                 user.plain_password = Some(
                     password
-                        .ok_or("the plain password lacks its salt; is --salt-position disable meant?")?
+                        .ok_or("the plain password lacks its salt; did you mean --salt-position disable?")?
                         .to_owned(),
                 );
             }
             [None, Some(hash)] => user.credential.password = Some(hash_text(hash, salt, args)?),
-            _ => return Err("a user has either `password` or `password_hash`"),
+            _ => return Err("a user must have either `password` or `password_hash`"),
         }
         Ok((user, is_superuser))
     }
@@ -123,6 +123,6 @@ fn hash_text(hash: String, salt: &str, args: &EmqxArgs) -> Result<String, &'stat
         (None | Some("sha256"), 32) => format!("$sha256${position}${end}"),
         (None | Some("sha512"), 64) => format!("$sha512${position}${end}"),
         (None, 16) => return Err("MD5 is not supported; give this user a new password"),
-        _ => return Err("password_hash has another length than --hash gives"),
+        _ => return Err("the length of password_hash does not match --hash"),
     })
 }

@@ -62,7 +62,7 @@ pub fn read_access_files(passwords: &Source, acl: Option<&Source>, plan: &mut Ac
         if acl.is_some() && name.contains(['+', '#']) {
             plan.report.note(
                 &place,
-                format!("each `pattern` without %u counts for {name:?}; in mosquitto none did"),
+                format!("each `pattern` without %u applies to {name:?}; in mosquitto none did"),
             );
         }
         let own = sections.remove(&AclScope::User(name));

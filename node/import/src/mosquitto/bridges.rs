@@ -34,7 +34,7 @@ fn mappings(value: &str) -> Result<Vec<(&'static str, Value)>, &'static str> {
         .take_while(|word| !word.starts_with('#'))
         .map(|word| if word == "\"\"" { "" } else { word });
     let [direction, qos, local, remote] = ["out", "0", "", ""].map(|default| words.next().unwrap_or(default));
-    let qos: u8 = qos.parse().map_err(|_| "the QoS is no number")?;
+    let qos: u8 = qos.parse().map_err(|_| "the QoS is not a number")?;
     let mapping = |from: &str, field: &str, to: &str| {
         let mut mapping = json!({ "filter": format!("{from}{filter}"), "qos_max": qos });
         for (field, prefix) in [("remove_prefix", from), (field, to)]
@@ -50,7 +50,7 @@ fn mappings(value: &str) -> Result<Vec<(&'static str, Value)>, &'static str> {
     let wanted = Vec::from_iter(
         both.into_iter().filter(|(name, _)| [*name, "both"].contains(&&*direction.to_lowercase())),
     );
-    if wanted.is_empty() { Err("the direction is none of out, in and both") } else { Ok(wanted) }
+    if wanted.is_empty() { Err("the direction must be out, in or both") } else { Ok(wanted) }
 }
 
 fn add_topics(section: &Section, document: &mut Value) {
@@ -132,8 +132,10 @@ fn add_secrets(
 /// Host and port of the first server.
 fn server(address: &Directive) -> (&str, &str) {
     if address.taken("server").value.split_whitespace().nth(1).is_some_and(|word| !word.starts_with('#')) {
-        address
-            .mark(Outcome::NotSupported, "only the first server is taken; use a name with several addresses");
+        address.mark(
+            Outcome::NotSupported,
+            "only the first server is imported; use a name with several addresses",
+        );
     }
     let (host, port) = address.word().rsplit_once(':').unwrap_or((address.word(), "1883"));
     (host.trim_matches(['[', ']']), port)
@@ -158,7 +160,7 @@ fn document(section: &Section, client_id: &str, roots: Roots<'_>, settings: &mut
         |name, field, max| Some(format!("{}s", section.get(name)?.taken(field).number()?.clamp(1, max)));
     document["keep_alive"] =
         seconds("keepalive_interval", "keep_alive", 18 * 3_600).unwrap_or("60s".into()).into();
-    if section.switch("bridge_outgoing_retain", "retain, which counts for both directions") == Some(false) {
+    if section.switch("bridge_outgoing_retain", "retain, which applies to both directions") == Some(false) {
         document["retain"] = "drop".into();
     }
     add_topics(section, &mut document);

@@ -122,11 +122,14 @@ impl Conf {
             let (place, (name, value)) =
                 (source.place_of(line), line.split_once(char::is_whitespace).unwrap_or((line, "")));
             if self.all.len() == DIRECTIVES_MAX {
-                return report.error(&place, format!("there may be {DIRECTIVES_MAX} directives"));
+                return report.error(
+                    &place,
+                    format!("the configuration may have at most {DIRECTIVES_MAX} directives"),
+                );
             } else if value.is_empty()
                 || name.contains(|char: char| !char.is_ascii_alphanumeric() && !"_.-".contains(char))
             {
-                report.error(&place, "it is not NAME VALUE");
+                report.error(&place, "expected NAME VALUE");
                 continue;
             }
             let name = name.to_lowercase();
@@ -166,11 +169,11 @@ impl Conf {
                 context.plugin = Some(Rc::clone(directive))
             }
             "per_listener_settings" => {
-                let is_on = directive.taken("the place of users and rules").is_on();
+                let is_on = directive.taken("the scope of users and rules").is_on();
                 if is_on != self.is_per_listener
                     && self.all.iter().any(|earlier| classify(&earlier.name, "").0 == Scope::Security)
                 {
-                    directive.mark(Outcome::Error, "it must come before all settings of security");
+                    directive.mark(Outcome::Error, "it must come before all security settings");
                 }
                 self.is_per_listener = is_on;
             }

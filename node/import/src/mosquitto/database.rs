@@ -187,11 +187,11 @@ impl Database {
         let header = read_part(&mut file, 23)
             .ok()
             .filter(|header| header.starts_with(MAGIC))
-            .ok_or("it is no database of mosquitto")?;
+            .ok_or("it is not a mosquitto database")?;
         let version = (&header[19..]).get_u32();
         if !(5..=6).contains(&version) {
             return Err(format!(
-                "it has the version {version}, and 5 and 6 are read; start and stop mosquitto 2 on it once"
+                "it has version {version}, but only versions 5 and 6 are supported; start and stop mosquitto 2 on it once"
             ));
         }
         let (mut database, mut offset) = (Self::default(), header.len());

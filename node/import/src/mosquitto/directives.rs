@@ -24,15 +24,15 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
         sys_interval global_max_clients global_max_connections", NotNeeded, UNUSED),
     (Global, "autosave_interval autosave_on_changes", NotNeeded, "each message is on the disk before it is acknowledged"),
     (Global, "log_* connection_messages websockets_log_level", NotNeeded, "the log goes to standard error; HOLDFAST_LOG sets its level"),
-    (Global, "pid_file user", NotNeeded, "the service manager sees to that"),
+    (Global, "pid_file user", NotNeeded, "the service manager handles this"),
     (Global, "max_queued_messages max_queued_bytes max_inflight_bytes", NotNeeded, "sessions read the log, which retention.hard_bytes limits"),
     (Global, "set_tcp_nodelay retry_interval store_clean_interval retain_expiry_interval packet_buffer_size websockets_headers_size",
-        NotNeeded, "the node sees to that by itself"),
+        NotNeeded, "the node handles this automatically"),
     (Global, "memory_limit", NotSupported, "set memory_max, which also counts the caches"),
-    (Global, "queue_qos0_messages", NotSupported, "QoS 0 does not wait for absent clients; publish with QoS 1"),
-    (Global, "upgrade_outgoing_qos", NotSupported, "no QoS is raised; publish with the QoS that subscribers need"),
-    (Global, "allow_duplicate_messages", NotSupported, "a client gets a message once; use Subscription Identifiers to tell its filters"),
-    (Global, "check_retain_source", NotSupported, "a retained message outlives the rights of its publisher; delete it in the console"),
+    (Global, "queue_qos0_messages", NotSupported, "QoS 0 is not queued for offline clients; publish with QoS 1"),
+    (Global, "upgrade_outgoing_qos", NotSupported, "the QoS of a message is never raised; publish with the QoS that subscribers need"),
+    (Global, "allow_duplicate_messages", NotSupported, "a client gets a message once; use Subscription Identifiers to see which filters matched"),
+    (Global, "check_retain_source", NotSupported, "a retained message stays when its publisher loses its permissions; delete it in the console"),
     (Global, "enable_control_api", NotSupported, "use the admin API"),
     (Global, "clientid_prefixes", NeedsConsent, "use `holdfast block add pattern`, or give each user its client ids"),
     (Global, "global_plugin plugin_load", NeedsConsent, PLUGINS),
@@ -43,13 +43,13 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Security, "auto_id_prefix allow_zero_length_clientid", NotSupported, "a client without an id gets one from the node; give the clients ids"),
     (Listener, "listener port bind_address socket_domain protocol mount_point max_connections max_topic_alias certfile keyfile cafile \
         capath crlfile require_certificate use_identity_as_username websockets_origin listener_allow_anonymous", NotNeeded, UNUSED),
-    (Listener, "ciphers ciphers_tls1.3 dhparamfile", NotNeeded, "TLS has only suites with forward secrecy and AEAD"),
-    (Listener, "tls_version", NotSupported, "TLS 1.2 and 1.3 are served; for others use a proxy that ends TLS"),
-    (Listener, "tls_engine tls_engine_kpass_sha1 tls_keyform", NotSupported, "keys are read from files; use a proxy that ends TLS"),
+    (Listener, "ciphers ciphers_tls1.3 dhparamfile", NotNeeded, "TLS offers only cipher suites with forward secrecy and AEAD"),
+    (Listener, "tls_version", NotSupported, "TLS 1.2 and 1.3 are served; for others use a proxy that terminates TLS"),
+    (Listener, "tls_engine tls_engine_kpass_sha1 tls_keyform", NotSupported, "keys are read from files; use a proxy that terminates TLS"),
     (Listener, "disable_client_cert_date_checks", NotSupported, "expired certificates are refused; renew them"),
     (Listener, "http_dir", NotSupported, "serve the files with a web server"),
     (Listener, "max_qos maximum_qos", NotSupported, "every QoS is served; set it in the clients"),
-    (Listener, "max_topic_alias_broker listener_auto_id_prefix", NotNeeded, "the node sees to that by itself"),
+    (Listener, "max_topic_alias_broker listener_auto_id_prefix", NotNeeded, "the node handles this automatically"),
     (Listener, "psk_hint", NeedsConsent, PSK),
     (Listener, "plugin_use", NeedsConsent, PLUGINS),
     (Listener, "bind_interface", NeedsConsent, "name the address of the interface in `listener`"),
@@ -60,9 +60,9 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Bridge, "connection address addresses topic clientid remote_clientid username remote_username password remote_password \
         keepalive_interval bridge_protocol_version bridge_cafile bridge_capath bridge_certfile bridge_keyfile bridge_tls_use_os_certs \
         bridge_outgoing_retain bridge_session_expiry_interval", NotNeeded, UNUSED),
-    (Bridge, "local_clientid local_username local_password local_cleansession", NotNeeded, "an integration is no client of its own node"),
+    (Bridge, "local_clientid local_username local_password local_cleansession", NotNeeded, "an integration is not a client of its own node"),
     (Bridge, "try_private restart_timeout bridge_attempt_unsubscribe bridge_reload_type bridge_tcp_* bridge_max_topic_alias \
-        bridge_receive_maximum bridge_tls_version bridge_ciphers*", NotNeeded, "the bridge sees to that by itself"),
+        bridge_receive_maximum bridge_tls_version bridge_ciphers*", NotNeeded, "the bridge handles this automatically"),
     (Bridge, "cleansession", NotSupported, "a bridge keeps its session; limit it with session_expiry and backlog_age"),
     (Bridge, "notifications notifications_local_only notification_topic", NotSupported, "`holdfast integration list` and the metrics show its state"),
     (Bridge, "start_type idle_timeout threshold", NotSupported, "a bridge stays connected; `holdfast integration pause` stops it"),
@@ -76,7 +76,7 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
 
 const PLUGINS: &str =
     "only dynamic security is read; use an authentication provider (docs/providers.md) or an integration";
-const PSK: &str = "there are no pre-shared keys; use certificates, or a proxy that ends TLS";
+const PSK: &str = "there are no pre-shared keys; use certificates, or a proxy that terminates TLS";
 
 /// Directives with the value at which they ask for what a node does anyway.
 const AS_HERE: &str = "queue_qos0_messages=false upgrade_outgoing_qos=false allow_duplicate_messages=false check_retain_source=false \
@@ -95,7 +95,7 @@ pub(super) fn classify(name: &str, value: &str) -> (Scope, Outcome, &'static str
     };
     match DIRECTIVES.iter().find(|(_, names, ..)| names.split(' ').any(is_name)) {
         Some((scope, ..)) if AS_HERE.split(' ').any(is_as_here) => {
-            (*scope, NotNeeded, "a node works like that")
+            (*scope, NotNeeded, "Holdfast already behaves this way")
         }
         Some((scope, _, outcome, advice)) => (*scope, *outcome, advice),
         None => (Global, NeedsConsent, "it is unknown, and may restrict access; check its spelling"),

@@ -137,7 +137,7 @@ impl Acl {
                 return Vec::new();
             }
             other => {
-                report.error(place, format!("{other:?} is no acltype"));
+                report.error(place, format!("{other:?} is not a known acltype"));
                 return Vec::new();
             }
         };
@@ -155,7 +155,7 @@ impl Acl {
         } else {
             report.note(
                 place,
-                "mosquitto 2.0 has written this file, so %c and %u are text; a deny counts in both readings",
+                "mosquitto 2.0 has written this file, so %c and %u are literal text; a deny rule matches both the literal text and the client id or user name",
             );
             [text].into_iter().chain((!self.allow).then_some(filled)).collect()
         };

@@ -150,7 +150,7 @@ pub(super) fn read(conf: &Conf, reader: &mut SecurityReader<'_>) -> Vec<Listener
     for stray in default.all("password_file acl_file certfile mount_point").filter(|_| !has_default) {
         stray.mark(
             Outcome::NeedsConsent,
-            "it belongs to no listener; put it behind its `listener`, in the same file",
+            "it belongs to no listener; put it after its `listener`, in the same file",
         );
     }
     let mut listeners = Vec::new();
@@ -167,7 +167,7 @@ pub(super) fn read(conf: &Conf, reader: &mut SecurityReader<'_>) -> Vec<Listener
         reader.settings.set("listeners.http", format!("127.0.0.1:{http}"));
         reader.plan.report.note(
             &reader.roots.conf.into(),
-            format!("a listener has the port {HTTP_PORT}, so console and API get {http}"),
+            format!("a listener has the port {HTTP_PORT}, so the console and the API use {http}"),
         );
     }
     write(&listeners, reader.settings);

@@ -28,7 +28,7 @@ pub(super) fn read(conf: &Conf, roots: Roots<'_>, report: &mut Report) -> Option
         return None;
     }
     let part =
-        |name| conf.global.get(name).map(|directive| &*directive.taken("the place of the database").value);
+        |name| conf.global.get(name).map(|directive| &*directive.taken("the location of the database").value);
     let name = part("persistence_file").unwrap_or("mosquitto.db");
     let path = roots.locate(
         part("persistence_location")
@@ -85,13 +85,13 @@ fn bind_to_users(
     for (id, session) in &mut *sessions {
         if !bind_to_user(session, listeners) {
             let (id, user) = (short(id), short(session.user.as_deref().unwrap_or_default()));
-            report.note(place, format!("the session {id:?} waits for the user {user:?}, who is not known"));
+            report.note(place, format!("the session {id:?} belongs to the unknown user {user:?}"));
         }
     }
     if let count @ 1.. = sessions.values().filter(|session| session.user.is_none()).count() {
         report.note(
             place,
-            format!("{count} sessions show no verified user; each goes to the first client with its id"),
+            format!("{count} sessions have no verified user; the first client that connects with a session's id gets that session"),
         );
     }
 }
@@ -164,7 +164,7 @@ fn remove_obsolete(database: &mut Database, place: &Place, now: u64, report: &mu
         report.add(
             place,
             Outcome::NeedsConsent,
-            format!("{count} messages that it names and does not have; it may be damaged"),
+            format!("{count} messages that the database refers to but does not contain; it may be damaged"),
         );
     }
     let mut not_needed = |count: usize, what| {

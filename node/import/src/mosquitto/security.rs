@@ -175,7 +175,7 @@ impl<'a> SecurityReader<'a> {
             for other in section.all("password_file acl_file").chain(identity) {
                 other.mark(
                     Outcome::NeedsConsent,
-                    "beside dynamic security only that counts; move these users and rules into it",
+                    "with dynamic security, this setting is not used; move these users and rules into dynamic security",
                 );
             }
         }

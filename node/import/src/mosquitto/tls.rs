@@ -95,7 +95,7 @@ pub(super) fn of_listener(section: &Section, roots: Roots<'_>, settings: &mut Se
     if let Some(required) = required {
         required.taken("client_certificate").ok(authorities
             .first()
-            .ok_or("cafile and capath have no authority; a capath needs `openssl rehash`"))?;
+            .ok_or("cafile and capath contain no CA certificate; a capath needs `openssl rehash`"))?;
         table.insert("client_certificate".into(), "required".into());
         table.insert("client_ca".into(), copy(&named, "client-ca.pem", to_pem(&authorities)).into());
         if let Some(crl) = section.get("crlfile") {

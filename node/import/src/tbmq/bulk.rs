@@ -49,7 +49,7 @@ pub(super) fn read(source: &Source, report: &mut Report) -> Vec<(User, AuthRules
         if user.plain_password.as_ref().is_some_and(|password| password.trim() != password) {
             report.note(
                 &user.place,
-                format!("the spaces around the password of {} belong to it", user.label()),
+                format!("the spaces around the password of {} are part of the password", user.label()),
             );
         }
         users.push((user, AuthRules { publish: patterns(publish), subscribe: patterns(subscribe) }));

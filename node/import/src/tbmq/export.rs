@@ -77,7 +77,7 @@ pub(super) fn read(source: &Source, plan: &mut AccessPlan) -> Vec<(User, AuthRul
             "X_509" | "SSL" => {
                 parse(value).and_then(|certificate: Certificate| certificate.add(&place, plan)).map(|()| None)
             }
-            _ => Err("credentials_type is none of MQTT_BASIC, SCRAM and X_509".to_owned()),
+            _ => Err("credentials_type must be MQTT_BASIC, SCRAM or X_509".to_owned()),
         };
         let Some((mut user, rules)) = plan.report.ok(&place, found).flatten() else { continue };
         if user.credential.no_password && user.id == CredentialId::of_user(WEB_USER) {
@@ -187,7 +187,7 @@ impl Certificate {
             Err("an earlier row has the same Common Name".to_owned())
         } else if plan.certificate_rules.len() == rules_max + 1 {
             Err(format!(
-                "there may be {rules_max} credentials for certificates; make one for their authority, with ${{cn}} in its rules"
+                "at most {rules_max} certificate credentials are supported; create one for their CA, with ${{cn}} in its rules"
             ))
         } else {
             Ok(())

@@ -50,7 +50,7 @@ fn report_risks(user: &User, rules: &AuthRules, allow_no_password: bool, plan: &
         plan.report.error(
             place,
             format!(
-                "{label} has no password; give it one, or admit anybody with this name by --allow-no-password"
+                "{label} has no password; give it one, or pass --allow-no-password to admit anybody with this name"
             ),
         );
     }

@@ -28,7 +28,7 @@ impl AuthRules {
             for pattern in written.iter().flatten() {
                 if pattern.replace("${clientId}", "").replace("${cn}", "").contains("${") {
                     return Err(format!(
-                        "the pattern {pattern:?} has another placeholder than ${{clientId}} and ${{cn}}"
+                        "the pattern {pattern:?} has a placeholder other than ${{clientId}} and ${{cn}}"
                     ));
                 }
                 let pattern = translate(&pattern.replace("${clientId}", "${client_id}"))?;

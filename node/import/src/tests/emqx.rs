@@ -150,7 +150,7 @@ fn what_cannot_be_decided_alike_fails_with_its_line() {
         (r#"{deny, all, all, ["${client_attrs.a}"]}."#, "placeholder"),
         (r#"{deny, all, all, ["a/%c"]}."#, "EMQX 4"),
         (r#"{deny, {user, {re, "(?!a)"}}, all, ["a"]}."#, "look-ahead"),
-        (r#"{deny, {ipaddr, "10.0.0"}, all, ["a"]}."#, "no address"),
+        (r#"{deny, {ipaddr, "10.0.0"}, all, ["a"]}."#, "not an IP address"),
         ("{deny, all}", "`.` is missing"),
         (&"[".repeat(100_000), "nested"),
     ] {
@@ -161,7 +161,7 @@ fn what_cannot_be_decided_alike_fails_with_its_line() {
     let text = errors(&plan_of("", &[page], &EmqxArgs::default()));
     assert!(text.contains("more pages") && text.contains("--first"), "{text}");
     let page = json!({ "data": [], "meta": { "count": 7, "page": 2 } });
-    assert!(errors(&plan_of("", &[page], &EmqxArgs::default())).contains("behind the end"));
+    assert!(errors(&plan_of("", &[page], &EmqxArgs::default())).contains("past the end"));
 }
 
 #[test]

@@ -64,6 +64,6 @@ fn a_bad_row_refuses_the_file_with_its_line() {
     }
     assert!(errors(&plan_of("Username,Password,Topics\na,b,c")).contains("\"Topics\" is unknown"));
     let text = errors(&plan_of("ann:kelp"));
-    assert!(text.contains("no header") && !text.contains("kelp"), "{text}");
+    assert!(text.contains("not a header") && !text.contains("kelp"), "{text}");
     assert!(errors(&plan_of(HEADER)).contains("no credentials"));
 }

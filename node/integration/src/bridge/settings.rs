@@ -214,7 +214,7 @@ impl BridgeSettings {
             let filter = &incoming.filter;
             if is_reserved(&incoming.renamed_filter()) {
                 let reason =
-                    format!("the local topics of {filter:?} would be reserved ones: set `local_prefix`");
+                    format!("the local topics of {filter:?} would be reserved topics: set `local_prefix`");
                 return Err(InvalidSetting::new("in", reason));
             }
             let returns = |out: &Mapping| overlaps(&out.renamed_filter(), incoming.plain());
@@ -251,17 +251,17 @@ fn mappings(field: &str, documents: Vec<MappingDocument>) -> Result<Vec<Mapping>
         let invalid = |reason: &str| InvalidSetting::new(field, format!("{filter:?}: {reason}"));
         let (("out", add_prefix, None) | ("in", None, add_prefix)) = (field, remote_prefix, local_prefix)
         else {
-            return Err(invalid("`remote_prefix` belongs to `out`, and `local_prefix` to `in`"));
+            return Err(invalid("`remote_prefix` is only valid in `out`, and `local_prefix` only in `in`"));
         };
         let (add_prefix, limits) = (add_prefix.unwrap_or_default(), Limits::default());
         let parsed = TopicFilter::parse(&filter, &limits).filter(|_| !filter.contains(char::is_control));
-        let plain = parsed.ok_or_else(|| invalid("this is no Topic Filter"))?.filter();
+        let plain = parsed.ok_or_else(|| invalid("this is not a valid topic filter"))?.filter();
         for prefix in [&remove_prefix, &add_prefix].into_iter().filter(|prefix| !prefix.is_empty()) {
             if !prefix.ends_with('/')
                 || prefix.contains(char::is_control)
                 || !topic_name_valid(prefix, &limits)
             {
-                return Err(invalid("a prefix ends with a slash and has no wildcard"));
+                return Err(invalid("a prefix must end with a slash and must not contain a wildcard"));
             }
         }
         if !plain.starts_with(&remove_prefix) {
@@ -270,7 +270,8 @@ fn mappings(field: &str, documents: Vec<MappingDocument>) -> Result<Vec<Mapping>
         if all.iter().any(|earlier| earlier.filter == filter) {
             return Err(invalid("the filter is named twice"));
         }
-        let qos_max = Qos::from_u8(qos_max.unwrap_or(2)).ok_or_else(|| invalid("`qos_max` is 0, 1 or 2"))?;
+        let qos_max =
+            Qos::from_u8(qos_max.unwrap_or(2)).ok_or_else(|| invalid("`qos_max` must be 0, 1 or 2"))?;
         let share_len = filter.len() - plain.len();
         all.push(Mapping { filter, qos_max, share_len, remove_prefix, add_prefix });
     }

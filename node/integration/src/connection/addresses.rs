@@ -40,7 +40,9 @@ impl AddressRules {
 pub fn refusal_for_providers(address: SocketAddr) -> Option<&'static str> {
     let is_refused =
         !address.ip().to_canonical().is_loopback() && AddressRules::default().refusal(address, &[]).is_some();
-    is_refused.then_some("it is link-local, unspecified, a group, or the metadata service of a cloud")
+    is_refused.then_some(
+        "it is link-local, unspecified, multicast or broadcast, or the metadata service of a cloud",
+    )
 }
 
 /// The IPv4 address inside an IPv4-mapped (RFC 4291, 2.5.5.2) or NAT64 (RFC 6052, 2.1) address, else the address.

@@ -89,7 +89,7 @@ pub async fn handshake<T: StreamIo>(
     stream: T,
 ) -> Result<TlsStream<T>, Failure> {
     let name = ServerName::try_from(server.host.clone())
-        .map_err(|_| Failure::misconfigured(format!("{server} is no valid name for TLS")))?;
+        .map_err(|_| Failure::misconfigured(format!("{server} is not a valid server name for TLS")))?;
     TlsConnector::from(config).connect(name, stream).await.map_err(|error| connection_failure(server, &error))
 }
 
@@ -106,7 +106,7 @@ async fn check_behind_proxy(
 }
 
 fn not_called(address: SocketAddr, why: &str) -> Failure {
-    Failure::misconfigured(format!("{address} is not called: {why}"))
+    Failure::misconfigured(format!("calls to {address} are not allowed: {why}"))
 }
 
 async fn resolve(

@@ -146,7 +146,7 @@ impl DatabaseConnection {
         let Self { server, timeout, .. } = self;
         tokio::time::timeout(*timeout, call)
             .await
-            .map_err(|_| Failure::unavailable(format!("timeout: {server} did not answer in {timeout:?}")))
+            .map_err(|_| Failure::unavailable(format!("timeout: {server} did not respond in {timeout:?}")))
     }
 }
 
@@ -169,7 +169,7 @@ fn failure(server: &Server, error: &Error) -> Failure {
         let code = error.code().code();
 
         let kind = if may_pass(code) { FailureKind::Unavailable } else { FailureKind::Misconfigured };
-        return Failure::new(kind, format!("{server} answered: {} (SQLSTATE {code})", message(error)));
+        return Failure::new(kind, format!("{server} responded: {} (SQLSTATE {code})", message(error)));
     }
     match error.source().map(|cause| (cause, cause.downcast_ref())) {
         Some((_, Some(cause))) => connection_failure(server, cause),

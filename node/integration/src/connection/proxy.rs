@@ -21,7 +21,7 @@ impl TryFrom<String> for Proxy {
     fn try_from(url: String) -> Result<Self, Self::Error> {
         let server =
             url.strip_prefix("http://").and_then(|rest| Server::parse(rest.trim_end_matches('/'), 80));
-        server.map(Self).ok_or("`proxy` has the form http://HOST:PORT, without a user part")
+        server.map(Self).ok_or("`proxy` must have the form http://HOST:PORT, without a user part")
     }
 }
 
@@ -36,7 +36,9 @@ pub async fn tunnel<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
         .header(HOST, target.to_string())
         .header(USER_AGENT, concat!("holdfast/", env!("CARGO_PKG_VERSION")))
         .body(String::new())
-        .map_err(|_| Failure::misconfigured(format!("{target} is no valid name for a proxy")))?;
+        .map_err(|_| {
+            Failure::misconfigured(format!("{target} is not a valid host name to send to a proxy"))
+        })?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(proxy)).await.map_err(broken)?;
     let upgrade = async move {
         let answer = sender.send_request(request).await.map_err(broken)?;
@@ -45,7 +47,7 @@ pub async fn tunnel<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
             408 | 429 | 500.. => FailureKind::Unavailable,
             _ => FailureKind::Misconfigured,
         };
-        Err(Failure::new(kind, format!("the proxy answers with {}", answer.status())))
+        Err(Failure::new(kind, format!("the proxy responded with {}", answer.status())))
     };
     let (upgraded, ()) =
         tokio::try_join!(upgrade, async { connection.with_upgrades().await.map_err(broken) })?;

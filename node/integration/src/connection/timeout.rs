@@ -24,6 +24,6 @@ impl TryFrom<String> for Timeout {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let time =
             holdfast_node_base::units::duration(&text).filter(|time| !time.is_zero() && *time <= TIMEOUT_MAX);
-        time.map(Self).ok_or("`timeout`: expected a time from 1ms to 10m, such as 10s")
+        time.map(Self).ok_or("`timeout`: expected a duration from 1ms to 10m, such as 10s")
     }
 }

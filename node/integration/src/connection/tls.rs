@@ -59,7 +59,7 @@ impl TlsFiles {
             None => rustls_native_certs::load_native_certs().certs,
         });
         if roots.is_empty() {
-            return Err(Failure::misconfigured("no certificate authority is known: check `tls.ca_file`"));
+            return Err(Failure::misconfigured("no CA certificate was found: check `tls.ca_file`"));
         }
         let unusable = |error| Failure::misconfigured(format!("the files of `tls` cannot be used: {error}"));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -92,7 +92,9 @@ pub fn connection_failure(server: &impl std::fmt::Display, error: &std::io::Erro
         Some(other) => return Failure::misconfigured(format!("TLS with {server} failed: {other}")),
     };
     let reason = match fault {
-        Fault::UnknownIssuer | Fault::BadSignature => "is signed by an unknown authority".to_owned(),
+        Fault::UnknownIssuer | Fault::BadSignature => {
+            "is signed by an unknown certificate authority".to_owned()
+        }
         Fault::Expired | Fault::ExpiredContext { .. } => "has expired".to_owned(),
         Fault::NotValidYet | Fault::NotValidYetContext { .. } => "is not valid yet".to_owned(),
         Fault::NotValidForName | Fault::NotValidForNameContext { .. } => {

@@ -98,9 +98,11 @@ impl BodyFormat {
     pub(crate) fn new(settings: &BodySettings<'_>) -> Result<Self, InvalidSetting> {
         let form = settings.payload.unwrap_or(PayloadForm::Text);
         match (settings.format, settings.fields, settings.template) {
-            (Format::Ndjson, ..) => Err(InvalidSetting::new("format", "only the kind `http` has `ndjson`")),
+            (Format::Ndjson, ..) => {
+                Err(InvalidSetting::new("format", "only the kind `http` supports `ndjson`"))
+            }
             (Format::Json, Some(_), Some(_)) => {
-                Err(InvalidSetting::new("fields", "set either it or `template`"))
+                Err(InvalidSetting::new("fields", "set either `fields` or `template`, not both"))
             }
             (Format::Json, None, Some(template)) => {
                 // TOML has no null, so a file may give the template as a text of JSON.

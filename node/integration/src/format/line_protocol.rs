@@ -112,7 +112,7 @@ impl PointFormat {
                 write_key(std::mem::replace(&mut separator, b','), &field.name, out)?;
                 field.write(value, self.raw_line_breaks, out).ok_or_else(|| {
                     Failure::refused(format!(
-                        "the value for the field {} is no integer in its range",
+                        "the value for the field {} is not an integer, or is out of range",
                         field.name
                     ))
                 })?;
@@ -140,7 +140,7 @@ impl PointFormat {
             .map(i128::from)
             .or_else(|| Some(OffsetDateTime::parse(&text, &Rfc3339).ok()?.unix_timestamp_nanos()));
         nanos.ok_or_else(|| {
-            Failure::refused("the value for `time` is neither a number since 1970 nor a time as in RFC 3339")
+            Failure::refused("the value for `time` is neither a number since 1970 nor an RFC 3339 time")
         })
     }
 }

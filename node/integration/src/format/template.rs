@@ -35,7 +35,7 @@ impl Variable {
                 Ok(_) => DefaultValue::Json(json.trim().to_owned()),
                 Err(_) => {
                     return Err(format!(
-                        "the default of ${{{name}}} is no number, `true`, `false` or `null`: write a text after `:-`"
+                        "the default of ${{{name}}} is not a number, `true`, `false` or `null`: write a string after `:-`"
                     ));
                 }
             }),
@@ -193,5 +193,5 @@ fn part_of_url(name: &SecretName, secrets: &dyn SecretSource) -> Result<String, 
     if is_legal && !text.split(['/', '?']).any(|segment| matches!(segment, "." | "..")) {
         return Ok(text);
     }
-    Err(Failure::misconfigured(format!("the secret \"{}\" is no valid part of a URL", name.as_str())))
+    Err(Failure::misconfigured(format!("the secret \"{}\" is not valid in a URL", name.as_str())))
 }

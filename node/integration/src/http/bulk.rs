@@ -73,7 +73,7 @@ impl BulkFormat {
             {
                 Ok(items.into_iter().flatten().map(|(_, item)| self.result(item)).collect())
             }
-            _ => Err(Failure::misconfigured("the answer of `_bulk` has no result for each item")),
+            _ => Err(Failure::misconfigured("the `_bulk` response does not have a result for every item")),
         }
     }
 

@@ -69,7 +69,7 @@ impl InfluxDocument {
         ];
         for (field, _, value) in all {
             let reason = match value {
-                None if field == required => "this `api` needs it",
+                None if field == required => "it is required with this `api`",
                 Some(_) if field != required && field != optional => "this `api` has no such field",
                 Some(name) if name.is_empty() || name.contains("${") => {
                     "expected a name without placeholders"

@@ -43,10 +43,10 @@ impl ReplyFormat {
     /// The reply for an answer. It fails if the body is incomplete or too large.
     pub fn reply(&self, topic: String, values: &Values<'_>, answer: Answer) -> Outcome {
         if answer.end == BodyEnd::Broken {
-            return Err(Failure::unavailable("the body of the answer is incomplete, and the reply needs it"));
+            return Err(Failure::unavailable("the response body is incomplete, and the reply needs it"));
         }
         if answer.end == BodyEnd::TooLarge {
-            let failure = Failure::refused("the target has the message, but its reply exceeds 256 KiB");
+            let failure = Failure::refused("the target received the message, but its reply exceeds 256 KiB");
             return Err(Failure { status: Some(answer.status.as_u16()), ..failure });
         }
         let content_type = answer.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());

@@ -148,7 +148,7 @@ impl HttpSettings {
             return Err(InvalidSetting::new("method", "GET has no body: put the values into `url`"));
         }
         if self.headers.len() > HEADERS_MAX {
-            return Err(InvalidSetting::new("headers", format!("there are more than {HEADERS_MAX}")));
+            return Err(InvalidSetting::new("headers", format!("at most {HEADERS_MAX} headers are allowed")));
         }
         Ok(RequestFormat {
             url: UrlTemplate::parse("url", &self.url)?,
@@ -178,7 +178,7 @@ impl HttpSettings {
             (Some(Format::Ndjson), Some(action)) => Ok(is_bulk.then(|| BulkFormat::new(action))),
             (Some(Format::Ndjson), None) if is_bulk => Err(InvalidSetting::new(
                 "action",
-                "`_bulk` needs it, such as { create = { _id = \"${id}\" } }",
+                "it is required for `_bulk`, for example { create = { _id = \"${id}\" } }",
             )),
             (_, Some(_)) => Err(InvalidSetting::new("action", "it needs the format `ndjson`")),
             (_, None) => Ok(None),
@@ -188,12 +188,12 @@ impl HttpSettings {
     fn header(&self, name: &str, value: &str) -> Result<(HeaderName, TextTemplate), InvalidSetting> {
         let field = format!("headers.{}", name.escape_debug());
         let invalid = |reason| Err(InvalidSetting::new(&field, reason));
-        let Ok(name) = HeaderName::try_from(name) else { return invalid("this is no name of a header") };
+        let Ok(name) = HeaderName::try_from(name) else { return invalid("this is not a valid header name") };
         let template = TextTemplate::parse_with_secrets(&field, value)?;
         if RESERVED_HEADERS.contains(&name.as_str()) || name == "authorization" && self.auth.is_some() {
             invalid("the integration sets this header itself")
         } else if name == "authorization" && !value.contains("${") {
-            invalid("this secret would be stored as it is: use `auth` or ${secret:FILE}")
+            invalid("this secret would be stored in plain text: use `auth` or ${secret:FILE}")
         } else if value.contains(char::is_control) {
             invalid("it contains a control character")
         } else {

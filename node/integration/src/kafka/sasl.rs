@@ -30,7 +30,7 @@ impl SaslLogin {
         let invalid = |reason| InvalidSetting::new("sasl.mechanism", reason);
         let scram = match settings.mechanism.as_str() {
             "PLAIN" if has_tls => None,
-            "PLAIN" => return Err(invalid("PLAIN sends the password as it is, so it needs `tls`")),
+            "PLAIN" => return Err(invalid("PLAIN sends the password in plain text, so it needs `tls`")),
             name => Some(
                 Mechanism::named(name)
                     .ok_or_else(|| invalid("expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"))?,

@@ -17,7 +17,7 @@ pub(super) fn check_name(field: &str, name: &str) -> Result<(), InvalidSetting> 
     if !(1..=NAME_MAX).contains(&name.len()) || name.contains(char::is_control) {
         return Err(InvalidSetting::new(
             field,
-            format!("a name has from 1 to {NAME_MAX} bytes, and no control character"),
+            format!("a name must have 1 to {NAME_MAX} bytes and no control character"),
         ));
     }
     Ok(())

@@ -58,7 +58,7 @@ impl PostgresSettings {
     /// The checked format of rows.
     pub fn row_format(&self) -> Result<RowFormat, InvalidSetting> {
         if !(1..=COLUMNS_MAX).contains(&self.columns.len()) {
-            return Err(InvalidSetting::new("columns", format!("expected from 1 to {COLUMNS_MAX}")));
+            return Err(InvalidSetting::new("columns", format!("expected 1 to {COLUMNS_MAX} columns")));
         }
         if let Some(name) = self.key.iter().find(|name| !self.columns.contains_key(*name)) {
             return Err(InvalidSetting::new("key", format!("{name:?} is not one of `columns`")));

@@ -35,7 +35,7 @@ impl GroupClient<'_> {
                 .report(format!("the group {} belongs to another user (holdfast group release)", self.id)),
             Err(ErrorCode::PolicyViolation) => self
                 .client
-                .report("a user has 100 groups at most, and a cluster 1,000 (holdfast group remove)"),
+                .report("a user may have at most 100 groups, and a cluster 1,000 (holdfast group remove)"),
             _ => {}
         }
         // Its rights may have changed during the wait.

@@ -23,7 +23,7 @@ pub(crate) use broker::Broker;
 pub(crate) use operator::answer_query;
 
 const CLIENT_ID_BYTES_MAX: usize = 1_024;
-const REFUSED: &str = "not authorized; the refusals of the broker have the reason";
+const REFUSED: &str = "not authorized; the broker's list of refusals shows the reason";
 
 pub(crate) struct Connection {
     broker: Rc<Broker>,

@@ -164,10 +164,12 @@ impl Client {
             self.address.get().is_loopback() && self.policy().is_none_or(|policy| !policy.controls_access())
         };
         match self.with_rights(|rights| view.names_reader(rights)).flatten() {
-            None if !is_open() => Some("has no `readers`, so it is only for loopback without access control"),
-            Some(false) => Some("does not name it in `readers`"),
+            None if !is_open() => Some(
+                "has no `readers`, so only loopback clients can read it, and only while access control is off",
+            ),
+            Some(false) => Some("does not name this client in `readers`"),
             _ if !view.document.topics.iter().all(|filter| self.may_subscribe(filter)) => {
-                Some("has topics to which it may not subscribe in full")
+                Some("has a topic filter that this client may not fully subscribe to")
             }
             _ => None,
         }

@@ -211,7 +211,7 @@ impl Clients {
             }]),
             AttemptStep::Challenge(message) => return Some(Verdict::Challenge(message)),
             AttemptStep::RefuseBusy => {
-                return Some(self.refuse_by_limit(client, "too many clients wait for a check"));
+                return Some(self.refuse_by_limit(client, "too many clients are waiting for authentication"));
             }
             AttemptStep::Refuse => {
                 limit.count_refusal(attempt);

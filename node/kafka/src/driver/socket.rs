@@ -65,7 +65,7 @@ impl Socket {
             let length =
                 unless(timers.sleep(IDLE_TIMEOUT), self.receive_request(REQUEST_BYTES_MAX)).await??;
             if length > REQUEST_BYTES_MAX {
-                return connection.close_malformed("a request has more than 1 MiB");
+                return connection.close_malformed("a request is larger than 1 MiB");
             }
             self.exchange(connection, length).await?;
         }
@@ -182,6 +182,6 @@ fn oversize_reason(input: &[u8]) -> &'static str {
         _ if input.starts_with(b"PROXY ") || input.starts_with(b"\r\n\r\n\0") => {
             "it sends a PROXY header (listener.*.proxy_from)"
         }
-        _ => "a request before authentication has more than 16 KiB",
+        _ => "a request before authentication is larger than 16 KiB",
     }
 }

@@ -13,7 +13,7 @@ pub(crate) type Topics<T> = BTreeMap<String, BTreeMap<i32, T>>;
 pub(crate) enum Malformed {
     #[error("a request ends within a field")]
     Cut,
-    #[error("a request has null or invalid UTF-8 in place of a text")]
+    #[error("a request has null or invalid UTF-8 in place of a string")]
     Text,
     #[error("a request names too many topics, partitions or groups")]
     TooMany,

@@ -135,7 +135,7 @@ impl<'a> TargetConnection<'a> {
     ) -> Result<T, Failure> {
         let BridgeSettings { server, version, .. } = self.settings;
         let invalid = |violation| {
-            Failure::misconfigured(format!("{server} does not answer in this `mqtt_version`: {violation}"))
+            Failure::misconfigured(format!("{server} does not respond in this `mqtt_version`: {violation}"))
         };
         loop {
             if let Some((packet, len)) =

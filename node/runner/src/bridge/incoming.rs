@@ -109,7 +109,10 @@ impl<'a> Incoming<'a> {
         effects: &mut Effects,
     ) -> Result<(), Failure> {
         if ack.reason.is_error() && ack.reason != ReasonCode::NotAuthorized {
-            return Err(Failure::unavailable(format!("the log takes no message now: {}", ack.reason)));
+            return Err(Failure::unavailable(format!(
+                "the log cannot accept messages at the moment: {}",
+                ack.reason
+            )));
         }
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
         effects.delivered += u64::from(!ack.reason.is_error());

@@ -183,7 +183,7 @@ impl Bridge<'_> {
             }
             let silent_at = read_at + keep_alive + settings.timeout;
             if now >= silent_at {
-                return Err(Failure::unavailable(format!("timeout: {} does not answer", settings.server)));
+                return Err(Failure::unavailable(format!("timeout: {} does not respond", settings.server)));
             }
             if now >= ping_at {
                 ping_at = now + keep_alive;

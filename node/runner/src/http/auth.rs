@@ -172,7 +172,7 @@ impl TokenClient {
             )));
         }
         let token = fields["access_token"].as_str().filter(|token| !token.is_empty());
-        let token = token.ok_or_else(|| Failure::misconfigured("the answer has no `access_token`"))?;
+        let token = token.ok_or_else(|| Failure::misconfigured("the response has no `access_token`"))?;
         // Some servers write the number as a text.
         let life = fields["expires_in"].as_f64().or_else(|| fields["expires_in"].as_str()?.parse().ok());
         let renew_after = life.and_then(|seconds| Duration::try_from_secs_f64(seconds * 0.8).ok());

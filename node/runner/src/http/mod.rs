@@ -142,7 +142,7 @@ impl HttpTarget {
     /// Notes the items of a bulk request that have arrived. Fails for one of the others, and prefers one that can pass later.
     fn check_items(&self, bulk: BulkFormat, answer: &Answer, ids: Vec<MessageId>) -> Result<(), Failure> {
         if answer.end == BodyEnd::Broken {
-            return Err(Failure::unavailable("the answer of `_bulk` is incomplete"));
+            return Err(Failure::unavailable("the `_bulk` response is incomplete"));
         }
         let mut failures = Vec::new();
         for (result, id) in bulk.results(&answer.body, ids.len())?.into_iter().zip(ids) {
@@ -151,7 +151,7 @@ impl HttpTarget {
                 continue;
             };
             error.truncate(error.floor_char_boundary(EXCERPT_BYTES));
-            let reason = format!("{} answered {status} for an item", self.pool.server());
+            let reason = format!("{} responded with {status} for an item", self.pool.server());
             let kind = status::kind_of_item(
                 status.as_u16(),
                 bulk.destination_varies || self.format.url.path.varies(),

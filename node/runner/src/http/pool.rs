@@ -176,7 +176,7 @@ impl Pool {
                     // The other connections may be dead as well, and each would cost another timeout.
                     self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
                     let Self { server, timeout, .. } = self;
-                    let reason = format!("timeout: {server} did not answer in {timeout:?}");
+                    let reason = format!("timeout: {server} did not respond in {timeout:?}");
                     return Err(Failure { may_be_poison: true, ..Failure::unavailable(reason) });
                 }
             }
@@ -224,7 +224,7 @@ impl Pool {
         {
             Some(cause) => connection_failure(server, cause),
             None if error.is_parse() => {
-                Failure::misconfigured(format!("the answer of {server} is invalid: {error}"))
+                Failure::misconfigured(format!("the response from {server} is invalid: {error}"))
             }
             None => Failure::unavailable(format!("the connection to {server} failed: {error}")),
         }

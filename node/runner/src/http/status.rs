@@ -21,7 +21,7 @@ pub(super) fn failure_of(answer: &Answer, server: &Server, url_varies: bool) -> 
         status: Some(status),
         retry_after: header.and_then(|text| retry_after(text, SystemTime::now())),
         may_be_poison: matches!(status, 403 | 408 | 502 | 504) && header.is_none(),
-        ..Failure::new(kind, format!("{server} answered {}{hint}", answer.status))
+        ..Failure::new(kind, format!("{server} responded with {}{hint}", answer.status))
     }
 }
 

@@ -62,7 +62,11 @@ impl Connection {
             R::VERSIONS.filter(|own| (api.min_version..=api.max_version).contains(own)).max()
         });
         common.ok_or_else(|| {
-            Failure::misconfigured(format!("{} lacks the request {:?} of Kafka 2.1", self.server, R::KEY))
+            Failure::misconfigured(format!(
+                "{} does not support the request {:?} of Kafka 2.1",
+                self.server,
+                R::KEY
+            ))
         })
     }
 
@@ -75,7 +79,7 @@ impl Connection {
         let answer = tokio::time::timeout(timeout, self.exchange(&frame)).await;
         let server = &self.server;
         let answer = answer
-            .map_err(|_| Failure::unavailable(format!("timeout: {server} did not answer in {timeout:?}")))?
+            .map_err(|_| Failure::unavailable(format!("timeout: {server} did not respond in {timeout:?}")))?
             .map_err(|error| self.broken(R::KEY, &error))?;
         self.used_at = Instant::now();
         let decoded = answer.and_then(|mut bytes| {
@@ -85,7 +89,7 @@ impl Connection {
         });
         decoded.ok_or_else(|| {
             Failure::misconfigured(format!(
-                "the answer of {server} is not Kafka's protocol: check port and `tls`"
+                "the response from {server} is not in the Kafka protocol: check port and `tls`"
             ))
         })
     }

@@ -19,7 +19,7 @@ pub(super) fn check_code(code: i16, subject: impl std::fmt::Display) -> Result<(
         _ if error.is_retriable() || ends_producer_id(code) => FailureKind::Unavailable,
         _ => FailureKind::Misconfigured,
     };
-    let reason = format!("Kafka answered {error} (error {code}) for {subject}");
+    let reason = format!("Kafka responded with {error} (error {code}) for {subject}");
     Err(Failure { status: u16::try_from(code).ok(), ..Failure::new(kind, reason) })
 }
 
@@ -42,7 +42,7 @@ pub(super) fn explanation(answer: &PartitionProduceResponse) -> Option<String> {
 pub(super) fn check_producer_id(answer: &InitProducerIdResponse) -> Result<(), Failure> {
     check_code(answer.error_code, "a producer id").map_err(|mut failure| {
         if failure.kind == FailureKind::Misconfigured {
-            failure.reason += "; `idempotent = false` needs none";
+            failure.reason += "; `idempotent = false` does not need one";
         }
         failure
     })

@@ -171,5 +171,5 @@ pub(super) fn metadata_request<'a>(topics: impl IntoIterator<Item = &'a String>)
 }
 
 fn no_partitions(topic: &str) -> Failure {
-    Failure::unavailable(format!("Kafka names no partitions of the topic {topic}"))
+    Failure::unavailable(format!("Kafka reports no partitions for the topic {topic}"))
 }

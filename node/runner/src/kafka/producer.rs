@@ -196,7 +196,7 @@ impl Producer {
             for &PartitionProduceData { index, .. } in partition_data {
                 let own = answers
                     .get(&(name, index))
-                    .ok_or_else(|| Failure::unavailable("Kafka's answer lacks a partition"));
+                    .ok_or_else(|| Failure::unavailable("Kafka's response lacks a partition"));
                 result = result.and(own.and_then(|own| self.partition_answered(name, own)));
             }
         }

@@ -92,13 +92,16 @@ impl PositionTables<'_> {
         let mut rows = claimed.await.map_err(|failure| match failure.kind {
             FailureKind::Misconfigured => Failure::misconfigured(format!(
                 "cannot create or use the tables {positions} and {replays}: {failure}; \
-                 grant the right, or set `exactly_once = false` to write at least once"
+                 grant the permission, or set `exactly_once = false` to write at least \
+                 once"
             )),
             _ => failure,
         })?;
-        rows.pop()
-            .filter(|offsets| offsets.len() == generations.len())
-            .ok_or_else(|| Failure::unavailable(format!("{positions} has the epoch of a later runner")))
+        rows.pop().filter(|offsets| offsets.len() == generations.len()).ok_or_else(|| {
+            Failure::unavailable(format!(
+                "{positions} shows that a newer run of this integration has taken over"
+            ))
+        })
     }
 
     /// IF NOT EXISTS alone would need the right to create a table that exists.

@@ -455,15 +455,17 @@ impl Meta {
         }
         match self.nodes.get(&join.node) {
             Some(other) => Err(format!(
-                "number {} belongs to another directory ({}), and what that one had acknowledged is not here; an empty \
-                 directory joins as a new node: leave --node-id out, or give a number above {}",
+                "node id {} belongs to another data directory ({}), whose acknowledged data is not here; \
+                 an empty directory must join as a new node: omit --node-id, or use an id above {}",
                 join.node,
                 other.uuid,
                 self.highest()
             )),
-            None if join.node > 0 && join.node <= self.highest() => {
-                Err(format!("number {} is not above {}, the highest so far", join.node, self.highest()))
-            }
+            None if join.node > 0 && join.node <= self.highest() => Err(format!(
+                "node id {} must be above {}, the highest id used so far",
+                join.node,
+                self.highest()
+            )),
             None => Ok(()),
         }
     }

@@ -77,7 +77,10 @@ fn unusable_rules_and_an_edited_identity_are_refused() {
     let home = Home::new();
     home.configure("routing_rules = [\"device/#\"]\n");
     let (code, text) = home.fails(&[]);
-    assert!(code == MISUSED && text.contains("routing_rules: `device/#` is no rule"), "{text}");
+    assert!(
+        code == MISUSED && text.contains("routing_rules: `device/#` is not a valid routing rule"),
+        "{text}"
+    );
     home.configure(SETTINGS);
     home.start().stop();
     let file = home.data().join("IDENTITY");

@@ -68,10 +68,13 @@ fn an_identity_that_is_damaged_newer_older_or_lost_is_refused() {
     for (content, words) in [
         (&good[..good.len() / 2], "damaged"),
         ("", "damaged"),
-        (&good.replace("\"format\": 3", "\"format\": 4"), "has layout 4; this program reads layout 3"),
+        (
+            &good.replace("\"format\": 3", "\"format\": 4"),
+            "has layout 4; this version of holdfast reads layout 3",
+        ),
         (
             &good.replace("\"format\": 3", "\"format\": 2"),
-            "has layout 2, which this program does not read any more",
+            "has layout 2, which this version of holdfast no longer reads",
         ),
     ] {
         std::fs::write(&path, content).expect("written");

@@ -141,7 +141,10 @@ fn a_directory_that_belongs_elsewhere_is_refused() {
     let borrowed: Vec<&str> = args.iter().map(String::as_str).collect();
     let (code, text) = new.fails(&borrowed);
     assert_eq!(code, MISUSED, "{text}");
-    assert!(text.contains("number 3 belongs to another directory") && text.contains("above 3"), "{text}");
+    assert!(
+        text.contains("node id 3 belongs to another data directory") && text.contains("above 3"),
+        "{text}"
+    );
     // Another number than the directory's.
     *args.last_mut().expect("a number") = "9".to_owned();
     let borrowed: Vec<&str> = args.iter().map(String::as_str).collect();

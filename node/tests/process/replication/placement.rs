@@ -209,7 +209,7 @@ fn a_node_that_a_group_needs_for_its_majority_is_not_removed() {
     eventually("the removal is refused", || {
         let (code, text) = run(cluster.node(other), &remove);
         assert_ne!(code, 0, "{text}");
-        text.contains(&format!("has no majority without node {}", group[0]))
+        text.contains(&format!("would have no majority without node {}", group[0]))
     });
     cluster.start(second);
     eventually("it is removed", || run(cluster.node(other), &remove).0 == 0);

@@ -58,7 +58,7 @@ fn change_files(cluster: &mut Cluster, change: impl Fn(&Home)) {
     for number in 0..3 {
         change(cluster.home(number));
         let node = cluster.node(number);
-        let changes = |node: &Node| node.trace.text().matches("are in force").count();
+        let changes = |node: &Node| node.trace.text().matches("reloaded the changed").count();
         let before = changes(node);
         node.signal(Signal::SIGHUP);
         eventually("the files are in force", || changes(node) > before);
@@ -353,19 +353,19 @@ fn changed_files_count_at_once_and_bad_ones_not_at_all() {
         eventually(text, || count() > before);
     };
     std::fs::write(file(&home, "acl"), "user ann\ntopics b\n").expect("written");
-    hang_up("acl:2: begins with none of");
+    hang_up("acl:2: does not begin with");
     bob.store("a/x", b"1");
     assert_eq!(ann.expect_message().payload, b"1");
     assert_eq!(ann.expect_message().payload, b"1", "as a member");
     std::fs::write(file(&home, "acl"), "user ann\ntopic b/#\nuser bob\ntopic #\n").expect("written");
-    hang_up("are in force");
+    hang_up("reloaded the changed");
     assert_eq!(ann.try_store("a/x", b"x"), NOT_AUTHORIZED);
     bob.store("a/x", b"x");
     bob.store("b/x", b"2");
     assert_eq!(ann.expect_message().payload, b"2", "it is no longer a member, and reads something else");
     // Another password: who used the old one has to go.
     std::fs::write(file(&home, "passwd"), format!("ann:{PBKDF2}\nbob:{PBKDF2}\n")).expect("written");
-    hang_up("are in force");
+    hang_up("reloaded the changed");
     ann.expect_closed(NOT_AUTHORIZED);
     bob.expect_silence();
 }

@@ -36,7 +36,7 @@ fn certificates_are_made_once_and_keys_are_for_their_owner() {
     let before = std::fs::read(out.join("ca.pem")).expect("made");
     let (code, _, complaint) = cert_new(&out, "3");
     assert_eq!(code, Some(2), "{complaint}");
-    assert!(complaint.contains("ca.pem exists and is not overwritten"), "{complaint}");
+    assert!(complaint.contains("ca.pem already exists and will not be overwritten"), "{complaint}");
     assert_eq!(std::fs::read(out.join("ca.pem")).expect("still there"), before);
     assert!(!out.join("node-3.pem").exists(), "all or nothing");
 }

@@ -381,7 +381,7 @@ fn limits_that_are_no_rates_are_refused_at_the_start() {
     let (code, text) = home.fails(&[]);
     assert_eq!(code, 2, "{text}");
     assert!(
-        text.contains("limits.client.messages_in: `many` is no rate")
+        text.contains("limits.client.messages_in: `many` is not a valid rate")
             && text.contains("limits.connects.node"),
         "{text}"
     );

@@ -227,7 +227,7 @@ fn settings_that_cannot_work_are_refused_with_the_reason() {
         ("providers/a", json!({ "basic": {}, "certificate": {} }), "exactly one of `basic`"),
         ("providers/a", json!({ "basic": {}, "roles": ["x"] }), "roles of their own"),
         ("providers/a", json!({ "jwt": {} }), "exactly one of `secret_file`"),
-        ("providers/a", json!({ "jwt": { "secret_file": "../passwd" } }), "no plain file name"),
+        ("providers/a", json!({ "jwt": { "secret_file": "../passwd" } }), "not a plain file name"),
         ("providers/a", json!({ "jwt": { "public_key": "kelp" } }), "PEM"),
         ("providers/a", json!({ "jwt": { "secret": "kelp" } }), "unknown field"),
         ("providers/a%20b", json!({ "basic": {} }), "a name has"),

@@ -154,7 +154,7 @@ fn a_lost_log_is_not_taken_for_an_empty_one() {
     std::fs::rename(&path, &aside).expect("moved");
     let (code, text) = home.fails(&[]);
     assert_ne!(code, 0, "{text}");
-    assert!(text.contains("its log is gone") && !text.contains("panicked"), "{text}");
+    assert!(text.contains("its log is missing") && !text.contains("panicked"), "{text}");
     assert!(!path.exists(), "nothing was begun in its place");
     std::fs::rename(&aside, &path).expect("moved back");
     assert_eq!(backlog(&home.start()), MESSAGES + 20);

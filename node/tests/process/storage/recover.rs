@@ -132,7 +132,7 @@ fn an_account_alone_changes_nothing_and_what_cannot_be_recovered_is_named() {
     std::fs::remove_file(one.data().join("log/CURRENT")).expect("it was there");
     let (code, text) = recover(&one.data(), &[]);
     assert_eq!(code, MISUSED, "{text}");
-    assert!(text.contains("its log is gone"), "{text}");
+    assert!(text.contains("its log is missing"), "{text}");
     std::fs::write(one.data().join("IDENTITY"), b"not json").expect("written");
     let (code, text) = recover(&one.data(), &[ACCEPT]);
     assert_eq!(code, MISUSED, "{text}");

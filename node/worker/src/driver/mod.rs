@@ -392,8 +392,7 @@ impl Driver {
                 .conn(key)
                 .is_some_and(|conn| conn.output_blocked() || conn.awaits_rest() && !self.has_unread(key))
             {
-                let reason =
-                    "it sends a large packet too slowly, and others need the room (mqtt.incoming_node_bytes)";
+                let reason = "it sends a large packet too slowly, and other clients need the buffer space (mqtt.incoming_node_bytes)";
                 worker.close_because(
                     key,
                     Close::ByBroker(ReasonCode::QuotaExceeded),

@@ -26,7 +26,7 @@ fn of_tls(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => of_certificate(error),
         Error::NoCertificatesPresented => {
-            "it has shown no certificate (listener.*.client_certificate)".to_owned()
+            "it has presented no certificate (listener.*.client_certificate)".to_owned()
         }
         Error::InvalidCertRevocationList(error) => {
             format!("the revocation list cannot be used: {error:?} (listener.*.client_crl)")
@@ -55,7 +55,7 @@ fn of_certificate(error: &CertificateError) -> String {
     use CertificateError as Fault;
     let reason = match error {
         Fault::UnknownIssuer => {
-            "no authority in listener.*.client_ca has signed its certificate with SHA-256 or better"
+            "no CA in listener.*.client_ca has signed its certificate with SHA-256 or better"
         }
         Fault::Expired | Fault::ExpiredContext { .. } => "its certificate has expired; it needs a new one",
         Fault::NotValidYet | Fault::NotValidYetContext { .. } => {
@@ -63,13 +63,13 @@ fn of_certificate(error: &CertificateError) -> String {
         }
         Fault::Revoked => REVOKED,
         Fault::UnknownRevocationStatus => {
-            "listener.*.client_crl has no list that the issuer of its certificate has signed"
+            "listener.*.client_crl has no revocation list signed by the issuer of its certificate"
         }
         Fault::BadSignature => {
-            "a signature is wrong: its key does not fit its certificate or listener.*.client_ca, or is RSA below 2048 bits"
+            "a signature is wrong: its key does not match its certificate or listener.*.client_ca, or is RSA below 2048 bits"
         }
         Fault::ApplicationVerificationFailure => {
-            "its authority in listener.*.client_ca has name constraints, so it needs a leaf certificate of version 3"
+            "its CA in listener.*.client_ca has name constraints, so it needs an X.509 version 3 client certificate"
         }
         Fault::UnsupportedSignatureAlgorithmContext { .. } => {
             "its certificate has a weak or unknown signature, such as SHA-1; it needs a new one"

@@ -38,7 +38,7 @@ pub(super) fn admit(
         AccessRefusal::Denied | AccessRefusal::MountPoint(_) => {
             by_roles(ReasonCode::NotAuthorized, refusal.to_string())
         }
-        AccessRefusal::Withdrawn => by_roles(ReasonCode::NotAuthorized, "its access was just withdrawn"),
+        AccessRefusal::Withdrawn => by_roles(ReasonCode::NotAuthorized, "its access was just revoked"),
     })?;
     let allows_level_7 = conns.env.context.shared.allows_level_7.load(Ordering::Acquire);
     if !allows_level_7 && context.needs_level_7(attach.will.is_some()) {
@@ -71,7 +71,7 @@ fn admit_will(
     if !topic_name_valid(&will.topic, &conns.env.settings.limits) {
         return Err(by_roles(
             ReasonCode::TopicNameInvalid,
-            "the topic of its will is too long with its `mount_point`",
+            "its will topic is too long with its `mount_point`",
         ));
     }
     let (client, flags) = (context.principal(), PacketFlags { qos: will.qos as u8, retain: will.retain });
@@ -80,7 +80,7 @@ fn admit_will(
     {
         will_refused(conns, key, &client.client_id, client.user.as_deref(), &will.topic);
         if !context.follows_acl_file() && !context.has_first_match() {
-            return Err(by_roles(ReasonCode::NotAuthorized, "it may not publish to the topic of its will"));
+            return Err(by_roles(ReasonCode::NotAuthorized, "it may not publish to its will topic"));
         }
         conns.env.counters.dropped(Dropped::NotAuthorized);
         return Ok(None);

@@ -86,7 +86,7 @@ impl Authentication {
                 key,
                 ReasonCode::NotAuthorized,
                 None,
-                &[ProviderReason::failure("access", "its first message of SCRAM is invalid")],
+                &[ProviderReason::failure("access", "its first SCRAM message is invalid")],
             );
             return ConnectStep::Refuse(packet.version, ReasonCode::NotAuthorized);
         }
@@ -308,7 +308,7 @@ fn is_foreign_page(conns: &mut Connections, key: ConnectionKey) -> bool {
 fn foreign_page() -> ProviderReason {
     ProviderReason::failure(
         "websocket",
-        "a web page of another site needs a verified password or token, or its site in listener.*.origins",
+        "a web page from another origin needs a verified password or token, or an entry in listener.*.origins",
     )
 }
 

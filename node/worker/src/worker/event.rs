@@ -393,8 +393,7 @@ impl Worker {
             }
         }
         for key in self.delivery.check_budgets(&mut self.conns) {
-            let reason =
-                "it does not read a large message, and others need the room (mqtt.outgoing_node_bytes)";
+            let reason = "it is not reading a large message, and other clients need the buffer space (mqtt.outgoing_node_bytes)";
             refusals::limit(&mut self.conns, key, reason);
             self.close(key, Close::ByBroker(ReasonCode::QuotaExceeded));
         }
@@ -447,7 +446,7 @@ impl Worker {
         refusals::limit(
             &mut self.conns,
             key,
-            "handshake, CONNECT and its answer have taken too long (mqtt.connect_timeout)",
+            "the handshake, CONNECT and CONNACK took too long (mqtt.connect_timeout)",
         );
         self.close(key, Close::Lost);
     }

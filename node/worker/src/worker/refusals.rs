@@ -51,9 +51,10 @@ pub(super) fn connect(
     client_log::refused(conns, key, code, reasons);
 }
 
-const NO_RETAIN: &str = "it asks for a retained message (mqtt.retained_available)";
+const NO_RETAIN: &str =
+    "it sets the retain flag, but retained messages are disabled (mqtt.retained_available)";
 const BAD_TOPIC: &str =
-    "a topic is invalid, has more than 4096 bytes, or too many levels (mqtt.topic_levels_max)";
+    "a topic is invalid, is longer than 4096 bytes, or has too many levels (mqtt.topic_levels_max)";
 
 /// The same where the code says it all.
 pub(super) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code: ReasonCode) {
@@ -74,7 +75,9 @@ pub(super) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code:
         ReasonCode::ConnectionRateExceeded => {
             ("limits", "it connects too often (limits.connects.client_id, limits.connects.address)")
         }
-        ReasonCode::ServerBusy => ("limits", "too many clients wait for a check (mqtt.connect_timeout)"),
+        ReasonCode::ServerBusy => {
+            ("limits", "too many clients are waiting for authentication (mqtt.connect_timeout)")
+        }
         ReasonCode::RetainNotSupported => ("limits", NO_RETAIN),
         ReasonCode::TopicNameInvalid => ("limits", BAD_TOPIC),
         ReasonCode::ClientIdentifierNotValid => {
@@ -82,7 +85,7 @@ pub(super) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code:
         }
         ReasonCode::BadAuthenticationMethod => ("access", "no provider offers its Authentication Method"),
         ReasonCode::NotAuthorized => {
-            ("session", "its client id has a session of another user, password file or mount point")
+            ("session", "its client id belongs to a session of another user, password file or mount point")
         }
         ReasonCode::Banned => return blocked(conns, key, None),
         _ => return connect(conns, key, code, None, &[]),
@@ -103,7 +106,7 @@ pub(super) fn close(conns: &mut Connections, key: ConnectionKey, close: Close) {
         }
         Some(ReasonCode::TopicAliasInvalid) => "its Topic Alias is too high (mqtt.topic_alias_max)",
         Some(ReasonCode::PacketTooLarge) => {
-            "an answer is larger than the Maximum Packet Size that the client has set"
+            "a response packet is larger than the Maximum Packet Size that the client has set"
         }
         Some(ReasonCode::RetainNotSupported) => NO_RETAIN,
         Some(ReasonCode::TopicNameInvalid) => BAD_TOPIC,
@@ -128,10 +131,10 @@ pub(super) fn violation(conns: &mut Connections, key: ConnectionKey, violation: 
             ("mqtt", "it sends a PROXY header (listener.*.proxy_from)".to_owned())
         }
         Violation::PacketTooLarge { max, .. } if is_first => {
-            ("limits", format!("its CONNECT has more than {max} bytes (mqtt.connect_bytes_max)"))
+            ("limits", format!("its CONNECT is larger than {max} bytes (mqtt.connect_bytes_max)"))
         }
         Violation::PacketTooLarge { max, .. } => {
-            ("limits", format!("a packet has more than {max} bytes (mqtt.packet_bytes_max)"))
+            ("limits", format!("a packet is larger than {max} bytes (mqtt.packet_bytes_max)"))
         }
         Violation::ClientIdTooLong => ("limits", format!("{violation} (mqtt.client_id_bytes_max)")),
         Violation::TopicTooDeep => ("limits", format!("{violation} (mqtt.topic_levels_max)")),
@@ -148,7 +151,7 @@ pub(super) fn overtaken_by_retention(conns: &mut Connections, key: ConnectionKey
     limit(
         conns,
         key,
-        "it reads so slowly that its messages were removed (retention.node_bytes, retention.bytes, retention.age)",
+        "it reads so slowly that its messages were deleted (retention.node_bytes, retention.bytes, retention.age)",
     );
     Close::ByBroker(ReasonCode::QuotaExceeded)
 }
