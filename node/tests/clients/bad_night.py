@@ -32,7 +32,7 @@ def lose_majority(nodes, tab):
     assert tab.context.request.post(tab.base + "api/v1/login", data=login).ok
     nodes[2].kill()
     nodes[3].kill()
-    sentence = "Nodes 2 and 3 do not answer. Start one of them."
+    sentence = "Nodes 2 and 3 do not respond. Start one of them."
     # The cause is known before the lease ends.
     health = until(lambda: get(node, "health"), lambda health: "not_serving" in codes(health))
     assert health["sentence"] == sentence and "mass_disconnect" in codes(health)

@@ -211,7 +211,7 @@ def test_every_node_knows_the_window_the_events_and_the_backlog_of_a_client(node
     def falls_behind(node):
         publisher.publish("kelp/a")
         found = [one["subject"] for one in ask(node, "health")["findings"] if one["code"] == "client_behind"]
-        return sorted(found), ask(node, "clients/diver/rates")["sentence"].endswith("so it falls further behind.")
+        return sorted(found), ask(node, "clients/diver/rates")["sentence"].endswith("so it lags more and more.")
 
     for node in left:
         becomes(lambda: falls_behind(node), (["clean", "diver"], True))

@@ -47,7 +47,7 @@ def test_a_node_that_binds_all_addresses_joins_only_with_an_advertised_one(tmp_p
         [binary(), "start", "--config", settings, "--data-dir", second.directory / "data", "--cluster", second.cluster,
          "--mqtt", "127.0.0.1:0", "--http", "127.0.0.1:0"], capture_output=True, text=True, timeout=READY_SECONDS)
     assert refused.returncode == 2, refused.stderr
-    assert f"cannot reach this one at {second.cluster}; name its address in cluster.advertise" in refused.stderr
+    assert f"cannot reach this one at {second.cluster}; set its address in cluster.advertise" in refused.stderr
     assert members() == [seed]
 
     # The advice works with the same directory and the same certificate.

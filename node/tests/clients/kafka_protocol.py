@@ -149,8 +149,8 @@ def test_produce_is_refused_and_a_user_has_a_hundred_groups(tmp_path):
     ("settings", "mistake"),
     [
         ('listeners.kafka = "0.0.0.0:0"', "listeners.kafka_advertise"),
-        (LISTENER + 'listeners.kafka_advertise = "PLAINTEXT://a:1"', "is no address"),
-        (LISTENER + 'listeners.kafka_advertise = "9092"', "is no address"),
+        (LISTENER + 'listeners.kafka_advertise = "PLAINTEXT://a:1"', "is not an address"),
+        (LISTENER + 'listeners.kafka_advertise = "9092"', "is not an address"),
         ('listener.a = {kind = "kafka", address = "127.0.0.1:0", mount_point = "a/"}', "mount_point"),
         ('listener.a = {kind = "kafka", address = "[::]:0", advertise = "[::1]:9092"}', None),
         ('listener.kafka = {kind = "mqtt", address = "127.0.0.1:0"}', None),

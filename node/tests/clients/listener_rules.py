@@ -150,7 +150,7 @@ def test_a_unix_socket_serves_its_group_and_outlives_a_kill(tmp_path):
     with contextlib.suppress(RuntimeError):
         node.start()
     assert node.process.wait(20) != 0
-    assert "is no socket" in "".join(node.lines)
+    assert "is not a socket" in "".join(node.lines)
     assert path.read_text() == "precious"
 
 

@@ -125,11 +125,11 @@ def test_a_killed_node_is_named_at_once_and_no_other_hands_over_without_force(tm
         until(lambda: "Any one node may fail" in shell.text("status"))
         nodes[3].kill()
         hand_over = shell.start("hand-over")
-        health = until(lambda: call(nodes[1], "GET", "health")[1], lambda health: "Node 3 does not answer" in str(health), 2)
+        health = until(lambda: call(nodes[1], "GET", "health")[1], lambda health: "Node 3 does not respond" in str(health), 2)
         assert health["detail"] == "No other node may fail now."
         refusal = hand_over.communicate()[1].decode()
         assert hand_over.returncode == 1
-        assert "3 partitions, 3 session groups and the meta group would stop, because node 3 does not answer" in refusal
+        assert "3 partitions, 3 session groups and the meta group would stop, because node 3 does not respond" in refusal
         assert shell.text("ready") == "ready\n"
         assert "would stop" in shell.text("hand-over --force")
         assert "stopping" in shell.text("ready", 1) and view(nodes[1])["nodes"][0]["leads"] == 0

@@ -72,7 +72,7 @@ def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_
         assert admitted["author"] == identity and refused["author"].endswith("#guests")
         assert "refused" in refused["changes"][0]["name"]
         local = sign_on(None)
-        expect(local.page.get_by_role("alert")).to_contain_text("does not answer")
+        expect(local.page.get_by_role("alert")).to_contain_text("does not respond")
         local.fill({"Name": "ann", "Password": "kelp and seaweed"})
         local.click("Log in")
         local.sees("oidc.issuer")
