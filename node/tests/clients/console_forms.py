@@ -40,7 +40,7 @@ def test_a_database_is_tested_and_saved_as_target_and_as_provider(tab, node):
         tab.open("integrations?edit=1").click("PostgreSQL")
         tab.field("Use TLS").check()
         tab.fill({"Name": "db", "Topic filters": "t/#", "URL": db.url, "Password file": "db", "Table": "t",
-                  "Authority file": "ca.pem", "Columns 4: name": "qos", "Columns 4: value": "${qos}"})
+                  "CA certificate file": "ca.pem", "Columns 4: name": "qos", "Columns 4: value": "${qos}"})
         tab.click("Test the connection")
         tab.sees("CREATE TABLE")
         assert not tab.violations()
@@ -55,7 +55,7 @@ def test_a_database_is_tested_and_saved_as_target_and_as_provider(tab, node):
         tab.open("access/providers?new=1").field("Kind").select_option("postgres")
         tab.fill({"Name": "db", "URL": db.url, "Password file": "db", "User": "ann",
                   "Query": "SELECT crypt(${user}, gen_salt('bf', 4)) AS password_hash, 'device' AS roles"})
-        for password, answer in [("wrong", "does not fit"), ("ann", "As the user ann, with the roles device")]:
+        for password, answer in [("wrong", "does not match"), ("ann", "As the user ann, with the roles device")]:
             tab.fill({"Password or token": password})
             tab.click("Test")
             tab.sees(answer)
@@ -77,15 +77,15 @@ def test_login_and_headers_have_fields_and_saving_again_changes_nothing(tab, nod
 
     with HttpTarget() as target:
         tab.open("integrations?edit=1").click(kind)
-        tab.field("Login").select_option("basic")
+        tab.field("Authentication").select_option("basic")
         tab.fill({"User": "left behind"})
-        tab.field("Login").select_option("bearer")
+        tab.field("Authentication").select_option("bearer")
         tab.fill({"Name": kind, "Topic filters": "x", "URL": target.url, "Token file": "token", **fields})
         tab.click("Send a test message")
-        tab.sees("It works")
+        tab.sees("The test passed")
         assert target.requests[0].headers[header[0]] == header[1]
         first = saved()
-        tab.open(f"integrations/{kind}?edit=1", "Further settings")
+        tab.open(f"integrations/{kind}?edit=1", "Advanced settings")
         assert saved() == first and first["auth"] == {"kind": "bearer", "token_file": "token"}
 
 
@@ -93,7 +93,7 @@ def test_raw_line_breaks_of_influx_are_switched_on_and_off(tab, node):
     with HttpTarget() as target:
         node.save("lines", kind="influx", url=target.url, database="d", measurement="m", fields={"s": "${payload}"})
         for stored in (True, None):
-            tab.open("integrations/lines?edit=1", "Further settings")
+            tab.open("integrations/lines?edit=1", "Advanced settings")
             tab.field("Keep line breaks in fields (never for VictoriaMetrics)").click()
             tab.click("Save")
             tab.sees("Last errors")
@@ -128,7 +128,7 @@ def test_a_client_is_found_by_a_part_of_its_id_and_unblocked(tab, node):
     expect(tab.button("Block")).to_be_visible()
     assert attempt(node, "pump-07")[1] == 0
     tab.open("access/refusals", "pump-07").fill({"Client, user, address or reason": "valve"})
-    tab.sees('No refusal has "valve"')
+    tab.sees('No refusal contains "valve"')
     tab.open("overview").page.get_by_role("link", name="Events").click()
     expect(tab.row("pump-07 was removed")).to_be_visible()
 
@@ -140,7 +140,7 @@ def test_an_absent_client_has_no_empty_charts(tab, node, connect):
     step = {"time": "2020-01-01T10:00:00Z", "behind": 0, "waiting": 0, "delivered": 0}
     rates = call(node, "GET", "clients/sleeper/rates")[1] | {"steps": [step] * 9, "sentence": "It sleeps."}
     tab.page.route("**/clients/sleeper/rates", lambda route: route.fulfill(json=rates))
-    tab.open("clients/sleeper", "It sleeps.").sees("away")
+    tab.open("clients/sleeper", "It sleeps.").sees("offline")
     expect(tab.page.locator(".timeline svg")).to_have_count(0)
 
 
@@ -171,5 +171,5 @@ def test_the_console_asks_before_it_saves_a_role_with_a_warning(tab, node):
     dialog.get_by_role("button", name="Cancel").click()
     tab.sees("cancelled")
     assert call(node, "GET", "access/roles/slip")[0] == 404
-    tab.click("Save", "Do it anyway")
+    tab.click("Save", "Apply anyway")
     until(lambda: call(node, "GET", "access/roles/slip")[0] == 200)

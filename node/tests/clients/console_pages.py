@@ -114,7 +114,7 @@ def test_pointing_at_a_moment_shows_it_in_every_row(tab, farm):
 
 def test_the_console_is_used_by_keyboard(tab):
     page = tab.open("account", "Log out").page
-    for key, title in zip("omtialc", ["Overview", "Messages", "Topics", "Integrations", "Refusals", "Cluster", "Clients"]):
+    for key, title in zip("omtialsc", ["Overview", "Messages", "Topics", "Integrations", "Refusals", "Cluster", "Settings", "Clients"]):
         tab.press("g", key)
         expect(page).to_have_title(f"{title} - Holdfast")
     tab.press("f", *"graphs")
@@ -139,7 +139,7 @@ def test_the_console_is_used_by_keyboard(tab):
         tab.press("ArrowDown", "Enter")
         expect(page).to_have_url(f"{tab.base}#/{route}")
         expect(page.locator("h1")).to_be_focused()
-    tab.open("account").field("Use shortcuts of one key").uncheck()
+    tab.open("account").field("Enable single-key shortcuts").uncheck()
     tab.press("g", "o")
     assert page.evaluate("location.hash") == "#/account"
 
@@ -153,7 +153,7 @@ def test_a_long_list_of_clients_keeps_few_rows_in_the_document(new_tab, own):
     tab.click("Clear the filter")
     tab.sees("buoy-000000")
     tab.page.evaluate("""async () => {
-        while (document.querySelector('.foot').textContent.includes('More load')) {
+        while (document.querySelector('.foot').textContent.includes('More rows load')) {
             scrollTo(0, document.body.scrollHeight);
             await new Promise(requestAnimationFrame);
         }
@@ -196,16 +196,16 @@ def test_the_page_of_a_client_changes_subscriptions_and_says_why_a_message_waits
     publisher.publish(f"{name}/a", "one", 1)
     assert client.payload() == "one"
     tab.click("Disconnect")
-    tab.sees("It has no will. The session stays.")
+    tab.sees("The client has no will message. The session is kept.")
     tab.click("Disconnect it")
-    expect(tab.page.locator(".badge")).to_have_text("away")
+    expect(tab.page.locator(".badge")).to_have_text("offline")
     publisher.publish(f"{name}/b", "two", 1)
     tab.fill({"Topic": f"{name}/b"})
     tab.click("Trace")
-    expect(tab.page.locator(".steps b")).to_have_text(["Published", "Committed", "Matches", re.compile("Allowed"), "Waits"])
+    expect(tab.page.locator(".steps b")).to_have_text(["Published", "Committed", "Matches", re.compile("Allowed"), "Waiting"])
     tab.row(f"{name}/#").get_by_text("Remove").click()
     tab.click("Unsubscribe")
-    tab.sees("None. It gets no messages.")
+    tab.sees("This client has no subscriptions.")
     tab.click("Trace")
     tab.sees("No match")
 
@@ -223,14 +223,14 @@ def test_a_shared_subscription_is_reset_from_its_page(tab, farm, connect, name):
 def test_messages_show_live_and_from_the_log_and_never_as_markup(new_tab, proxied, farm, connect, name):
     client = connect(name, farm.nodes[2], session=True)
     client.subscribe(f"{name}/#", 1)
-    tab = new_tab(proxied, timezone_id="Asia/Kathmandu").open(f"messages?filter={name}/%23", "has come yet")
+    tab = new_tab(proxied, timezone_id="Asia/Kathmandu").open(f"messages?filter={name}/%23", "has arrived yet")
     client.publish(f"{name}/markup", MARKUP, 1)
     client.publish(f"{name}/json", '{"id":12345678901234567891,"crew":["ida"]}', 1, UserProperty=("shift", "day"))
     tab.sees(MARKUP)
     tab.row("/json").click()
     expect(tab.page.locator("pre")).to_have_text('{ "id": 12345678901234567891, "crew": ["ida"] }')
     tab.sees("shift = day")
-    tab.sees(f"Who got it{name}")
+    tab.sees(f"Recipients{name}")
     assert not tab.violations()
     tab.click("Hex")
     tab.sees("0000 7b 22 69 64")
@@ -275,7 +275,7 @@ def test_an_integration_is_tried_saved_and_operated_from_its_page(tab, farm, nam
         tab.open("integrations").click("New integration")
         tab.fill({"Name": name, "Topic filters": name, "URL": target.url})
         tab.click("Test the connection")
-        tab.sees("It works.")
+        tab.sees("The test passed.")
         tab.click("Preview")
         tab.sees('"payload":"early"')
         assert not target.requests and not tab.violations()
@@ -291,7 +291,7 @@ def test_an_integration_is_tried_saved_and_operated_from_its_page(tab, farm, nam
         arrived("poison")
         tab.click("Edit")
         tab.fill({"URL": f"{target.url}/other"})
-        tab.click("Save", "Seek", "To the oldest", "Move its position")
+        tab.click("Save", "Seek", "To the oldest", "Move the position")
         arrived("early")
         assert target.accepted[-1].path == "/other"
         # The page may ask for its status at this moment.
@@ -324,7 +324,7 @@ def test_the_console_asks_before_it_closes_many_connections(tab, farm, name):
     tab.click("Remove", "Remove it")
     question = tab.page.get_by_role("dialog", name="Close 12 connections?")
     question.get_by_role("button", name="Cancel").click()
-    tab.sees("You have cancelled the change")
+    tab.sees("You cancelled the change")
     clients[0].nothing()
     tab.click("Remove it")
     question.get_by_role("button", name="Close them").click()
@@ -405,13 +405,13 @@ def test_settings_mark_differences_and_a_limit_changes_on_all_nodes(tab, farm):
     tab.open("settings?key=limits.client.subscribes").click("Change")
     tab.fill({"New value": "fast"})
     tab.click("Set on all nodes")
-    tab.sees("Not done.")
+    tab.sees("Failed.")
     tab.fill({"New value": "500/s, 9000/m"})
     tab.click("Set on all nodes")
     expect(tab.row("limits").get_by_text("cluster")).to_have_count(3)
     assert farm.api("GET", "access/limits", node=2)["client"]["subscribes"] == ["500/s", "9000/m"]
     tab.click("Change", "Back to each node's setting")
-    expect(tab.row("limits").get_by_text("default")).to_have_count(3)
+    expect(tab.row("limits").get_by_text("not set")).to_have_count(3)
 
 
 def test_the_lines_for_a_device_work_as_they_are_shown(tab, farm, connect, name, tmp_path):
@@ -457,7 +457,7 @@ def test_the_test_client_works_below_a_path_and_outlives_two_keep_alives(new_tab
     message = other.message()
     assert (message.payload, message.properties.UserProperty) == (b"hello", [("shift", "night")])
     farm.api("DELETE", f"clients/{name}")
-    tab.sees("An operator has closed the connection (0x98)")
+    tab.sees("An operator closed the connection (0x98)")
     assert not tab.violations()
 
 
@@ -474,7 +474,7 @@ def test_a_login_that_ends_keeps_what_was_typed(new_tab, name):
     tab.sees("prometheus")
     tab.fill({"Name": name})
     assert tab.context.request.post(tab.base + "api/v1/logout").ok
-    expect(login).to_contain_text("Your login has ended")
+    expect(login).to_contain_text("Your login has expired")
     tab.fill({"Password": PASSWORD})
     tab.click("Log in", "Create the token")
     token = {"Authorization": "Bearer " + tab.page.locator(".notice pre").inner_text()}
@@ -497,7 +497,7 @@ def test_the_first_administrator_is_created_in_the_console(new_tab, own):
     login.get_by_label("Password").fill(PASSWORD)
     tab.click("Log in")
     expect(tab.row(ADMIN)).to_contain_text("admin")
-    tab.open("account").fill({"Current password": PASSWORD, "New password": PASSWORD * 2, "New password again": PASSWORD * 2})
+    tab.open("account").fill({"Current password": PASSWORD, "New password": PASSWORD * 2, "Repeat the new password": PASSWORD * 2})
     tab.click("Change the password")
     tab.fill({"Password": PASSWORD * 2})
     tab.click("Log in")
@@ -506,9 +506,9 @@ def test_the_first_administrator_is_created_in_the_console(new_tab, own):
 
 def test_a_viewer_is_told_what_is_missing(new_tab, farm, name):
     farm.api("PUT", f"admins/{name}", {"role": "viewer", "password": PASSWORD})
-    tab = new_tab(user=name).open("messages", "You may not read payloads")
-    tab.open("access/users", 'An admin can give you the role "operator"')
-    tab.open("access/roles?name=sensor", "a deny always wins")
+    tab = new_tab(user=name).open("messages", "You are not allowed to read payloads")
+    tab.open("access/users", 'An administrator can give you the role "operator"')
+    tab.open("access/roles?name=sensor", "overrides any allow")
     tab.open("topics/kelp/north/0417/temp-03m", "tide-archive")
     expect(tab.main).not_to_contain_text("celsius")
     expect(tab.open("clients/tide-archive").button("Disconnect")).to_be_disabled()
@@ -518,7 +518,7 @@ def test_a_part_that_fails_says_why_and_leaves_the_rest(tab):
     tab.expected = {503}
     problem = {"detail": "partition 9 has no leader", "code": "no_leader"}
     tab.page.route("**/clients/tide-archive/events", lambda route: route.fulfill(status=503, json=problem))
-    tab.open("clients/tide-archive", re.compile("Partition 9 has no leader.*Tried again in.*503 no_leader"))
+    tab.open("clients/tide-archive", re.compile("Partition 9 has no leader.*Retrying in.*503 no_leader"))
     tab.sees("kelp/+/+/oxygen")
     tab.page.unroute_all()
     tab.sees("Connected to node 3")
@@ -534,7 +534,7 @@ def test_a_node_that_catches_up_and_a_slow_link_are_shown(tab, farm):
     stream = "".join(f"event: {name}\ndata: {json.dumps(data)}\n\n" for name, data in events.items())
     tab.page.route("**/v1/stream", lambda route: route.fulfill(body=stream))
     tab.open("overview", re.compile("node 3.*catching up.*150 MiB left, about 2 min"))
-    tab.open("cluster", "Catching up: 150 MiB left, about 2 min. It serves clients when it has caught up.")
+    tab.open("cluster", "Catching up: 150 MiB left, about 2 min. The node accepts clients when it has caught up.")
     expect(tab.row("19.2 Mbit/s")).to_contain_text(re.compile("node 1 to node 3.*4.8 %.*saturated lossy"))
     assert not tab.violations()
 
@@ -563,21 +563,21 @@ def test_the_overview_says_what_happened_when_a_node_is_killed(tab, new_tab, far
     try:
         expect(tab.page.get_by_role("status")).to_contain_text("Node 2 is down.")
         tab.sees("down for")
-        tab.sees("Some of these rates lack node 2.")
-        expect(tab.page.locator(".timeline")).to_contain_text(re.compile("node 2 (does not answer|is down)", re.IGNORECASE))
-        orphan.sees(re.compile("No answer from node 2 for .* Figures are from .*messages/s"))
+        tab.sees("Some data from node 2 is missing.")
+        expect(tab.page.locator(".timeline")).to_contain_text(re.compile("node 2 (does not respond|is down)", re.IGNORECASE))
+        orphan.sees(re.compile("No response from node 2 for .* The data below is from .*messages/s"))
         expect(orphan.page.get_by_role("link", name="node 3", exact=True)).to_have_attribute("href", farm.url(2) + "#/overview")
         assert not tab.violations() + orphan.violations()
     finally:
         farm.nodes[1].start()
     tab.sees("Any one node may fail")
-    expect(orphan.main).not_to_contain_text("No answer from")
+    expect(orphan.main).not_to_contain_text("No response from")
 
 
 def test_a_node_is_drained_from_its_row(tab):
     row = tab.open("cluster").row("node 3")
     row.get_by_role("button", name="Drain").click()
     tab.click("Drain node 3")
-    tab.sees("Drained. It has 0 clients, leads 0 groups")
+    tab.sees("Drained. The node has 0 clients, leads 0 groups")
     tab.click("Undrain", "Undrain node 3")
-    tab.sees("Every partition has a leader and 3 copies")
+    tab.sees("Every partition has a leader and 3 replicas")

@@ -1,4 +1,4 @@
-"""Takes the pictures of docs/console.md from three real nodes. A node restarts meanwhile, and a client falls behind."""
+"""Takes the pictures of docs/console.md from three real nodes. The cluster is healthy in all but the last one."""
 
 import argparse
 import pathlib
@@ -9,6 +9,7 @@ import threading
 import time
 
 from farm import PASSWORD, Farm
+from playwright.sync_api import expect
 from tab import PAGES, ROOT, Tab, chromium
 
 FONTS = """addEventListener('DOMContentLoaded', () => {
@@ -17,10 +18,10 @@ FONTS = """addEventListener('DOMContentLoaded', () => {
 })"""
 
 
-def repeat(farm, action):
-    """Runs `action` every two seconds until the farm stops."""
+def repeat(farm, action, seconds=2):
+    """Runs `action` at this interval until the farm stops."""
     def run():
-        while not farm.stopping.wait(2):
+        while not farm.stopping.wait(seconds):
             action()
 
     threading.Thread(target=run, daemon=True).start()
@@ -34,7 +35,7 @@ def let_time_pass(farm, minutes):
         time.sleep(max(0, began + share * minutes * 60 - time.monotonic()))
 
     def refuse_buoys():
-        for number in dice.sample(range(1, 210), dice.randint(2, 4)):
+        for number in dice.sample(range(1, 210), 2):
             farm.try_login(f"east-{number:04}-buoy", "east", "old", f"127.20.4.{number}")
 
     # The nodes count what waits for a client only while somebody looks.
@@ -46,17 +47,22 @@ def let_time_pass(farm, minutes):
     wait(0.25)
     farm.try_login("mosq-8fk2", "admin", "admin", "127.24.9.2")
     farm.leave("harvest-planner")
-    wait(0.45)
-    farm.nodes[1].kill()
-    wait(0.45 + 0.3 / minutes)
-    farm.nodes[1].start()
     wait(0.6)
     farm.leave("east-0419-gateway")
-    repeat(farm, refuse_buoys)
+    # More than ten refusals in a minute would need attention.
+    repeat(farm, refuse_buoys, 30)
     wait(0.7)
     farm.try_login("harvest-planner", "planner", "old", "127.20.1.17")
     farm.join("harvest-planner", "planner", seconds_per_message=2.2 / farm.rate)
     wait(1)
+
+
+def restart_a_node(farm):
+    """Gives the pages of the cluster some events to show."""
+    farm.nodes[1].kill()
+    time.sleep(15)
+    farm.nodes[1].start()
+    time.sleep(15)
 
 
 def prepare(tab, farm, name):
@@ -74,12 +80,14 @@ def prepare(tab, farm, name):
         tab.sees("denies it")
     elif name == "integration":
         tab.click("Test the connection")
-        tab.sees("It works")
+        tab.sees("The test passed")
         tab.row("line=417").click()
         tab.sees("attempts")
     elif name == "integration-settings":
         tab.click("Preview")
         tab.sees("match now")
+    elif name == "events":
+        tab.page.get_by_role("button", name=re.compile("^Show")).first.click()
     elif name == "test":
         tab.connect_test_client("crew", farm.passwords["crew"])
         for topic in ("kelp/north/0417/#", "kelp/plan/orders"):
@@ -99,23 +107,29 @@ def take_pictures(browser, farm, folder):
     tab = Tab(browser, farm.url())
     tab.page.add_init_script(FONTS)
 
-    def take(name):
+    def take(name, state="Healthy"):
+        expect(tab.page.locator("header")).to_contain_text(state)
         tab.page.wait_for_timeout(700)
         tab.page.screenshot(path=folder / f"{name}.png")
 
-    for name, route, text in PAGES:
-        prepare(tab.open(route, text), farm, name)
-        take(name)
     tab.open("overview", "Partitions by leader").page.emulate_media(color_scheme="dark")
     tab.page.mouse.move(590, 300)
     take("overview-dark")
     tab.page.mouse.move(0, 0)
     tab.page.emulate_media(color_scheme="light")
-    farm.nodes[1].kill()
-    tab.sees(re.compile(r"down for ([3-5]\d s|\d min)"))
-    take("overview-node-lost")
+    desktop = tab.page.viewport_size
     tab.page.set_viewport_size({"width": 390, "height": 844})
     take("phone")
+    tab.page.set_viewport_size(desktop)
+    for name, route, text in PAGES:
+        if name == "cluster":
+            restart_a_node(farm)
+        prepare(tab.open(route, text), farm, name)
+        take(name)
+    tab.open("overview", "Partitions by leader")
+    farm.nodes[1].kill()
+    tab.sees(re.compile(r"down for ([3-5]\d s|\d min)"))
+    take("overview-node-lost", "Degraded")
     assert not tab.faults, tab.faults
 
 

@@ -8,6 +8,7 @@ import 'lib/keys.js';
 import { clock, cluster, followCluster, latest, listeners, outage } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { route } from 'lib/router.js';
+import { versionOf } from 'lib/version.js';
 import { Header } from 'ui/header.js';
 import { lazy } from 'ui/lazy.js';
 import { Allowed, Failure, Notice } from 'ui/states.js';
@@ -24,7 +25,7 @@ function Page({ page, item, query }) {
   const [error] = useErrorBoundary((thrown) => reportError(thrown));
   const Content = page === 'clients' && item ? Client : PAGES.get(page);
   if (error) return html`<${Failure} error=${error} />`;
-  if (!Content) return html`<${Title}>There is no such page<//>`;
+  if (!Content) return html`<${Title}>Page not found<//>`;
   return html`<${Allowed} least=${page === 'account' ? 'metrics' : 'viewer'}><${Content} item=${item} query=${query} /><//>`;
 }
 
@@ -33,16 +34,18 @@ function Outage({ since, error, known }) {
   const own = cluster.value?.node_id;
   const isSilent = (node) => known && cluster.value.nodes.some(({ id, unreachable }) => id === node && unreachable);
   const others = listeners.value.filter(({ node, http_url: url }) => node !== own && url && !isSilent(node));
-  const silence = `No answer from ${own ? `node ${own}` : 'the node'} for ${duration(clock.value - since)}`;
+  const silence = `No response from ${own ? `node ${own}` : 'the node'} for ${duration(clock.value - since)}`;
   const refusal = known ? `Node ${own} cannot check your login now, and shows only the state of the nodes` : error.message;
   return html`<${Notice} level="warn" title="${error.status ? capital(refusal) : silence}.">
-    ${latest.value && `Figures are from ${timeOfDay(since, 8)}.`}
+    ${latest.value && `The data below is from ${timeOfDay(since, 8)}.`}
     ${others.map((node, at) => [
       at ? ', ' : ' Other nodes: ',
       html`<a href=${node.http_url + location.hash}>node ${node.node}</a>`,
     ])}
   <//>`;
 }
+
+const Footer = ({ view }) => html`<footer class="small soft">Holdfast ${versionOf(view, view.node_id)} on node ${view.node_id}</footer>`;
 
 function App() {
   const login = useLoad(async () => (identity.value = await get('login')), []);
@@ -51,11 +54,12 @@ function App() {
   useLoad(async () => states && (listeners.value = (await get('listeners')).nodes), [states]);
   const { page } = route.value;
   return html`
-    ${identity.value && html`<${Header} page=${page} />`}
+    ${identity.value && html`<${Header} ...${route.value} />`}
     <main class=${outage.value && 'stale'}>
       ${outage.value && html`<${Outage} ...${outage.value} />`}
       ${identity.value ? html`<${Page} key=${page} ...${route.value} />` : login.error && html`<${Failure} ...${login} />`}
     </main>
+    ${cluster.value && html`<${Footer} view=${cluster.value} />`}
     ${(needsLogin.value || /[?&]state=/.test(location.search)) && html`<${Login} />`}
   `;
 }

@@ -21,10 +21,11 @@ export function endpoints(nodes = listeners.value) {
 export const endpointUrl = ({ kind, host, port, path }) =>
   `${kind}://${host.includes(':') ? `[${host}]` : host}:${port}${path ?? ''}`;
 
+/** The endpoint of this node for a command of mosquitto. */
+export const ownEndpoint = () => endpoints().find((one) => one.node === cluster.value?.node_id && !one.isWebSocket);
+
 /** Arguments with which the clients of mosquitto reach an endpoint; by default one of this node. */
-export function mosquittoArguments(
-  endpoint = endpoints().find((one) => one.node === cluster.value?.node_id && !one.isWebSocket),
-) {
+export function mosquittoArguments(endpoint = ownEndpoint()) {
   const { host = location.hostname, port = 1883, isSecure, ca, client_certificate: certificate } = endpoint ?? {};
   const trust = isSecure && (ca ? '--cafile ca.pem' : '--tls-use-os-certs');
   const own = certificate === 'required' && '--cert device.pem --key device.key';

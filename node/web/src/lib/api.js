@@ -24,7 +24,7 @@ export function may(least) {
 /** An error response (RFC 9457). Status 0: there was no response. */
 export class Problem extends Error {
   constructor(status, { detail, code }) {
-    super(detail ?? 'the node does not answer');
+    super(detail ?? 'the node does not respond');
     Object.assign(this, { status, code, isTemporary: !status || status === 429 || status >= 500 });
   }
 }

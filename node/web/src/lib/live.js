@@ -13,7 +13,14 @@ export const rates = signal([]);
 export const latest = computed(() => rates.value.at(-1));
 /** `{since, error, known}` while the stream fails. With `known`, health and cluster are still current. */
 export const outage = signal(null);
-export const level = computed(() => ((!outage.value || outage.value.known) && health.value?.level) || 'off');
+/** Whether health and cluster are only the last known state. */
+export const isOutdated = computed(() => Boolean(outage.value && !outage.value.known));
+export const level = computed(() => (!isOutdated.value && health.value?.level) || 'off');
+/** Why the recorded connections may be wrong, or `null`. Without a majority, the end of a connection is not recorded. */
+export const connectionsUnknown = computed(() => {
+  if (!isOutdated.value && health.value?.findings.some(({ code }) => code === 'no_majority')) return 'the cluster has no majority';
+  return outage.value && 'this node sends no updates';
+});
 /** The time of the node, each second. */
 export const clock = signal(now());
 setInterval(() => (clock.value = now()), 1000);

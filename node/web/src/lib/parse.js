@@ -11,7 +11,7 @@ const MOMENT =
 /** Milliseconds of `90 s`, `10 min`, `1h` or `7 days`. A bare number is seconds. */
 export function parseDuration(text) {
   const [, value, unit = 's'] = /^(\d{1,10}) ?(s|m|min|h|d|days?)?$/.exec(text.trim()) ?? [];
-  if (!value) throw new Error(`"${text}" is no duration. Write it as 90 s, 10 min, 1 h or 7 days`);
+  if (!value) throw new Error(`"${text}" is not a duration. Use a form such as 90 s, 10 min, 1 h or 7 days`);
   return value * UNITS[unit];
 }
 
@@ -22,7 +22,7 @@ export function parseTime(typed) {
   if (text.startsWith('-')) time = now() - parseDuration(text.slice(1));
   else time = /^\d{4}-/.test(text) ? Date.parse(text.toUpperCase()) : parseMoment(text);
   if (time >= 0) return new Date(time).toISOString();
-  throw new Error(`"${typed}" is no time. Write it as 17:13, yesterday 17:13, 16 Dec 03:12:04 or -10 min`);
+  throw new Error(`"${typed}" is not a time. Use a form such as 17:13, yesterday 17:13, 16 Dec 03:12:04 or -10 min`);
 }
 
 function parseMoment(text) {
@@ -48,6 +48,6 @@ export function parseObject(text, label) {
   } catch (error) {
     throw new Error(`${label}: ${error.message}`);
   }
-  if (typeof value !== 'object' || !value || Array.isArray(value)) throw new Error(`${label}: write a JSON object`);
+  if (typeof value !== 'object' || !value || Array.isArray(value)) throw new Error(`${label}: expected a JSON object`);
   return value;
 }

@@ -1,7 +1,5 @@
 /** Who may not get in, and why? */
 import { html } from 'lib/html.js';
-import { link } from 'lib/router.js';
-import { Tabs } from 'ui/controls.js';
 import { Allowed } from 'ui/states.js';
 import { Title } from 'ui/title.js';
 import { Audit } from './access/audit.js';
@@ -19,16 +17,13 @@ const TABS = [
   { name: 'blocks', label: 'Blocks', least: 'operator', Content: Blocks },
   { name: 'certificates', label: 'Certificates', least: 'admin', Content: Certificates },
   { name: 'providers', label: 'Providers', least: 'admin', Content: Providers },
-  { name: 'audit', label: 'Changes', least: 'admin', Content: Audit },
+  { name: 'audit', label: 'Audit log', least: 'admin', Content: Audit },
 ];
 
 export default function Access({ item, query }) {
-  const { name, label, least, Content } = TABS.find((tab) => tab.name === item) ?? TABS[0];
+  const { label, least, Content } = TABS.find((tab) => tab.name === item) ?? TABS[0];
   return html`
-    <div class="title">
-      <${Title} name=${label}>Access<//>
-      <${Tabs} label="Access" tabs=${TABS.map((tab) => [link('access', tab.name), tab.label])} current=${link('access', name)} />
-    </div>
+    <div class="title"><${Title}>${label}<//></div>
     <${Allowed} least=${least}><${Content} query=${query} /><//>
   `;
 }

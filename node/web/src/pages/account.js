@@ -21,8 +21,8 @@ export default function Account() {
     <div class="columns editor">
       <div class="narrow">${identity.value.name ? html`<${Login} ...${identity.value} />` : html`<${NoLogin} />`}</div>
       <section class="stack">
-        <h2>Keys</h2>
-        <${Check} label="Use shortcuts of one key" initial=${hasSingleKeys()} onChange=${({ target }) => setSingleKeys(target.checked)} />
+        <h2>Keyboard shortcuts</h2>
+        <${Check} label="Enable single-key shortcuts" initial=${hasSingleKeys()} onChange=${({ target }) => setSingleKeys(target.checked)} />
         <${KeyList} />
       </section>
     </div>
@@ -32,7 +32,7 @@ export default function Account() {
 const NoLogin = () =>
   html`<div class="stack">
     <${Notice} level="warn" title="There is no administrator.">
-      Anybody on the machine of a node may do everything, and nobody else can use the console.
+      Anyone on a node's own machine has full access. The console refuses all other machines.
     <//>
     <div><a class="button" href="#/admins?new=1">Create the first administrator</a></div>
   </div>`;
@@ -55,12 +55,12 @@ function Login({ name, role }) {
         <${Field} label="Current password" name="current" type="password" autocomplete="current-password" required />
         <${Field} label="New password" name="new" type="password" autocomplete="new-password" required />
         <${Field}
-          label="New password again"
+          label="Repeat the new password"
           name="again"
           type="password"
           autocomplete="new-password"
           required
-          hint="A change ends all your logins."
+          hint="Changing the password logs you out everywhere."
         />
       <//>
     </section>

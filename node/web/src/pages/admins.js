@@ -10,9 +10,9 @@ import { Heading, RIGHTS_COLUMNS, ROLES, RightsFields, readRights } from './acco
 
 export default function Admins() {
   const empty = html`<${TryCommand}
-    title="There is no administrator yet"
+    title="There are no administrators yet"
     command="holdfast admin add NAME"
-    text="From the first one on, everybody has to log in. Create it here, or in a shell:"
+    text="Once an administrator exists, everyone has to log in. Create one here, or in a shell:"
   />`;
   return html`
     <${Heading} page="admins" />
@@ -23,7 +23,7 @@ export default function Admins() {
         columns=${RIGHTS_COLUMNS}
         Editor=${AdminEditor}
         empty=${empty}
-        sentence="These people log in to the console. The accounts of devices are under Access."
+        sentence="Administrators log in to the console. MQTT users are under Access."
       >
         <section><h2>Roles</h2><${Facts} facts=${Object.entries(ROLES)} /></section>
       <//>
@@ -34,7 +34,7 @@ export default function Admins() {
 function AdminEditor(props) {
   const { name, role, payloads } = props.stored;
   const read = (values) => ({ ...readRights(values), password: values.password || undefined });
-  return html`<${DocumentEditor} ...${props} read=${read} removal="All logins of this administrator end.">
+  return html`<${DocumentEditor} ...${props} read=${read} removal="This administrator is logged out everywhere.">
     <${RightsFields} role=${identity.value.name ? role : 'admin'} payloads=${payloads} />
     <${Field}
       label="Password"
@@ -42,7 +42,7 @@ function AdminEditor(props) {
       type="password"
       autocomplete="new-password"
       required=${!name}
-      hint=${name && 'Leave it empty to keep the present one.'}
+      hint=${name && 'Leave empty to keep the current password.'}
     />
   <//>`;
 }

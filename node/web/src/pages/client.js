@@ -2,6 +2,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import { get, path, send } from 'lib/api.js';
 import { html } from 'lib/html.js';
+import { connectionsUnknown } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
 import { isVisible } from 'lib/stream.js';
@@ -45,14 +46,13 @@ function Client({ id, query }) {
     <${Subscriptions} id=${id} rates=${rates.data} tick=${tick} />
   `;
   return html`
-    <a class="crumb" href="#/clients">Clients</a>
     <${Heading} id=${id} client=${session.data} block=${events.data?.block} onChanged=${poll}>
       ${exists && html`<${Sentence} ...${rates} />`}
     <//>
     <div class="columns">
       <div>
         ${session.error?.status === 404
-          ? html`<${State} title="This client has no session" text="It has never connected, or its session has ended." />`
+          ? html`<${State} title="This client has no session" text="The client has never connected, or its session has expired or was removed." />`
           : html`<${Loaded} from=${session}>${main}<//>`}
       </div>
       <div>${exists && html`<${ClientFacts} client=${session.data} />`}<${ClientEvents} events=${events} /></div>
@@ -62,14 +62,15 @@ function Client({ id, query }) {
 
 /** The sentence of the node, with its conclusion in bold. */
 function Sentence({ data, error }) {
-  if (error) return html`<span class="warn">Its rates are not known: ${error.message}.</span>`;
-  const [facts, conclusion] = (data?.sentence ?? '').split(/(?=catches up|falls further)/);
+  if (error) return html`<span class="warn">The rates of this client are unavailable: ${error.message}.</span>`;
+  const [facts, conclusion] = (data?.sentence ?? '').split(/(?=catches up|lags more)/);
   return html`${facts}<b>${conclusion}</b>`;
 }
 
 function Heading({ id, client, block, onChanged, children }) {
   const [asked, setAsked] = useState(null);
   const isConnected = client?.state === 'connected';
+  const [level, state] = !isConnected ? ['plain', 'offline'] : connectionsUnknown.value ? ['plain', 'unknown'] : ['good', 'connected'];
   const ask = (action, kind) =>
     html`<button class=${kind} ...${needs('operator')} onClick=${() => setAsked(action)}>${action}</button>`;
   const disconnect = () => send('DELETE', path`clients/${id}`).then(onChanged);
@@ -80,14 +81,14 @@ function Heading({ id, client, block, onChanged, children }) {
     <div class="title">
       <${Title}>${id}<//>
       ${block && html`<${Badge} level="bad">Blocked<//>`}
-      ${client && !block && html`<${Badge} level=${isConnected ? 'good' : 'plain'}>${isConnected ? 'connected' : 'away'}<//>`}
+      ${client && !block && html`<${Badge} level=${level}>${state}<//>`}
       <div class="end actions">
-        <a class="button" href=${link('messages', '', { client_id: id, from: '-1h' })}>Show its messages</a>
+        <a class="button" href=${link('messages', '', { client_id: id, from: '-1h' })}>Show messages</a>
         ${ask(block ? 'Unblock' : 'Block')}
         ${client && ask(isConnected ? 'Disconnect' : 'Remove', 'bad')}
       </div>
     </div>
-    <p class="sentence">${block ? `It cannot connect: ${blocked} is blocked. Its attempts are among its events.` : children}${'\xa0'}</p>
+    <p class="sentence">${block ? `This client cannot connect because ${blocked} is blocked. Its attempts are listed under Events.` : children}${'\xa0'}</p>
     ${asked === 'Block' &&
       html`<${BlockForm}
         kind="client_id"
@@ -97,17 +98,17 @@ function Heading({ id, client, block, onChanged, children }) {
       />`}
     ${asked === 'Unblock' &&
       html`<${Confirm} kind="spaced" action="Unblock it" onConfirm=${unblock} onClose=${setAsked}>
-        All clients with ${blocked} may connect again.
+        All clients with ${blocked} can connect again.
       <//>`}
     ${asked === 'Disconnect' &&
       html`<${Confirm} kind="spaced" action="Disconnect it" onConfirm=${disconnect} onClose=${setAsked}>
-        ${client?.will_topic ? 'Its will is published.' : 'It has no will.'} The session ${client?.session_expiry_seconds === 0
-          ? 'ends'
-          : 'stays'}.
+        ${client?.will_topic ? 'The will message is published.' : 'The client has no will message.'} The session ${client?.session_expiry_seconds === 0
+          ? 'is deleted'
+          : 'is kept'}.
       <//>`}
     ${asked === 'Remove' &&
       html`<${Confirm} kind="spaced" action="Remove it" onConfirm=${remove} onClose=${setAsked}>
-        Its session, its subscriptions and its waiting messages are gone for good.
+        The session, its subscriptions and its waiting messages are deleted permanently.
       <//>`}
   `;
 }

@@ -4,7 +4,7 @@ import { may, send } from 'lib/api.js';
 import { count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useList } from 'lib/list.js';
-import { cluster } from 'lib/live.js';
+import { cluster, connectionsUnknown } from 'lib/live.js';
 import { setQuery } from 'lib/router.js';
 import { Choice, Filter, FilterMenu } from 'ui/controls.js';
 import { Age, Bar, ClientLink } from 'ui/details.js';
@@ -19,8 +19,8 @@ const FILTERS = ['contains', 'prefix', 'state', 'user', 'address', 'node'];
 const VIEWS = [
   ['', 'All'],
   ['connected', 'Connected'],
-  ['disconnected', 'Away'],
-  ['backlog', 'Furthest behind'],
+  ['disconnected', 'Offline'],
+  ['backlog', 'Largest backlog'],
 ];
 /** Clients of one request to disconnect. */
 const SELECTED_MAX = 1000;
@@ -28,13 +28,14 @@ const SELECTED_MAX = 1000;
 const UNORDERED = { order: '' };
 
 const isConnected = (client) => client.state === 'connected';
+const isKnownConnected = (client) => isConnected(client) && !connectionsUnknown.value;
 
 const COLUMNS = [
   {
     title: 'Client id',
     kind: 'mono essential',
     cell: (client) =>
-      html`<${Dot} level=${isConnected(client) ? 'good' : 'off'} /><${ClientLink} id=${client.client_id} class="ink" data-row />`,
+      html`<${Dot} level=${isKnownConnected(client) ? 'good' : 'off'} /><${ClientLink} id=${client.client_id} class="ink" data-row />`,
   },
   {
     title: 'Connected for',
@@ -42,9 +43,11 @@ const COLUMNS = [
     cell: (client) =>
       client.blocked
         ? html`<span class="bad">blocked</span>`
-        : isConnected(client)
+        : isKnownConnected(client)
         ? html`<${Age} at=${client.since} />`
-        : html`<span class="soft">away <${Age} at=${client.since} /></span>`,
+        : isConnected(client)
+        ? html`<span class="soft">unknown</span>`
+        : html`<span class="soft">offline <${Age} at=${client.since} /></span>`,
   },
   { title: 'User', width: 112, cell: (client) => client.user },
   { title: 'Address', width: 182, kind: 'mono soft optional', cell: (client) => client.address },
@@ -58,16 +61,22 @@ const COLUMNS = [
   },
   { title: 'In flight', width: 102, kind: 'right optional', cell: (client) => html`<${Amount} value=${client.inflight} />` },
   {
-    title: 'Waiting for it',
+    title: 'Waiting',
     width: 140,
     kind: 'right',
     // The bar begins at a hundred messages, and is full at a million.
     cell: ({ waiting, waiting_is_estimate: isEstimate }) =>
       isEstimate
-        ? html`<span class="soft" title="Not counted. Its page counts them.">up to ${number(waiting)}</span>`
+        ? html`<span class="soft" title="An upper bound. Open the client for the exact count.">up to ${number(waiting)}</span>`
         : html`<${Bar} share=${(Math.log10(waiting) - 2) / 4} width=${56} color="warn" /><${Amount} value=${waiting} />`,
   },
 ];
+
+function summary() {
+  if (connectionsUnknown.value) return `The number of connected clients is unknown, because ${connectionsUnknown.value}.`;
+  const sessions = cluster.value?.sessions;
+  return sessions && `${number(sessions.connected)} connected, ${number(sessions.disconnected)} offline`;
+}
 
 export default function Clients({ query }) {
   const filter = Object.fromEntries([...FILTERS, 'order'].map((name) => [name, query[name]]));
@@ -75,18 +84,12 @@ export default function Clients({ query }) {
   const [selected, setSelected] = useState([]);
   // An action must not reach clients that a new filter hides.
   useLayoutEffect(() => setSelected([]), Object.values(filter));
-  const sessions = cluster.value?.sessions;
   const columns = [may('operator') && selectColumn(list.data?.items ?? [], selected, setSelected), ...COLUMNS];
   const keys = { move: ['j', 'k'], open: ['Enter'], ...(may('operator') && { select: ['x'] }), filter: ['f'] };
   return html`
     <div class="title">
       <${Title}>Clients<//>
-      ${sessions && html`<p class="soft">${number(sessions.connected)} connected, ${number(sessions.disconnected)} away</p>`}
-      <div class="end actions">
-        <a href="#/subscriptions">Subscriptions</a>
-        <a href="#/shared">Shared subscriptions</a>
-        <a href="#/connect">Connect a device</a>
-      </div>
+      <p class="soft">${summary()}</p>
     </div>
     ${selected.length
       ? html`<${Selection} ids=${selected} onSelect=${setSelected} onChanged=${list.reload} />`
@@ -113,7 +116,7 @@ function Filters({ query }) {
     <${Filter} name="contains" label="Client id contains" class="long" data-key="f" clears=${UNORDERED} />
     <${Choice} label="State" options=${VIEWS} value=${query.order ?? query.state ?? ''} onChange=${show} />
     <div class="end actions">
-      <${FilterMenu} name="user" label="User" prompt="Name of the user" clears=${UNORDERED} />
+      <${FilterMenu} name="user" label="User" prompt="User name" clears=${UNORDERED} />
       <${FilterMenu} name="address" label="Address" prompt="Address begins with" clears=${UNORDERED} />
       <${FilterMenu} name="node" label="Node" options=${nodes} clears=${UNORDERED} />
     </div>
@@ -122,7 +125,7 @@ function Filters({ query }) {
 
 function NoClients({ query }) {
   const used = FILTERS.filter((name) => query[name]);
-  if (query.order) return html`<${State} title="No client is behind" text="Every session has got its messages." />`;
+  if (query.order) return html`<${State} title="No client has a backlog" text="Every session has received its messages." />`;
   if (!used.length) return html`<${TrySubscribe} title="No client has connected yet" />`;
   const all = used.map((name) => `${name} "${query[name]}"`).join(' and ');
   const title = used.join() === 'contains' ? `No client id contains "${query.contains}"` : `No client has ${all}`;
@@ -163,7 +166,7 @@ function Selection({ ids, onSelect, onChanged }) {
     const { failed } = await send('POST', 'disconnect', { client_ids: ids, forget: asked === 'Remove' });
     onSelect(failed);
     onChanged();
-    if (failed.length) throw new Error(`the cluster did not confirm it for ${count(failed.length, 'client')}`);
+    if (failed.length) throw new Error(`the cluster did not confirm the action for ${count(failed.length, 'client')}`);
   }
   return html`<div class="selection">
     <div class="toolbar">
@@ -178,8 +181,8 @@ function Selection({ ids, onSelect, onChanged }) {
     ${asked &&
       html`<${Confirm} key=${asked} action="${asked} ${clients}" onConfirm=${disconnect} onClose=${setAsked}>
         ${asked === 'Remove'
-          ? 'Their connections end. Their sessions, subscriptions and waiting messages are gone for good.'
-          : 'Their wills are published. Durable sessions stay, and the clients may connect again.'}
+          ? 'The clients are disconnected. Their sessions, subscriptions and waiting messages are deleted permanently.'
+          : 'Will messages are published. Durable sessions are kept, and the clients can connect again.'}
       <//>`}
   </div>`;
 }

@@ -4,7 +4,7 @@ import { shellWord } from 'lib/addresses.js';
 import { send } from 'lib/api.js';
 import { bytes, count, number } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { cluster, health } from 'lib/live.js';
+import { cluster, connectionsUnknown, health, isOutdated } from 'lib/live.js';
 import { CatchUpMeter, remainder } from 'ui/catch-up.js';
 import { Copy, needs } from 'ui/controls.js';
 import { Age } from 'ui/details.js';
@@ -19,9 +19,9 @@ import { Legend, replicaColumn } from './cluster/replicas.js';
 
 /** The request and the effect of each action on a node. */
 const ACTIONS = {
-  Drain: ['POST', '/drain', 'Its clients are sent to other nodes, which take its replicas and leaders.'],
-  Undrain: ['DELETE', '/drain', 'It takes clients, replicas and leaders again.'],
-  Remove: ['DELETE', '', 'It leaves the cluster for good. Its number is never used again.'],
+  Drain: ['POST', '/drain', 'The clients, replicas and leaders of this node move to other nodes.'],
+  Undrain: ['DELETE', '/drain', 'The node accepts clients, replicas and leaders again.'],
+  Remove: ['DELETE', '', 'The node leaves the cluster permanently. Its id is never reused.'],
 };
 const ACTIONS_BY_STATE = { alive: ['Drain'], draining: ['Undrain', 'Remove'], dead: ['Remove'], joining: ['Remove'] };
 
@@ -31,12 +31,14 @@ const newestVersion = (nodes) =>
     .sort(new Intl.Collator('en', { numeric: true }).compare)
     .at(-1);
 
-function sentence({ nodes, partitions }) {
+function sentence({ nodes, partitions, commits = {} }) {
+  if (isOutdated.value) return 'This is the last known state.';
   if (health.value?.level !== 'good') return health.value?.sentence;
   const copies = Math.min(...partitions.map(({ replicas }) => replicas.length));
   const older = nodes.filter(({ version }) => version && version !== newestVersion(nodes));
   const versions = older.map(({ id, version }) => ` Node ${id} still runs ${version}.`);
-  return `Every partition has a leader and ${count(copies, 'copy', 'copies')}.${versions.join('')}`;
+  if (!older.length && new Set(Object.values(commits)).size > 1) versions.push(' The nodes run different commits.');
+  return `Every partition has a leader and ${count(copies, 'replica')}.${versions.join('')}`;
 }
 
 export default function Cluster() {
@@ -46,12 +48,9 @@ export default function Cluster() {
     <div class="title">
       <${Title}>Cluster<//>
       <p class="soft">${view && sentence(view)}</p>
-      <div class="end actions">
-        <a href="#/settings">Settings</a>
-        <button aria-expanded=${isAdding} data-key=${isAdding ? 'Escape' : null} onClick=${() => setAdding(!isAdding)}>
-          Add a node
-        </button>
-      </div>
+      <button class="end" aria-expanded=${isAdding} data-key=${isAdding ? 'Escape' : null} onClick=${() => setAdding(!isAdding)}>
+        Add a node
+      </button>
     </div>
     ${view
       ? html`
@@ -67,15 +66,15 @@ export default function Cluster() {
 
 function AddNode({ nodes }) {
   const seeds = nodes.filter(({ state }) => state === 'alive').map(({ address }) => address);
-  const command = `holdfast start --seeds ${shellWord(seeds.join(','))} --cluster ITS_ADDRESS:7883 --data-dir EMPTY_FOLDER`;
+  const command = `holdfast start --seeds ${shellWord(seeds.join(','))} --cluster NEW_ADDRESS:7883 --data-dir EMPTY_DIRECTORY`;
   return html`<div class="panel stack spaced">
     <div class="row">
-      <p>Start it with these nodes as seeds. It joins, and takes its share of the replicas and leaders.</p>
+      <p>Start the new node with the existing nodes as seeds. It joins the cluster and takes its share of the replicas and leaders.</p>
       <${Copy} text=${command} />
     </div>
     <pre>${command}</pre>
     <small>
-      On another machine it needs the certificates of the cluster link. On the same one it needs its own --mqtt and --http.
+      On another machine, the node needs the cluster certificates. On the same machine, it needs its own --mqtt and --http ports.
     </small>
   </div>`;
 }
@@ -104,11 +103,12 @@ function Nodes({ view }) {
     },
     {
       title: 'Version',
-      width: 90,
-      kind: 'optional',
-      cell: ({ version }) => html`<span class=${version === newest ? '' : 'warn'}>${version}</span>`,
+      width: 108,
+      kind: 'version',
+      cell: ({ id, version }) =>
+        html`<span class=${version === newest ? '' : 'warn'}>${version}</span><code class="soft">${view.commits?.[id]}</code>`,
     },
-    { title: 'Clients', width: 84, kind: 'essential right', cell: ({ clients }) => number(clients) },
+    { title: 'Clients', width: 72, kind: 'essential right', cell: ({ clients }) => !connectionsUnknown.value && number(clients) },
     { title: 'Disk', width: 132, kind: 'optional', cell: disk },
     replicaColumn(view),
     { width: view.nodes.some((node) => actionsOf(node).length > 1) ? 150 : 80, kind: 'right', cell: buttons },
@@ -140,23 +140,23 @@ function progress({ state, since, clients, leads, votes, replicas, catching_up: 
   if (catchUp) {
     return html`<div class="catch-up">
       <${Notice} level="warn" title="Catching up: ${remainder(catchUp)}.">
-        ${catchUp.delays_serving ? 'It serves clients when it has caught up.' : 'Its subscribers get messages late.'}
+        ${catchUp.delays_serving ? 'The node accepts clients when it has caught up.' : 'Subscribers on this node receive messages late.'}
       <//>
       <${CatchUpMeter} ...${catchUp} />
     </div>`;
   }
-  const left = `It has ${count(clients ?? 0, 'client')}, leads ${count(leads, 'group')} and votes in ${number(votes)}.`;
+  const left = `The node has ${count(clients ?? 0, 'client')}, leads ${count(leads, 'group')} and votes in ${number(votes)}.`;
   switch (state) {
     case 'dead':
       return html`<${Notice} level="bad" title=${html`Down${since && html` for <${Age} at=${since} />`}.`}>
-        Start it again with its data, and it catches up. If its disk is lost, add a new node and remove this one.
+        Restart the node with its data directory, and it catches up. If its disk is lost, add a new node and remove this one.
       <//>`;
     case 'draining':
       return html`<${Notice} level="plain" title=${clients || leads ? 'Draining.' : 'Drained.'}>${left}<//>`;
     case 'joining':
-      return html`<${Notice} level="plain" title="Joining.">It has a copy of ${count(replicas, 'group')}.<//>`;
+      return html`<${Notice} level="plain" title="Joining.">The node has ${count(replicas, 'replica')} so far.<//>`;
     case 'removed':
-      return html`<${Notice} level="plain" title="Being removed.">${count(replicas, 'copy is', 'copies are')} left.<//>`;
+      return html`<${Notice} level="plain" title="Being removed.">${count(replicas, 'replica is', 'replicas are')} left.<//>`;
     default:
       return null;
   }

@@ -1,5 +1,6 @@
 /** Connect a device: the address of each listener, the certificate to trust, and lines to begin with. */
 import { endpointUrl, endpoints } from 'lib/addresses.js';
+import { loadAnonymousAccess } from 'lib/anonymous.js';
 import { get } from 'lib/api.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
@@ -11,6 +12,11 @@ import { Loaded, Notice } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 import { Title } from 'ui/title.js';
 import { EXAMPLES } from './connect/examples.js';
+
+const LOGIN_REASONS = {
+  refused: 'This listener refuses anonymous clients.',
+  unknown: 'This listener may refuse anonymous clients.',
+};
 
 const keyOf = ({ node, kind, address }) => `${node}-${kind}-${address}`;
 
@@ -35,8 +41,8 @@ const COLUMNS = [
 ];
 
 export default function Connect({ query }) {
-  const answer = useLoad(() => get('listeners'), []);
-  function content({ nodes, ca, missing_nodes: missing }) {
+  const answer = useLoad(() => Promise.all([get('listeners'), loadAnonymousAccess()]), []);
+  function content([{ nodes, ca, missing_nodes: missing }, anonymousAccess]) {
     const all = endpoints(nodes);
     const selected = all.find((one) => keyOf(one) === query.listener) ?? all.find((one) => one.kind === 'mqtts') ?? all[0];
     return html`<div class="columns halves">
@@ -45,14 +51,13 @@ export default function Connect({ query }) {
         <${Table} label="Listeners" columns=${COLUMNS} items=${all} isSelected=${(one) => one === selected} />
         <${Authority} all=${all} hasCertificate=${ca} />
       </div>
-      ${selected && html`<${Example} endpoint=${selected} query=${query} />`}
+      ${selected && html`<${Example} endpoint=${selected} anonymous=${anonymousAccess(selected)} query=${query} />`}
     </div>`;
   }
   return html`
     <div class="title">
       <${Title}>Connect a device<//>
-      <p class="soft">Any node serves any client. Choose an address, and copy the lines.</p>
-      <a class="end" href="#/clients">Clients</a>
+      <p class="soft">A client can connect to any node. Choose an address and copy the example.</p>
     </div>
     <${Loaded} from=${answer}>${content}<//>
   `;
@@ -60,30 +65,28 @@ export default function Connect({ query }) {
 
 function Authority({ all, hasCertificate }) {
   let content = html`
-    <p class="soft">No listener has TLS. This command makes certificates for a try:</p>
+    <p class="soft">No listener uses TLS. This command creates certificates for testing:</p>
     <pre>holdfast cert server --out certs</pre>
   `;
   if (hasCertificate) {
     content = html`
-      <p class="soft">A device checks the nodes with this certificate. It is no secret.</p>
+      <p class="soft">Devices use this certificate to verify the nodes. It is not a secret.</p>
       <div><a class="button" href="api/v1/listeners/ca.pem" download="ca.pem">Download ca.pem</a></div>
     `;
   } else if (all.some((one) => one.isSecure)) {
     content = html`<p class="soft">
-      The lines trust the authorities of the system. If you have your own, name its certificate in <code>
-        tls.ca
-      </code> to offer it here.
+      The examples trust the system's CAs. If you use your own CA, set <code>tls.ca</code> to offer its certificate here.
     </p>`;
   }
   return html`<section><h2>CA certificate</h2><div class="stack">${content}</div></section>`;
 }
 
-function Example({ endpoint, query }) {
+function Example({ endpoint, anonymous, query }) {
   // The clients of mosquitto and PubSubClient do not speak WebSocket.
   const languages = endpoint.isWebSocket ? ['Python', 'JavaScript'] : Object.keys(EXAMPLES);
   const language = languages.includes(query.language) ? query.language : languages[0];
-  const defaults = { host: endpoint.host, user: '', client_id: 'device-1', topic: 'kelp/forest' };
-  const values = Object.fromEntries(Object.entries(defaults).map(([name, value]) => [name, query[name] ?? value]));
+  const defaults = { host: endpoint.host, user: anonymous === 'allowed' ? '' : 'USER', client_id: 'device-1', topic: 'kelp/forest' };
+  const values = Object.fromEntries(Object.entries(defaults).map(([name, value]) => [name, query[name] || value]));
   const text = EXAMPLES[language]({ ...endpoint, ...values });
   const field = (name, label) =>
     html`<label class="field">
@@ -97,13 +100,17 @@ function Example({ endpoint, query }) {
       ${field('client_id', 'Client id')}
       ${field('topic', 'Topic')}
     </div>
+    ${values.user &&
+      html`<p class="soft">
+        ${LOGIN_REASONS[anonymous]} ${query.user ? 'Replace PASSWORD with the password of this ' : 'Replace USER and PASSWORD with the credentials of an '}
+        <a href="#/access/users">MQTT user</a>.
+        ${endpoint.client_certificate === 'required' && ' A device that a certificate rule accepts needs no user name.'}
+      </p>`}
     <div class="row">
       <${Choice} label="Language" options=${languages} value=${language} onChange=${(chosen) => setQuery({ language: chosen })} />
       <${Copy} text=${text} />
     </div>
     <pre id="example">${text}</pre>
-    ${values.user &&
-      html`<p class="soft">Put the password in place of PASSWORD. <a href="#/access/users">Users</a> can get a new one.</p>`}
     ${/^(127\.|\[::1\])/.test(endpoint.address) &&
       html`<${Notice} level="plain" title="Loopback only.">Devices on other machines cannot reach this listener.<//>`}
   </div>`;

@@ -25,7 +25,7 @@ const clients = ({ items, missing_nodes: missing }) => html`
   <${MissingNodes} nodes=${missing} />
   ${items.length
     ? html`<${Table} label="Clients" columns=${COLUMNS} items=${items} />`
-    : html`<${State} title="No client is known" text="The drop was not at one connection, or it is too long ago." />`}
+    : html`<${State} title="No affected client is recorded" text="The messages were not dropped at a single connection, or the drop was too long ago." />`}
 `;
 
 /** @param {{item: string, query: Record<string, string>}} props */
@@ -40,6 +40,6 @@ export default function Drops({ item: reason, query }) {
     <p class="sentence">${answer.data ? `${capital(answer.data.detail)}.` : '\xa0'}</p>
     <${Ranges} />
     <${Timeline} zooms><${Chart} label="Dropped" unit="messages/s" color="warn" points=${points} /><//>
-    <section><h2>The last clients that it has hit</h2><${Loaded} from=${answer}>${clients}<//></section>
+    <section><h2>Recently affected clients</h2><${Loaded} from=${answer}>${clients}<//></section>
   `;
 }

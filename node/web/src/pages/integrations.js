@@ -22,7 +22,7 @@ const COLUMNS = [
   {
     title: 'State',
     width: 136,
-    kind: 'essential essential',
+    kind: 'essential',
     cell: ({ status }) => html`<${Dot} level=${stateOf(status).level} />${stateOf(status).label}`,
   },
   { title: 'Kind', width: 110, kind: 'soft', cell: ({ kind }) => KINDS[kind]?.label ?? kind },
@@ -41,7 +41,7 @@ const COLUMNS = [
     kind: 'right soft optional',
     cell: ({ status: { lag } }) => lag.seconds >= 1 && duration(lag.seconds * 1000),
   },
-  { title: 'Behind', width: 90, kind: 'right', cell: ({ status }) => html`<${Amount} value=${status.lag.messages} />` },
+  { title: 'Lag', width: 90, kind: 'right', cell: ({ status }) => html`<${Amount} value=${status.lag.messages} />` },
 ];
 
 export default function Integrations({ item: name, query }) {
@@ -53,23 +53,20 @@ function sentence(items) {
   const failing = items.filter(({ status }) => !['running', 'paused'].includes(status.state));
   if (failing.length) return `${failing.map(({ name }) => name).join(', ')} cannot deliver. The messages wait in the log.`;
   const paused = items.filter((one) => one.paused).length;
-  return items.length > 0 && `${count(items.length - paused, 'is running', 'are running')}${paused ? `, ${paused} paused` : ''}.`;
+  return items.length > 0 && `${count(items.length - paused, 'integration is running', 'integrations are running')}${paused ? `, ${paused} paused` : ''}.`;
 }
 
 function All() {
   const list = useList('integrations', {}, latest.value);
   const text =
-    'An integration sends messages to an HTTP service, to Kafka or to another broker. What cannot be sent waits in the log.';
+    'An integration sends messages to an HTTP service, a database, Kafka or another broker. Messages that cannot be sent yet wait in the log.';
   return html`
     <div class="title">
       <${Title}>Integrations<//>
       <p class="soft">${list.data && sentence(list.data.items)}</p>
-      <div class="end actions">
-        <a href="#/kafka">Kafka consumers</a>
-        <button class="primary" ...${needs('admin')} onClick=${() => location.assign('#/integrations?edit=1')}>
-          New integration
-        </button>
-      </div>
+      <button class="primary end" ...${needs('admin')} onClick=${() => location.assign('#/integrations?edit=1')}>
+        New integration
+      </button>
     </div>
     <${List}
       label="Integrations"
@@ -77,7 +74,7 @@ function All() {
       list=${list}
       columns=${COLUMNS}
       keyOf=${({ name }) => name}
-      empty=${html`<${State} title="There is no integration yet" text=${text} />`}
+      empty=${html`<${State} title="There are no integrations yet" text=${text} />`}
     />
   `;
 }

@@ -27,7 +27,7 @@ export default function Messages({ query }) {
   return html`
     <div class="title">
       <${Title}>Messages<//>
-      <p class="soft">${query.from ? `From the log, which ${keeps}` : `As they come; the log ${keeps}`}</p>
+      <p class="soft">${query.from ? `From the log, which ${keeps}` : `Live. The log ${keeps}`}</p>
       <a class="end" href="#/topics?retained=true">Retained messages</a>
     </div>
     <${Allowed} least="payloads"><${Browser} query=${query} density=${density} /><//>
@@ -91,7 +91,7 @@ function Browser({ query: { from, filter, contains, client_id }, density }) {
             listed=${selected}
             onClose=${() => setSelected(null)}
           />`
-        : html`<p class="hint">Select a message to see its payload and who got it.</p>`}
+        : html`<p class="hint">Select a message to see its payload and who received it.</p>`}
     </div>
   `;
 }
@@ -117,7 +117,7 @@ function columns(onSelect) {
 function History({ query, ...table }) {
   const list = useList('messages', query);
   const until = list.data?.looked_until;
-  return html`<${List} list=${list} progress=${until && `Looked until ${moment(until, 8)}.`} ...${table} />`;
+  return html`<${List} list=${list} progress=${until && `Searched up to ${moment(until, 8)}.`} ...${table} />`;
 }
 
 function TimeField({ start }) {
@@ -151,8 +151,8 @@ function NoMessages({ filters, isLive }) {
   const words = [filter && `to "${filter}"`, contains && `with "${contains}"`, client && `from "${client}"`]
     .filter(Boolean)
     .join(' ');
-  const title = isLive ? `No message ${words} has come yet` : `The log has no message ${words} since then`;
-  const text = `Move the slider to look ${isLive ? 'into the log' : 'further back'}.`;
+  const title = isLive ? `No message ${words} has arrived yet` : `The log has no message ${words} since then`;
+  const text = `Move the slider to search ${isLive ? 'the log' : 'further back'}.`;
   if (words) return html`<${NoMatch} title=${title} text=${text} names=${Object.keys(filters)} />`;
   return isLive ? html`<${TryPublish} title=${title} />` : html`<${State} title=${title} text=${text} />`;
 }

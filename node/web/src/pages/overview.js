@@ -1,8 +1,9 @@
 /** Is it well, and what needs me? */
 import { get } from 'lib/api.js';
+import { BURST_GAP_MS, foldEvents } from 'lib/events.js';
 import { count, duration, number, percent } from 'lib/format.js';
 import { html } from 'lib/html.js';
-import { clock, cluster, health, latest, level as worst } from 'lib/live.js';
+import { clock, cluster, connectionsUnknown, health, isOutdated, latest, level as worst } from 'lib/live.js';
 import { useLoad } from 'lib/load.js';
 import { link } from 'lib/router.js';
 import { CatchUpMeter, remainder } from 'ui/catch-up.js';
@@ -12,6 +13,9 @@ import { Chart, Ranges, Timeline, axis, place, range, series, spanStyle, useStep
 import { Title } from 'ui/title.js';
 
 const EVENTS_MAX = 4;
+/** All changes of access share one row, so that they leave room for the other events. */
+const EVENT_GAPS_MS = { leader_changed: BURST_GAP_MS, node_started: BURST_GAP_MS, access_changed: Infinity };
+const UNKNOWN = { sentence: 'The state of the cluster is unknown.', detail: 'This page updates as soon as the node responds again.' };
 /** The page for a kind of finding, unless it is the cluster. */
 const FINDING_PAGES = {
   refusals: 'access',
@@ -25,7 +29,7 @@ const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} 
 
 export default function Overview({ query }) {
   const state = health.value;
-  const { sentence, detail } = state ?? {};
+  const { sentence, detail } = isOutdated.value ? UNKNOWN : (state ?? {});
   const steps = useSteps();
   const points = (field) => series(steps, field);
   const reasons = new Set(steps.flatMap((step) => Object.keys(step.dropped_by_reason)));
@@ -35,6 +39,7 @@ export default function Overview({ query }) {
       <${Dot} level=${worst.value} />
       <div role="status"><${Title} name="Overview">${sentence ?? 'Overview'}<//><p class="soft">${detail ?? '\xa0'}</p></div>
     </div>
+    <${FirstDevice} />
     <div class="columns">
       <div>
         <${Ranges} />
@@ -46,47 +51,45 @@ export default function Overview({ query }) {
             unit=${(at) => `of ${number(steps[at].sessions)}`}
             points=${points('clients')}
           />
-          <${Chart} label="Time to acknowledge, p99" unit="ms" scale=${latency} points=${points('acknowledge_p99_ms')} />
+          <${Chart} label="Publish latency, p99" unit="ms" scale=${latency} points=${points('acknowledge_p99_ms')} />
           <${Chart} label="Dropped" unit="messages/s" color="warn" points=${points('dropped')} />
           <${Chart} label="Refused connections" unit="/s" color="bad" points=${points('refused')} />
           <${Events} />
         <//>
         <p class="reasons small">
-          ${missing && html`<span class="soft">Some of these rates lack node ${missing}.</span>`}
+          ${missing && html`<span class="soft">Some data from node ${missing} is missing.</span>`}
           ${[...reasons].map((reason) => html`<a href=${link('drops', reason, query)}>Dropped: ${reason.replaceAll('_', ' ')}</a>`)}
-          <a class="end" href=${link('load', '', query)}>Processor and memory of the nodes</a>
+          <a class="end" href=${link('load', '', query)}>CPU and memory</a>
         </p>
       </div>
       <div class="summary">
-        ${state && html`<${Findings} ...${state} />`}
+        ${state && !isOutdated.value && html`<${Findings} ...${state} />`}
         ${cluster.value ? html`<${Nodes} ...${cluster.value} />` : html`<${Loading} height=${61} />`}
       </div>
     </div>
   `;
 }
 
-/** Events, the oldest first. Leader changes and starts that follow each other become one event. */
-function merge(items) {
-  const events = [];
-  for (const item of items.toReversed()) {
-    const event = { ...item, from: Date.parse(item.from), to: Date.parse(item.to) || Infinity };
-    const words = { leader_changed: 'partitions got other leaders', node_started: 'nodes started' }[item.kind];
-    const group = words && events.findLast(({ kind, to }) => kind === item.kind && event.from - to < 15_000);
-    const subjects = (group?.subjects ?? new Set()).add(item.partition ?? item.node);
-    if (!group) events.push({ ...event, subjects });
-    else if (subjects.size > 1) Object.assign(group, { to: event.to, detail: `${subjects.size} ${words}` });
-  }
-  return events;
+/** Leads to the next step while the cluster has neither connections nor sessions. */
+function FirstDevice() {
+  const sessions = cluster.value?.sessions;
+  if (!sessions || sessions.connected + sessions.disconnected > 0 || connectionsUnknown.value) return null;
+  return html`<div class="first-device">
+    <p><b>No client is connected.</b> Get the address of this broker and example code, or try it from the browser.</p>
+    <a class="button primary" href="#/connect">Connect a device</a>
+    <a class="button" href="#/test">Open the test client</a>
+  </div>`;
 }
 
 function Events() {
   const { since } = range();
   const { data, error } = useLoad(() => get('cluster/events', { since }), [since, health.value?.sentence], latest.value);
-  const all = merge(data?.items ?? []).filter(({ from, to }) => to > axis.value.from && !(from > Date.parse(range().until)));
+  const isInRange = ({ from, to }) => !(Date.parse(to) <= axis.value.from || Date.parse(from) > Date.parse(range().until));
+  const all = foldEvents((data?.items ?? []).filter(isInRange), EVENT_GAPS_MS);
   // Where there are too many, the warnings stay, and then the changes of access.
   const weight = ({ level, kind }) => 2 * /warn|bad/.test(level) + (kind === 'access_changed');
   const kept = all.toSorted((a, b) => weight(a) - weight(b)).slice(-EVENTS_MAX);
-  function lane({ from, to, level, detail }, index) {
+  function lane({ from, to, level, detail, members }, index) {
     const [before, after] = [place(from), 1 - place(to)];
     const room = Math.max(before, after, 0.4);
     const style = {
@@ -94,8 +97,14 @@ function Events() {
       maxWidth: percent(room),
       top: `${10 + index * 23}px`,
     };
+    const mark = (event) =>
+      html`<i
+        class="span ${level}"
+        title=${event.detail}
+        style=${{ ...spanStyle(Date.parse(event.from), Date.parse(event.to) || Infinity), top: `${13 + index * 23}px` }}
+      />`;
     return html`
-      <i class="span ${level}" style=${{ ...spanStyle(from, to), top: `${13 + index * 23}px` }} />
+      ${members.map(mark)}
       <span class="caption small cut" style=${style}><${Time} at=${from}>${detail.replace(/\.$/, '')}<//></span>
     `;
   }
@@ -127,7 +136,7 @@ function Findings({ findings, last_finding: last }) {
     <h2>Needs attention</h2>
     <ul class="lines">
       ${findings.filter(({ cause }) => !cause).slice(0, 5).map(entry)}
-      ${!findings.length && html`<li class="soft">Nothing. ${last && html`Last entry: <${Time} at=${last} />.`}</li>`}
+      ${!findings.length && html`<li class="soft">Nothing. ${last && html`Last problem: <${Time} at=${last} />.`}</li>`}
     </ul>
   </section>`;
 }
@@ -152,6 +161,7 @@ function Nodes({ nodes, partitions }) {
         ${name}
         ${state !== 'alive' && state}
         ${clients != null &&
+          !connectionsUnknown.value &&
           html`<span class="end">${number(clients)} <span class="soft">client${clients !== 1 && 's'}</span></span>`}
       </p>
       <p class="row small soft">
@@ -169,7 +179,7 @@ function Nodes({ nodes, partitions }) {
       style=${{ color: leader && nodeColor(leader) }}
     />`;
   return html`
-    <section><h2>Nodes</h2><ul class="lines">${nodes.map(entry)}</ul></section>
+    <section><h2>Nodes${isOutdated.value && ', as last seen'}</h2><ul class="lines">${nodes.map(entry)}</ul></section>
     <section>
       <h2>Partitions by leader</h2>
       <div class="partitions">${partitions.map(cell)}</div>

@@ -5,7 +5,7 @@ import { count } from 'lib/format.js';
 import { html } from 'lib/html.js';
 import { useLoad } from 'lib/load.js';
 import { parseList } from 'lib/parse.js';
-import { setQuery } from 'lib/router.js';
+import { linkHere, setQuery } from 'lib/router.js';
 import { Choice, Filter, needs } from 'ui/controls.js';
 import { MissingNodes } from 'ui/details.js';
 import { ActionError, Field, Form, useAction } from 'ui/forms.js';
@@ -28,22 +28,23 @@ function limitPath(key) {
 const differs = (setting) => setting.differs && !setting.per_node;
 
 const VIEWS = [
-  ['', 'All', () => true],
   ['set', 'Not default', ({ values }) => values.some(({ source }) => source !== 'default')],
   ['different', 'Different', differs],
   ['limits', 'Limits', ({ key }) => limitPath(key)],
+  ['all', 'All', () => true],
 ];
 
 function sentence({ nodes, items }) {
   const different = items.filter(differs).length;
   if (different) return `${count(different, 'setting differs', 'settings differ')} between the nodes.`;
-  return nodes.length > 1 ? 'The nodes agree, apart from their own addresses and paths.' : 'Each value names its source.';
+  return nodes.length > 1 ? 'The nodes agree, apart from their own addresses and paths.' : 'Each value is shown with its source.';
 }
 
 export default function Settings({ query: { key: text = '', show = '' } }) {
   const answer = useLoad(() => get('settings'), []);
   const [edited, setEdited] = useState(null);
-  const [, , isShown] = VIEWS.find(([name]) => name === show) ?? VIEWS[0];
+  // A search covers all settings, unless a view was chosen.
+  const [view, , isShown] = VIEWS.find(([name]) => name === (show || (text && 'all'))) ?? VIEWS[0];
 
   function content({ nodes, items, missing_nodes: missing }) {
     const shown = items.filter((one) => one.key.includes(text) && isShown(one));
@@ -67,10 +68,16 @@ export default function Settings({ query: { key: text = '', show = '' } }) {
     const editor = (one) =>
       one.key === edited && html`<${LimitForm} setting=${one} onChanged=${answer.reload} onClose=${() => setEdited(null)} />`;
     if (!shown.length)
-      return html`<${NoMatch} title="No such setting${text && ` has "${text}" in its name`}" text="" names=${['key', 'show']} />`;
+      return html`<${NoMatch} title="No setting matches the filter" text="" names=${['key', 'show']} />`;
     return html`
       <${MissingNodes} nodes=${missing} />
-      <${Table} label="Settings" kind="wraps" columns=${columns} items=${shown} keyOf=${({ key }) => key} detail=${editor} />
+      <${Table} label="Settings" kind="wraps settings" columns=${columns} items=${shown} keyOf=${({ key }) => key} detail=${editor} />
+      ${view === 'set' &&
+        !text &&
+        html`<p class="foot soft">
+          ${count(items.length - shown.length, 'other setting has its default', 'other settings have their defaults')}.${' '}
+          <a href=${linkHere({ show: 'all' })}>Show all settings</a>
+        </p>`}
     `;
   }
 
@@ -78,11 +85,10 @@ export default function Settings({ query: { key: text = '', show = '' } }) {
     <div class="title">
       <${Title}>Settings<//>
       <p class="soft">${answer.data && sentence(answer.data)}</p>
-      <a class="end" href="#/cluster">Cluster</a>
     </div>
     <div class="toolbar">
       <${Filter} name="key" label="Name contains" class="long" data-key="f" />
-      <${Choice} label="Show" options=${VIEWS} value=${show} onChange=${(chosen) => setQuery({ show: chosen })} />
+      <${Choice} label="Show" options=${VIEWS} value=${view} onChange=${(chosen) => setQuery({ show: chosen })} />
     </div>
     <${Loaded} from=${answer}>${content}<//>
   `;
@@ -92,9 +98,10 @@ function value(setting, node) {
   const own = setting.values.find((one) => one.node === node);
   if (!own) return null;
   const isDefault = own.source === 'default';
-  return html`<div class="entry">
-    <code class=${differs(setting) ? 'warn' : isDefault ? 'soft' : ''}>${own.value ?? 'unset'}</code>
-    <span class="small soft fixed" title=${own.origin}>${own.source}</span>
+  if (isDefault && own.value === null) return html`<span class=${differs(setting) ? 'warn' : 'soft'}>not set</span>`;
+  return html`<div>
+    <code class=${differs(setting) ? 'warn' : isDefault ? 'soft' : ''}>${own.value ?? 'not set'}</code>${' '}
+    <span class="small soft source" title=${own.origin}>${own.source}</span>
   </div>`;
 }
 
@@ -111,8 +118,8 @@ function LimitForm({ setting: { key, values }, onChanged, onClose }) {
   }
   const { parse, ...field } = {
     'limits.action': { parse: String, options: ['wait', 'refuse'] },
-    'mqtt.sessions_max': { parse: Number, type: 'number', min: 0, required: true, hint: '0 is no limit.' },
-  }[key] ?? { parse: parseList, hint: 'Rates with commas between them: 100/s, 3000/m. Empty is no limit.' };
+    'mqtt.sessions_max': { parse: Number, type: 'number', min: 0, required: true, hint: '0 means no limit.' },
+  }[key] ?? { parse: parseList, hint: 'Separate rates with commas, such as 100/s, 3000/m. Leave empty for no limit.' };
   const isStored = values.some(({ source }) => source === 'cluster');
   return html`<${Form}
     kind="panel"

@@ -30,13 +30,13 @@ const COLUMNS = [
     cell: (one) => html`<a class="ink" href=${linkHere({ name: fullFilter(one) })} data-row><b>${one.share}</b></a>`,
   },
   { title: 'Topic filter', kind: 'mono', cell: (one) => one.filter },
-  { title: 'Served by', width: 110, cell: (one) => html`<${NodeName} id=${one.node} />` },
+  { title: 'Node', width: 110, cell: (one) => html`<${NodeName} id=${one.node} />` },
   { title: 'Members', width: 84, kind: 'right', cell: (one) => html`<${Amount} value=${one.member_count} />` },
   UNACKNOWLEDGED,
-  { title: 'Behind', width: 100, kind: 'right', cell: (one) => html`<${Amount} value=${one.behind} />` },
+  { title: 'Backlog', width: 100, kind: 'right', cell: (one) => html`<${Amount} value=${one.behind} />` },
 ];
 const CHARTS = [
-  { name: 'behind', label: 'Behind in the log', unit: 'messages', color: 'warn' },
+  { name: 'behind', label: 'Backlog', unit: 'messages', color: 'warn' },
   { name: 'unacknowledged', label: 'Unacknowledged', unit: 'messages' },
 ];
 const MEMBER_COLUMNS = [
@@ -48,7 +48,7 @@ const MEMBER_COLUMNS = [
   {
     title: 'Node',
     width: 80,
-    cell: ({ node }) => (node ? html`<${NodeName} id=${node} />` : html`<span class="soft">away</span>`),
+    cell: ({ node }) => (node ? html`<${NodeName} id=${node} />` : html`<span class="soft">offline</span>`),
   },
   UNACKNOWLEDGED,
 ];
@@ -59,8 +59,7 @@ export default function Shared({ query }) {
   return html`
     <div class="title">
       <${Title}>Shared subscriptions<//>
-      <p class="soft">Each message goes to one member</p>
-      <div class="end actions"><a href="#/clients">Clients</a><a href="#/subscriptions">Subscriptions</a></div>
+      <p class="soft">Each message is delivered to one member.</p>
     </div>
     <div class=${selected && 'columns item'}>
       <div>
@@ -70,7 +69,7 @@ export default function Shared({ query }) {
           columns=${COLUMNS}
           keyOf=${fullFilter}
           isSelected=${(one) => one === selected}
-          empty=${html`<${TrySubscribe} title="There is no shared subscription yet" filter="$share/workers/kelp/#" />`}
+          empty=${html`<${TrySubscribe} title="There are no shared subscriptions yet" filter="$share/workers/kelp/#" />`}
         />
         ${selected &&
           html`<section key=${query.name}>
@@ -92,12 +91,12 @@ function Members({ name, share, onReset }) {
   }
   return html`<div class="stack sticky open">
     <div class="row"><h2 class="mono">${name}</h2><${Close} onClick=${() => setQuery({ name: '' })} /></div>
-    <p>${share.behind ? `It is ${count(share.behind, 'message')} behind, matching or not.` : 'No message waits for it.'}</p>
+    <p>${share.behind ? `The backlog is ${count(share.behind, 'message')}, including other topics.` : 'No messages are waiting.'}</p>
     <${Table} label="Members" columns=${MEMBER_COLUMNS} items=${share.members} />
     ${unlisted > 0 && html`<small>And ${count(unlisted, 'other')}.</small>`}
     ${stage === 'asked'
       ? html`<${PositionForm} action="Reset it" oldest="first" onMove=${reset} onCancel=${() => setStage(null)} />`
       : html`<div><button ...${needs('operator')} onClick=${() => setStage('asked')}>Reset</button></div>`}
-    ${stage === 'done' && html`<${Notice} level="good" role="status" title="Accepted.">It goes on from the new position.<//>`}
+    ${stage === 'done' && html`<${Notice} level="good" role="status" title="Accepted.">Delivery continues from the new position.<//>`}
   </div>`;
 }

@@ -26,7 +26,7 @@ const COLUMNS = [
 
 export default function Subscriptions({ query: { topic, filter } }) {
   const list = useList('subscriptions', { topic, filter });
-  const title = filter ? `Nobody has subscribed to "${filter}"${topic ? ` for "${topic}"` : ''}` : `Nobody would get "${topic}"`;
+  const title = filter ? `No client has subscribed to "${filter}"${topic ? ` for "${topic}"` : ''}` : `No client would receive "${topic}"`;
   const empty =
     topic || filter
       ? html`<${NoMatch} title=${title} names=${['topic', 'filter']} />`
@@ -34,12 +34,11 @@ export default function Subscriptions({ query: { topic, filter } }) {
   return html`
     <div class="title">
       <${Title}>Subscriptions<//>
-      <p class="soft">${topic ? `These would get a message to ${topic}` : 'Name a topic to see who would get it'}</p>
-      <div class="end actions"><a href="#/clients">Clients</a><a href="#/shared">Shared subscriptions</a></div>
+      <p class="soft">${topic ? `These subscriptions match ${topic}` : 'Enter a topic to see which clients would receive it.'}</p>
     </div>
     <div class="toolbar">
-      <${Filter} name="topic" label="Who would get this topic?" class="long mono" data-key="f" />
-      <${Filter} name="filter" label="Exactly this topic filter" class="mono" />
+      <${Filter} name="topic" label="Matches the topic" class="long mono" data-key="f" />
+      <${Filter} name="filter" label="Exact topic filter" class="mono" />
     </div>
     <${List}
       label="Subscriptions"

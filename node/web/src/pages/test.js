@@ -41,10 +41,10 @@ export default function TestClient() {
           `
         : html`
             <${Badge} level="plain">not connected<//>
-            <p class="soft">It has the rights of its MQTT user, never those of your login</p>
+            <p class="soft">The test client has the permissions of its MQTT user, not those of your login.</p>
           `}
     </div>
-    ${closeReason.value && html`<${Notice} level="warn" role="alert" title="The connection has ended.">${closeReason.value}.<//>`}
+    ${closeReason.value && html`<${Notice} level="warn" role="alert" title="The connection was closed.">${closeReason.value}.<//>`}
     ${(hasSettings || !isConnected.value) && html`<${ConnectForm} onConnected=${hide} onCancel=${isConnected.value && hide} />`}
     <div class="columns test"><div><${Subscriptions} /><${ShellLine} /></div><${Traffic} /><${PublishForm} /></div>
   `;
@@ -118,6 +118,6 @@ function Traffic() {
       ? html`<ul class="traffic" tabindex="0" aria-label="Messages">
           ${messages.value.map((one) => html`<${Message} key=${one.number} message=${one} />`)}
         </ul>`
-      : html`<${State} title="No message yet" text="Subscribe to a topic filter, and publish to a topic that it matches." />`}
+      : html`<${State} title="No messages yet" text="Subscribe to a topic filter, and publish to a topic that it matches." />`}
   </div>`;
 }

@@ -14,14 +14,14 @@ const LIFETIMES = [
   [1, '1 day'],
   [30, '30 days'],
   [365, '1 year'],
-  ['', 'ever'],
+  ['', 'no expiry'],
 ];
 
 export default () => html`<${Heading} page="tokens" /><${Allowed} least="admin"><${Tokens} /><//>`;
 
 function expiry({ expires }) {
   if (!expires) return 'never';
-  return html`<${Time} at=${expires}>${Date.parse(expires) < now() ? html`<span class="warn">has expired</span>` : null}<//>`;
+  return html`<${Time} at=${expires}>${Date.parse(expires) < now() ? html`<span class="warn">expired</span>` : null}<//>`;
 }
 
 function Tokens() {
@@ -42,7 +42,7 @@ function Tokens() {
       onConfirm=${() => send('DELETE', path`tokens/${id}`).then(list.reload)}
       onClose=${setAsked}
     >
-      Programs that use it are refused at once.
+      Requests with this token are refused immediately.
     <//>`;
   async function create(values, form) {
     setCreated(
@@ -53,14 +53,14 @@ function Tokens() {
   }
   return html`<div class="columns editor">
     <div>
-      <p class="soft spaced">A program sends its token as <code>Authorization: Bearer hf_...</code></p>
+      <p class="soft spaced">An API client sends its token as <code>Authorization: Bearer hf_...</code></p>
       <${List}
         label="Tokens"
         list=${list}
         columns=${columns}
         keyOf=${({ id }) => id}
         detail=${question}
-        empty=${html`<${State} title="There is no token yet" text="Prometheus needs one with the role metrics." />`}
+        empty=${html`<${State} title="There are no tokens yet" text="Prometheus needs a token with the metrics role." />`}
       />
     </div>
     <div class="stack">

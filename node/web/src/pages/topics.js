@@ -27,7 +27,7 @@ export default function Topics({ item: topic, query }) {
     <div class="title">
       <${Title}>Topics<//>
       <p class="soft">
-        ${query.retained ? 'A new subscriber gets these first' : 'Bars show the share of the level above, over the last 10 s'}
+        ${query.retained ? 'A new subscriber receives these messages first.' : 'Rates cover the last 10 seconds. A bar shows a topic\'s share of its parent level.'}
       </p>
     </div>
     <div class="toolbar">
@@ -74,15 +74,15 @@ function Retained({ selected, query }) {
       kind: 'mono',
       cell: ({ topic }) => html`<a class="ink" href=${link('topics', topic, query)} data-row>${topic}</a>`,
     },
-    { title: 'Retained value', kind: 'mono', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
+    { title: 'Retained value', kind: 'mono essential', cell: ({ payload }) => preview(fromBase64(payload.slice(0, 256))) },
     { title: 'Published', width: 130, kind: 'soft', cell: ({ published }) => html`<${Time} at=${published} />` },
-    { title: 'Size', width: 80, kind: 'right soft', cell: ({ payload }) => bytes(base64Size(payload)) },
+    { title: 'Size', width: 80, kind: 'right soft secondary', cell: ({ payload }) => bytes(base64Size(payload)) },
   ];
   return html`<${List}
     label="Retained messages"
     list=${useList('retained')}
     columns=${columns}
     isSelected=${({ topic }) => topic === selected}
-    empty=${html`<${State} title="No message is retained" text="mosquitto_pub retains one with -r." />`}
+    empty=${html`<${State} title="There are no retained messages" text="To publish a retained message, use mosquitto_pub -r." />`}
   />`;
 }

@@ -10,7 +10,7 @@ const TYPING_PAUSE_MS = 250;
 export const pairs = (options) => options.map((option) => (Array.isArray(option) ? option : [option, option]));
 
 /** Properties of a button that needs a role. Without the role it is disabled, and says why. */
-export const needs = (least) => (may(least) ? {} : { disabled: true, title: `This needs the role ${least}.` });
+export const needs = (least) => (may(least) ? {} : { disabled: true, title: `This requires the ${least} role.` });
 
 /** Properties of a field for names, which a browser must not correct. */
 export const LITERAL = { type: 'text', autocomplete: 'off', autocapitalize: 'off', spellcheck: false };
@@ -20,12 +20,6 @@ export function Choice({ label, options, value, onChange }) {
   const button = ([own, text]) =>
     html`<button type="button" aria-pressed=${own === value} onClick=${() => onChange(own)}>${text}</button>`;
   return html`<div class="choice" role="group" aria-label=${label}>${pairs(options).map(button)}</div>`;
-}
-
-/** Links to the parts of a page, as `[address, label]`. */
-export function Tabs({ label, tabs, current }) {
-  const tab = ([href, text]) => html`<a href=${href} aria-current=${href === current ? 'page' : null}>${text}</a>`;
-  return html`<nav class="choice" aria-label=${label}>${tabs.map(tab)}</nav>`;
 }
 
 /** A value that follows another one when typing pauses. */

@@ -28,7 +28,7 @@ export const ClientLink = ({ id, ...rest }) => html`<a href=${link('clients', id
 
 /** The publisher of a message. The log knows its name only while its session exists. */
 export const Publisher = ({ id, note }) =>
-  id ? html`<${ClientLink} id=${id} />` : html`<span class="soft">${note ?? 'not known'}</span>`;
+  id ? html`<${ClientLink} id=${id} />` : html`<span class="soft">${note ?? 'unknown'}</span>`;
 
 /** The time that has passed since a moment. */
 export function Age({ at, suffix = '' }) {
@@ -44,7 +44,7 @@ export function Bar({ share, width, color }) {
 
 /** Names the nodes that an answer leaves out. */
 export const MissingNodes = ({ nodes }) =>
-  nodes?.length > 0 && html`<${Notice} level="warn" title="Not complete.">No answer from node ${nodes.join(', ')}.<//>`;
+  nodes?.length > 0 && html`<${Notice} level="warn" title="Incomplete.">No response from node ${nodes.join(', ')}.<//>`;
 
 /** A payload as JSON, text or hexadecimal digits. */
 export function Payload({ bytes }) {

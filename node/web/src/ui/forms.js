@@ -26,9 +26,9 @@ export function useAction() {
 /** The error of an action, if there is one. */
 export function ActionError({ error }) {
   if (!error) return null;
-  const text = error.status === 401 ? 'Your login had ended. Try it again' : capital(error.message);
+  const text = error.status === 401 ? 'Your login had expired. Try again' : capital(error.message);
   // Without an answer, the node may have done it all the same.
-  const title = error.isTemporary ? 'Not confirmed.' : 'Not done.';
+  const title = error.isTemporary ? 'Not confirmed.' : 'Failed.';
   return html`<${Notice} level="bad" role="alert" title=${title}>${text.replace(/\.?$/, '.')}<//>`;
 }
 
@@ -104,7 +104,7 @@ function Conflict({ theirs, yours }) {
   const fields = (document) => Object.entries(document).filter(([name]) => !hidden.includes(name));
   const text = (document) => JSON.stringify(Object.fromEntries(fields(document).sort()), null, 1);
   return html`
-    <${Notice} level="warn" role="alert" title="Not saved.">Somebody else has changed it meanwhile.<//>
+    <${Notice} level="warn" role="alert" title="Not saved.">Someone else saved a change while you were editing.<//>
     <div class="fields versions">
       <div><small>Their version</small><pre>${text(theirs)}</pre></div>
       <div><small>Your version</small><pre>${text(yours)}</pre></div>
@@ -152,19 +152,19 @@ export async function sendConfirmed(method, target, body, version) {
   // Without a preview the request itself gets the error.
   const check = (route) => path && send('POST', `access/${route}`, { path, body }).catch(() => null);
   const [preview, doubts] = await Promise.all([check('preview'), check('warnings')]);
-  if (doubts?.warnings.length && !(await confirmWarnings(doubts.warnings))) throw new Error('you have cancelled the change');
-  if (preview?.many && !(await confirmClosing(preview.connections))) throw new Error('you have cancelled the change');
+  if (doubts?.warnings.length && !(await confirmWarnings(doubts.warnings))) throw new Error('you cancelled the change');
+  if (preview?.many && !(await confirmClosing(preview.connections))) throw new Error('you cancelled the change');
   return send(method, target, body, version);
 }
 
 /** @param {string[]} warnings */
 function confirmWarnings(warnings) {
   const notices = warnings.map((text) => html`<${Notice} level="warn" title="Warning.">${capital(text)}.<//>`);
-  return confirmInDialog('Is this what you mean?', notices, 'Do it anyway');
+  return confirmInDialog('Apply this change?', notices, 'Apply anyway');
 }
 
 function confirmClosing(connections) {
-  const text = html`<p>This change disconnects these clients at once. Those that it still admits can connect again.</p>`;
+  const text = html`<p>This change disconnects these clients immediately. Clients that are still allowed can connect again.</p>`;
   return confirmInDialog(`Close ${number(connections)} connections?`, text, 'Close them');
 }
 

@@ -5,19 +5,21 @@ import { html } from 'lib/html.js';
 import { level } from 'lib/live.js';
 import { lazy } from './lazy.js';
 import { Dot } from './marks.js';
+import { SectionTabs } from './section-tabs.js';
 
 const Hits = lazy('ui/search');
 const Help = lazy('ui/help');
 
 /** Label, keys, and the pages of each entry. The entry opens the first one. */
 const ENTRIES = [
-  ['Overview', 'g o', ['overview', 'drops', 'events', 'load']],
+  ['Overview', 'g o', ['overview', 'drops']],
   ['Clients', 'g c', ['clients', 'subscriptions', 'shared', 'connect']],
   ['Messages', 'g m', ['messages']],
   ['Topics', 'g t', ['topics']],
   ['Integrations', 'g i', ['integrations', 'kafka']],
   ['Access', 'g a', ['access']],
-  ['Cluster', 'g l', ['cluster', 'settings']],
+  ['Cluster', 'g l', ['cluster', 'events', 'load']],
+  ['Settings', 'g s', ['settings']],
   ['Test client', null, ['test']],
 ];
 const STATES = { good: 'Healthy', plain: 'Changing', warn: 'Degraded', bad: 'Failing', off: 'Unknown' };
@@ -43,7 +45,7 @@ function Search() {
   </div>`;
 }
 
-export function Header({ page }) {
+export function Header({ page, item }) {
   const [hasHelp, setHelp] = useState(false);
   const entry = ([label, keys, pages]) =>
     html`<a href="#/${pages[0]}" data-key=${keys} aria-current=${pages.includes(page) ? 'page' : null}>${label}</a>`;
@@ -55,6 +57,7 @@ export function Header({ page }) {
       <a class="row" href="#/overview"><${Dot} level=${level.value} />${STATES[level.value]}</a>
       <a class="cut" href="#/account">${identity.value.display_name || identity.value.name || 'Account'}</a>
     </div>
+    <${SectionTabs} page=${page} item=${item} />
     <button hidden data-key="?" onClick=${() => setHelp(true)} />
     ${hasHelp && html`<${Help} onClose=${() => setHelp(false)} />`}
   </header>`;

@@ -13,8 +13,9 @@ const KEYS = [
   [['g', 'i'], 'Integrations'],
   [['g', 'a'], 'Access'],
   [['g', 'l'], 'Cluster'],
-  [['j'], 'Next row; also arrow down'],
-  [['k'], 'Previous row; also arrow up'],
+  [['g', 's'], 'Settings'],
+  [['j'], 'Next row (or arrow down)'],
+  [['k'], 'Previous row (or arrow up)'],
   [['Enter'], 'Open the row'],
   [['x'], 'Select the client'],
   [['Esc'], 'Close or cancel'],
@@ -28,11 +29,11 @@ export const KeyList = () =>
   html`<${Facts} facts=${KEYS.map(([keys, action]) => [keys.map((key) => html`<kbd>${key}</kbd> `), action])} />`;
 
 export default function Help({ onClose }) {
-  return html`<${Dialog} label="Keys" onClose=${onClose}>
+  return html`<${Dialog} label="Keyboard shortcuts" onClose=${onClose}>
     <div class="stack">
-      <div class="row"><h2>Keys</h2><${Close} onClick=${onClose} /></div>
+      <div class="row"><h2>Keyboard shortcuts</h2><${Close} onClick=${onClose} /></div>
       <${KeyList} />
-      <small>Single keys can be switched off under Account.</small>
+      <small>You can turn off single-key shortcuts under Account.</small>
     </div>
   <//>`;
 }

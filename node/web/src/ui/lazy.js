@@ -14,7 +14,7 @@ function loadStyles() {
 
 // A browser remembers a failed import, so only a new page can try again.
 const Missing = () =>
-  html`<${State} title="The node did not send this page"><button onClick=${() => location.reload()}>Reload</button><//>`;
+  html`<${State} title="This page could not be loaded"><button onClick=${() => location.reload()}>Reload</button><//>`;
 
 /** The default export of a module below `src`, as a component. */
 export function lazy(file) {

@@ -17,12 +17,12 @@ async function logIn(values) {
 
 export default function Login() {
   const name = identity.value?.name;
-  const title = name ? 'Your login has ended' : 'Log in to Holdfast';
+  const title = name ? 'Your login has expired' : 'Log in to Holdfast';
   return html`<${Dialog} label=${title}>
     <${Form} action="Log in" onSubmit=${logIn}>
       <h1>${title}</h1>
       <p class="soft">
-        ${name ? 'Log in again. What you have typed stays.' : 'Use the account of an administrator.'}
+        ${name ? 'Log in again. What you have typed is kept.' : 'Use an administrator account.'}
       </p>
       <${SingleSignOn} />
       <${Field} label="Name" name="name" initial=${name} autocomplete="username" required />

@@ -11,9 +11,9 @@ const PLACES = [
   ['now', 'To now'],
 ];
 const EFFECTS = {
-  time: 'Messages from that time on are sent, also if they were sent before. Older ones that wait are skipped.',
-  oldest: 'All matching messages that the log keeps are sent again.',
-  now: 'All messages that wait are skipped.',
+  time: 'Messages from that time on are sent, even if they were sent before. Older waiting messages are skipped.',
+  oldest: 'All matching messages in the log are sent again.',
+  now: 'All waiting messages are skipped.',
 };
 
 /** Calls `onMove` with `now`, a time as RFC 3339, or the word `oldest` that the API has for the start of the log. */

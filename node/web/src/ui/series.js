@@ -17,6 +17,6 @@ export function SeriesCharts({ prefix, charts }) {
   const rows = charts([...names].sort((one, other) => one.localeCompare(other, 'en', { numeric: true }))).map(row);
   return html`<div class="spaced">
     <${Ranges} />
-    ${names.size ? html`<${Timeline} zooms>${rows}<//>` : html`<p class="soft">There are no figures for this time yet.</p>`}
+    ${names.size ? html`<${Timeline} zooms>${rows}<//>` : html`<p class="soft">There is no data for this time range yet.</p>`}
   </div>`;
 }

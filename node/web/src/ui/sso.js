@@ -20,7 +20,7 @@ async function finish() {
   if (!state) return;
   needsLogin.value = true;
   history.replaceState(null, '', location.pathname + (sessionStorage.getItem('page') ?? ''));
-  if (!code) throw new Error(`the provider has refused the login (${/^\w{1,40}$/.exec(error ?? '') ?? 'no code'})`);
+  if (!code) throw new Error(`the provider refused the login (${/^\w{1,40}$/.exec(error ?? '') ?? 'no code'})`);
   await send('POST', 'login/sso/finish', { code, state });
   location.reload();
 }

@@ -19,9 +19,9 @@ export const Notice = ({ level, title, children, role }) =>
   html`<p class="notice ${level}" role=${role}><b>${title}</b> <span class="ink">${children}</span></p>`;
 
 export function Failure({ error, retryAt, reload }) {
-  const text = retryAt && `Tried again in ${duration(retryAt - clock.value)}.`;
+  const text = retryAt && `Retrying in ${duration(retryAt - clock.value)}.`;
   return html`<${State} title=${capital(error.message)} text=${text}>
-    ${retryAt && html`<button onClick=${reload}>Try now</button>`}
+    ${retryAt && html`<button onClick=${reload}>Retry now</button>`}
     ${error.status > 0 && html`<small>${error.status} ${error.code}</small>`}
   <//>`;
 }
@@ -37,7 +37,7 @@ export function Loaded({ from, rows, children }) {
 /** Shows its children if the user has the `least` role or right. Otherwise it says who can give it. */
 export function Allowed({ least, children }) {
   if (may(least)) return children;
-  const [action, kind] = least === 'payloads' ? ['read payloads', 'right'] : ['see this', 'role'];
-  const text = `Your role is ${identity.value.role}. An admin can give you the ${kind} "${least}" under Admins.`;
-  return html`<${State} title="You may not ${action}" text=${text} />`;
+  const [action, kind] = least === 'payloads' ? ['read payloads', 'permission'] : ['see this page', 'role'];
+  const text = `Your role is ${identity.value.role}. An administrator can give you the ${kind} "${least}".`;
+  return html`<${State} title="You are not allowed to ${action}" text=${text} />`;
 }

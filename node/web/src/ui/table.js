@@ -125,8 +125,8 @@ export function List({ list, empty, only, progress, keys, ...table }) {
       />
       ${(hasMore || keys) &&
         html`<div class="foot row small soft">
-          ${hasMore && (progress ?? (!byButton && 'More load as you scroll.'))}
-          ${hasMore && byButton && html`<button class="small" onClick=${list.more}>Look further</button>`}
+          ${hasMore && (progress ?? (!byButton && 'More rows load as you scroll.'))}
+          ${hasMore && byButton && html`<button class="small" onClick=${list.more}>Load more</button>`}
           ${keys && html`<span class="end">${Object.entries(keys).map(hint)}</span>`}
         </div>`}
     `;
@@ -135,7 +135,7 @@ export function List({ list, empty, only, progress, keys, ...table }) {
 }
 
 /** The state of a list whose filter matches nothing. `names` are the parameters of the filter. */
-export function NoMatch({ title, names, text = 'Upper and lower case differ.' }) {
+export function NoMatch({ title, names, text = 'The filter is case-sensitive.' }) {
   const clear = () => setQuery(Object.fromEntries(names.map((name) => [name, ''])));
   return html`<${State} title=${title} text=${text}><button onClick=${clear}>Clear the filter</button><//>`;
 }

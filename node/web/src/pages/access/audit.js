@@ -31,21 +31,21 @@ function describe({ changes: [change, ...others] }) {
   return others.length ? `${text}, and ${count(others.length, 'other change')}` : text;
 }
 
-const author = (record) => html`<b>${record.author || 'somebody local'}</b>`;
+const author = (record) => html`<b>${record.author || 'local user'}</b>`;
 
 const COLUMNS = [
   { title: 'Time', width: 130, kind: 'soft', cell: ({ time }) => html`<${Time} at=${time} />` },
-  { title: 'Who', width: 150, kind: 'essential', cell: author },
-  { title: 'From', width: 170, kind: 'mono soft', cell: ({ address }) => address },
-  { title: 'What', cell: describe },
+  { title: 'Author', width: 150, kind: 'essential', cell: author },
+  { title: 'Address', width: 170, kind: 'mono soft', cell: ({ address }) => address },
+  { title: 'Change', cell: describe },
 ];
 
 export function Audit() {
   const empty = html`<${State}
-    title="Nothing was changed yet"
-    text="Each change of users, roles and blocks shows here, with its author."
+    title="The audit log is empty"
+    text="Every change to users, roles and blocks is listed here with its author."
   />`;
-  return html`<${WithPermissionTest}><${List} label="Changes" list=${useList('audit')} columns=${COLUMNS} empty=${empty} /><//>`;
+  return html`<${WithPermissionTest}><${List} label="Audit log" list=${useList('audit')} columns=${COLUMNS} empty=${empty} /><//>`;
 }
 
 /** The last three changes, for an admin. It loads again when `changed` changes. */
@@ -58,7 +58,7 @@ export function RecentChanges({ changed }) {
     </li>`;
   if (!may('admin') || answer.data?.items.length === 0) return null;
   return html`<section>
-    <h2>Changes</h2>
+    <h2>Recent changes</h2>
     <${Loaded} from=${answer} rows=${3}>${({ items }) => html`<ul class="lines">${items.map(line)}</ul>`}<//>
   </section>`;
 }

@@ -29,13 +29,13 @@ export function Blocks() {
   }
   return html`<${WithPermissionTest}>
     <div class="toolbar">
-      <p class="soft">A blocked client is refused on every node, also with the right password.</p>
+      <p class="soft">A blocked client is refused on every node, even with the correct password.</p>
       <button class="primary end" onClick=${() => setAdding(true)}>New block</button>
     </div>
     ${isAdding && html`<${BlockForm} onSaved=${saved} onCancel=${() => setAdding(false)} />`}
     <${BlockList}
       list=${list}
-      empty=${html`<${State} title="Nobody is blocked" text="A block names a client id, a user, an address or a network." />`}
+      empty=${html`<${State} title="There are no blocks" text="You can block a client id, a user, an address or a network." />`}
     />
   <//>`;
 }
@@ -45,9 +45,9 @@ export function BlockList({ list, empty }) {
   const columns = [
     { title: 'Kind', width: 100, cell: ({ kind }) => KINDS[kind] },
     { title: 'Value', kind: 'mono essential', cell: ({ value }) => value },
-    { title: 'Why', cell: ({ reason }) => reason },
-    { title: 'Until', width: 160, cell: ({ until }) => (until ? html`<${Time} at=${until} />` : 'removed by hand') },
-    { title: 'Since', width: 130, kind: 'soft', cell: ({ changed }) => html`<${Time} at=${changed} />` },
+    { title: 'Reason', cell: ({ reason }) => reason },
+    { title: 'Expires', width: 160, cell: ({ until }) => (until ? html`<${Time} at=${until} />` : 'never') },
+    { title: 'Changed', width: 130, kind: 'soft', cell: ({ changed }) => html`<${Time} at=${changed} />` },
     { width: 72, kind: 'right', cell: (block) => html`<button class="link" onClick=${() => setAsked(block)}>Unblock</button>` },
   ];
   const question = (block) =>
@@ -57,7 +57,7 @@ export function BlockList({ list, empty }) {
       onConfirm=${() => sendConfirmed('DELETE', target(block)).then(list.reload)}
       onClose=${setAsked}
     >
-      Its clients may connect again.
+      The blocked clients can connect again.
     <//>`;
   return html`<${List} label="Blocks" list=${list} columns=${columns} keyOf=${target} detail=${question} empty=${empty} />`;
 }
@@ -72,9 +72,9 @@ export function BlockForm({ kind, value, onSaved, onCancel }) {
     <div class="fields">
       <${Field} label="Kind" name="kind" options=${Object.entries(KINDS)} initial=${kind} />
       <${Field} label="Value" name="value" class="mono" initial=${value} required />
-      <${Field} label="Why" name="reason" />
-      <${Field} label="For" name="duration" options=${DURATIONS} initial=${DAY} />
+      <${Field} label="Reason" name="reason" />
+      <${Field} label="Duration" name="duration" options=${DURATIONS} initial=${DAY} />
     </div>
-    <${Check} label="Do not publish their wills" name="discard_will" />
+    <${Check} label="Discard the will messages of these clients" name="discard_will" />
   <//>`;
 }

@@ -20,10 +20,10 @@ export const Certificates = () =>
     noun="rule"
     columns=${COLUMNS}
     Editor=${RuleEditor}
-    sentence="The first rule that matches a client certificate gives the roles."
+    sentence="A client gets the roles of the first rule that matches its certificate."
     empty=${html`<${State}
-      title="There is no certificate rule yet"
-      text="Rules count when there is a provider for certificates."
+      title="There are no certificate rules yet"
+      text="Certificate rules apply only if a provider for client certificates exists."
     />`}
   >
     <${PermissionTest} />
@@ -55,8 +55,8 @@ function RuleEditor(props) {
       hint=${'A regular expression, or ${cn} for the Common Name.'}
     />
     <div class="fields">
-      <${Field} label="Roles" name="roles" initial=${rule.roles?.join(', ')} hint="With commas between them." />
-      <${Field} label="Position" name="position" type="number" initial=${rule.position ?? 0} hint="The lowest is tested first." />
+      <${Field} label="Roles" name="roles" initial=${rule.roles?.join(', ')} hint="Separate roles with commas." />
+      <${Field} label="Position" name="position" type="number" initial=${rule.position ?? 0} hint="The lowest position is checked first." />
     </div>
   <//>`;
 }

@@ -70,7 +70,7 @@ export function PermissionTest({ user = '', clientId = '', role, changed }) {
         <${Field} label="Topic" class="mono" ...${bind('topic')} />
       </div>
       <div class="stack" role="status">
-        ${problem ? html`<${Notice} level="plain" title="Not known.">${problem}.<//>` : data && html`<${Decision} ...${data} />`}
+        ${problem ? html`<${Notice} level="plain" title="Cannot test.">${problem}.<//>` : data && html`<${Decision} ...${data} />`}
       </div>
     </div>
   </section>`;
@@ -82,7 +82,7 @@ function Decision({ allowed, by_file: byFile, role, rule, nearest: near, names, 
   const quote = (one) => html`${readRule(one).action} <code>${one.topic}</code>`;
   const text =
     byFile
-      ? 'The password file has this user, so access.acl_file decides.'
+      ? 'This user is in the password file, so the rules of access.acl_file apply.'
       : allowed || rule
       ? html`
           A ${rule ? 'rule' : 'pattern'} of ${role ? named(role) : owner} ${allowed ? 'allows' : 'denies'} it${rule

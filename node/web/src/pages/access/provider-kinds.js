@@ -3,7 +3,7 @@
 const half = true;
 const required = true;
 const IN_SECRETS = 'A file in access.secrets_dir.';
-const CA = { path: 'ca', label: 'Authorities of its certificate', rows: 2, hint: 'In PEM format. Empty: those of the system.' };
+const CA = { path: 'ca', label: 'CA certificates', rows: 2, hint: "In PEM format. Leave empty to use the system's CAs." };
 const PROXY = { path: 'proxy', label: 'HTTP proxy', placeholder: 'http://proxy.example:3128' };
 const hasKeySet = (/** @type {{jwks_url?: string}} */ settings) => settings.jwks_url;
 
@@ -15,7 +15,7 @@ export const KINDS = {
     fields: [
       {
         path: 'credentials',
-        label: 'Passwords that belong to',
+        label: 'Accept passwords that belong to',
         as: 'set',
         options: Object.entries({ user: 'a user', client_id: 'a client id', user_and_client_id: 'both together' }),
       },
@@ -23,19 +23,19 @@ export const KINDS = {
   },
   scram: {
     label: 'SCRAM',
-    note: 'Clients of MQTT 5.0 prove that they know a stored password without sending it.',
+    note: 'MQTT 5.0 clients prove that they know a stored password without sending it.',
     fields: [
       { path: 'mechanisms', label: 'Mechanisms', as: 'set', options: ['SCRAM-SHA-256', 'SCRAM-SHA-512'].map((name) => [name, name]) },
     ],
   },
-  certificate: { label: 'Client certificates', note: 'The rules under Certificates say who is admitted.', fields: [] },
+  certificate: { label: 'Client certificates', note: 'The rules under Certificates decide which clients may connect.', fields: [] },
   jwt: {
     label: 'JSON Web Tokens',
-    note: 'Clients send a signed token. Give its key in one of three ways.',
+    note: 'Clients send a signed token. Provide the verification key in one of three ways.',
     hasRoles: true,
     fields: [
-      { path: 'jwks_url', label: 'URL of the key set', half, placeholder: 'https://id.example/keys' },
-      { path: 'secret_file', label: 'Or the file of a shared secret', half, hint: IN_SECRETS },
+      { path: 'jwks_url', label: 'JWKS URL', half, placeholder: 'https://id.example/keys' },
+      { path: 'secret_file', label: 'Or a shared secret file', half, hint: IN_SECRETS },
       { path: 'public_key', label: 'Or a public key in PEM format', rows: 2 },
       { path: 'token_in', label: 'The token is sent as', half, options: Object.entries({ password: 'password', user_name: 'user name' }) },
       { path: 'user_claim', label: 'Claim with the user name', half, placeholder: 'sub' },
@@ -46,20 +46,20 @@ export const KINDS = {
   },
   http: {
     label: 'HTTP service',
-    note: 'A service of yours gets client id, user name and password, and decides.',
+    note: 'Your service receives the client id, user name and password, and allows or denies the client.',
     hasRoles: true,
     fields: [
       { path: 'url', label: 'URL', required, placeholder: 'https://auth.example/mqtt' },
-      { path: 'dialect', label: 'It was written for', half, options: Object.entries({ '': 'Holdfast', emqx: 'EMQX', tbmq: 'TBMQ' }) },
+      { path: 'dialect', label: 'Request format', half, options: Object.entries({ '': 'Holdfast', emqx: 'EMQX', tbmq: 'TBMQ' }) },
       { ...PROXY, half },
       { path: 'headers', label: 'Headers', as: 'pairs', options: [['Authorization', 'Bearer ${secret:FILE}']] },
-      { path: 'body', label: 'Body', as: 'pairs', options: [['login', '${user}']], hint: 'Empty: the usual fields.' },
+      { path: 'body', label: 'Body', as: 'pairs', options: [['login', '${user}']], hint: 'Leave empty to send the default fields.' },
       CA,
     ],
   },
   postgres: {
     label: 'PostgreSQL',
-    note: 'A query returns the hash of the password, and the node checks it.',
+    note: 'A query returns the password hash, and the node verifies the password against it.',
     hasRoles: true,
     fields: [
       { path: 'url', label: 'URL', required, placeholder: 'postgres://holdfast@db.example/plant?sslmode=verify-full' },

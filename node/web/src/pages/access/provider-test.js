@@ -6,7 +6,7 @@ import { html } from 'lib/html.js';
 import { Field, Form } from 'ui/forms.js';
 import { Notice } from 'ui/states.js';
 
-const TITLES = { success: 'Admitted.', failure: 'Refused.', skipped: 'Not recognized.', unavailable: 'The provider does not work.' };
+const TITLES = { success: 'Accepted.', failure: 'Refused.', skipped: 'Not recognized.', unavailable: 'The provider is unavailable.' };
 
 /** @param {{result: keyof typeof TITLES, reason: string, user: string | null, roles: string[]}} answer */
 function Answer({ result, reason, user, roles }) {
@@ -30,7 +30,7 @@ export function ProviderTest({ name, provider }) {
       <div class="fields">
         <${Field} label="Client id" name="client_id" initial="test" />
         ${'certificate' in provider
-          ? html`<${Field} label="Common Name" name="subject" required /><${Field} label="That of its authority" name="issuer" />`
+          ? html`<${Field} label="Common Name" name="subject" required /><${Field} label="Common Name of the CA" name="issuer" />`
           : html`<${Field} label="User" name="user" /><${Field} label="Password or token" name="password" type="password" />`}
       </div>
       ${answer && html`<${Answer} ...${answer} />`}

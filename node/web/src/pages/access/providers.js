@@ -11,14 +11,14 @@ import { PermissionTest } from './permission.js';
 import { KINDS } from './provider-kinds.js';
 import { ProviderTest } from './provider-test.js';
 
-const ON_ERROR = { refuse: 'refuse the client', skip: 'ask the next one' };
+const ON_ERROR = { refuse: 'refuse the client', skip: 'try the next provider' };
 
 const kindOf = (provider) => Object.keys(KINDS).find((kind) => provider[kind]) ?? 'basic';
 
 const COLUMNS = [
   { title: 'Position', width: 76, cell: (one) => one.position ?? 0 },
   { title: 'Kind', kind: 'essential', width: 140, cell: (one) => KINDS[kindOf(one)].label },
-  { title: 'If it is down', kind: 'soft', cell: (one) => ON_ERROR[one.on_error ?? 'refuse'] },
+  { title: 'If unavailable', kind: 'soft', cell: (one) => ON_ERROR[one.on_error ?? 'refuse'] },
   {
     title: 'State',
     width: 70,
@@ -32,8 +32,8 @@ export const Providers = () =>
     noun="provider"
     columns=${COLUMNS}
     Editor=${ProviderEditor}
-    sentence="Providers are asked by their position. The first that knows a client decides."
-    empty=${html`<${State} title="There is no provider yet" text="Until there is one, the passwords of stored users count." />`}
+    sentence="Providers are tried in order of position. The first one that knows the client decides."
+    empty=${html`<${State} title="There are no providers yet" text="Without a provider, clients are checked against the passwords of stored users." />`}
   >
     <${PermissionTest} />
   <//>`;
@@ -54,7 +54,7 @@ function ProviderEditor(props) {
     roles: parseList(values.roles ?? ''),
     [kind]: settings,
   });
-  return html`<${DocumentEditor} ...${props} read=${read} removal="The clients that it has admitted are disconnected.">
+  return html`<${DocumentEditor} ...${props} read=${read} removal="The clients that this provider authenticated are disconnected.">
     <div class="fields">
       <${Field}
         label="Kind"
@@ -63,22 +63,22 @@ function ProviderEditor(props) {
         onInput=${({ target }) => choose(target.value)}
       />
       <${Field} label="Position" name="position" type="number" initial=${stored.position ?? 0} />
-      <${Field} label="If it is down" name="on_error" options=${Object.entries(ON_ERROR)} initial=${stored.on_error} />
+      <${Field} label="If unavailable" name="on_error" options=${Object.entries(ON_ERROR)} initial=${stored.on_error} />
     </div>
     <p class="small soft">${note}</p>
     <${SettingFields} key=${kind} fields=${fields} settings=${settings} onChange=${setSettings} />
     ${hasRoles &&
       html`<${Field}
-        label="Roles of its clients"
+        label="Roles for authenticated clients"
         name="roles"
         initial=${stored.roles?.join(', ')}
-        hint="With commas between them."
+        hint="Separate roles with commas."
       />`}
     <${Check} label="Enabled" name="enabled" initial=${stored.enabled ?? true} />
     <${Notice} level="warn" title="Saving can disconnect clients.">
       ${stored.name
-        ? 'A change disconnects those that this provider has admitted.'
-        : 'Once there is a provider, stored users get in only by one for stored passwords or SCRAM.'}
+        ? 'A change disconnects the clients that this provider authenticated.'
+        : 'Once any provider exists, stored users can connect only through a provider for stored passwords or SCRAM.'}
     <//>
   <//>
   <${ProviderTest} key=${kind} name=${stored.name ?? 'new'} provider=${{ [kind]: settings }} />`;

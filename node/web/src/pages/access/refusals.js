@@ -82,18 +82,18 @@ export function Refusals({ query: { contains } }) {
       <b>${clients.length > 1 ? count(clients.length, 'client') : clients[0] || 'no client id'}</b>
     </button>`;
   const columns = [
-    { title: 'Who', width: 170, cell: who },
+    { title: 'Client', width: 170, cell: who },
     { title: 'User', width: 90, cell: ({ user }) => user ?? html`<span class="soft">none</span>` },
     { title: 'Address', width: 132, kind: 'mono soft optional', cell: (one) => one.address },
-    { title: 'Why', kind: 'wraps essential', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
-    { title: 'Times', width: 68, kind: 'right', cell: (one) => number(one.times) },
+    { title: 'Reason', kind: 'wraps essential', cell: ({ cause }) => capital(cause?.reason ?? 'not authenticated') },
+    { title: 'Count', width: 68, kind: 'right', cell: (one) => number(one.times) },
     { title: 'Last', width: 88, kind: 'right soft', cell: (one) => html`<${Age} at=${one.last} />` },
     { width: 112, kind: 'right secondary', cell: remedy },
   ];
   const content = ({ groups, more, missing_nodes: missing }) => html`
     <${MissingNodes} nodes=${missing} />
     ${more > 0 &&
-    html`<${Notice} level="warn" title="Not complete.">It lacks ${count(more, 'older refusal')}. The filter searches all.<//>`}
+    html`<${Notice} level="warn" title="Incomplete.">The list omits ${count(more, 'older refusal')}. The filter searches all of them.<//>`}
     ${groups.length
       ? html`<${Table}
           label="Refusals"
@@ -103,8 +103,8 @@ export function Refusals({ query: { contains } }) {
           detail=${(one) => one.key === opened && html`<${Reasons} refusal=${one} onBlocked=${blocks.reload} />`}
         />`
       : html`<${State}
-          title=${contains ? `No refusal has "${contains}"` : 'No client was refused'}
-          text="A client that cannot connect, is closed for a limit, or publishes where it may not, shows here with the reason."
+          title=${contains ? `No refusal contains "${contains}"` : 'No client was refused'}
+          text="This page lists refused connections, clients that exceeded a limit, and denied publishes, each with the reason."
         />`}
     ${groups.length > shown &&
       html`<button class="link" onClick=${() => setShown(shown + GROUPS_SHOWN)}>${number(groups.length - shown)} more</button>`}
@@ -115,7 +115,7 @@ export function Refusals({ query: { contains } }) {
     <//>
     <div class="toolbar"><${Filter} name="contains" label="Client, user, address or reason" data-key="f" /></div>
     <${Loaded} from=${answer}>${content}<//>
-    <section><h2>Blocked</h2><${BlockList} list=${blocks} empty=${html`<p class="soft">Nobody.</p>`} /></section>
+    <section><h2>Blocks</h2><${BlockList} list=${blocks} empty=${html`<p class="soft">There are no blocks.</p>`} /></section>
   <//>`;
 }
 

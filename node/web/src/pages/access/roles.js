@@ -18,8 +18,8 @@ function allowed(role, wanted) {
 }
 
 const COLUMNS = [
-  { title: 'May read', kind: 'mono essential', cell: (role) => allowed(role, /\bsubscribe|receive/) },
-  { title: 'May write', kind: 'mono essential', cell: (role) => allowed(role, /publish/) },
+  { title: 'May subscribe', kind: 'mono essential', cell: (role) => allowed(role, /\bsubscribe|receive/) },
+  { title: 'May publish', kind: 'mono essential', cell: (role) => allowed(role, /publish/) },
   {
     title: 'Denies',
     width: 70,
@@ -29,7 +29,7 @@ const COLUMNS = [
 ];
 const PARTIAL = [
   ['refuse', 'is refused'],
-  ['filter', 'gets only what the rules allow'],
+  ['filter', 'receives only the allowed topics'],
 ];
 
 export const Roles = () =>
@@ -38,8 +38,8 @@ export const Roles = () =>
     noun="role"
     columns=${COLUMNS}
     Editor=${may('admin') ? RoleEditor : RoleReader}
-    sentence="The rules of all roles of a user add up. A deny always wins."
-    empty=${html`<${State} title="There is no role yet" text="A role lists the topics that its users may use." />`}
+    sentence="A user has the permissions of all its roles. A deny rule overrides any allow rule."
+    empty=${html`<${State} title="There are no roles yet" text="A role lists the topics that its users may publish and subscribe to." />`}
   >
     <${PermissionTest} />
   <//>`;
@@ -82,11 +82,11 @@ function RoleEditor(props) {
   }
 
   return html`
-    <${DocumentEditor} ...${props} read=${read} removal="Its users lose its rules at once, its denies too.">
+    <${DocumentEditor} ...${props} read=${read} removal="The rules of this role, including its deny rules, stop applying to its users immediately.">
       ${first_match && html`<${Rules} role=${{ first_match, kafka_groups }} />`}
       ${rules.map(line)}
       <div class="row">
-        <small>${'${user}, ${client_id} and ${cn} stand for one level.'}</small>
+        <small>${'${user}, ${client_id} and ${cn} each match one topic level.'}</small>
         <button
           type="button"
           class="small end"
@@ -96,7 +96,7 @@ function RoleEditor(props) {
         </button>
       </div>
       <${Field}
-        label="A subscription that goes further than the rules"
+        label="A subscription that is wider than the rules"
         options=${PARTIAL}
         value=${partial}
         onInput=${({ target }) => setPartial(target.value)}

@@ -9,9 +9,9 @@ export const roleLink = (name, query) => link('access', 'roles', { name, ...quer
 export const readRule = ({ allow, deny, topic }) => ({ effect: deny ? 'deny' : 'allow', action: deny ?? allow, topic });
 
 /** The names of roles. */
-export const RoleNames = ({ roles }) => (roles?.length ? roles.join(', ') : html`<span class="warn">none: may do nothing</span>`);
+export const RoleNames = ({ roles }) => (roles?.length ? roles.join(', ') : html`<span class="warn">none (no permissions)</span>`);
 
-const COMPARISONS = { exact: 'this text only', pattern: 'regular expression' };
+const COMPARISONS = { exact: 'exact match', pattern: 'regular expression' };
 
 /** A condition on clients, in words. */
 function readCondition(who) {
@@ -53,15 +53,15 @@ export function Rules({ role, user }) {
       <${Badge} level=${effect === 'deny' ? 'bad' : 'good'}>${effect}<//>
       <span>${action}</span>
       <code>${topic}</code>
-      <small>${note || own || (effect === 'deny' && 'a deny always wins')}</small>
+      <small>${note || own || (effect === 'deny' && 'overrides any allow')}</small>
     </li>`;
   }
   const [all, ordered] = [unorderedRules(role), role.first_match ?? []];
-  if (!all.length && !ordered.length) return html`<p class="soft">It has no rules, and allows nothing.</p>`;
+  if (!all.length && !ordered.length) return html`<p class="soft">This role has no rules, so it allows nothing.</p>`;
   return html`
     ${all.length > 0 && html`<ul class="lines">${all.map(line)}</ul>`}
     ${ordered.length > 0 &&
-      html`<p class="small soft">Imported rules: the first that matches decides.</p>
+      html`<p class="small soft">Imported rules: the first matching rule applies.</p>
         <ul class="lines">${ordered.map(readFirstMatch).map(orderedLine)}</ul>`}
   `;
 }

@@ -27,9 +27,9 @@ const PasswordFields = ({ hasScram }) => html`
     name="password"
     type="password"
     autocomplete="new-password"
-    hint="Leave it empty, and the node makes a strong one."
+    hint="Leave empty to generate a strong password."
   />
-  <${Check} label="Also for SCRAM" name="scram" initial=${hasScram} />
+  <${Check} label="Also enable SCRAM" name="scram" initial=${hasScram} />
 `;
 
 const readPassword = ({ password, scram }) => ({
@@ -42,8 +42,8 @@ const RightsFields = ({ roles, stored = {} }) => html`
     <legend class="small soft">Roles</legend>
     <div class="actions">
       ${roles.map(({ name }) => html`<${Check} label=${name} name="role:${name}" initial=${stored.roles?.includes(name)} />`)}
-      ${stored.rules && html`<${Check} label="Its own rules" name="keep_rules" initial=${true} />`}
-      ${!roles.length && !stored.rules && html`<p>Without a <a href="#/access/roles">role</a> a user may do nothing.</p>`}
+      ${stored.rules && html`<${Check} label="Rules of this user" name="keep_rules" initial=${true} />`}
+      ${!roles.length && !stored.rules && html`<p>Without a <a href="#/access/roles">role</a> a user has no permissions.</p>`}
     </div>
   </fieldset>
   <div class="fields">
@@ -64,8 +64,8 @@ export function NewUser({ query, roles, isFirst, onSaved }) {
   return html`<${DocumentForm} read=${read} onSaved=${onSaved} onCancel=${cancel}>
     <h2 class="name">New user</h2>
     ${isFirst &&
-      html`<${Notice} level="warn" title="The first user.">
-        From now on clients without a user name are refused, unless <code>allow_anonymous</code> is set.
+      html`<${Notice} level="warn" title="This is the first user.">
+        After you save it, anonymous clients are refused unless <code>allow_anonymous</code> is set.
       <//>`}
     <${Field} label="Name" name="user" initial=${query.user} required />
     <${PasswordFields} />
@@ -87,7 +87,7 @@ export function User({ query, roles, onSaved, children }) {
     <${Rules} role=${one} user=${query.user} />
   </section>`;
   function content(stored) {
-    if (stored.source === 'file') return html`<p class="soft">The password file has this user. Change it there.</p>`;
+    if (stored.source === 'file') return html`<p class="soft">This user is defined in the password file. Edit that file to change the user.</p>`;
     return html`
       ${stored.note && html`<p class="soft">${stored.note}</p>`}
       <${Actions}
@@ -99,7 +99,7 @@ export function User({ query, roles, onSaved, children }) {
         onRemoved=${() => onSaved(null, {})}
       />
       ${children}
-      ${stored.rules && html`<section><h2>Its own rules</h2><${Rules} role=${stored.rules} user=${query.user} /></section>`}
+      ${stored.rules && html`<section><h2>Rules of this user</h2><${Rules} role=${stored.rules} user=${query.user} /></section>`}
       ${stored.roles.flatMap((name) => roles.filter((one) => one.name === name)).map(role)}
     `;
   }
@@ -111,8 +111,8 @@ export function User({ query, roles, onSaved, children }) {
       <${Close} onClick=${() => setQuery({ user: '', client_id: '', edit: '' })} />
     </div>
     ${answer.error?.status === 404
-      ? html`<${State} title="This user is not stored" text="A provider may know it.">
-          <button onClick=${edit('new')}>Store it</button>
+      ? html`<${State} title="This user is not stored" text="The user may come from an authentication provider.">
+          <button onClick=${edit('new')}>Create the user</button>
         <//>`
       : html`<${Loaded} from=${answer}>${content}<//>`}
   </div>`;
@@ -137,7 +137,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
     case 'password':
       return html`<${Form}
         kind="panel"
-        action="Set it and disconnect its clients"
+        action="Set password and disconnect clients"
         onSubmit=${(values) => patch(readPassword(values))}
         onCancel=${cancel}
       >
@@ -155,7 +155,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
       <//>`;
     case 'disabled':
       return html`<${Confirm} action="${toggle} it" onConfirm=${() => patch({ disabled: !disabled })} onClose=${cancel}>
-        ${disabled ? 'Its clients may connect again.' : 'Its clients are disconnected and refused.'}
+        ${disabled ? 'Clients of this user can connect again.' : 'Clients of this user are disconnected and cannot reconnect.'}
       <//>`;
     case 'remove':
       return html`<${Confirm}
@@ -163,7 +163,7 @@ function Actions({ stored, roles, part, onSaved, onRemoved }) {
         onConfirm=${() => sendConfirmed('DELETE', target, undefined, version).then(onRemoved)}
         onClose=${cancel}
       >
-        Its clients are disconnected, and its password is gone for good.
+        Clients of this user are disconnected, and the password is deleted permanently.
       <//>`;
     default:
       return html`<div class="actions">

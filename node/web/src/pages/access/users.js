@@ -27,7 +27,7 @@ const COLUMNS = [
     title: 'Authenticated by',
     kind: 'soft',
     cell: ({ secret, disabled }) =>
-      [secret.kind === 'none' ? 'name alone' : secret.kind && 'password', secret.scram.length && 'SCRAM', disabled && 'disabled']
+      [secret.kind === 'none' ? 'name only' : secret.kind && 'password', secret.scram.length && 'SCRAM', disabled && 'disabled']
         .filter(Boolean)
         .join(', '),
   },
@@ -58,8 +58,8 @@ export function Users({ query }) {
   const empty = words
     ? html`<${NoMatch} title="No user ${words}" names=${['prefix', 'role']} />`
     : html`<${State}
-        title="No user is stored yet"
-        text="Make a role first, and then a user with it. Users of a password file are not listed."
+        title="There are no users yet"
+        text="Create a role first, then a user with that role. Users from a password file are not listed here."
       />`;
 
   return html`<div class="columns editor">

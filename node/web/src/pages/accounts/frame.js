@@ -1,18 +1,16 @@
 /** What the pages of the account, the administrators and the tokens share. */
 import { html } from 'lib/html.js';
-import { link } from 'lib/router.js';
-import { Tabs } from 'ui/controls.js';
 import { Check, Field } from 'ui/forms.js';
 import { Title } from 'ui/title.js';
 
-const PAGES = { account: 'Account', admins: 'Admins', tokens: 'Tokens' };
+const PAGES = { account: 'Account', admins: 'Administrators', tokens: 'API tokens' };
 
 /** What each role may do. */
 export const ROLES = {
   metrics: 'reads /metrics and nothing else',
   viewer: 'reads clients, topics and the cluster',
   operator: 'also changes clients, users, blocks and nodes',
-  admin: 'may do everything',
+  admin: 'has all permissions',
 };
 
 export const RIGHTS_COLUMNS = [
@@ -24,11 +22,7 @@ export const RIGHTS_COLUMNS = [
   },
 ];
 
-export const Heading = ({ page }) =>
-  html`<div class="title">
-    <${Title} name=${PAGES[page]}>Console<//>
-    <${Tabs} label="Console" tabs=${Object.entries(PAGES).map(([name, label]) => [link(name), label])} current=${link(page)} />
-  </div>`;
+export const Heading = ({ page }) => html`<div class="title"><${Title}>${PAGES[page]}<//></div>`;
 
 export const RightsFields = ({ role = 'viewer', payloads }) => html`
   <${Field}

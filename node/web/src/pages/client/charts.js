@@ -28,7 +28,7 @@ function Period({ from, to, node, reason }) {
       ${share > 0.02 && html`<b>${share > 0.1 && 'node '}${node}</b>`}
     </span>`;
   }
-  const text = `away for ${duration(to - from)}${reason ? `: ${reason}` : ''}`;
+  const text = `offline for ${duration(to - from)}${reason ? `: ${reason}` : ''}`;
   const style = { top: '14px', left: percent(place(from)), maxWidth: `calc(${percent(share)} - 12px)` };
   return share > 0.08 && html`<span class="caption small cut" title=${text} style=${style}>${text}</span>`;
 }
@@ -39,7 +39,7 @@ export function ClientCharts({ client, rates, events }) {
   // The node counts matching messages only while somebody looks. Without them the row shows all that lie behind the cursor.
   const isCounted = steps.filter((step) => step.waiting != null).length >= 0.9 * steps.length && !rates?.waiting_is_more;
   const from = Date.parse(since) > axis.value.from ? `, from ${timeOfDay(since)}` : '';
-  const label = isCounted ? 'Waiting for it' : 'Behind in the log';
+  const label = isCounted ? 'Waiting' : 'Backlog';
   const [backlog, deliveries] = [isCounted ? 'waiting' : 'behind', 'delivered'].map((field) => series(steps, field));
   // For an absent client a flat or short line says no more than the sentence above it.
   const isTelling = (points) => past.length >= ABSENT_STEPS_MIN && points.some(([, value]) => value);
@@ -51,6 +51,6 @@ export function ClientCharts({ client, rates, events }) {
     </div>
     ${shows(backlog) &&
     html`<${Chart} label="${label}${from}" unit="messages" color="warn" points=${backlog} />`}
-    ${shows(deliveries) && html`<${Chart} label="Delivered to it${from}" unit="messages/s" height=${76} points=${deliveries} />`}
+    ${shows(deliveries) && html`<${Chart} label="Delivered${from}" unit="messages/s" height=${76} points=${deliveries} />`}
   <//>`;
 }

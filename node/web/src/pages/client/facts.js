@@ -26,12 +26,12 @@ export function ClientFacts({ client }) {
   const session = [
     ['In flight', ofMaximum(client.inflight, connection.inflight_max)],
     ['Subscriptions', ofMaximum(client.subscriptions, connection.subscriptions_max)],
-    ['Kept when away', expiry === null ? 'for ever' : expiry ? duration(expiry * 1000) : 'no'],
+    ['Session expiry', expiry === null ? 'never' : expiry ? duration(expiry * 1000) : 'on disconnect'],
     ['Will', will ? html`<code>${will}</code>` : html`<span class="soft">none</span>`],
   ];
   const facts = [
-    ['Served by', node && html`<${NodeName} id=${node} />`],
-    [node ? 'Since' : 'Ended', html`<${Time} at=${since} />, <${Age} at=${since} />`],
+    ['Node', node && html`<${NodeName} id=${node} />`],
+    [node ? 'Since' : 'Disconnected', html`<${Time} at=${since} />, <${Age} at=${since} />`],
     ['Address', address && html`<code>${address}</code>`],
     ['User', user && html`<a href=${link('access', 'users', { user })}>${user}</a>`],
     ['Protocol', [`MQTT ${client.protocol}`, TRANSPORTS[connection.transport]].filter(Boolean).join(', ')],
@@ -57,7 +57,7 @@ export function ClientEvents({ events }) {
     <${MissingNodes} nodes=${missing} />
     ${items.length
       ? html`<ul class="lines">${items.slice(0, shown).map(entry)}</ul>`
-      : html`<p class="soft">The nodes remember none.</p>`}
+      : html`<p class="soft">No events are recorded.</p>`}
     ${items.length > shown &&
       html`<button class="link small" onClick=${() => setShown(Infinity)}>Show all ${items.length}</button>`}
   `;

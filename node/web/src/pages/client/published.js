@@ -42,14 +42,14 @@ export function Published({ id }) {
     const all = [...(live.data ?? []), ...messages];
     const newest = all.filter(({ topic }, at) => all.findIndex((other) => other.topic === topic) === at);
     if (newest.length) return html`<${Table} label="Published" columns=${COLUMNS} items=${newest.slice(0, TOPICS_SHOWN)} />`;
-    const text = isLive ? 'Waiting for its next message.' : 'No stored message of the last hour was found. QoS 0 is not stored.';
+    const text = isLive ? 'Waiting for the next message from this client.' : 'The log has no message from this client in the last hour. QoS 0 messages are not stored.';
     return html`<p class="soft">${live.error?.message ?? text}</p>`;
   }
   if (!may('payloads')) return null;
   return html`<section>
     <div class="row">
-      <h2>What it publishes</h2>
-      <button class="small end" onClick=${() => setLive(!isLive)}>${isLive ? 'Stop watching' : 'Watch, with QoS 0'}</button>
+      <h2>Recently published</h2>
+      <button class="small end" onClick=${() => setLive(!isLive)}>${isLive ? 'Stop watching' : 'Watch live, including QoS 0'}</button>
     </div>
     <${Loaded} from=${stored} rows=${1}>${content}<//>
   </section>`;

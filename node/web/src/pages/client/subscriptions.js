@@ -20,7 +20,7 @@ export function Subscriptions({ id, rates, tick }) {
   const columns = [
     { title: 'Topic filter', kind: 'mono', cell: fullFilter },
     { title: 'QoS', width: 80, cell: (one) => one.qos },
-    { title: 'Arrives', width: 100, kind: 'right', cell: (one) => arrives(figures(one)) },
+    { title: 'Incoming', width: 100, kind: 'right', cell: (one) => arrives(figures(one)) },
     {
       title: 'Waiting',
       width: 120,
@@ -42,7 +42,7 @@ export function Subscriptions({ id, rates, tick }) {
   const question = (one) =>
     fullFilter(one) === removed &&
     html`<${Confirm} action="Unsubscribe" onConfirm=${remove} onClose=${setRemoved}>
-      The client gets no more messages by this filter, and is not told.
+      The client stops receiving messages for this filter. It is not notified.
     <//>`;
   return html`<section>
     <div class="row">
@@ -62,7 +62,7 @@ export function Subscriptions({ id, rates, tick }) {
       columns=${columns}
       keyOf=${fullFilter}
       detail=${question}
-      empty=${html`<p class="soft">None. It gets no messages.</p>`}
+      empty=${html`<p class="soft">This client has no subscriptions.</p>`}
     />
   </section>`;
 }

@@ -12,7 +12,7 @@ import { Time } from 'ui/marks.js';
 import { Loaded } from 'ui/states.js';
 
 /** Names of the steps when they fail. */
-const FAILED = { published: 'Not found', matches: 'No match', allowed: 'Not allowed', delivered: 'Waits' };
+const FAILED = { published: 'Not found', matches: 'No match', allowed: 'Not allowed', delivered: 'Waiting' };
 
 /** The end of the minute or second that was typed: "17:13" also means a message of 17:13:42. */
 function endOf(typed) {
@@ -28,7 +28,7 @@ function steps({ steps: all, time, client_id: publisher, qos }) {
       return {
         level: 'good',
         name: 'Published',
-        text: `By ${publisher ?? 'a client that is gone, or the API,'} with QoS ${qos}.`,
+        text: `By ${publisher ?? 'the API or a client whose session has expired,'} with QoS ${qos}.`,
         note,
       };
     }

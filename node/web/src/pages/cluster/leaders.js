@@ -46,8 +46,8 @@ export function Leaders({ view }) {
   return html`<section>
     <div class="actions">
       <h2>Leaders over time</h2>
-      <small>strong where it was not the usual one</small>
-      <small class="end">messages kept</small>
+      <small>full colour: the leader was not the preferred one</small>
+      <small class="end">messages stored</small>
     </div>
     <${Loaded} from=${events}>
       ${({ items }) => html`<${Timeline} kind="leaders">${view.partitions.map((one) => track(one, items))}<//>`}

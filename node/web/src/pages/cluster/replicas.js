@@ -9,7 +9,7 @@ const NUMBERED_MAX = 32;
 const CELLS_MAX = 128;
 /** Entries that a replica may lack without being behind. Some are always on their way. */
 const UNDER_WAY_MAX = 50;
-const WORDS = { leads: 'leads', follows: 'has a copy', behind: 'is behind', absent: 'has no copy' };
+const WORDS = { leads: 'is the leader', follows: 'is a follower', behind: 'is lagging', absent: 'has no replica' };
 
 /** The Raft groups by their kind. */
 const kinds = (view) => [
@@ -28,7 +28,7 @@ function roleOf(node, group) {
 function summary(node, view) {
   const roles = view.partitions.map((group) => roleOf(node, group));
   const [leads, follows, behind] = ['leads', 'follows', 'behind'].map((role) => roles.filter((own) => own === role).length);
-  return `leads ${count(leads, 'partition')}, follows in ${follows}, is behind in ${behind}`;
+  return `leads ${count(leads, 'partition')}, follows in ${follows}, lags in ${behind}`;
 }
 
 /** The column of the table of nodes. */
@@ -64,8 +64,8 @@ export function Legend({ view }) {
   );
   const [worst, ...others] = all.filter(({ behind }) => behind > UNDER_WAY_MAX).sort((one, other) => other.behind - one.behind);
   return html`<p class="legend actions small soft">
-    <i class="replica leads" />leads<i class="replica" />has a copy<i class="replica behind" />
-    behind${worst && `: node ${worst.node}, ${worst.name}, by ${count(worst.behind, 'entry', 'entries')}`}
+    <i class="replica leads" />leader<i class="replica" />follower<i class="replica behind" />
+    lagging${worst && `: node ${worst.node}, ${worst.name}, by ${count(worst.behind, 'entry', 'entries')}`}
     ${others.length > 0 && `, and ${count(others.length, 'other')}`}
   </p>`;
 }

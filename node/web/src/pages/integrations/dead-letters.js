@@ -46,7 +46,7 @@ export function DeadLetters({ name }) {
     </div>
     ${isAsked &&
       html`<${Confirm} action="Send them" onConfirm=${() => retry({})} onClose=${setAsked}>
-        All dead letters of the log are sent, also those that were sent again before.
+        All dead letters in the log are sent again, including those that you have already retried.
       <//>`}
     <${ActionError} error=${error} />
     ${result &&

@@ -20,7 +20,6 @@ const FIXED = ['kind', 'name', 'source', 'paused', 'version', 'changed'];
 export function Editor({ name }) {
   const answer = useLoad(() => (name ? get(path`integrations/${name}`) : {}), []);
   return html`
-    <a class="crumb" href="#/integrations">Integrations</a>
     <div class="title"><${Title}>${name || 'New integration'}<//></div>
     <${Allowed} least="admin"><${Loaded} from=${answer}>${(stored) => html`<${Settings} stored=${stored} />`}<//><//>
   `;
@@ -46,7 +45,7 @@ function Settings({ stored }) {
     if (!own.sasl?.mechanism) delete own.sasl;
     return {
       name: stored.name ?? (values.name || 'new'),
-      settings: { ...parseObject(values.further, 'Further settings'), ...own, kind },
+      settings: { ...parseObject(values.further, 'Advanced settings'), ...own, kind },
     };
   }
   const request = () => ({ target: path`integrations/${read().name}`, body: read().settings });
@@ -72,7 +71,7 @@ function Settings({ stored }) {
       <${SettingFields} key="fields ${kind}" fields=${fields} settings=${draft} onChange=${setDraft} />
       <${Field}
         key=${kind}
-        label="Further settings"
+        label="Advanced settings"
         name="further"
         rows="5"
         initial=${JSON.stringify(initial, null, 2)}

@@ -3,20 +3,20 @@
 const half = true;
 const required = true;
 const IN_SECRETS = 'A file in access.secrets_dir.';
-const WHEN = { path: 'when', label: 'Only messages for which', placeholder: 'payload.c > 30', hint: 'Optional: a condition in CEL.' };
-const TOPICS = [{ path: 'topics', label: 'Topic filters', as: 'lines', rows: 2, placeholder: 'kelp/#', hint: 'One on each line.' }, WHEN];
+const WHEN = { path: 'when', label: 'Condition', placeholder: 'payload.c > 30', hint: 'Optional. Only messages that match this CEL expression are sent.' };
+const TOPICS = [{ path: 'topics', label: 'Topic filters', as: 'lines', rows: 2, placeholder: 'kelp/#', hint: 'One per line.' }, WHEN];
 const pairs = (path, label, ...example) => ({ path, label, as: 'pairs', options: [example] });
 const url = (placeholder) => ({ path: 'url', label: 'URL', placeholder, required });
 
 const secret = (path, label, when) => [
   { path: `${path}_file`, label: `${label} file`, half, when, hint: IN_SECRETS },
-  { path, label: `Or the ${label.toLowerCase()}`, half, when, type: 'password', hint: 'Stored encrypted; needs access.key_file.' },
+  { path, label: `Or the ${label.toLowerCase()}`, half, when, type: 'password', hint: 'Stored encrypted. Requires access.key_file.' },
 ];
 
 const LOGINS = { '': 'None', basic: 'User and password', bearer: 'Token', oauth2: 'OAuth2 client credentials' };
 const by = (kind) => (settings) => settings.auth?.kind === kind;
 const login = (...kinds) => [
-  { path: 'auth.kind', label: 'Login', options: ['', ...kinds].map((kind) => [kind, LOGINS[kind]]) },
+  { path: 'auth.kind', label: 'Authentication', options: ['', ...kinds].map((kind) => [kind, LOGINS[kind]]) },
   { path: 'auth.user', label: 'User', required, when: by('basic') },
   ...secret('auth.password', 'Password', by('basic')),
   ...secret('auth.token', 'Token', by('bearer')),
@@ -27,9 +27,9 @@ const login = (...kinds) => [
 ];
 
 const hasTls = (settings) => settings.tls;
-const tls = (label = 'Own certificates for TLS') => [
+const tls = (label = 'Use custom TLS certificates') => [
   { path: 'tls', label, as: 'table' },
-  { path: 'tls.ca_file', label: 'Authority file', when: hasTls, hint: `${IN_SECRETS} Empty: the authorities of the system.` },
+  { path: 'tls.ca_file', label: 'CA certificate file', when: hasTls, hint: `${IN_SECRETS} Leave empty to use the system's CAs.` },
   { path: 'tls.cert_file', label: 'Client certificate file', half, when: hasTls },
   { path: 'tls.key_file', label: 'Client key file', half, when: hasTls },
 ];
@@ -69,7 +69,7 @@ export const KINDS = {
     fields: [
       ...TOPICS,
       url('http://influx.example:8086'),
-      { path: 'api', label: 'Version of InfluxDB', as: 'number', half, options: [['', '1, or 2 with a bucket'], '2', '3'] },
+      { path: 'api', label: 'InfluxDB version', as: 'number', half, options: [['', '1, or 2 with a bucket'], '2', '3'] },
       { path: 'database', label: 'Database', half, required, when: (settings) => !hasBucket(settings) },
       { path: 'bucket', label: 'Bucket', half, required, when: hasBucket },
       { path: 'org', label: 'Organization', when: hasBucket },
@@ -89,7 +89,7 @@ export const KINDS = {
       ...TOPICS,
       { path: 'servers', label: 'Servers', as: 'lines', rows: 2, placeholder: 'k1.example:9092', required },
       { path: 'topic', label: 'Kafka topic', placeholder: 'iot.${topic.1}', required },
-      { path: 'sasl.mechanism', label: 'Login', options: [['', 'None'], 'PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] },
+      { path: 'sasl.mechanism', label: 'Authentication', options: [['', 'None'], 'PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] },
       { path: 'sasl.user', label: 'User', required, when: hasSasl },
       ...secret('sasl.password', 'Password', hasSasl),
       pairs('headers', 'Headers', 'device', '${client_id}'),
@@ -102,7 +102,7 @@ export const KINDS = {
     label: 'MQTT bridge',
     fields: [
       { path: 'server', label: 'Server', placeholder: 'mqtts://hub.example:8883', required },
-      { path: 'client_id', label: 'Client id at that server', required },
+      { path: 'client_id', label: 'Client id on the remote broker', required },
       ...login('basic'),
       ...tls(),
       WHEN,

@@ -18,25 +18,28 @@ import { Title } from 'ui/title.js';
 import { DeadLetters } from './dead-letters.js';
 import { KINDS, stateOf } from './kinds.js';
 import { Trials } from './trials.js';
+import { TargetUrl } from './url.js';
 
 const RESULTS = { delivered: 'Delivered', dead_letter: 'Dead letters', skipped: 'Skipped', expired: 'Expired', lost: 'Lost' };
+/** Settings that say where messages go, and that hold no secret. */
+const TARGET_FIELDS = ['servers', 'topic', 'table', 'database', 'bucket', 'measurement', 'topics'];
 const CHARTS = [
   { name: 'rate', label: 'Delivered', unit: 'messages/s' },
-  { name: 'lag', label: 'Behind in the log', unit: 'messages', color: 'warn' },
+  { name: 'lag', label: 'Lag', unit: 'messages', color: 'warn' },
 ];
 const ERROR_COLUMNS = [
   { title: 'Error', cell: ({ error, body }) => html`${capital(error)} <code class="soft">${body}</code>` },
-  { title: 'Times', width: 70, kind: 'right', cell: (one) => number(one.count) },
+  { title: 'Count', width: 70, kind: 'right', cell: (one) => number(one.count) },
   { title: 'First', width: 130, kind: 'right soft', cell: ({ first }) => html`<${Time} at=${first} />` },
   { title: 'Last', width: 96, kind: 'right soft', cell: ({ last }) => html`<${Age} at=${last} />` },
 ];
 
 function sentence({ state, reason, lag, mean_rate: rate, next_attempt: next }) {
-  const behind = lag.messages ? `It is ${count(lag.messages, 'message')} behind in the log.` : 'Nothing waits for it.';
-  if (state === 'running') return `It delivers ${count(rate, 'message')} a second. ${behind}`;
-  if (state === 'paused') return `It sends nothing until it is resumed. ${behind}`;
+  const behind = lag.messages ? `The lag is ${count(lag.messages, 'message')}.` : 'No messages are waiting.';
+  if (state === 'running') return `The integration delivers ${count(rate, 'message')} per second. ${behind}`;
+  if (state === 'paused') return `The integration sends nothing until you resume it. ${behind}`;
   return html`
-    <b>${capital(reason ?? 'no node runs it now')}.</b> ${behind} ${next && `The next attempt is at ${timeOfDay(next, 8)}.`}
+    <b>${capital(reason ?? 'no node is running this integration')}.</b> ${behind} ${next && `The next attempt is at ${timeOfDay(next, 8)}.`}
   `;
 }
 
@@ -49,7 +52,7 @@ export function Integration({ name }) {
   const command = (verb, body) => send('POST', `${target}/${verb}`, body).then(answer.reload);
   const toggle = settings?.paused ? 'resume' : 'pause';
   const editable =
-    settings?.source === 'file' ? { disabled: true, title: 'A file defines it. Change it there.' } : needs('admin');
+    settings?.source === 'file' ? { disabled: true, title: 'This integration is defined in a file. Edit that file to change it.' } : needs('admin');
   const gap = ({ partition, from, to, time }) =>
     html`<${Notice} level="bad" title="Messages were lost.">
       Retention deleted offsets ${number(from)} to ${number(
@@ -78,7 +81,6 @@ export function Integration({ name }) {
     </div>
   `;
   return html`
-    <a class="crumb" href="#/integrations">Integrations</a>
     <div class="title">
       <${Title}>${name}<//>
       ${status &&
@@ -100,7 +102,7 @@ function Question({ action, message, target, command, onClose }) {
   if (action === 'seek') {
     return html`<div class="panel spaced">
       <${PositionForm}
-        action="Move its position"
+        action="Move the position"
         oldest="earliest"
         onMove=${(to) => command('seek', { to }).then(onClose)}
         onCancel=${onClose}
@@ -114,16 +116,21 @@ function Question({ action, message, target, command, onClose }) {
   }
   const remove = () => send('DELETE', target).then(() => location.assign('#/integrations'));
   return html`<${Confirm} kind="spaced" action="Remove it" onConfirm=${remove} onClose=${onClose}>
-    Its settings and its position are gone. Messages that wait are never sent.
+    The settings and the position of this integration are deleted. Waiting messages are never sent.
   <//>`;
 }
 
 function Figures({ settings, status: { node, lag, oldest, messages }, onSkip }) {
   const kind = KINDS[settings.kind];
-  const setting = ({ name, label }) => [label, settings[name] && html`<code>${[settings[name]].flat().join(', ')}</code>`];
+  const url = settings.url ?? settings.server;
+  const setting = (name) => [
+    kind.fields.find((field) => field.path === name)?.label,
+    settings[name]?.length > 0 && html`<code>${[settings[name]].flat().join(', ')}</code>`,
+  ];
   const target = [
     ['Kind', kind.label],
-    ...kind.fields.map(setting),
+    ['URL', url && html`<${TargetUrl} url=${url} />`],
+    ...TARGET_FIELDS.map(setting).filter(([label]) => label),
     ['Events', settings.events?.join(', ')],
     ['Runs on', node && html`<${NodeName} id=${node} />`],
     ['Changed', html`<${Time} at=${settings.changed} />${settings.source === 'file' && ', in its file'}`],
@@ -140,7 +147,7 @@ function Figures({ settings, status: { node, lag, oldest, messages }, onSkip }) 
   const results = Object.entries(RESULTS).map(([name, label]) => [label, html`<${Amount} value=${messages[name]} />`]);
   return html`<div>
     <section><h2>Target</h2><${Facts} apart facts=${target} /></section>
-    <section><h2>Behind</h2><${Facts} apart facts=${behind} /></section>
+    <section><h2>Lag</h2><${Facts} apart facts=${behind} /></section>
     <section><h2>Since the nodes started</h2><${Facts} apart facts=${results} /></section>
   </div>`;
 }

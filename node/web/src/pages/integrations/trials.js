@@ -20,7 +20,7 @@ export function Trials({ read }) {
   const button = (label, ...trial) =>
     html`<button class="small" ...${needs('admin')} onClick=${() => run(() => ask(...trial))}>${label}</button>`;
   return html`<section>
-    <h2>Does it work?</h2>
+    <h2>Test and preview</h2>
     <div class="stack">
       <div class="actions">
         ${button('Test the connection', 'test')}
@@ -37,11 +37,11 @@ function Test({ ok, node, steps }) {
   const shown = ({ step, seconds, error }) => ({
     level: error ? 'bad' : 'good',
     name: capital(step),
-    text: error ?? 'works',
+    text: error ?? 'OK',
     note: `${number(seconds * 1000)} ms`,
   });
   return html`
-    <${Notice} level=${ok ? 'good' : 'bad'} role="status" title=${ok ? 'It works.' : 'It fails.'}>Tested from node ${node}.<//>
+    <${Notice} level=${ok ? 'good' : 'bad'} role="status" title=${ok ? 'The test passed.' : 'The test failed.'}>Tested from node ${node}.<//>
     <${Steps} steps=${steps.map(shown)} />
   `;
 }
@@ -57,7 +57,7 @@ function Preview({ requests, matching: { qos0, qos1, qos2 } }) {
   return html`
     <p role="status">
       ${number(qos0 + qos1 + qos2)} messages/s match now, ${number(qos0)} of them with QoS 0.
-      ${requests.length ? ' The last ones would leave like this:' : ' No recent message matches.'}
+      ${requests.length ? ' The latest messages would be sent like this:' : ' No recent message matches.'}
     </p>
     <div>${requests.map(request)}</div>
   `;

@@ -25,8 +25,8 @@ import { List, Table } from 'ui/table.js';
 
 /** @param {Group} group */
 function state(group) {
-  if (group.views.some((view) => view.near_limit)) return html`<${Dot} level="warn" />Far behind`;
-  if (group.state === 'empty') return html`<${Dot} level="off" />Away`;
+  if (group.views.some((view) => view.near_limit)) return html`<${Dot} level="warn" />High lag`;
+  if (group.state === 'empty') return html`<${Dot} level="off" />Offline`;
   return group.state === 'stable' ? html`<${Dot} level="good" />Reading` : html`<${Dot} level="plain" />Rebalancing`;
 }
 
@@ -34,7 +34,7 @@ function state(group) {
 const oldest = ({ age_seconds: seconds }) => seconds > 0 && duration(seconds * 1000);
 
 /** @type {Column} */
-const BEHIND = { title: 'Behind', width: 90, kind: 'right', cell: ({ behind }) => html`<${Amount} value=${behind} />` };
+const BEHIND = { title: 'Lag', width: 90, kind: 'right', cell: ({ behind }) => html`<${Amount} value=${behind} />` };
 /** @type {Column[]} */
 const COLUMNS = [
   { title: 'Group', cell: ({ id }) => html`<a class="ink" href=${linkHere({ group: id })} data-row><b>${id}</b></a>` },
@@ -55,7 +55,7 @@ const PARTITION_COLUMNS = [
 /** @param {{selected?: string}} props */
 export function Groups({ selected }) {
   const list = useList('kafka/groups', {}, latest.value);
-  const text = html`One appears when a Kafka client with a <code>group.id</code> reads <a href="#/kafka/views">a view</a>.`;
+  const text = html`A group appears when a Kafka client with a <code>group.id</code> reads <a href="#/kafka/views">a view</a>.`;
   return html`<div class=${selected && 'columns item'}>
     <div>
       <${List}
@@ -64,7 +64,7 @@ export function Groups({ selected }) {
         columns=${COLUMNS}
         keyOf=${(/** @type {Group} */ { id }) => id}
         isSelected=${(/** @type {Group} */ { id }) => id === selected}
-        empty=${html`<${State} title="There is no consumer group yet" text=${text} />`}
+        empty=${html`<${State} title="There are no consumer groups yet" text=${text} />`}
       />
     </div>
     ${selected && html`<${Selected} key=${selected} id=${selected} />`}
@@ -86,10 +86,10 @@ function Selected({ id }) {
 function Details({ group }) {
   const facts = [
     ['Oldest unread', oldest(group)],
-    ['Log that it holds', group.bytes > 0 && bytes(group.bytes)],
+    ['Log retained for it', group.bytes > 0 && bytes(group.bytes)],
     ['User', group.user],
     ['Coordinator', html`<${NodeName} id=${group.coordinator} />`],
-    ['Members at', [...new Set(group.members.map(({ address }) => address))].join(', ')],
+    ['Member addresses', [...new Set(group.members.map(({ address }) => address))].join(', ')],
     ['Assignor', group.protocol],
   ];
   /** @param {ViewLag} lag */
@@ -103,11 +103,11 @@ function Details({ group }) {
       <${Table} label="Offsets in ${view}" columns=${PARTITION_COLUMNS} items=${rows} />
     </div>`;
   }
-  const calm = group.views.length ? 'No record waits for it.' : 'It has not committed yet, so it holds no log.';
+  const calm = group.views.length ? 'The group has no lag.' : 'The group has not committed an offset yet, so no messages are retained for it.';
   return html`
-    <p>${group.behind ? `It is ${count(group.behind, 'message')} behind, matching or not.` : calm}</p>
+    <p>${group.behind ? `The group is ${count(group.behind, 'message')} behind. This count includes topics outside its views.` : calm}</p>
     ${group.lost > 0 &&
-      html`<${Notice} level="warn" title="It has lost up to ${count(group.lost, 'message')}.">They were removed before it committed them.<//>`}
+      html`<${Notice} level="warn" title="The group lost up to ${count(group.lost, 'message')}.">The messages were deleted before the group committed them.<//>`}
     <${Facts} facts=${facts} />
     <${Actions} group=${group} />
     ${group.views.map(offsets)}
@@ -118,14 +118,14 @@ function Details({ group }) {
 function Actions({ group }) {
   const [asked, setAsked] = useState('');
   const [target, cancel] = [path`kafka/groups/${group.id}`, () => setAsked('')];
-  if (group.member_count) return html`<small>Stop its consumers to reset or remove it.</small>`;
+  if (group.member_count) return html`<small>Stop all consumers of this group before you reset or remove it.</small>`;
   if (asked === 'reset') {
     const reset = (/** @type {string} */ to) => send('POST', `${target}/reset`, { to }).then(cancel);
     return html`<${PositionForm} action="Reset it" oldest="first" onMove=${reset} onCancel=${cancel} />`;
   }
   if (asked === 'remove') {
     return html`<${Confirm} action="Remove it" onConfirm=${() => send('DELETE', target).then(close)} onClose=${cancel}>
-      Its offsets are deleted, and it holds no log any more.
+      The offsets of this group are deleted, and messages are no longer retained for it.
     <//>`;
   }
   return html`<div class="actions">

@@ -16,7 +16,7 @@ import { Notice, State } from 'ui/states.js';
 /** @type {import('ui/table.js').Column[]} */
 const COLUMNS = [
   { title: 'Topic filters', kind: 'mono', cell: ({ topics }) => topics.join(', ') },
-  { title: 'Readers', kind: 'soft', cell: ({ readers }) => (readers ? readers.join(', ') || 'nobody' : 'not named') },
+  { title: 'Readers', kind: 'soft', cell: ({ readers }) => (readers ? readers.join(', ') || 'nobody' : 'not set') },
 ];
 
 /** @param {string} text */
@@ -29,7 +29,7 @@ export const Views = () =>
     sentence="A view is a Kafka topic. The key of each record is its MQTT topic."
     columns=${COLUMNS}
     Editor=${Editor}
-    empty=${html`<${State} title="There is no view yet" text="Consumers read it from the log, so nothing is copied." />`}
+    empty=${html`<${State} title="There are no views yet" text="Kafka consumers read a view directly from the log, so nothing is copied." />`}
   >
     <${Command} />
   <//>`;
@@ -47,7 +47,7 @@ function Editor(props) {
     backlog_age: values.age,
   });
   return html`
-    <${DocumentEditor} ...${props} read=${read} removal="Its consumers stop, and all groups lose their offsets in it.">
+    <${DocumentEditor} ...${props} read=${read} removal="Consumers of this view stop, and all groups lose their offsets in it.">
       <${Field}
         label="Topic filters"
         name="topics"
@@ -55,21 +55,21 @@ function Editor(props) {
         required
         readonly=${Boolean(name)}
         initial=${topics?.join('\n')}
-        hint=${name ? 'They cannot change.' : 'One on each line. They cannot change later.'}
+        hint=${name ? 'Topic filters cannot be changed.' : 'One per line. You cannot change them later.'}
       />
       <${Field}
         label="Readers"
         name="readers"
         rows="2"
         initial=${readers?.join('\n')}
-        hint="One on each line: user:NAME, role:NAME or *. Not needed on loopback without access control."
+        hint="One per line: user:NAME, role:NAME or *. Not needed on loopback without access control."
       />
       <div class="fields">
-        <${Field} label="Largest backlog of a group" name="size" initial=${size} required />
-        <${Field} label="Oldest backlog" name="age" initial=${age} required />
+        <${Field} label="Maximum backlog size per group" name="size" initial=${size} required />
+        <${Field} label="Maximum backlog age" name="age" initial=${age} required />
       </div>
-      <${Check} label="Store messages of QoS 0 for it" name="qos0" initial=${qos0 !== 'skip'} disabled=${Boolean(name)} />
-      <${Check} label="Give records the MQTT properties as headers" name="headers" initial=${headers} />
+      <${Check} label="Store QoS 0 messages for this view" name="qos0" initial=${qos0 !== 'skip'} disabled=${Boolean(name)} />
+      <${Check} label="Add MQTT properties as record headers" name="headers" initial=${headers} />
     <//>
     ${name && html`<section><${Command} name=${name} readers=${readers} /></section>`}
   `;
@@ -83,7 +83,7 @@ function Command({ name, readers }) {
   const { data } = useLoad(() => get('kafka/listeners'), []);
   if (!data) return null;
   if (!data.items.length) {
-    return html`<${Notice} level="warn" title="No node has a Kafka listener.">Set <code>listeners.kafka</code>, and restart.<//>`;
+    return html`<${Notice} level="warn" title="No node has a Kafka listener.">Set <code>listeners.kafka</code> and restart the node.<//>`;
   }
   const [{ host, port, tls }] = data.items;
   const logsIn = readers && !readers.includes('*');
@@ -97,7 +97,7 @@ function Command({ name, readers }) {
   ];
   const text = command.filter(Boolean).join(' \\\n  ');
   return html`<div class="stack">
-    <div class="row"><h2>${name ? 'Read it' : 'List them'} from a shell</h2><${Copy} text=${text} /></div>
+    <div class="row"><h2>${name ? 'Read this view' : 'List the views'} from a shell</h2><${Copy} text=${text} /></div>
     <pre tabindex="0">${text}</pre>
   </div>`;
 }

@@ -35,10 +35,10 @@ export function MessageDetail({ listed, onClose }) {
       </p>`}
     <${Facts} facts=${facts(message)} />
     <section>
-      <h2>Who got it</h2>
+      <h2>Recipients</h2>
       ${target
         ? html`<${Loaded} from=${whole} rows=${3}>${Receivers}<//>`
-        : html`<p class="soft">The log does not keep QoS 0, so there is no record.</p>`}
+        : html`<p class="soft">QoS 0 messages are not stored, so their recipients are not recorded.</p>`}
     </section>
   </div>`;
 }
@@ -61,11 +61,11 @@ function Receivers({ topic, time, receivers, more_receivers: hasMore }) {
     html`<li class="entry">
       <${Dot} level=${state === 'acknowledged' ? 'good' : 'warn'} />
       <a class="ink cut" href=${link('clients', id, { topic, at: time })}>${id}</a>
-      <span class="end soft">${before ? `${number(before)} before it` : STATES[state]}</span>
+      <span class="end soft">${before ? `${number(before)} ahead in the queue` : STATES[state]}</span>
     </li>`;
   return html`<ul class="lines">
     ${receivers.map(entry)}
-    ${!receivers.length && html`<li class="soft">No durable session. Other sessions leave no record.</li>`}
+    ${!receivers.length && html`<li class="soft">No durable session matches. Deliveries to other sessions are not recorded.</li>`}
     ${hasMore && html`<li><a href=${link('subscriptions', '', { topic })}>All subscribers</a></li>`}
   </ul>`;
 }

@@ -47,7 +47,7 @@ function whileConnected(request) {
   const own = client;
   if (!isConnected.value) return Promise.reject(new Error('connect first'));
   return new Promise((resolve, reject) => {
-    const onClose = () => reject(new Error('the connection has ended'));
+    const onClose = () => reject(new Error('the connection was closed'));
     own.once('close', onClose);
     request(own)
       .then(resolve, (error) => reject(explained(error)))
@@ -74,9 +74,9 @@ export async function connect({ password, ...options }) {
   const { sessionPresent } = await new Promise((resolve, reject) => {
     own.once('connect', resolve);
     own.once('close', () => {
-      reject(new Error(reason ?? 'the WebSocket does not open. A proxy in between must pass the header Upgrade'));
+      reject(new Error(reason ?? 'the WebSocket connection failed. If you use a proxy, it must forward the Upgrade header'));
       if (client !== own) return;
-      if (isConnected.value) closeReason.value = reason ?? 'The node has given no reason';
+      if (isConnected.value) closeReason.value = reason ?? 'The node gave no reason';
       client = null;
       isConnected.value = false;
     });
@@ -94,7 +94,7 @@ export async function disconnect() {
 }
 
 export async function subscribe(filter, qos) {
-  if (!validateTopic(filter)) throw new Error('a wildcard is a whole level, and # is the last one');
+  if (!validateTopic(filter)) throw new Error('a wildcard must fill a whole level, and # must be the last level');
   const [granted] = await whileConnected((own) => own.subscribeAsync(filter, { qos }));
   if (granted.qos > 2) throw new Error(reasonText(granted.qos));
   subscriptions.value = [
@@ -110,7 +110,7 @@ export async function unsubscribe(filter) {
 
 /** Publishes text with these options of MQTT.js. Returns the milliseconds until the acknowledgement. */
 export async function publish(topic, payload, options) {
-  if (/[+#]/.test(topic)) throw new Error('the topic of a message has no wildcards');
+  if (/[+#]/.test(topic)) throw new Error('you cannot publish to a topic that contains a wildcard');
   const [time, began] = [now(), performance.now()];
   await whileConnected((own) => own.publishAsync(topic, payload, options));
   const ms = Math.round(performance.now() - began);

@@ -4,9 +4,9 @@ import { ReasonCodes } from 'mqtt';
 /** Words that say more than the names of the specification. */
 const WORDS = {
   0x8b: 'The node is stopping',
-  0x8d: 'The node has heard nothing within the Keep Alive',
-  0x8e: 'Another client has connected with this client id',
-  0x98: 'An operator has closed the connection',
+  0x8d: 'The keep alive timed out',
+  0x8e: 'Another client connected with this client id',
+  0x98: 'An operator closed the connection',
 };
 
 export const reasonText = (code) =>

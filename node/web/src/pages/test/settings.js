@@ -16,7 +16,7 @@ const KEEP_ALIVE_SECONDS = 180;
 
 function seconds(text, most, label) {
   const value = parseDuration(text) / 1000;
-  if (value > most) throw new Error(`${label} is at most ${most} s`);
+  if (value > most) throw new Error(`${label} must be at most ${most} s`);
   return value;
 }
 

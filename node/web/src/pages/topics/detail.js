@@ -52,7 +52,7 @@ function Content({ topic, onClear }) {
   function value({ samples, isSampled }) {
     if (samples.at(-1)?.fields.size) return html`<${ValueChart} samples=${samples} isSampled=${isSampled} />`;
     if (payload) return html`<${Payload} bytes=${payload} />`;
-    return html`<p class="soft">No recent message to it was found in the log, which does not keep QoS 0.</p>`;
+    return html`<p class="soft">The log has no recent message for this topic. QoS 0 messages are not stored.</p>`;
   }
   const kept =
     retained.data &&
@@ -63,14 +63,14 @@ function Content({ topic, onClear }) {
   const facts = [
     ['Retained', retained.error?.message ?? (kept === null ? 'no' : kept)],
     ['Published by', last && html`<${Publisher} id=${last.client_id} note=${last.publisher_note} />`],
-    ['Kept in', last && `partition ${last.partition}`],
+    ['Stored in', last && `partition ${last.partition}`],
   ];
   return html`
     <${Loaded} from=${values}>${value}<//>
     <${Facts} facts=${facts} />
     ${isAsked &&
       html`<${Confirm} action="Clear retained" onConfirm=${onClear} onClose=${setAsked}>
-        Present subscribers get an empty message. New ones get nothing.
+        Current subscribers receive an empty message. New subscribers receive nothing.
       <//>`}
   `;
 }
@@ -89,7 +89,7 @@ function Subscribers({ topic }) {
       ${groupBy(items, (one) => [one.share, one.share ? '' : one.client_id, one.filter].join('\0')).map(entry)}
       ${hasMore
         ? html`<li><a href=${link('subscriptions', '', { topic })}>All subscribers</a></li>`
-        : !items.length && html`<li class="soft">Nobody.</li>`}
+        : !items.length && html`<li class="soft">No client subscribes to this topic.</li>`}
     </ul>`;
-  return html`<section><h2>Subscribed by</h2><${Loaded} from=${answer} rows=${2}>${content}<//></section>`;
+  return html`<section><h2>Subscribers</h2><${Loaded} from=${answer} rows=${2}>${content}<//></section>`;
 }

@@ -1,4 +1,5 @@
 /** The tree of topics. A level is named by its prefix: `kelp/north/`, and the empty text for the root. */
+import { signal } from '@preact/signals';
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { get } from 'lib/api.js';
 import { bytes, count, number } from 'lib/format.js';
@@ -15,7 +16,13 @@ import { Loaded } from 'ui/states.js';
 import { Table } from 'ui/table.js';
 
 const INDENT_PX = 20;
+const PHONE_INDENT_PX = 12;
 const RATES = ['messages_per_second', 'bytes_per_second'];
+
+const PHONE = matchMedia('(max-width: 719px)');
+/** A phone has no room for the columns, so each of its rows has two lines. */
+const isPhone = signal(PHONE.matches);
+PHONE.addEventListener('change', () => (isPhone.value = PHONE.matches));
 
 const isTopic = (row) => row.value != null || row.subscribers != null;
 const hasChildren = (row) => row.topics > (isTopic(row) ? 1 : 0);
@@ -56,7 +63,7 @@ async function readRows(view, parent) {
   const rest = parent && !isTopic(parent) && RATES.map((rate) => [rate, Math.max(0, parent[rate] - listed(rate))]);
   if (level.more)
     rows.push(placed({ ...Object.fromEntries(rest || []), rest: `${number(level.more)} more`, cursor: level.next_cursor }));
-  if (level.others && !parent) rows.push(placed({ ...level.others, rest: 'others, not counted by name' }));
+  if (level.others && !parent) rows.push(placed({ ...level.others, rest: 'other topics, not tracked individually' }));
   return rows;
 }
 
@@ -86,7 +93,7 @@ export function Tree({ selected, query }) {
     let label = html`<a class="ink cut" href=${link('topics', row.topic, query)} data-row>${text}</a>`;
     if (row.rest) label = row.cursor ? html`<button class="link" data-row onClick=${more}>${row.rest}</button>` : row.rest;
     else if (!isTopic(row)) label = html`<b class="cut">${text}</b>`;
-    return html`<div class="level" style=${{ paddingLeft: `${row.depth * INDENT_PX}px` }}>
+    return html`<div class="level" style=${{ paddingLeft: `${row.depth * (isPhone.value ? PHONE_INDENT_PX : INDENT_PX)}px` }}>
       ${hasChildren(row)
         ? html`<button
             class="link"
@@ -96,7 +103,7 @@ export function Tree({ selected, query }) {
             onClick=${toggle}
           />`
         : html`<span />`}
-      ${label}
+      ${isPhone.value ? html`<div class="two-lines">${label}<small class="cut">${value(row)}</small></div>` : label}
     </div>`;
   }
 
@@ -105,13 +112,14 @@ export function Tree({ selected, query }) {
     ${rows.length
       ? html`<${Table}
           label="Topics"
-          rowHeight=${32}
-          columns=${[{ title: 'Topic', kind: 'mono', cell: name }, ...FIGURES]}
+          key=${isPhone.value}
+          rowHeight=${isPhone.value ? 48 : 32}
+          columns=${[{ title: 'Topic', kind: 'mono', cell: name }, ...(isPhone.value ? PHONE_FIGURES : FIGURES)]}
           items=${rows}
           keyOf=${(row) => row.topic ?? `${row.under}#${row.rest}`}
           isSelected=${(row) => selected && row.topic === selected}
         />`
-      : html`<${TryPublish} title="No message has come lately" />`}
+      : html`<${TryPublish} title="No messages were published recently" />`}
   `;
   return html`<${Loaded} from=${tree}>${content}<//>`;
 }
@@ -120,6 +128,19 @@ function value(row) {
   if (row.value != null) return html`<code>${preview(fromBase64(row.value))}</code>`;
   return hasChildren(row) && !row.isOpen && html`<span class="soft">${count(row.topics, 'topic')}</span>`;
 }
+
+const PHONE_FIGURES = [
+  {
+    title: 'Messages/s',
+    width: 104,
+    kind: 'right',
+    cell: ({ share, subscribers, messages_per_second: rate }) => html`
+      <${Bar} share=${share} width=${40} color=${subscribers === 0 ? 'warn' : 'node-1'} />
+      <span class="rate"><${Amount} value=${rate} /></span>
+      ${subscribers != null && html`<div class="small ${subscribers ? 'soft' : 'warn'}">${count(subscribers, 'subscriber')}</div>`}
+    `,
+  },
+];
 
 const FIGURES = [
   { title: 'Last value', kind: 'essential optional', cell: value },

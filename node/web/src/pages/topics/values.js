@@ -109,6 +109,6 @@ export function ValueChart({ samples, isSampled }) {
         <span class="small soft fixed">Field</span>
         <${Choice} label="Field" options=${names} value=${name} onChange=${setChosen} />
       </div>`}
-    ${isSampled && html`<small>There is too much to read, so these are samples.</small>`}
+    ${isSampled && html`<small>This topic has too many messages to read, so the chart shows samples.</small>`}
   </div>`;
 }
