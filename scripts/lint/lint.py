@@ -37,8 +37,9 @@ LINTERS = [
     Linter("javascript", ["oxlint", "--deny-warnings"]),
     Linter("python", ["mypy", "--strict", "--follow-imports=silent", "--scripts-are-modules", f"--cache-dir={os.devnull}"],
            reads_tests=False),
+    # The declarations of MQTT.js need the globals of Node.js, which the console must not see. --skipLibCheck does without them.
     Linter("javascript", ["tsc", "--allowJs", "--checkJs", "--noEmit", "--strict", "--pretty", "false",
-                          "--target", "esnext", "--module", "preserve"], reads_tests=False),
+                          "--target", "esnext", "--module", "preserve", "--skipLibCheck"], reads_tests=False),
 ]
 
 
