@@ -17,6 +17,8 @@ pub(crate) enum Found {
     Number(String),
     Switch(bool),
     List(Vec<String>),
+    /// An array of numbers, or of numbers and strings.
+    Numbers(Vec<String>),
     /// A type that no setting has, by its name in TOML.
     Other(&'static str),
 }
@@ -67,9 +69,18 @@ fn found(value: &DeValue<'_>) -> Found {
         DeValue::Integer(number) if number.radix() == 10 => Found::Number(number.as_str().to_owned()),
         DeValue::Boolean(switch) => Found::Switch(*switch),
         DeValue::Array(items) => {
-            let text = |item: &DeValue<'_>| item.as_str().map(str::to_owned);
+            let text = |item: &DeValue<'_>| match found(item) {
+                Found::Text(text) | Found::Number(text) => Some(text),
+                _ => None,
+            };
             let texts: Option<Vec<String>> = items.iter().map(|item| text(item.get_ref())).collect();
-            texts.map_or(Found::Other("array of something else than strings"), Found::List)
+            match texts {
+                Some(texts) if items.iter().all(|item| item.get_ref().as_str().is_some()) => {
+                    Found::List(texts)
+                }
+                Some(texts) => Found::Numbers(texts),
+                None => Found::Other("array of values that are not strings"),
+            }
         }
         other => Found::Other(other.type_str()),
     }

@@ -9,6 +9,7 @@ use crate::Sources;
 use crate::file::{self, Found};
 use crate::key::{KEYS, Key, LISTENER};
 use crate::mistake::{Mistakes, Origin};
+use crate::suggestion::{unknown_key, unknown_variable};
 use crate::value::{self, Kind, Value};
 
 /// Variables of this program in the environment that are no settings.
@@ -47,7 +48,7 @@ pub(crate) fn read(sources: &Sources, mistakes: &mut Mistakes) -> Layers {
             }
             None if OTHER_NAMES.contains(&name.as_str()) => {}
             // No mistake: container runtimes may add variables with this prefix.
-            None => layers.warnings.push(format!("{name} in the environment is no setting and does nothing")),
+            None => layers.warnings.push(unknown_variable(name, &OTHER_NAMES)),
         }
     }
     for (name, text) in &sources.flags {
@@ -55,12 +56,23 @@ pub(crate) fn read(sources: &Sources, mistakes: &mut Mistakes) -> Layers {
             KEYS.iter().find(|key| key.flag == Some(name)).expect("every flag of start has its row in KEYS");
         layers.put(key.name, value::read(key.kind, text), Origin::Flag(name), mistakes);
     }
+    layers.complete_seeds();
     layers.lengthen_commit_interval();
     layers.size_for_nodes();
     layers
 }
 
 impl Layers {
+    /// A seed may be a port alone, as the listener that it names may be.
+    fn complete_seeds(&mut self) {
+        let Some((Value::List(seeds), _)) = self.values.get_mut("cluster.seeds") else { return };
+        for seed in seeds {
+            if let Some(address) = value::bare_port(seed) {
+                *seed = address.to_string();
+            }
+        }
+    }
+
     /// Doubles the default in a cluster, where each entry also costs packets, and a sync on each replica.
     fn lengthen_commit_interval(&mut self) {
         if matches!(self.values.get("cluster.seeds"), Some((Value::List(seeds), _)) if !seeds.is_empty())
@@ -133,7 +145,7 @@ impl Layers {
             let origin = Origin::File(path.into(), Some(entry.line));
             match Key::named(&entry.key) {
                 Some(key) => self.put(&entry.key, from_file(key.kind, entry.found), origin, mistakes),
-                None => mistakes.add(origin, &entry.key, unknown(&entry.key)),
+                None => mistakes.add(origin, &entry.key, unknown_key(&entry.key)),
             }
         }
     }
@@ -142,16 +154,20 @@ impl Layers {
 /// Converts a value of the file, which has a type of its own: a number is no string, and a time is one.
 fn from_file(kind: Kind, found: Found) -> Result<Value, String> {
     match (kind, found) {
-        (Kind::Count { .. } | Kind::Size { .. }, Found::Number(text)) => value::read(kind, &text),
+        (Kind::Count { .. } | Kind::Size { .. } | Kind::Address | Kind::Addresses, Found::Number(text)) => {
+            value::read(kind, &text)
+        }
+        (Kind::Addresses, Found::Numbers(texts)) => value::read(kind, &texts.join(",")),
+        (Kind::List, Found::Numbers(_)) => Err(format!("has a number; expected {kind}, each in quotes")),
         (Kind::Switch, Found::Switch(switch)) => Ok(Value::Switch(switch)),
         (Kind::List, Found::List(texts)) => Ok(Value::List(texts)),
         (Kind::Addresses, Found::List(texts)) if texts.is_empty() => Ok(Value::Addresses(Vec::new())),
         (Kind::Addresses | Kind::Rates, Found::List(texts)) => value::read(kind, &texts.join(",")),
-        (Kind::Count { .. } | Kind::Switch | Kind::List, Found::Text(text)) => {
+        (Kind::Count { .. } | Kind::Switch, Found::Text(text)) => {
             Err(format!("is the string \"{text}\"; expected {kind}, without quotes"))
         }
         (Kind::Time { .. }, Found::Number(text)) => {
-            Err(format!("{text} has no unit; expected \"{text}s\" or the like"))
+            Err(format!("{text} has no unit; write a string such as \"{text}s\""))
         }
         (Kind::Unavailable, Found::Other(_) | Found::Number(_) | Found::Switch(_) | Found::List(_)) => {
             value::read(kind, "set")
@@ -160,14 +176,6 @@ fn from_file(kind: Kind, found: Found) -> Result<Value, String> {
         (kind, Found::Other(name)) => Err(format!("is of the type {name}; expected {kind}")),
         (kind, Found::Number(text)) => Err(format!("is the number {text}; expected {kind}")),
         (kind, Found::Switch(switch)) => Err(format!("is {switch}; expected {kind}")),
-        (kind, Found::List(_)) => Err(format!("is an array; expected {kind}")),
-    }
-}
-
-fn unknown(name: &str) -> String {
-    let last = name.rsplit('.').next().unwrap_or(name);
-    match KEYS.iter().find(|key| key.name.rsplit('.').next() == Some(last)) {
-        Some(near) => format!("no such setting; there is {}", near.name),
-        None => "no such setting".into(),
+        (kind, Found::List(_) | Found::Numbers(_)) => Err(format!("is an array; expected {kind}")),
     }
 }

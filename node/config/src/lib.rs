@@ -22,6 +22,7 @@ mod description;
 mod layers;
 mod memory;
 mod file;
+mod suggestion;
 mod key;
 mod mistake;
 mod value;
@@ -446,10 +447,25 @@ pub enum Fsync {
 impl Config {
     /// Combines all sources, and checks the settings.
     pub fn load(sources: &Sources) -> Result<Self, Mistakes> {
+        let (config, mistakes) = Self::load_with_mistakes(sources);
+        mistakes.or(config)
+    }
+
+    /// Also returns the settings if there are mistakes, so that the caller can check the files that they name. An invalid
+    /// value is left out. No node may start with such settings.
+    #[doc(hidden)]
+    pub fn load_with_mistakes(sources: &Sources) -> (Option<Self>, Mistakes) {
         let mut mistakes = Mistakes::default();
         let layers = layers::read(sources, &mut mistakes);
-        let config = check::finish(&layers, sources, &mut mistakes);
-        mistakes.or(config)
+        (check::finish(&layers, sources, &mut mistakes), mistakes)
+    }
+
+    /// Whether the settings admit no client by themselves, so that the cluster must store a user or a provider.
+    #[doc(hidden)]
+    pub fn needs_stored_users(&self) -> bool {
+        let has_listener_access =
+            self.listeners.mqtt.iter().any(|listener| listener.access.anonymous.is_some());
+        !self.allow_anonymous && self.access.password_file.is_none() && !has_listener_access
     }
 
     /// Checks a settings file like `start --config`, but without flags and environment.
@@ -460,8 +476,9 @@ impl Config {
 
 /// Describes all settings with default and range, for `--help`.
 pub fn describe_keys() -> String {
-    let mut text =
-        String::from("Settings (TOML key, default, range; environment HOLDFAST_ and the key in capitals):\n");
+    let mut text = String::from(
+        "Settings (key, default, range). As an environment variable, mqtt.replay is HOLDFAST_MQTT_REPLAY:\n",
+    );
     for key in KEYS {
         let default = if key.default.is_empty() { "unset" } else { key.default };
         text.push_str(&format!("  {:<30} {:<16} {}\n", key.name, default, key.kind));

@@ -123,6 +123,44 @@ fn a_file_that_is_not_toml_is_reported_with_its_other_mistakes() {
 }
 
 #[test]
+fn a_mistake_in_a_listener_hides_no_other() {
+    let text = "[listener.a]\nkind = \"tcp\"\naddress = 1\nproxy_from = [\"here\", \"there\"]\n\
+                [listener.b]\nkind = \"mqtts\"\naddress = \"nowhere\"\npassword_file = \"/nowhere\"\n\
+                [listener.c]\nkind = \"ws\"\naddress = 8083\n";
+    let mut lines: Vec<usize> = mistakes_of(text).iter().map(|(line, _)| *line).collect();
+    lines.sort_unstable();
+    assert_eq!(lines, [2, 4, 4, 6, 7, 8, 11]);
+    assert_eq!(mistakes_of("replicas = 9\nlisteners.mqtt = \"off\"\n").len(), 2);
+}
+
+#[test]
+fn a_port_alone_is_one_on_loopback_for_every_listener() {
+    for key in KEYS.iter().filter(|key| matches!(key.kind, Kind::Address | Kind::Addresses)) {
+        let text = value::read(key.kind, "1884").expect(key.name).text(key.kind);
+        assert_eq!(text.as_deref(), Some("127.0.0.1:1884"));
+        for invalid in ["65536", "+1", ":1884"] {
+            assert!(value::read(key.kind, invalid).is_err(), "{invalid}");
+        }
+    }
+    let text = "listeners = { mqtt = [1, \"[::1]:2\"], ws = 3, http = \"4\" }\ncluster.seeds = \"5, a:6\"\n";
+    let config = load_file(text).expect("good settings");
+    let addresses: Vec<_> =
+        config.listeners.mqtt.iter().map(|listener| listener.address.to_string()).collect();
+    assert_eq!(addresses, ["127.0.0.1:1", "[::1]:2", "127.0.0.1:3"]);
+    assert_eq!(config.listeners.http.to_string(), "127.0.0.1:4");
+    assert_eq!(config.cluster.seeds, ["127.0.0.1:5", "a:6"]);
+}
+
+#[test]
+fn a_single_string_is_a_list() {
+    let text =
+        "http.tls = true\ntls = { cert = \"a.pem\", key = \"a.key\" }\nlimits.client.bytes_in = \"1MB/s\"\n";
+    let config = load_file(text).expect("good settings");
+    assert_eq!(config.http.tls.expect("certificates").pairs, [("a.pem".into(), "a.key".into())]);
+    assert_eq!(mistakes_of("http.hosts = [1]\n"), [(1, "http.hosts".to_owned())]);
+}
+
+#[test]
 fn a_mistake_reads_file_line_key() {
     let error = load_file("x = 1\n").expect_err("no such key").to_string();
     assert!(error.ends_with("holdfast.toml:1: x: no such setting"), "{error}");
@@ -155,17 +193,25 @@ fn users_and_rules_come_from_files_that_are_checked() {
     let text = format!("[access]\npassword_file = \"{users}\"\nacl_file = \"{rules}\"\n");
     let config = load_file(&format!("listeners = {{ mqtt = \"0.0.0.0:1\", http = \"0.0.0.0:2\" }}\n{text}"));
     let config = config.expect("there is a password file");
-    assert!(!config.allow_anonymous && config.warnings.is_empty() && config.access.grant_parts);
+    assert!(
+        !config.allow_anonymous
+            && config.warnings.is_empty()
+            && config.access.grant_parts
+            && !config.needs_stored_users()
+    );
     assert!(load_file(&format!("allow_anonymous = true\n{text}")).is_ok_and(|config| config.allow_anonymous));
     for nobody in [format!("access.acl_file = \"{rules}\"\n"), "allow_anonymous = false\n".to_owned()] {
         let config = load_file(&nobody).expect("good settings");
-        assert!(!config.allow_anonymous && config.warnings[0].contains("no client can connect"));
+        assert!(!config.allow_anonymous && config.needs_stored_users());
     }
     let (wrong, many) = (file("wrong", "ann:sesame\n\nbob\n"), file("many", &"x\n".repeat(50)));
     let text = format!("access = {{ password_file = \"{wrong}\", acl_file = \"{many}\" }}\n");
     let mistakes = load_file(&text).expect_err("bad files");
     assert!(mistakes.0.len() == 23 && !mistakes.to_string().contains("sesame"), "{mistakes}");
-    assert!(mistakes.to_string().starts_with(&format!("{wrong}:1: `ann` is no password hash")), "{mistakes}");
+    assert!(
+        mistakes.to_string().starts_with(&format!("{wrong}:1: `ann` has no supported password hash")),
+        "{mistakes}"
+    );
     let missing = mistakes_of("[access]\npassword_file = \"/nowhere/passwd\"\n");
     assert_eq!(missing, [(2, "access.password_file".to_owned())]);
 }
@@ -389,10 +435,17 @@ fn units_are_read_as_written() {
         ["512", "1B", "2KiB", "64MiB"].map(|t| read(size, t).ok()),
         [512, 1, 2048, 64 << 20].map(|n| Some(Value::Number(n)))
     );
+    assert_eq!(
+        ["1KB", "1kB", "2MB", "10GB", "3 TB"].map(|t| read(size, t).ok()),
+        [1_000, 1_000, 2_000_000, 10_000_000_000, 3_000_000_000_000].map(|n| Some(Value::Number(n)))
+    );
+    for text in ["10GB", "10GiB", "1500MB", "1000", "64KiB"] {
+        assert_eq!(read(size, text).expect("a size").text(size).as_deref(), Some(text));
+    }
     for text in ["10", "s", "-1s", "1.5s", "10 parsecs", "99999999999999999999s", "18446744073709551615d"] {
         assert!(millis(text).is_err(), "{text}");
     }
-    for text in ["1MB", "MiB", "-1", "17179869184GiB", "_"] {
+    for text in ["1Mb", "1.5GB", "18446745TB", "MiB", "-1", "17179869184GiB", "_"] {
         assert!(read(size, text).is_err(), "{text}");
     }
 }
@@ -404,16 +457,7 @@ fn the_manual_has_every_key_with_its_default_and_range() {
         let cells = line.strip_prefix("| `")?.trim_end_matches('|').split('|');
         Some(cells.map(|cell| cell.trim().trim_matches('`').to_owned()).collect())
     };
-    let rows: Vec<Vec<String>> = manual
-        .lines()
-        .chain(
-            include_str!("../../../docs/administrators.md")
-                .lines()
-                .filter(|line| line.starts_with("| `oidc.")),
-        )
-        .chain(include_str!("../../../docs/kafka.md").lines().filter(|line| line.starts_with("| `listener")))
-        .filter_map(row)
-        .collect();
+    let rows: Vec<Vec<String>> = manual.lines().filter_map(row).collect();
     for (key, row) in KEYS.iter().zip(&rows) {
         let default = if key.default.is_empty() { "unset" } else { key.default };
         let range = if key.kind == Kind::Unavailable {

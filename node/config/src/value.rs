@@ -1,7 +1,7 @@
 //! Values of settings: types, ranges and units.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use holdfast_node_base::limits::Rates;
@@ -10,7 +10,7 @@ use holdfast_node_base::units::{duration, number, size};
 /// Type and range of a setting. `Display` describes both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// `IP:PORT`. `localhost` is 127.0.0.1, and port 0 a free port.
+    /// `IP:PORT`. `localhost` or a port alone is 127.0.0.1, and port 0 a free port.
     Address,
     /// Any number of addresses; `off` is none.
     Addresses,
@@ -36,7 +36,7 @@ pub enum Kind {
         /// Maximum.
         max: Duration,
     },
-    /// Bytes: a number, and optionally `B`, `KiB`, `MiB`, `GiB` or `TiB`.
+    /// Bytes: a number, and optionally `B`, `KB` to `TB` (powers of ten) or `KiB` to `TiB` (powers of two).
     Size {
         /// Minimum.
         min: u64,
@@ -112,12 +112,19 @@ pub(crate) fn read(kind: Kind, text: &str) -> Result<Value, String> {
         Kind::Count { min, max } => {
             number(text).and_then(|n| within(n, min, max)).map(Value::Number).ok_or_else(unfit)
         }
-        Kind::Size { min, max } => {
-            size(text).and_then(|n| within(n, min, max)).map(Value::Number).ok_or_else(unfit)
-        }
-        Kind::Time { min, max } => {
-            duration(text).and_then(|t| within(t, min, max)).map(Value::Time).ok_or_else(unfit)
-        }
+        Kind::Size { min, max } => match size(text) {
+            Some(bytes) if (min..=max).contains(&bytes) => Ok(Value::Number(bytes)),
+            // 1MB is less than 1MiB.
+            Some(bytes) if bytes < min => {
+                Err(format!("{}; it is {bytes} bytes, and the minimum is {min}", unfit()))
+            }
+            Some(_) => Err(unfit()),
+            None => Err(format!("{}; write a whole number and a unit, such as 10GB or 512MiB", unfit())),
+        },
+        Kind::Time { min, max } => match duration(text) {
+            Some(time) => within(time, min, max).map(Value::Time).ok_or_else(unfit),
+            None => Err(format!("{}; write a whole number and one of ms, s, m, h and d", unfit())),
+        },
         Kind::Choice(words) if words.contains(&text) => Ok(Value::Text(text.into())),
         Kind::Choice(_) => Err(unfit()),
         Kind::Unavailable => Err("is not available in this version; leave it out".into()),
@@ -128,10 +135,16 @@ fn within<T: PartialOrd>(value: T, min: T, max: T) -> Option<T> {
     (min <= value && value <= max).then_some(value)
 }
 
+/// The address on 127.0.0.1 that a port alone stands for.
+pub(crate) fn bare_port(text: &str) -> Option<SocketAddr> {
+    let port = text.parse::<u16>().ok().filter(|_| !text.starts_with('+'))?;
+    Some((Ipv4Addr::LOCALHOST, port).into())
+}
+
 fn address(text: &str) -> Option<SocketAddr> {
     match text.strip_prefix("localhost:") {
         Some(port) => format!("127.0.0.1:{port}").parse().ok(),
-        None => text.parse().ok(),
+        None => bare_port(text).or_else(|| text.parse().ok()),
     }
 }
 
@@ -140,8 +153,8 @@ impl fmt::Display for Kind {
         match self {
             Kind::Address => write!(f, "an address such as 127.0.0.1:1883"),
             Kind::Addresses => write!(f, "addresses such as 127.0.0.1:1883, or off"),
-            Kind::Text => write!(f, "a text"),
-            Kind::List => write!(f, "a list of texts"),
+            Kind::Text => write!(f, "a string"),
+            Kind::List => write!(f, "a list of strings"),
             Kind::Rates => write!(f, "rates such as 100/s, 3000/m"),
             Kind::Switch => write!(f, "true or false"),
             Kind::Count { min, max } => write!(f, "a whole number from {min} to {max}"),
@@ -173,9 +186,18 @@ struct SizeText(u64);
 impl fmt::Display for SizeText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bytes = self.0;
-        let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-        match units.iter().find(|(shift, _)| bytes > 0 && bytes.trailing_zeros() >= *shift) {
-            Some((shift, unit)) => write!(f, "{}{unit}", bytes >> shift),
+        // The largest unit that divides it.
+        let units: [(u64, &str); 7] = [
+            (1 << 40, "TiB"),
+            (1_000_000_000_000, "TB"),
+            (1 << 30, "GiB"),
+            (1_000_000_000, "GB"),
+            (1 << 20, "MiB"),
+            (1_000_000, "MB"),
+            (1 << 10, "KiB"),
+        ];
+        match units.iter().find(|(unit_bytes, _)| bytes > 0 && bytes.is_multiple_of(*unit_bytes)) {
+            Some((unit_bytes, unit)) => write!(f, "{}{unit}", bytes / unit_bytes),
             None => write!(f, "{bytes}"),
         }
     }

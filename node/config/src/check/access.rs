@@ -42,14 +42,6 @@ pub(super) fn is_anonymous_allowed(layers: &Layers) -> bool {
     layers.switch("allow_anonymous").unwrap_or_else(|| !is_configured(layers))
 }
 
-/// Adds a warning if no client can connect, unless the cluster stores users.
-pub(super) fn warning(layers: &Layers) -> Option<String> {
-    let open = is_anonymous_allowed(layers) || layers.text("access.password_file").is_some();
-    let text = "no client can connect before the cluster stores a user (`holdfast user add NAME`): anonymous clients are not \
-                allowed, and access.password_file names no users";
-    (!open).then(|| text.to_owned())
-}
-
 /// Reads the files of a table, and adds what is wrong with them.
 pub(super) fn check(layers: &Layers, table: &str, mistakes: &mut Mistakes) {
     check_file(layers, &format!("{table}.password_file"), |text| parse_password_file(text).err(), mistakes);
@@ -74,6 +66,6 @@ fn check_file(
         mistakes.add(Origin::File(path.clone(), Some(fault.line)), "", fault.text.as_str());
     }
     if let Some(more) = faults.len().checked_sub(FAULTS_MAX + 1) {
-        mistakes.add(Origin::File(path, None), "", format!("{} more lines are wrong", more + 1));
+        mistakes.add(Origin::File(path, None), "", format!("{} more lines are invalid", more + 1));
     }
 }

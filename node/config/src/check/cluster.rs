@@ -43,8 +43,9 @@ fn check_packet(layers: &Layers, mistakes: &mut Mistakes) {
     let key = "mqtt.packet_bytes_max";
     let several = layers.list("cluster.seeds").is_some_and(|seeds| seeds.len() > 1);
     if let Some(packet) = layers.number(key).filter(|packet| several && *packet > MOST) {
-        let text =
-            format!("{packet} bytes is more than {MOST}, the most that nodes send each other as one message");
+        let text = format!(
+            "{packet} bytes is more than {MOST}, the largest message that nodes can send to each other"
+        );
         mistakes.add(layers.origin(key), key, text);
     }
 }
@@ -60,10 +61,7 @@ fn check_seeds(layers: &Layers, mistakes: &mut Mistakes) {
         }
     }
     if seeds.len() > SEEDS_MAX {
-        wrong(
-            "cluster.seeds",
-            format!("{} seeds are too many; a list names at most {SEEDS_MAX}", seeds.len()),
-        );
+        wrong("cluster.seeds", format!("{} seeds are too many; the maximum is {SEEDS_MAX}", seeds.len()));
     }
     if let Some(advertise) = layers.text("cluster.advertise")
         && !is_host_and_port(advertise)
@@ -89,7 +87,7 @@ fn check_tls(layers: &Layers, mistakes: &mut Mistakes) {
             mistakes.add(
                 layers.origin(first),
                 key,
-                format!("is missing beside {first}; the link needs all three"),
+                format!("is missing, but {first} is set; TLS between nodes needs ca, cert and key"),
             );
         }
         return;
@@ -97,7 +95,7 @@ fn check_tls(layers: &Layers, mistakes: &mut Mistakes) {
     let open = |text: &str| text.parse::<SocketAddr>().ok().filter(|address| !address.ip().is_loopback());
     let mut wrong = |key: &str, address: SocketAddr| {
         let text = format!(
-            "{address} is not a loopback address, so the link between nodes needs certificates; name them in \
+            "{address} is not a loopback address, so the link between nodes needs certificates; set them in \
              [cluster.tls] (`holdfast cert new` creates them)"
         );
         mistakes.add(layers.origin(key), key, text);
@@ -143,7 +141,10 @@ fn check_timing(layers: &Layers, mistakes: &mut Mistakes) {
         let keys = ["cluster.lease", "cluster.election_timeout_max"];
         wrong(
             keys,
-            format!("{} must be at least twice {}, or an election can end the lease", keys[0], keys[1]),
+            format!(
+                "{} must be at least twice {}, or a lease can expire during an election",
+                keys[0], keys[1]
+            ),
         );
     }
 }

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use holdfast_node_base::networks::Networks;
-
+use super::networks;
 use crate::IntegrationsConfig;
 use crate::layers::Layers;
 use crate::mistake::Mistakes;
@@ -20,14 +19,9 @@ pub(super) fn finish(layers: &Layers, mistakes: &mut Mistakes) -> IntegrationsCo
     let [targets_allowed, targets_denied] = ["integrations.targets_allowed", "integrations.targets_denied"]
         .map(|key| {
             let texts = layers.list(key).unwrap_or_default();
-            Networks::parse(texts.iter().map(String::as_str)).unwrap_or_else(|text| {
-                mistakes.add(
-                    layers.origin(key),
-                    key,
-                    format!("`{text}` is no address or network such as 10.0.0.0/8"),
-                );
-                Networks::default()
-            })
+            let (networks, invalid) = networks(&texts);
+            invalid.into_iter().for_each(|text| mistakes.add(layers.origin(key), key, text));
+            networks
         });
     IntegrationsConfig { dir, targets_allowed, targets_denied }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use holdfast_node_access::{AnonymousClients, ListenerRules, MountPoint, PASSWORD_FILE};
 use holdfast_node_base::networks::Networks;
 
-use super::{access, wide};
+use super::{access, networks, wide};
 use crate::key::LISTENER;
 use crate::layers::Layers;
 use crate::mistake::{Mistakes, Origin};
@@ -51,7 +51,9 @@ pub(super) fn finish(layers: &Layers, mistakes: &mut Mistakes) -> Vec<Listener> 
     for name in layers.listeners() {
         listeners.extend(Table { layers, name: &name, mistakes }.finish());
     }
-    if listeners.iter().all(|listener| listener.kind.is_kafka()) && mistakes.0.is_empty() {
+    // A listener may be missing only because of a mistake in its own settings.
+    let has_invalid_listener = mistakes.0.iter().any(|mistake| mistake.key.starts_with("listener"));
+    if listeners.iter().all(|listener| listener.kind.is_kafka()) && !has_invalid_listener {
         let key = "listeners.mqtt";
         mistakes.add(layers.origin(key), key, "is off, and there is no other listener for MQTT clients");
     }
@@ -64,6 +66,9 @@ pub(super) fn finish(layers: &Layers, mistakes: &mut Mistakes) -> Vec<Listener> 
         if address.port() != 0 && listeners[..at].iter().any(|other| other.address == address) {
             let text = format!("{address} is the address of two listeners");
             mistakes.add(layers.origin_of_address(listener), &listener.key(), text);
+        } else if address.port() != 0 && layers.address("listeners.http") == Some(address) {
+            let text = format!("{address} is also the address of listeners.http");
+            mistakes.add(layers.origin_of_address(listener), &listener.key(), text);
         }
     }
     listeners
@@ -74,11 +79,14 @@ pub(super) fn own_tls(layers: &Layers, prefix: &str, used_by: &str, mistakes: &m
     let [cert, key] = ["cert", "key"].map(|field| format!("{prefix}.{field}"));
     let (certs, keys) = (layers.list(&cert).unwrap_or_default(), layers.list(&key).unwrap_or_default());
     if certs.is_empty() && keys.is_empty() {
-        let text = "needs a certificate: name its files in tls.cert and tls.key (`holdfast cert server` creates them)";
+        let text = "needs a certificate: set tls.cert and tls.key (`holdfast cert server` creates them)";
         mistakes.add(layers.origin(used_by), used_by, text);
     } else if certs.len() != keys.len() {
-        let text =
-            format!("names {} files and {key} {}; each certificate needs its key", certs.len(), keys.len());
+        let text = format!(
+            "has {} files, but {key} has {}; each certificate needs its key",
+            certs.len(),
+            keys.len()
+        );
         if !mistakes.0.iter().any(|mistake| mistake.key == cert) {
             mistakes.add(layers.origin(&cert), &cert, text);
         }
@@ -100,7 +108,7 @@ fn advertised(
             mistakes.add(
                 layers.origin(used_by),
                 used_by,
-                format!("Kafka clients cannot be sent to {address}; name the host of this node in {key}"),
+                format!("Kafka clients cannot be sent to {address}; set the host of this node in {key}"),
             );
         }
         return None;
@@ -110,7 +118,7 @@ fn advertised(
         mistakes.add(
             layers.origin(key),
             key,
-            format!("`{text}` is no address such as node-1.example or 10.0.0.5:9092"),
+            format!("`{text}` is not an address such as node-1.example or 10.0.0.5:9092"),
         );
     }
     found
@@ -165,7 +173,7 @@ impl Table<'_> {
     fn finish(mut self) -> Option<Listener> {
         let socket = self.text("socket").map(PathBuf::from);
         if socket.is_some() && self.is_set("address") {
-            self.wrong("socket", "and `address` exclude each other");
+            self.wrong("socket", "cannot be set together with `address`");
         }
         for field in ["kind", if socket.is_some() { "socket" } else { "address" }] {
             if !self.is_set(field) && !self.mistakes.0.iter().any(|mistake| mistake.key == self.key(field)) {
@@ -176,26 +184,23 @@ impl Table<'_> {
         let has_short_form = !self.layers.addresses("listeners.kafka").is_empty()
             || !self.layers.addresses("listeners.kafkas").is_empty();
         if KINDS.into_iter().any(|(name, kind)| name == self.name && (has_short_form || !kind.is_kafka())) {
-            self.wrong(
-                "kind",
-                "belongs to a listener with the name of a kind; give the listener another name",
-            );
+            self.wrong("kind", "a listener cannot have the name of a kind; rename the listener");
         }
-        let kind = self.text("kind")?;
-        let kind = KINDS.into_iter().find(|(name, _)| *name == kind)?.1;
-        let address = if socket.is_some() {
-            (Ipv4Addr::LOCALHOST, 0).into()
-        } else {
-            self.layers.address(&self.key("address"))?
+        let Some((_, kind)) = KINDS.into_iter().find(|(name, _)| self.text("kind") == Some(*name)) else {
+            self.check_without_kind();
+            return None;
         };
+        // A missing or invalid address is a mistake already, and the other settings are still checked.
+        let address = self.layers.address(&self.key("address")).filter(|_| socket.is_none());
+        let address = address.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
         if !kind.is_secure() {
-            self.refuse(&OF_TLS, "mqtts and wss, and kafkas");
+            self.refuse(&OF_TLS, "mqtts, wss and kafkas");
         }
         if !kind.is_websocket() {
             self.refuse(&OF_WEBSOCKET, "ws and wss");
         }
         let advertise = if kind.is_kafka() {
-            self.refuse(&["socket", "mount_point"], "of MQTT");
+            self.refuse(&["socket", "mount_point"], "mqtt, mqtts, ws and wss");
             advertised(self.layers, &self.key("advertise"), &self.key("address"), address, self.mistakes)
         } else {
             self.refuse(&["advertise"], "kafka and kafkas");
@@ -221,27 +226,34 @@ impl Table<'_> {
         })
     }
 
+    /// Adds the mistakes that do not depend on the kind.
+    fn check_without_kind(&mut self) {
+        self.networks("proxy_from");
+        self.networks("forwarded_from");
+        self.origins();
+        self.path();
+        self.access();
+    }
+
     fn refuse(&mut self, fields: &[&str], kinds: &str) {
         for field in fields {
             if self.is_set(field) {
-                self.wrong(field, format!("has no meaning here; it is for the kinds {kinds}"));
+                self.wrong(field, format!("applies only to listeners of the kinds {kinds}"));
             }
         }
     }
 
     fn networks(&mut self, field: &str) -> Networks {
         let texts = self.layers.list(&self.key(field)).unwrap_or_default();
-        let networks = Networks::parse(texts.iter().map(String::as_str));
-        networks.unwrap_or_else(|text| {
-            self.wrong(field, format!("`{text}` is no network such as 10.0.0.0/8 or 10.0.0.5"));
-            Networks::default()
-        })
+        let (networks, invalid) = networks(&texts);
+        invalid.into_iter().for_each(|text| self.wrong(field, text));
+        networks
     }
 
     fn path(&mut self) -> Option<String> {
         let path = self.text("path")?.to_owned();
         if !path.starts_with('/') || path.contains(['?', '#', ' ']) {
-            self.wrong("path", format!("`{path}` is no path such as /mqtt"));
+            self.wrong("path", format!("`{path}` is not a path such as /mqtt"));
         }
         Some(path)
     }
@@ -290,7 +302,7 @@ impl Table<'_> {
                 !(scheme.is_empty() || host.contains('/') || host.is_empty() && scheme.starts_with("http"))
             };
             if origin != "*" && !origin.split_once("://").is_some_and(is_site) {
-                self.wrong("origins", format!("`{origin}` is no origin such as https://app.example"));
+                self.wrong("origins", format!("`{origin}` is not an origin such as https://app.example"));
             }
         }
         origins
@@ -312,7 +324,7 @@ impl Table<'_> {
                 ClientCertificates::None
             }
             (_, None) => {
-                self.wrong("client_ca", "is missing: it names who may issue certificates of clients");
+                self.wrong("client_ca", "is missing; set it to the CA that issues the client certificates");
                 ClientCertificates::None
             }
             ("optional", Some(ca)) => ClientCertificates::Optional { ca, crl },

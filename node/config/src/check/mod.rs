@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_node_base::events::{EventKind, EventKinds};
 use holdfast_node_base::fault::{Fault, Pretence};
+use holdfast_node_base::networks::Networks;
 use holdfast_node_base::strategy::{SharedStrategies, SharedStrategy};
 use holdfast_node_base::topic::RoutingRules;
 
@@ -43,8 +44,6 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
     let workers = Some(wide(layers.number("workers")?)).filter(|n| *n > 0).unwrap_or_else(cores);
     let memory_max =
         Some(layers.number_or_zero("memory_max")?).filter(|bytes| *bytes > 0).unwrap_or_else(memory_limit);
-    let access_warning = access::warning(layers)
-        .filter(|_| for_clients.iter().all(|listener| listener.access.anonymous.is_none()));
     let (fault, pretence) = fault(sources, mistakes);
     Some(Config {
         node_id: NonZeroU64::new(layers.number_or_zero("node_id")?),
@@ -78,13 +77,7 @@ pub(crate) fn finish(layers: &Layers, sources: &Sources, mistakes: &mut Mistakes
         pretence,
         ignore_local_replicas: ignores_local_replicas(sources, mistakes),
         settings: description::settings(layers),
-        warnings: layers
-            .warnings
-            .iter()
-            .cloned()
-            .chain(access_warning)
-            .chain(unreadable_oidc_files(layers))
-            .collect(),
+        warnings: layers.warnings.iter().cloned().chain(unreadable_oidc_files(layers)).collect(),
     })
 }
 
@@ -126,14 +119,14 @@ fn oidc(layers: &Layers, mistakes: &mut Mistakes) -> Option<Oidc> {
         viewer_groups: list("oidc.viewer_groups"),
         payloads_groups: list("oidc.payloads_groups"),
     };
-    let url = "single sign-on needs it as a URL with https://, or with http:// on this machine";
+    let url = "single sign-on needs a URL with https://; http:// is allowed only on this machine";
     let has_groups = [&oidc.admin_groups, &oidc.operator_groups, &oidc.viewer_groups]
         .iter()
         .any(|groups| !groups.is_empty());
     for (key, is_good, text) in [
         ("oidc.issuer", is_protected(&oidc.issuer), url),
         ("oidc.redirect_url", is_protected(&oidc.redirect_url), url),
-        ("oidc.client_id", !oidc.client_id.is_empty(), "single sign-on needs it"),
+        ("oidc.client_id", !oidc.client_id.is_empty(), "is missing; single sign-on needs it"),
         ("oidc.admin_groups", has_groups, "nobody could log in: name a group for at least one role"),
     ] {
         if !is_good {
@@ -146,7 +139,7 @@ fn oidc(layers: &Layers, mistakes: &mut Mistakes) -> Option<Oidc> {
 fn events(layers: &Layers, mistakes: &mut Mistakes) -> EventKinds {
     let names = layers.list("events.publish").unwrap_or_default();
     for name in names.iter().filter(|name| EventKind::named(name).is_none()) {
-        let text = format!("`{name}` is none of {}", EventKind::ALL.map(EventKind::name).join(", "));
+        let text = format!("`{name}` is not one of {}", EventKind::ALL.map(EventKind::name).join(", "));
         mistakes.add(layers.origin("events.publish"), "events.publish", text);
     }
     names.iter().filter_map(|name| EventKind::named(name)).collect()
@@ -169,7 +162,7 @@ fn shared_strategies(layers: &Layers, mistakes: &mut Mistakes) -> SharedStrategi
         let mistake = match SharedStrategy::named(strategy.trim()) {
             None => format!("{text:?} is not NAME=STRATEGY with one of {}", SharedStrategy::NAMES.join(", ")),
             Some(_) if name.is_empty() || name.contains(['/', '+', '#']) => {
-                format!("{name:?} is no share name; that of $share/workers/jobs is workers")
+                format!("{name:?} is not a share name; in $share/workers/jobs the share name is workers")
             }
             Some(strategy) if all.by_name.insert(name.to_owned(), strategy).is_some() => {
                 format!("{name:?} is named twice")
@@ -266,8 +259,8 @@ fn check_open_addresses(layers: &Layers, mqtt: &[Listener], mistakes: &mut Mista
     for (key, address) in addresses {
         if !address.ip().is_loopback() {
             let text = format!(
-                "{address} is open to other machines, and there are no users; name a password file in \
-                 access.password_file, or let everybody in with --allow-anonymous (allow_anonymous = true)"
+                "{address} is open to other machines, and there are no users; set a password file in \
+                 access.password_file, or allow anonymous clients with --allow-anonymous (allow_anonymous = true)"
             );
             mistakes.add(layers.origin(&key), &key, text);
         }
@@ -302,7 +295,7 @@ fn check_retention(layers: &Layers, mistakes: &mut Mistakes) {
     };
     // The default is lowered instead.
     if packet > soft && layers.origin("mqtt.packet_bytes_max") != Origin::Default {
-        let text = format!("{packet} bytes is more than a whole partition keeps (retention.bytes, {soft})");
+        let text = format!("{packet} bytes is more than a whole partition stores (retention.bytes, {soft})");
         mistakes.add(layers.origin("mqtt.packet_bytes_max"), "mqtt.packet_bytes_max", text);
     }
     if connect > packet && layers.origin("mqtt.connect_bytes_max") != Origin::Default {
@@ -379,6 +372,13 @@ impl Layers {
     fn address_list(&self, key: &str) -> Option<Vec<std::net::SocketAddr>> {
         if let Value::Addresses(addresses) = self.value(key)? { Some(addresses.clone()) } else { None }
     }
+}
+
+/// The networks of a list, and a mistake for each entry that is not one.
+fn networks(texts: &[String]) -> (Networks, Vec<String>) {
+    let invalid = texts.iter().filter(|text| Networks::parse([text.as_str()]).is_err());
+    let mistakes = invalid.map(|text| format!("`{text}` is not an address or a network such as 10.0.0.0/8"));
+    (Networks::parse(texts.iter().map(String::as_str)).unwrap_or_default(), mistakes.collect())
 }
 
 fn narrow(number: u64) -> u32 {
