@@ -16,6 +16,8 @@ pub mod listener;
 pub mod service_manager;
 mod exports;
 mod umask;
+#[doc(hidden)]
+pub mod version;
 
 pub use deprecated::*;
 pub use exports::*;

@@ -1,5 +1,6 @@
 //! The `holdfast` command.
 
+use std::io::IsTerminal;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,23 +9,25 @@ use clap::{CommandFactory, FromArgMatches};
 use holdfast_cluster::link::cert::{self, CertError};
 use holdfast_log::NodeId;
 use holdfast_node::admin::{self, AccessCommandError, ApiArgs, ApiClient, CallError, UserChange};
-use holdfast_node::bootstrap::{certificate_faults, chain};
+use holdfast_node::bootstrap::chain;
 use holdfast_node::cli::{
     AccessCommand, BackupArgs, BlockCommand, CertCommand, Cli, Command, MovesAction, PlacementCommand,
     RecoverArgs, RoleCommand, UserCommand, cert_text, client_cert_text, completions, server_cert_text,
-    version_text, write_manual,
+    write_manual,
 };
-use holdfast_node::config::Config;
 use holdfast_node::passwd::{self, Change, PasswdError};
+use holdfast_node::version::{VERSION, commit};
 use holdfast_node::{backup, recover};
-use holdfast_node_cli::ImportCommand;
 use holdfast_node_cli::commands::access_import::{plan_mosquitto, plan_tbmq, store};
-use holdfast_node_cli::commands::{access::table, nodes::force_hand_over, status::check};
+use holdfast_node_cli::commands::status::{StatusLayout, check, status_in};
+use holdfast_node_cli::commands::{access::table, nodes::force_hand_over};
 use holdfast_node_cli::help::arrange;
+use holdfast_node_cli::{ImportCommand, build_text};
 use holdfast_node_import::emqx;
 use serde_json::{Value, json};
 
 mod start;
+mod settings_check;
 mod log_output;
 mod log_filter;
 mod output;
@@ -39,7 +42,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let Cli { command, json } =
-        Cli::from_arg_matches(&arrange(Cli::command()).get_matches()).unwrap_or_else(|error| error.exit());
+        Cli::from_arg_matches(&arrange(Cli::command()).version(VERSION).get_matches())
+            .unwrap_or_else(|error| error.exit());
     output::set_json(json);
     ExitCode::from(run(command))
 }
@@ -47,13 +51,13 @@ fn main() -> ExitCode {
 /// Runs a command, and returns its exit code.
 fn run(command: Command) -> u8 {
     match command {
-        Command::Start(args) => match Config::load(&args.sources()) {
+        Command::Start(args) => match settings_check::load(&args.sources()) {
             Ok(config) => start::run(&config),
-            Err(mistakes) => print_misuse(&mistakes),
+            Err(code) => code,
         },
-        Command::CheckConfig { config } => check_config(&config),
-        Command::Status { check: true, api } => check_status(&api),
-        Command::Status { api, .. } => with_api(&api, admin::status),
+        Command::CheckConfig { config } => settings_check::check_config(&config),
+        Command::Status { check: true, api, .. } => check_status(&api),
+        Command::Status { partitions, api, .. } => status(&api, partitions),
         Command::Ready { api } => {
             api.of_one_node().map_or_else(|error| print_misuse(&error), |api| with_api(&api, admin::ready))
         }
@@ -116,14 +120,13 @@ fn exit_code<T>(result: Result<T, CallError>) -> u8 {
     result.map_or_else(|error| print_error(&chain(&error), FAILED), |_| SUCCESS)
 }
 
-fn check_config(file: &Path) -> u8 {
-    let mistakes: Vec<String> = match Config::check_file(file) {
-        Ok(config) => certificate_faults(&config).iter().map(|fault| chain(fault)).collect(),
-        Err(mistakes) => vec![mistakes.to_string()],
+fn status(args: &ApiArgs, partitions: bool) -> u8 {
+    let layout = if std::io::stdout().is_terminal() {
+        StatusLayout::Terminal { partitions }
+    } else {
+        StatusLayout::Piped
     };
-    let lines: Vec<&str> = mistakes.iter().flat_map(|text| text.lines()).map(str::trim).collect();
-    print("", &json!({ "ok": lines.is_empty(), "mistakes": lines }));
-    mistakes.iter().map(|text| print_misuse(text)).max().unwrap_or(SUCCESS)
+    with_api(args, |api| status_in(api, layout))
 }
 
 fn check_status(args: &ApiArgs) -> u8 {
@@ -148,8 +151,8 @@ fn hand_over(args: &ApiArgs, force: bool, wait: Duration) -> u8 {
 fn version() -> u8 {
     let (format, level) = (holdfast_cluster::FORMAT, holdfast_node::state::meta::LEVEL);
     print(
-        &version_text(format, level),
-        &json!({ "version": env!("CARGO_PKG_VERSION"), "storage_format": format, "feature_level": level }),
+        &build_text(VERSION, format, level),
+        &json!({ "version": env!("CARGO_PKG_VERSION"), "commit": commit(), "storage_format": format, "feature_level": level }),
     );
     SUCCESS
 }

@@ -45,7 +45,7 @@ async fn answer(api: &ApiState, question: NodeQuestion) -> Result<Bytes, Problem
         NodeQuestion::Arriving(filters) => {
             json(&api.read(|reply| HistoryRequest::Arriving(filters, reply)).await?)
         }
-        NodeQuestion::Monitor(reported) => json(&api.monitor.state().report(&reported)),
+        NodeQuestion::Monitor(reported) => json(&api.monitor.report(&reported)),
         NodeQuestion::Connections { clients, cursor } => json(&api.local_connections(clients, cursor).await?),
         NodeQuestion::ClientEvents(client_id) => {
             json(&api.ask(|reply| Query::Status(StatusQuery::ClientLog { reply })).await?.of(&client_id))

@@ -7,8 +7,8 @@ use clap::{Subcommand, ValueEnum};
 /// Commands for users.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Stores a user; without a password one is generated, and shown once. An existing user gets these roles, and
-    /// keeps what is not given
+    /// Adds a user; without --password-stdin a password is generated and shown once. For an existing user the roles are
+    /// replaced, and the fields that you do not give stay
     Add {
         /// Name of the user
         #[arg(value_name = "NAME")]
@@ -31,12 +31,12 @@ pub enum UserCommand {
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// Gives a user other roles
+    /// Replaces the roles of a user
     Roles {
         /// Name of the user
         #[arg(value_name = "NAME")]
         name: String,
-        /// The roles; none: the user may do nothing
+        /// The new roles; a user without roles has no permissions
         #[arg(value_name = "ROLE")]
         roles: Vec<String>,
     },
@@ -49,7 +49,7 @@ pub enum UserCommand {
         #[arg(long)]
         password_stdin: bool,
     },
-    /// Refuses a user, and disconnects its clients
+    /// Disables a user, and disconnects its clients
     Disable {
         /// Name of the user
         #[arg(value_name = "NAME")]
@@ -92,7 +92,7 @@ pub enum RoleCommand {
         #[arg(value_name = "NAME")]
         name: String,
     },
-    /// Removes a role; its users lose the rights at once
+    /// Removes a role; its users lose its permissions at once
     Remove {
         /// Name of the role
         #[arg(value_name = "NAME")]
@@ -137,7 +137,7 @@ pub enum BlockCommand {
         /// The client id, user, address or pattern
         #[arg(value_name = "VALUE")]
         value: String,
-        /// Time at which the block ends, as 2h or 2026-12-31T12:00:00Z [default: never]
+        /// Time at which the block expires, such as 2h (from now), 18:00 or 2026-12-31T12:00:00Z [default: never]
         #[arg(long, value_name = "TIME", value_parser = crate::times::future)]
         until: Option<String>,
         /// Note for other operators
@@ -163,7 +163,7 @@ pub enum BlockCommand {
 /// Commands about access control as a whole.
 #[derive(Debug, Subcommand)]
 pub enum AccessCommand {
-    /// Asks whether a client may publish or subscribe, and which rule says so
+    /// Tests whether a client may publish or subscribe, and shows the rule that applies
     Test {
         /// User name of the client
         #[arg(long, value_name = "NAME")]
@@ -194,7 +194,7 @@ pub enum AccessCommand {
         /// CSV file of TBMQ's bulk provisioning
         #[arg(long, value_name = "FILE")]
         tbmq_csv: Option<PathBuf>,
-        /// Take rows without a password: anybody can connect with their names
+        /// Import rows without a password: anybody can connect with their names
         #[arg(long, requires = "tbmq_csv")]
         allow_no_password: bool,
         /// Check and report everything, and write nothing

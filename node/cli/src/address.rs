@@ -22,7 +22,7 @@ pub(crate) fn url_of(address: &str) -> Result<String, CallError> {
     // `0:PORT` is a common short form of this machine.
     if host.bytes().all(|byte| byte.is_ascii_digit()) && !rest.starts_with("0:") {
         return Err(CallError::Unknown(format!(
-            "`{address}` is no address of the form PORT, HOST:PORT or https://HOST:PORT"
+            "`{address}` is not an address of the form PORT, HOST:PORT or https://HOST:PORT"
         )));
     }
     Ok(format!("{scheme}://{rest}"))
@@ -61,7 +61,7 @@ mod tests {
             assert_eq!(url_of(address).unwrap(), format!("http://{address}"));
         }
         for address in ["0", "80830", ":80830", "8083:8083", "8083/api", "http://", "::1"] {
-            assert!(url_of(address).unwrap_err().to_string().contains("is no address"), "{address}");
+            assert!(url_of(address).unwrap_err().to_string().contains("is not an address"), "{address}");
         }
     }
 

@@ -25,11 +25,11 @@ const HEADING: &str = "Connection";
 /// Arguments of commands that use the API of a running node.
 #[derive(Clone, Debug, Default, Args)]
 pub struct ApiArgs {
-    /// Nodes as HOST:PORT, https://HOST:PORT, or a PORT on loopback; the first that serves is asked [default: HOLDFAST_URL, else the current
-    /// context, else 127.0.0.1:8083]
+    /// Nodes as HOST:PORT, https://HOST:PORT, or a PORT on loopback; the first that is ready is used [default: HOLDFAST_URL,
+    /// else the current context, else 127.0.0.1:8083]
     #[arg(long, value_name = "ADDR,...", default_value = "", hide_default_value = true, global = true, help_heading = HEADING)]
     pub http: String,
-    /// Certificate of the authority that the node's certificate comes from [default: the authorities of this machine]
+    /// CA certificate that verifies the node [default: the system's trusted CAs]
     #[arg(long, value_name = "FILE", global = true, help_heading = HEADING)]
     pub ca: Option<PathBuf>,
     /// File with an API token [default: the token in the variable HOLDFAST_TOKEN, else the key of the data directory]
@@ -39,7 +39,7 @@ pub struct ApiArgs {
     /// the variable HOLDFAST_DATA_DIR, else holdfast-data or /var/lib/holdfast]
     #[arg(long, value_name = "DIR", global = true, help_heading = HEADING)]
     pub data_dir: Option<PathBuf>,
-    /// A cluster of `holdfast context`
+    /// Use this context; see `holdfast context`
     #[arg(long, value_name = "NAME", global = true, help_heading = HEADING)]
     pub context: Option<String>,
 }

@@ -9,7 +9,7 @@ pub enum CallError {
     #[error("not confirmed, so this change was not made")]
     Declined,
     /// The node cannot be reached or does not answer.
-    #[error("no answer from {address}: {cause}")]
+    #[error("{cause} (no response from {address})")]
     Unreachable {
         /// Address of the node.
         address: String,
@@ -17,7 +17,7 @@ pub enum CallError {
         cause: String,
     },
     /// The node refused the request.
-    #[error("{address} answers with \"{status}\"{detail}")]
+    #[error("{}", refusal_text(address, status, detail))]
     Refused {
         /// Address of the node.
         address: String,
@@ -27,7 +27,7 @@ pub enum CallError {
         detail: String,
     },
     /// The response is not that of a node, or of one with another version.
-    #[error("{address} answers with something else than a node")]
+    #[error("the server is not a Holdfast node, or its response cannot be read ({address})")]
     Strange {
         /// Address of the node.
         address: String,
@@ -51,4 +51,36 @@ pub enum CallError {
     /// The node does not serve MQTT, for these reasons.
     #[error("not ready: {0}")]
     NotReady(String),
+}
+
+/// The cause first, then status and address. Advice stays on the following lines.
+fn refusal_text(address: &str, status: &str, detail: &str) -> String {
+    let detail = detail.strip_prefix(": ").unwrap_or(detail);
+    let (cause, advice) = detail.split_at(detail.find('\n').unwrap_or(detail.len()));
+    let cause = match cause {
+        "" if status.starts_with("404") => {
+            "the server is not a Holdfast node, or its release lacks this feature"
+        }
+        "" => "the server refused the request without a reason",
+        cause => cause,
+    };
+    format!("{cause} (HTTP {status} from {address}){advice}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_begins_with_its_cause() {
+        let text = |detail: &str| {
+            let (address, status) = ("http://a:1".to_owned(), "409 Conflict".to_owned());
+            CallError::Refused { address, status, detail: detail.to_owned() }.to_string()
+        };
+        assert_eq!(
+            text(": it exists\nRemove it."),
+            "it exists (HTTP 409 Conflict from http://a:1)\nRemove it."
+        );
+        assert!(text("").starts_with("the server refused"));
+    }
 }

@@ -1,6 +1,6 @@
 //! HTTP requests to a running node, for commands of the command line.
 
-use std::io::{IsTerminal, Read};
+use std::io::{ErrorKind, IsTerminal, Read};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -303,7 +303,7 @@ impl ApiClient {
         let mut detail = problem["detail"].as_str().map(|detail| format!(": {detail}")).unwrap_or_default();
         if status == StatusCode::UNAUTHORIZED {
             detail += "\nGive a valid token with --token-file FILE, HOLDFAST_TOKEN, or `holdfast context set`. On the machine of a node, \
-                       --data-dir DIR uses its key, and `holdfast token new` makes a token.";
+                       --data-dir DIR uses its key, and `holdfast token new` creates a token.";
         }
         CallError::Refused { address: self.address.clone(), status: status.to_string(), detail }
     }
@@ -360,15 +360,21 @@ fn roots(file: Option<&Path>) -> Result<Vec<Certificate<'static>>, CallError> {
 /// Describes an error for an operator.
 fn cause(error: Error) -> String {
     match error {
+        Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => {
+            "connection refused: start the node, or name another one with --http".to_owned()
+        }
+        Error::Io(error) if error.to_string().contains("UnknownIssuer") => {
+            format!("the certificate of the node is not trusted; name its CA with --ca: {error}")
+        }
         Error::Io(error) => error.to_string(),
-        Error::HostNotFound => "the name has no address".to_owned(),
-        Error::Timeout(Timeout::Resolve) => "the name was not looked up in time".to_owned(),
+        Error::HostNotFound => "the host name has no IP address".to_owned(),
+        Error::Timeout(Timeout::Resolve) => "the DNS lookup timed out".to_owned(),
         Error::Timeout(Timeout::Connect) => {
             format!("no connection within {} s", CONNECT_MAX.as_secs())
         }
-        Error::Timeout(_) => "the answer was not complete in time".to_owned(),
+        Error::Timeout(_) => "the response was not complete in time".to_owned(),
         Error::BadUri(_) | Error::Http(_) => {
-            "this is no address of the form HOST:PORT or https://HOST:PORT".to_owned()
+            "this is not an address of the form HOST:PORT or https://HOST:PORT".to_owned()
         }
         other => other.to_string(),
     }
@@ -449,7 +455,7 @@ mod tests {
         .expect_err("a time limit");
         assert!(matches!(error, Error::Timeout(_)), "{error}");
         assert!(began.elapsed() < TOTAL_MAX, "{:?}", began.elapsed());
-        assert_eq!(cause(error), "the answer was not complete in time");
+        assert_eq!(cause(error), "the response was not complete in time");
         node.join().expect("no panic");
     }
 
@@ -461,9 +467,9 @@ mod tests {
         let address = listener.local_addr().expect("bound").to_string();
         drop(listener);
         let refused = text(&address);
-        assert!(refused.starts_with(&format!("no answer from http://{address}: ")), "{refused}");
-        assert!(refused.to_lowercase().contains("connection refused"), "{refused}");
-        assert!(text("no.such.host.invalid:80").contains("no.such.host.invalid:80: "));
-        assert!(text("two words:80").contains("this is no address of the form HOST:PORT"));
+        assert!(refused.ends_with(&format!(" (no response from http://{address})")), "{refused}");
+        assert!(refused.starts_with("connection refused"), "{refused}");
+        assert!(text("no.such.host.invalid:80").ends_with("no.such.host.invalid:80)"));
+        assert!(text("two words:80").contains("this is not an address of the form HOST:PORT"));
     }
 }

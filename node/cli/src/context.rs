@@ -18,10 +18,10 @@ pub enum ContextCommand {
     Set {
         /// Its name
         name: String,
-        /// Its nodes, as HOST:PORT or https://HOST:PORT
+        /// Its nodes, as PORT, HOST:PORT or https://HOST:PORT
         #[arg(long, value_name = "ADDR,...")]
         http: String,
-        /// Certificate of their authority
+        /// CA certificate that verifies the nodes
         #[arg(long, value_name = "FILE")]
         ca: Option<PathBuf>,
         /// File with an API token

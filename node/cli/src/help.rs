@@ -9,10 +9,10 @@ const GROUPS: [(&str, &str); 8] = [
     ("Messages", "publish subscribe messages retained topics trace integration"),
     ("Clients", "clients client subscriptions shared refusals"),
     ("Kafka consumers", "view group"),
-    ("Access of clients", "user role block provider cert-rule limits access passwd cert"),
+    ("Client access", "user role block provider cert-rule limits access passwd cert"),
     ("Administrators", "admin token audit"),
     ("Nodes and data", "hand-over drain maintenance replace remove moves backup recover convert import"),
-    ("This program", "context completions man version"),
+    ("Other", "context completions man version"),
 ];
 
 const EXAMPLES: &[&str] = &[
@@ -146,7 +146,7 @@ pub fn arrange(root: Command) -> Command {
 }
 
 fn about_one_node(command: Command) -> Command {
-    let help = "The node as HOST:PORT or https://HOST:PORT; HOLDFAST_URL and contexts do not choose it [default: 127.0.0.1:8083]";
+    let help = "The node as PORT, HOST:PORT or https://HOST:PORT; HOLDFAST_URL and contexts do not choose it [default: 127.0.0.1:8083]";
     command.mut_arg("http", |http| http.value_name("ADDR").help(help))
 }
 

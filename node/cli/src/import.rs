@@ -11,7 +11,7 @@ use crate::client::ApiArgs;
 /// The broker that is imported.
 #[derive(Debug, Subcommand)]
 pub enum ImportCommand {
-    /// Makes a node from a stopped mosquitto: listeners, users, rules, bridges, sessions and retained messages
+    /// Creates a node from a stopped mosquitto: listeners, users, rules, bridges, sessions and retained messages
     #[command(
         after_help = "Example:\n  holdfast import mosquitto /etc/mosquitto/mosquitto.conf --out node\n  holdfast start --config node/holdfast.toml"
     )]
@@ -34,7 +34,7 @@ pub enum ImportCommand {
         /// The table mqtt_client_credentials as CSV, or the file of a bulk import
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Take credentials without a password: anybody can connect with their names
+        /// Import credentials without a password: anybody can connect with their names
         #[arg(long)]
         allow_no_password: bool,
         /// The node whose API is used
@@ -55,7 +55,7 @@ pub struct MosquittoArgs {
     /// Where the paths of a container are: DIR for all, or as /mosquitto/data=DIR; may be repeated
     #[arg(long, value_name = "[PATH=]DIR")]
     pub root: Vec<Root>,
-    /// Go on without what cannot be taken, although clients may get more rights or lose data
+    /// Skip what cannot be imported, even though clients may gain permissions or lose data
     #[arg(long)]
     pub allow_unsupported: bool,
 }

@@ -43,12 +43,16 @@ mod times;
 
 /// Arguments of `holdfast`.
 #[derive(Debug, Parser)]
-#[command(name = "holdfast", about = "An MQTT broker that acknowledges what is on the disk", version)]
+#[command(
+    name = "holdfast",
+    about = "An MQTT broker that stores messages on disk before it acknowledges them",
+    version
+)]
 pub struct Cli {
     /// The command.
     #[command(subcommand)]
     pub command: Command,
-    /// Print JSON with the fields of the API; a stream has one value on each line
+    /// Print JSON with the fields of the API; a stream prints one value per line
     #[arg(long, global = true, display_order = 900)]
     pub json: bool,
 }
@@ -56,31 +60,34 @@ pub struct Cli {
 /// Commands of `holdfast`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Runs a node until it is asked to stop
+    /// Runs a node until it gets SIGTERM or SIGINT
     #[command(after_help = config::describe_keys())]
     Start(Box<StartArgs>),
-    /// Checks a settings file: exit code 0, or all mistakes with file, line and key
+    /// Checks a configuration file; reports every mistake with its file, line and key
     CheckConfig {
         /// The TOML file
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Says whether all is well, and shows the cluster as a table: nodes, partitions, leaders, lag
+    /// Shows the health of the cluster, its nodes, clients, message rates and disks
     Status {
-        /// Print only the findings. Exit code 0: all is well, 1: a warning, 2: a fault, 3: no answer
+        /// Print only the findings. Exit code 0: all is well, 1: a warning, 2: a fault, 3: no response
         #[arg(long)]
         check: bool,
+        /// List each partition with its leader, Raft term and commit index; piped output always has these rows
+        #[arg(long, conflicts_with = "check")]
+        partitions: bool,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Exit code 0 if the node serves MQTT, else 1 and the reasons: for health checks
+    /// Checks whether the node serves MQTT; if not, prints the reasons and exits with code 1
     Ready {
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Lists messages of QoS 1 and 2, and retained ones, that the log keeps
+    /// Lists stored messages: QoS 1, QoS 2 and retained
     Messages {
         /// Which ones
         #[command(flatten)]
@@ -89,19 +96,19 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Prepares the stop of a node: it gives up its leaders, and reports until its restart that it is not ready
+    /// Prepares a node for a stop: it transfers its leaderships, and reports "not ready" until it restarts
     HandOver {
         /// Hand over even if groups would lose their majority without this node
         #[arg(long)]
         force: bool,
-        /// Longest time to wait until it is complete
+        /// Maximum time to wait for completion
         #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "20s")]
         wait: u64,
         /// The node that is going to stop
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Says what has become of the last message to a topic for one client
+    /// Shows whether a client received the last message on a topic, and if not, why
     Trace {
         /// Client and message
         #[command(flatten)]
@@ -137,7 +144,7 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Drains a node: it gives up its clients, its leaders and, if other nodes can take them, its replicas
+    /// Drains a node: its clients and leaderships move to other nodes, and its replicas too if those have room
     Drain {
         /// Number of the node
         #[arg(value_name = "NODE")]
@@ -145,7 +152,7 @@ pub enum Command {
         /// Make the node a full member again
         #[arg(long)]
         undo: bool,
-        /// Longest time to wait until it is complete
+        /// Maximum time to wait for completion
         #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "5m")]
         wait: u64,
         /// The node whose API is used
@@ -163,26 +170,29 @@ pub enum Command {
         /// Remove it even if it is alive, still has votes, or is needed for a majority
         #[arg(long)]
         force: bool,
-        /// Longest time to wait until it is complete
+        /// Maximum time to wait for completion
         #[arg(long, value_name = "TIME", value_parser = times::seconds, default_value = "5m")]
         wait: u64,
         /// The node whose API is used
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Recovers from the permanent loss of a majority: prints which data the directory of a stopped node has; with --lists
-    /// the remaining nodes continue together, else with --i-accept-data-loss this one alone
+    /// Recovers from the permanent loss of a majority; prints what the data directory of a stopped node holds, and changes it
+    /// only with --i-accept-data-loss. With --lists the remaining nodes continue together. Without --lists this node continues
+    /// alone
     Recover(RecoverArgs),
-    /// Converts a stopped cluster of layout 1 into one node, which the others then join; a single node does that at its start
+    /// Converts a stopped cluster of storage layout 1 into one node; the others then join it. A single node converts itself
+    /// when it starts
     Convert {
         /// The data directory that gets all data
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// Directories of the other nodes, or copies of them; together a majority. They are not changed
+        /// Data directories of the other nodes, or copies of them. All directories together must be a majority. These are not
+        /// changed
         #[arg(long, value_name = "DIR,...", value_delimiter = ',')]
         other_dir: Vec<PathBuf>,
     },
-    /// Copies all data of the running cluster to a directory, with which a new cluster can be started
+    /// Backs up a running cluster to a directory; a new cluster can start from that directory
     Backup(BackupArgs),
     /// Adds a user to a password file, or changes its password; prints the password if it was generated
     Passwd {
@@ -223,7 +233,7 @@ pub enum Command {
         #[command(subcommand)]
         command: CertCommand,
     },
-    /// Users that the cluster stores
+    /// Manages the MQTT users that the cluster stores
     User {
         /// The node whose API is used
         #[command(flatten)]
@@ -232,7 +242,7 @@ pub enum Command {
         #[command(subcommand)]
         command: UserCommand,
     },
-    /// Roles: what their users may publish and receive
+    /// Manages roles, the topic permissions (ACL) of users
     Role {
         /// The node whose API is used
         #[command(flatten)]
@@ -241,7 +251,7 @@ pub enum Command {
         #[command(subcommand)]
         command: RoleCommand,
     },
-    /// Clients that may not connect
+    /// Blocks and unblocks clients
     Block {
         /// The node whose API is used
         #[command(flatten)]
@@ -250,7 +260,7 @@ pub enum Command {
         #[command(subcommand)]
         command: BlockCommand,
     },
-    /// Questions about access control, and imports from other brokers
+    /// Tests permissions, and imports users from other brokers
     Access {
         /// The node whose API is used
         #[command(flatten)]
@@ -259,7 +269,7 @@ pub enum Command {
         #[command(subcommand)]
         command: AccessCommand,
     },
-    /// Takes over from mosquitto, EMQX or TBMQ; never gives a right that the source did not give
+    /// Migrates from mosquitto, EMQX or TBMQ; never grants a permission that the source did not grant
     Import {
         /// The broker.
         #[command(subcommand)]
@@ -268,7 +278,7 @@ pub enum Command {
         #[arg(long, global = true)]
         dry_run: bool,
     },
-    /// Integrations: they send messages to databases, HTTP servers, Kafka and other brokers
+    /// Manages integrations; they send messages to databases, HTTP servers, Kafka and other brokers
     Integration {
         /// The node whose API is used
         #[command(flatten)]
@@ -280,7 +290,7 @@ pub enum Command {
     /// Commands for one client, subscriptions, providers and the like.
     #[command(flatten)]
     Resource(commands::resources::ResourceCommand),
-    /// Prints messages as they come, those of QoS 0 too
+    /// Prints messages as they arrive, including QoS 0
     Subscribe {
         /// Which ones
         #[command(flatten)]
@@ -289,13 +299,13 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Keeps the addresses and token files of clusters under names
+    /// Saves the addresses and the token file of a cluster under a name
     Context {
         /// The command.
         #[command(subcommand)]
         command: context::ContextCommand,
     },
-    /// Prints the script with which a shell completes the commands
+    /// Prints a shell completion script
     Completions {
         /// The shell
         #[arg(value_name = "SHELL")]
@@ -307,14 +317,14 @@ pub enum Command {
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },
-    /// Prints version, compiler and storage format
+    /// Prints version, commit, compiler and storage format
     Version,
 }
 
 /// Commands for certificates.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// Creates a private authority and certificates for the nodes 1 to N; overwrites nothing
+    /// Creates a private certificate authority (CA) and certificates for the nodes 1 to N; overwrites nothing
     New {
         /// Directory for the files
         #[arg(long, value_name = "DIR")]
@@ -326,12 +336,12 @@ pub enum CertCommand {
         #[arg(long)]
         if_missing: bool,
     },
-    /// Creates the certificate of one node, and its authority if there is none; overwrites nothing
+    /// Creates the certificate of one node, and its CA if there is none; overwrites nothing
     Node {
         /// Number of the node
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         number: u32,
-        /// Directory of the authority: ca.pem and ca.key
+        /// Directory of the CA: ca.pem and ca.key
         #[arg(long, value_name = "DIR")]
         authority: PathBuf,
         /// Directory for the files of the node
@@ -341,7 +351,7 @@ pub enum CertCommand {
         #[arg(long)]
         if_missing: bool,
     },
-    /// Creates a server certificate for MQTT over TLS, and its authority if the directory has none; overwrites nothing
+    /// Creates a server certificate for MQTT over TLS, and its CA if the directory has none; overwrites nothing
     Server {
         /// Directory for the files
         #[arg(long, value_name = "DIR")]
@@ -358,7 +368,7 @@ pub enum CertCommand {
         #[arg(long)]
         if_missing: bool,
     },
-    /// Creates a certificate for an MQTT client, by the same authority; overwrites nothing
+    /// Creates a certificate for an MQTT client, signed by the same CA; overwrites nothing
     Client {
         /// Directory for the files
         #[arg(long, value_name = "DIR")]
@@ -385,12 +395,16 @@ fn client_name(text: &str) -> Result<String, &'static str> {
 /// Output of `holdfast version`. `storage_format` is the version of the layout on disk, `feature_level` the highest
 /// level that this version knows.
 pub fn version_text(storage_format: u32, feature_level: u32) -> String {
-    let commit = option_env!("HOLDFAST_GIT_HASH").map(|hash| format!(" ({hash})")).unwrap_or_default();
+    build_text(env!("CARGO_PKG_VERSION"), storage_format, feature_level)
+}
+
+/// As [`version_text`], with a version that may name the commit. Only the top crate knows the commit.
+#[doc(hidden)]
+pub fn build_text(version: &str, storage_format: u32, feature_level: u32) -> String {
     let compiler =
         option_env!("HOLDFAST_RUSTC").unwrap_or(concat!(env!("CARGO_PKG_RUST_VERSION"), " or newer"));
     format!(
-        "holdfast {}{commit}\nrustc {compiler}\nstorage format {storage_format}\nfeature level {feature_level}",
-        env!("CARGO_PKG_VERSION")
+        "holdfast {version}\nrustc {compiler}\nstorage format {storage_format}\nfeature level {feature_level}"
     )
 }
 

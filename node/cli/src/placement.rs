@@ -47,9 +47,9 @@ pub enum PlacementCommand {
 /// Argument of `holdfast moves`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum MovesAction {
-    /// Let no move begin, not even for a dead or drained node
+    /// Start no new moves, not even for a dead or drained node
     Pause,
-    /// Let moves begin again
+    /// Allow new moves again
     Resume,
 }
 

@@ -12,7 +12,7 @@ pub struct BackupArgs {
     /// New directory for the copy
     #[arg(long, value_name = "DIR")]
     pub out: PathBuf,
-    /// HTTP addresses of further nodes, for the groups that the node of --http does not have
+    /// HTTP addresses of more nodes, for the groups that have no replica on the node of --http
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',')]
     pub other_http: Vec<String>,
     /// The node whose data is copied

@@ -11,16 +11,16 @@ pub struct StartArgs {
     /// TOML file with settings
     #[arg(long, value_name = "FILE", env = "HOLDFAST_CONFIG")]
     pub config: Option<PathBuf>,
-    /// Number of this node [default: chosen at founding]
+    /// Number of this node [default: assigned when the node joins]
     #[arg(long, value_name = "N")]
     pub node_id: Option<String>,
     /// Data directory [default: holdfast-data]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Cluster addresses of the founding nodes [default: none, a single node]
+    /// Cluster addresses of the nodes that bootstrap the cluster [default: none, a single node]
     #[arg(long, value_name = "HOST:PORT,...")]
     pub seeds: Option<String>,
-    /// MQTT over TCP [default: 127.0.0.1:1883]
+    /// MQTT over TCP. In every ADDR, a port alone means 127.0.0.1:PORT [default: 127.0.0.1:1883]
     #[arg(long, value_name = "ADDR,...")]
     pub mqtt: Option<String>,
     /// MQTT over TLS [default: off]
@@ -47,19 +47,19 @@ pub struct StartArgs {
     /// Private keys of the certificates, in the same order [default: none]
     #[arg(long, value_name = "FILE,...")]
     pub tls_key: Option<String>,
-    /// Admin API, metrics and health [default: 127.0.0.1:8083]
+    /// Console, admin API, metrics and health checks [default: 127.0.0.1:8083]
     #[arg(long, value_name = "ADDR")]
     pub http: Option<String>,
     /// Connections between the nodes, UDP [default: 127.0.0.1:7883]
     #[arg(long, value_name = "ADDR")]
     pub cluster: Option<String>,
-    /// Nodes to which the cluster will grow; sizes it at founding [default: the seeds]
+    /// Number of nodes that the cluster will grow to; used only at bootstrap [default: the number of seeds]
     #[arg(long, value_name = "N")]
     pub nodes_expected: Option<String>,
-    /// Partitions of the message log, fixed at founding; more above 8 nodes [default: 16]
+    /// Partitions of the message log, fixed at bootstrap; the default is higher above 8 nodes [default: 16]
     #[arg(long, value_name = "N")]
     pub partitions: Option<String>,
-    /// Replicas of all data, at most one per node, fixed at founding [default: 3]
+    /// Replicas of all data, at most one per node, fixed at bootstrap [default: 3]
     #[arg(long, value_name = "N")]
     pub replicas: Option<String>,
     /// Accept clients without credentials, also from other machines [default: only from this machine]

@@ -20,10 +20,10 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Requests for one renewal. A request fails while a partition elects its leader.
 const ATTEMPTS_MAX: usize = 3;
 
-const NOT_HELD: &str = "the node has an earlier version, which does not pause retention for a backup; a restored \
-                        session may lack messages that it received during the backup";
-const HARD_LIMIT: &str = "retention.hard_bytes deleted the oldest messages during the backup; a restored session \
-                          that was that far behind lacks them";
+const NOT_HELD: &str = "the node runs an earlier release, which does not pause retention for a backup; a restored session may lack messages \
+ that it received during the backup";
+const HARD_LIMIT: &str = "retention.hard_bytes deleted the oldest messages during the backup; a restored session that had not received them \
+ lacks them";
 
 /// A hold on the logs of all partitions.
 struct LogHold<'a> {

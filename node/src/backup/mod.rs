@@ -34,7 +34,7 @@ pub enum BackupError {
     #[error("the copy is not complete")]
     Stream(#[from] io::Error),
     /// The address leads to several nodes.
-    #[error("two nodes have answered; name the address of one node in --http")]
+    #[error("two different nodes responded; name the address of one node in --http")]
     TwoNodes,
     /// The directory cannot be written.
     #[error("cannot write the copy")]

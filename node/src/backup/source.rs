@@ -56,7 +56,7 @@ impl BackupSource {
         let reader = Arc::new(());
         let view = (0..ATTEMPTS_MAX).find_map(|_| self.view(&store, &reader));
         let view = view.ok_or("this node is too busy, or stopping; try again")?;
-        let view = view.map_err(|error| format!("{error}; ask another node"))?;
+        let view = view.map_err(|error| format!("{error}; try another node"))?;
         let mut piece = encode_header(&self.identity);
         let mut is_wanted = true;
         let read = read_groups(&view, &groups, &mut |space, key, value| {
@@ -66,7 +66,7 @@ impl BackupSource {
             }
             is_wanted
         });
-        read.map_err(|error| format!("{error}; ask another node"))?;
+        read.map_err(|error| format!("{error}; try another node"))?;
         if is_wanted {
             encode_end(&mut piece);
             send(piece);
@@ -80,8 +80,8 @@ impl BackupSource {
         self.ask(BackupQuery::CatchUp { groups, reply });
         match answer.blocking_recv() {
             Ok(true) => Ok(()),
-            Ok(false) => Err("a group has no leader, or no replica on this node that keeps up; try again when the cluster is well".to_owned()),
-            Err(_) => Err("this node does not serve; ask another one".to_owned()),
+            Ok(false) => Err("a group has no leader, or no replica on this node that keeps up; try again when the cluster is healthy".to_owned()),
+            Err(_) => Err("this node is not serving; try another node".to_owned()),
         }
     }
 

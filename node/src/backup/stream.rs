@@ -63,7 +63,7 @@ impl<R: Read> RecordReader<R> {
         (&mut input).take(HEADER_BYTES_MAX).read_until(b'\n', &mut line)?;
         let header: Identity = serde_json::from_slice(&line)?;
         if header.format != FORMAT {
-            let text = format!("the node has layout {}, and this program layout {FORMAT}", header.format);
+            let text = format!("the node has layout {}, and this binary layout {FORMAT}", header.format);
             return Err(io::Error::other(text));
         }
         Ok(Self { header, input })

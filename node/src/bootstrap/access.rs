@@ -66,6 +66,17 @@ pub(super) fn first_password(config: &Config) -> Result<Option<String>, AccessFi
     }
 }
 
+/// Call it when the node serves. Before that, it does not know the users that the cluster stores.
+pub(super) fn warn_if_no_client_can_connect(config: &Config, shared: &SharedState) {
+    let has_stored_users = shared.policy().is_some_and(|policy| !policy.providers().is_empty());
+    if config.needs_stored_users() && !has_stored_users {
+        tracing::warn!(
+            "no client can connect yet: anonymous clients are not allowed, and there is no user or enabled provider; add a \
+             user with `holdfast user add NAME`"
+        );
+    }
+}
+
 /// The threads that verify what clients show, and the thread that checks the files.
 pub(super) struct AccessThreads {
     pub(super) verifiers: Verifiers,
@@ -198,7 +209,7 @@ impl AccessFiles {
 
 /// Reads the files of a directory, in the order of their names. Those whose names begin with a dot do not count: a mounted
 /// directory of a container has some.
-fn read_secrets(dir: &Path) -> Result<Vec<(String, Vec<u8>)>, AccessFileError> {
+pub(super) fn read_secrets(dir: &Path) -> Result<Vec<(String, Vec<u8>)>, AccessFileError> {
     let failed = |path: &Path| {
         let path = path.to_owned();
         move |source| AccessFileError::Read { path, source }
@@ -252,7 +263,7 @@ impl Watcher {
         match changed {
             Ok(None) => {}
             Ok(Some(files)) => self.hub.send_one(Request::AccessFiles(Arc::new(files))),
-            Err(error) => tracing::error!("{}; the old users and rules stay in force", chain(&error)),
+            Err(error) => tracing::error!("{}; the old users and rules still apply", chain(&error)),
         }
     }
 }

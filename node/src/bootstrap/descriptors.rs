@@ -45,7 +45,7 @@ pub(super) fn share(workers: usize) -> Result<DescriptorShares, NodeError> {
     let limit = match rlimit::increase_nofile_limit(u64::MAX) {
         Ok(limit) => limit,
         Err(error) => {
-            tracing::warn!(%error, "cannot raise the limit of open files");
+            tracing::warn!(%error, "cannot raise the open file limit");
             rlimit::Resource::NOFILE.get_soft().map_err(NodeError::Files)?
         }
     };

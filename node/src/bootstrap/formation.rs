@@ -65,12 +65,12 @@ impl Membership {
             tracing::warn!(
                 partitions,
                 session_groups,
-                "nodes_expected does nothing: the cluster was founded with fewer groups"
+                "nodes_expected has no effect: the cluster was created with fewer groups"
             );
         }
         let (set, founded) = (config.routing_rules.texts(), &self.identity.routing_rules);
         if !set.is_empty() && set != founded.as_slice() {
-            tracing::warn!("routing_rules has no effect: the cluster was founded with {founded:?}");
+            tracing::warn!("routing_rules has no effect: the cluster was created with {founded:?}");
         }
     }
 }
@@ -168,7 +168,8 @@ impl FormationContext<'_> {
         let driver = Driver::new(self.setup(&start, seed)?, start, dir.clone())?;
         let mut check =
             SeedCheck::new(driver, config.cluster.seeds.clone(), config.cluster.advertise.clone());
-        let state = format!("looks for itself among the seeds {}", config.cluster.seeds.join(", "));
+        let state =
+            format!("is looking for its own address among the seeds {}", config.cluster.seeds.join(", "));
         tracing::info!("this node belongs to a cluster of one, which others can join now; it {state}");
         let mut requests = Vec::new();
         let own = loop {
@@ -348,7 +349,7 @@ impl FormationContext<'_> {
         match &found {
             Some(address) => link.advertise(address.clone()),
             None if seeds.is_empty() => {}
-            None => tracing::warn!("no seed leads to this node; name its address in cluster.advertise"),
+            None => tracing::warn!("no seed leads to this node; set its address in cluster.advertise"),
         }
         link.set_peers(others(record));
         if !seeds.is_empty() {
@@ -360,7 +361,7 @@ impl FormationContext<'_> {
 
     /// Waits until the cluster is founded. Meanwhile the admin API reports the state.
     fn wait_for_founding(&self, driver: &mut Driver, link: &Link) -> Result<FoundingOutcome, NodeError> {
-        let mut state = "the cluster is not founded yet".to_owned();
+        let mut state = "the cluster has not formed yet".to_owned();
         let (mut requests, mut notices) = (Vec::new(), Vec::new());
         loop {
             match driver.step(link, now(&**self.clock), &mut notices) {

@@ -98,8 +98,9 @@ impl IntegrationThread {
     }
 }
 
-fn read_key(path: &Path) -> Result<SealingKey, AccessFileError> {
-    let short = || Error::new(ErrorKind::InvalidData, format!("a key has at least {KEY_BYTES_MIN} bytes"));
+pub(super) fn read_key(path: &Path) -> Result<SealingKey, AccessFileError> {
+    let short =
+        || Error::new(ErrorKind::InvalidData, format!("the key must have at least {KEY_BYTES_MIN} bytes"));
     let key = std::fs::read(path).and_then(|content| SealingKey::new(&content).ok_or_else(short));
     key.map_err(|source| AccessFileError::Read { path: path.to_owned(), source })
 }

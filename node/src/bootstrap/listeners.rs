@@ -19,6 +19,7 @@ use holdfast_node_worker::driver::transport::{PATH, TlsConfig, TransportConfig, 
 use socket2::{Domain, Socket, TcpKeepalive, Type};
 
 use super::NodeError;
+use super::access::warn_if_no_client_can_connect;
 use super::threads::NodeChannels;
 use crate::listener::{self, AcceptRate, Certificates, MqttListener, Rules, Watcher};
 
@@ -135,6 +136,7 @@ impl Reserved {
         sockets: &Arc<Sockets>,
         rate: &AcceptRate,
     ) -> Result<Open, NodeError> {
+        warn_if_no_client_can_connect(config, &rate.shared);
         let (workers, mut listeners) = (&channels.workers, Vec::new());
         let endpoints = self.kafka(config).into_iter().map(|listener| listener.endpoint).collect();
         for (number, (socket, listener)) in (0..).zip(self.sockets.into_iter().zip(&config.listeners.mqtt)) {

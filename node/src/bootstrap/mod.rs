@@ -1,5 +1,6 @@
 //! Start and stop of a whole node.
 
+mod file_check;
 mod foreign_cluster;
 mod descriptors;
 mod formation;
@@ -52,7 +53,9 @@ pub use access::AccessFileError;
 pub use listeners::certificate_faults;
 pub use threads::Failed;
 #[doc(hidden)]
-pub use {holdfast_node_worker::driver::Channels as WorkerChannels, threads::ThreadHooks};
+pub use {
+    file_check::file_faults, holdfast_node_worker::driver::Channels as WorkerChannels, threads::ThreadHooks,
+};
 
 /// Time that the hub has to answer a query of the admin API.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -92,13 +95,13 @@ pub enum NodeError {
     #[error("cannot start a thread")]
     Thread(#[source] std::io::Error),
     /// The system gives no random numbers.
-    #[error("the system gives no random numbers")]
+    #[error("the system's random number generator failed")]
     Random(#[source] std::io::Error),
     /// The key for commands on this machine cannot be written.
     #[error("cannot write {OPERATOR_KEY_FILE} into the data directory")]
     OperatorKey(#[source] std::io::Error),
     /// The limit of open files cannot be read.
-    #[error("cannot read the limit of open files")]
+    #[error("cannot read the open file limit")]
     Files(#[source] std::io::Error),
     /// The limit of open files is too low.
     #[error(
@@ -157,7 +160,7 @@ pub enum NodeError {
     #[error(transparent)]
     Join(#[from] JoinError),
     /// A node that joins binds all addresses, and has no name for the others.
-    #[error("the other nodes cannot reach this one at {0}; name its address in cluster.advertise")]
+    #[error("the other nodes cannot reach this one at {0}; set its address in cluster.advertise")]
     NoAdvertise(SocketAddr),
     /// Only nodes of another cluster can be reached.
     #[error(
@@ -270,9 +273,7 @@ impl Node {
         let mut config = config.clone();
         let clients = config.mqtt.connections_max.unwrap_or(usize::MAX).min(shares.clients());
         if config.mqtt.connections_max.replace(clients) > Some(clients) {
-            tracing::warn!(
-                "the limit of open files is too low for mqtt.connections_max; raise it (ulimit -n)"
-            );
+            tracing::warn!("the open file limit is too low for mqtt.connections_max; raise it (ulimit -n)");
         }
         let node = Self::start_threads(&config, failed, stopping, shares, ThreadHooks::default())?;
         tracing::info!("up to {clients} clients can connect to this node (mqtt.connections_max, ulimit -n)");
@@ -317,7 +318,7 @@ impl Node {
             tls: reserved.http.clone().map(|tls| -> CurrentTls { Box::new(move || tls.server()) }),
             access: http_access(config, &operator_key)?,
             backup: Arc::clone(&backup),
-            monitor: admin::Monitor::new(config),
+            monitor: admin::Monitor::new(config).with_commit(crate::version::commit()),
             live: LiveReaders::default(),
             integrations: Arc::clone(&integrations),
         };

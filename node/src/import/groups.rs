@@ -201,7 +201,7 @@ impl Groups {
                 database.sessions.len()
             ),
         );
-        access.report.note(place, format!("a session ends {} hours after its client has left, at the latest; see mqtt.session_expiry_max", expiry_max / 3_600));
+        access.report.note(place, format!("a session expires at most {} hours after its client disconnects; see mqtt.session_expiry_max", expiry_max / 3_600));
         let (partitions, record) = (queues.partitions, single_node(route));
         let meta = meta_rows(
             &record,

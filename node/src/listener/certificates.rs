@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_node_base::cluster_time::TlsDate;
 use holdfast_node_base::pem;
-use holdfast_node_config::{ClientCertificates, ListenerTls};
+use holdfast_node_config::{ClientCertificates, ClusterTls, ListenerTls};
 use holdfast_node_worker::driver::transport::{ClientVerifier, TlsConfig, TlsFiles, limit_records};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::CertificateDer;
@@ -108,6 +108,36 @@ impl Certificates {
         self.versions = versions;
         Some(configuration(&self.files).map(|config| self.current.replace(config)))
     }
+}
+
+/// The faults of all files of a listener. [`Certificates::load`] stops at the first.
+pub(crate) fn listener_certificate_faults(files: &ListenerTls) -> Vec<CertificateError> {
+    let mut faults = Vec::new();
+    for (cert, key) in &files.pairs {
+        let unreadable = [read(cert, pem::certificates).err(), read(key, pem::private_key).err()];
+        if unreadable.iter().all(Option::is_none) {
+            faults.extend(pair(cert, key).err());
+        }
+        faults.extend(unreadable.into_iter().flatten());
+    }
+    if let ClientCertificates::Optional { ca, crl } | ClientCertificates::Required { ca, crl } =
+        &files.clients
+    {
+        let of_lists = crl.as_deref().and_then(|crl| read(crl, pem::revocation_lists).err());
+        faults.extend(verifier(ca, crl.as_deref().filter(|_| of_lists.is_none()), false).err());
+        faults.extend(of_lists);
+    }
+    faults
+}
+
+/// The files of the cluster link that cannot be read or parsed.
+pub(crate) fn link_certificate_faults(files: &ClusterTls) -> Vec<CertificateError> {
+    let faults = [
+        read(&files.ca, pem::certificates).err(),
+        read(&files.cert, pem::chain).err(),
+        read(&files.key, pem::private_key).err(),
+    ];
+    faults.into_iter().flatten().collect()
 }
 
 fn versions(files: &ListenerTls) -> Vec<Option<Version>> {

@@ -29,7 +29,7 @@ pub(crate) fn connect_to_worker(
     Box::new(move |peer| {
         if !rate.delay().is_zero() {
             Limited::ConnectsNode.add();
-            return Err("too many clients connect now (limits.connects.node)");
+            return Err("too many clients are connecting (limits.connects.node)");
         }
         // Besides the socket of the worker there are the one of the client and the other end of the pair.
         let mut permits = Vec::new();

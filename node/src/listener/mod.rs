@@ -23,7 +23,7 @@ use socket2::{SockAddr, Socket};
 use certificates::CHECK_INTERVAL;
 
 pub use certificates::CertificateError;
-pub(crate) use certificates::Certificates;
+pub(crate) use certificates::{Certificates, link_certificate_faults, listener_certificate_faults};
 pub(crate) use http::connect_to_worker;
 
 /// Pause after a connection could not be accepted.

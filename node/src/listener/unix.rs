@@ -15,7 +15,7 @@ const MODE: u32 = 0o660;
 pub(crate) fn bind(path: &Path) -> Result<Socket> {
     if let Ok(found) = fs::symlink_metadata(path) {
         if !found.file_type().is_socket() {
-            return Err(Error::other("the file exists, and is no socket"));
+            return Err(Error::other("the file exists, and is not a socket"));
         }
         if UnixStream::connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
             fs::remove_file(path)?;

@@ -148,7 +148,7 @@ fn row(plan: &GroupPlan, dates: &Dates) -> Vec<String> {
             dates.text(replica.stamp),
             match replica {
                 _ if !replica.is_complete => "its copy was not complete: older messages are lost",
-                _ if !replica.votes => "was not a voter, and may be far behind",
+                _ if !replica.votes => "was not a voter, and may lack many entries",
                 _ => "",
             }
             .to_owned(),

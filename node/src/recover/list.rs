@@ -141,7 +141,7 @@ impl ReplicaList {
         let list: Self = serde_json::from_str(&text).map_err(|error| failed(error.to_string()))?;
         if list.format != FORMAT {
             return Err(failed(format!(
-                "it has version {}; this program reads version {FORMAT}",
+                "it has version {}; this binary reads version {FORMAT}",
                 list.format
             )));
         }

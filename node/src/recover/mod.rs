@@ -433,7 +433,7 @@ fn remark(kept: &KeptGroup) -> String {
             "cannot continue: this replica was removed from the group, which is on other nodes".to_owned(),
         ),
         Some(Standing::Voter) => {}
-        Some(_) => remarks.push("was not a full voter, and may be far behind".to_owned()),
+        Some(_) => remarks.push("was not a full voter, and may lack many entries".to_owned()),
     }
     if let Some(below) = kept.lost_below {
         remarks

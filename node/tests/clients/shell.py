@@ -103,7 +103,7 @@ def test_a_context_tries_its_next_address_and_brings_its_token(shell):
     assert all(way in shell.text("status", 1) for way in ("--token-file", "HOLDFAST_TOKEN", "--data-dir"))
     assert "hf_" not in str(shell.json("token new ci --role viewer --out token --data-dir data"))
     shell.environment["HOLDFAST_URL"] = dead
-    assert "no answer" in shell.text("status --check", 3)
+    assert "no response" in shell.text("status --check", 3)
     shell.text(f"context set plant --http {dead},{shell.node.http} --token-file token")
     until(lambda: "All is well" in shell.text("status --context plant"))
     assert "no context" in shell.text("status --context other", 1)

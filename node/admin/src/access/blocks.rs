@@ -55,7 +55,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         delete,
         Operation::new(Method::DELETE, "/api/v1/access/blocks/{kind}/{value}", OPERATOR)
-            .named("removeBlock", "Ends a block.")
+            .named("removeBlock", "Removes a block.")
             .path_values(&KINDS)
             .fails(404, "No such block."),
     );
@@ -132,7 +132,7 @@ async fn delete(
 
 fn row_name(place: Place) -> Result<String, Problem> {
     let Path((kind, value)) = place.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
-    let known = "a block is one of a client_id, user, address or pattern";
+    let known = "the kind of a block must be client_id, user, address or pattern";
     let kind = BlockKind::of_text(&kind).ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, known))?;
     kind.row_name(&value).map_err(|fault| Problem::bad_request(fault.to_string()))
 }
@@ -154,7 +154,7 @@ fn item(row: &AccessDocument) -> StoredBlock {
 /// Milliseconds since 1970.
 fn time(text: &str) -> Result<u64, Problem> {
     parse_rfc_3339(text)
-        .ok_or_else(|| Problem::bad_request("`until` is a time as 2026-12-31T12:00:00Z".into()))
+        .ok_or_else(|| Problem::bad_request("`until` must be a time such as 2026-12-31T12:00:00Z".into()))
 }
 
 fn missing() -> Problem {

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use crate::http::typed::Versioned;
 use crate::openapi::{Describe, Operation};
 
-/// A credential. One of the password file has only its names.
+/// A credential. A credential from the password file has only its names.
 #[derive(Default, Serialize, ToSchema)]
 #[schema(as = Credential)]
 pub(super) struct ShownCredential {
@@ -129,7 +129,7 @@ impl Describe for CredentialChanged {
         AccessAnswer::describe(operation);
         for status in [200, 202] {
             operation
-                .add_json::<Self>(status, "The change is in force, and the node has generated a password.");
+                .add_json::<Self>(status, "The change is in effect, and the node has generated a password.");
             operation.add_header(status, "ETag");
         }
     }

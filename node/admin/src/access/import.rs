@@ -32,13 +32,13 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         import,
         Operation::new(Method::POST, "/api/v1/access/import", ADMIN)
-            .named("importCredentials", "Stores many credentials. May be repeated.")
+            .named("importCredentials", "Stores many credentials. The request is safe to repeat.")
             .description(
-                "One credential a line, as JSON: the fields of a credential, with `user`, `client_id` or \
-                 both. Its secret is `password_hash`, `scram_keys`, or `no_password`; `rules` is a role for it alone. \
-                 A stored credential keeps `disabled` and `client_ids` unless the line has them.",
+                "One credential per line, as JSON: the fields of a credential, with `user`, `client_id` or both. Its \
+                 secret is `password_hash`, `scram_keys`, or `no_password`; `rules` is a role for it alone. A stored \
+                 credential keeps `disabled` and `client_ids` unless the line has them.",
             )
-            .fails(409, "A node has an earlier version.")
+            .fails(409, "A node runs an earlier release.")
             .fails(413, "The body is too large; send fewer lines.")
             .fails(429, "Too many changes in this second."),
     );

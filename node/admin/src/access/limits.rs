@@ -31,8 +31,7 @@ pub(super) fn add(routes: &mut Routes) {
             .named("limits", "Rate limits, and the limit of sessions.")
             .answers(
                 200,
-                "The limits in force on this node. ETag is the version of the stored ones, if there are \
-                 any.",
+                "The limits that apply on this node. The ETag is the version of the stored limits, if there are any.",
             ),
     );
     routes.add(
@@ -40,26 +39,25 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::PUT, "/api/v1/access/limits", ADMIN)
             .named(
                 "setLimits",
-                "Replaces the limits that the cluster stores. What is not named comes from the settings of \
-                 each node.",
+                "Replaces the limits that the cluster stores. A limit that is omitted comes from the settings of each \
+                 node.",
             )
             .fails(400, "The body is invalid.")
-            .fails(409, "Some nodes have an earlier version.")
-            .fails(412, "The limits have another version.")
-            .fails(503, "This node does not serve, or the broker does not respond."),
+            .fails(409, "Some nodes run an earlier release.")
+            .fails(412, "The version of the limits does not match.")
+            .fails(503, "This node is not serving, or the broker does not respond."),
     );
     routes.add(
         patch,
         Operation::new(Method::PATCH, "/api/v1/access/limits", ADMIN)
             .named(
                 "changeLimits",
-                "Changes the limits that are named (JSON merge patch). null returns to the settings of each \
-                 node.",
+                "Changes the limits that are named (JSON merge patch). null restores the setting of each node.",
             )
             .fails(400, "The body is invalid.")
-            .fails(409, "Some nodes have an earlier version.")
-            .fails(412, "The limits have another version.")
-            .fails(503, "This node does not serve, or the broker does not respond."),
+            .fails(409, "Some nodes run an earlier release.")
+            .fails(412, "The version of the limits does not match.")
+            .fails(503, "This node is not serving, or the broker does not respond."),
     );
 }
 

@@ -39,7 +39,7 @@ struct AccessPreview {
     connections: u64,
     /// Whether they are so many that a person should confirm it.
     many: bool,
-    /// Nodes that have not answered. Their connections are not counted.
+    /// Nodes that did not respond. Their connections are not counted.
     missing_nodes: Vec<u64>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn of_this_node(api: &ApiState, change: &PlannedChange) -> Resu
 
 /// The change of a row with the same effect on connections. A credential that ends its connections is deleted.
 pub(super) fn row_change(PlannedChange { path, body }: &PlannedChange) -> Result<AccessChange, Problem> {
-    let invalid = || Problem::bad_request(format!("this is no valid change of /api/v1/access/{path}"));
+    let invalid = || Problem::bad_request(format!("this is not a valid change of /api/v1/access/{path}"));
     let parts: Vec<_> = path.split('/').map(|part| percent_decode_str(part).decode_utf8_lossy()).collect();
     let text = body.as_ref().map(Value::to_string);
     let credential = |user: Option<&str>, client_id: Option<&str>| {

@@ -28,11 +28,11 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         test,
         Operation::new(Method::POST, "/api/v1/access/providers/{name}/test", ADMIN)
-            .named("testProvider", "Asks an unsaved provider about a client."),
+            .named("testProvider", "Tests a client against a provider that is not saved."),
     );
 }
 
-/// A provider, and what a client would show it.
+/// A provider, and the credentials that a client would present.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ProviderTest {
@@ -42,12 +42,12 @@ struct ProviderTest {
     user: Option<String>,
     /// A password or a token.
     password: Option<String>,
-    /// Common Names of a certificate that the listener has verified: that of the client, then those of its authorities.
+    /// Common Names of a certificate that the listener has verified: first the client's, then those of its CAs.
     #[serde(default)]
     common_names: Vec<Box<str>>,
 }
 
-/// The answer of the provider.
+/// The provider's decision.
 #[derive(Serialize, ToSchema)]
 struct ProviderTestResult {
     #[schema(pattern = "^(success|failure|skipped|unavailable)$")]
@@ -119,10 +119,10 @@ async fn blocking(ask: impl FnOnce() -> ProviderAnswer + Send + 'static) -> Resu
 
 async fn ask_certificate_rules(api: &ApiState, client: ProviderTest) -> Result<ProviderAnswer, Problem> {
     if client.common_names.is_empty() {
-        return Ok(ProviderAnswer::Skipped("the client has shown no certificate".into()));
+        return Ok(ProviderAnswer::Skipped("the client presented no certificate".into()));
     }
     let Some(policy) = api.ask(|reply| Query::Policy { reply }).await? else {
-        return Ok(ProviderAnswer::Skipped("no certificate rule is in force".into()));
+        return Ok(ProviderAnswer::Skipped("no certificate rule is in effect".into()));
     };
     let certificate = ClientCertificate {
         names: client.common_names.into_iter().map(Some).collect(),

@@ -44,8 +44,7 @@ pub(super) fn add(routes: &mut Routes) {
         put,
         Operation::new(Method::PUT, "/api/v1/access/providers/{name}", ADMIN).named(
             "putProvider",
-            "Creates or replaces an authentication provider. Clients that the old one has admitted are \
-             disconnected.",
+            "Creates or replaces an authentication provider. Clients that the old version admitted are disconnected.",
         ),
     );
     routes.add(
@@ -69,8 +68,7 @@ pub(super) fn add(routes: &mut Routes) {
         put_rule,
         Operation::new(Method::PUT, "/api/v1/access/certificates/{name}", ADMIN).named(
             "putCertificateRule",
-            "Creates or replaces a certificate rule. Clients that the old one has admitted are \
-             disconnected.",
+            "Creates or replaces a certificate rule. Clients that the old version admitted are disconnected.",
         ),
     );
     routes.add(
@@ -156,11 +154,15 @@ async fn store(
     let name = checked_id(id)?;
     let is_good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     if name.len() > NAME_MAX || !name.chars().all(is_good) {
-        let detail = format!("a name has up to {NAME_MAX} letters, digits, dots, hyphens and underscores");
+        let detail =
+            format!("a name may have up to {NAME_MAX} letters, digits, dots, hyphens and underscores");
         return Err(Problem::bad_request(detail));
     }
     if document.as_ref().is_some_and(|document| document.len() > kind.document_bytes_max()) {
-        return Err(Problem::bad_request(format!("it may have {} bytes", kind.document_bytes_max())));
+        return Err(Problem::bad_request(format!(
+            "the document may have at most {} bytes",
+            kind.document_bytes_max()
+        )));
     }
     let mut expected = expected_version(headers)?;
     if document.is_none() {

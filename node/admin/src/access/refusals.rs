@@ -29,12 +29,12 @@ pub(super) fn add(routes: &mut Routes) {
         list,
         Operation::new(Method::GET, "/api/v1/access/refusals", OPERATOR)
             .named("refusals", "Clients that the nodes have refused, and why.")
-            .answers(200, "The last refusals of each node, 256 KiB at most, the last one first."),
+            .answers(200, "The last refusals of each node, 256 KiB at most, newest first."),
     );
     routes.add(
         forget,
         Operation::new(Method::DELETE, "/api/v1/access/refusals", OPERATOR)
-            .named("forgetRefusals", "Empties the lists of all nodes that answer.")
+            .named("forgetRefusals", "Empties the lists of all nodes that respond.")
             .answers(204, "The list is empty."),
     );
 }
@@ -42,20 +42,20 @@ pub(super) fn add(routes: &mut Routes) {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct RefusalsQuery {
-    /// Refusals, at most; by default all.
+    /// Maximum number of refusals. The default is all.
     limit: Option<usize>,
-    /// Only those with this text in client id, user name, address or a reason.
+    /// Only refusals whose client id, user name, address or reason contains this string.
     #[serde(default)]
     contains: String,
 }
 
-/// Refused clients of all nodes, the last one first.
+/// Refused clients of all nodes, newest first.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Refusals {
     items: Vec<RefusalAtNode>,
     /// Older refusals that match, and are left out.
     more: usize,
-    /// Nodes that have not answered.
+    /// Nodes that did not respond.
     missing_nodes: Vec<u64>,
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct ShownRefusal {
     reasons: Vec<ShownReason>,
 }
 
-/// The answer of one provider.
+/// The decision of one provider.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[schema(as = RefusedClientReason)]
 struct ShownReason {

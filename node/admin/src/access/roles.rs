@@ -86,8 +86,8 @@ async fn delete(
     let name = checked_id(id)?;
     let row = api.row(KIND, &name).await?.ok_or_else(|| missing(&name))?;
     if name == ANONYMOUS_ROLE {
-        let detail = "without this role clients without a user name may do everything; store it without rules to take their \
-                      rights away";
+        let detail = "without this role clients without a user name may do everything; save it without rules to remove their \
+         permissions";
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("anonymous_role"));
     }
     let version = expected_version(&headers)?.or(Some(row.version));

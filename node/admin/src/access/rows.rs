@@ -35,7 +35,7 @@ pub(crate) struct ListQuery {
     /// Only names with this prefix.
     #[serde(default)]
     prefix: String,
-    /// Only names with this text anywhere.
+    /// Only names that contain this string.
     contains: Option<String>,
 }
 

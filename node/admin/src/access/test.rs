@@ -31,24 +31,24 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         test,
         Operation::new(Method::POST, "/api/v1/access/test", OPERATOR)
-            .named("testAccess", "Decides about an action without doing it.")
-            .fails(404, "The client has no credential, and the question names no roles."),
+            .named("testAccess", "Tests whether an action is allowed, without performing it.")
+            .fails(404, "The client has no credential, and the request names no roles."),
     );
 }
 
-/// The question.
+/// The action to test.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Question {
     user: Option<String>,
     client_id: String,
     common_name: Option<String>,
-    /// Without it, a rule about addresses counts only if it denies.
+    /// The client's address. Without it, a rule with addresses applies only if it denies.
     #[schema(value_type = Option<String>)]
     address: Option<std::net::IpAddr>,
-    /// Roles; without them those of the credential count.
+    /// Roles to test. If omitted, the roles of the credential apply.
     roles: Option<Vec<Box<str>>>,
-    /// A role that is not saved, in addition.
+    /// An additional role that is not saved.
     role: Option<RoleDocument>,
     action: ActionName,
     topic: String,
@@ -61,7 +61,7 @@ enum ActionName {
     Subscribe,
 }
 
-/// The answer, with the rule that has decided; none if no rule matches, which is a refusal.
+/// The result, with the rule that decided. If no rule matches, the action is refused.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Decision {
     allowed: bool,
@@ -90,7 +90,7 @@ async fn test(State(api): Shared, question: Body<Question>) -> Result<Json<Decis
         None => credential_of(&api, question.user.as_deref(), &question.client_id).await?,
     };
     if names.len() > ROLES_MAX {
-        return Err(Problem::bad_request(format!("a question has at most {ROLES_MAX} roles")));
+        return Err(Problem::bad_request(format!("a request may have at most {ROLES_MAX} roles")));
     }
     let mut roles: Vec<(Box<str>, RoleDocument)> = Vec::from_iter(rules.map(|rules| ("".into(), *rules)));
     for name in names {

@@ -44,8 +44,7 @@ pub(super) fn add(routes: &mut Routes) {
         put_user,
         Operation::new(Method::PUT, "/api/v1/access/users/{user}", OPERATOR).named(
             "putCredentialOfUser",
-            "Creates or replaces the credential of a user. What is left out gets its default, but the \
-             secret stays.",
+            "Creates or replaces the credential of a user. Omitted fields get their defaults, but the secret is kept.",
         ),
     );
     routes.add(
@@ -74,8 +73,8 @@ fn add_with_client_id(routes: &mut Routes) {
         put_client,
         Operation::new(Method::PUT, "/api/v1/access/client_ids/{client_id}", OPERATOR).named(
             "putCredentialOfClientId",
-            "Creates or replaces the credential of a client id. What is left out gets its default, but \
-             the secret stays.",
+            "Creates or replaces the credential of a client id. Omitted fields get their defaults, but the secret is \
+             kept.",
         ),
     );
     routes.add(
@@ -106,8 +105,8 @@ fn add_with_client_id(routes: &mut Routes) {
         put_both,
         Operation::new(Method::PUT, "/api/v1/access/users/{user}/client_ids/{client_id}", OPERATOR).named(
             "putCredentialOfUserAndClientId",
-            "Creates or replaces the credential of a user with one client id. What is left out gets its \
-             default, but the secret stays.",
+            "Creates or replaces the credential of a user with one client id. Omitted fields get their defaults, but \
+             the secret is kept.",
         ),
     );
     routes.add(
@@ -130,7 +129,7 @@ fn add_with_client_id(routes: &mut Routes) {
     );
 }
 
-/// Body of PUT and PATCH. PUT replaces everything that is left out by its default, but keeps the secret.
+/// Body of PUT and PATCH. PUT resets omitted fields to their defaults, but keeps the secret.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = CredentialChange)]
@@ -140,7 +139,7 @@ pub(super) struct CredentialBody {
     pub(super) password: Option<String>,
     /// The hash of a password, in a form that a password file can have.
     pub(super) password_hash: Option<String>,
-    /// Whether the node generates a password, which the answer shows. A new credential without a secret gets one too.
+    /// Whether the node generates a password, which the response contains. A new credential without a secret gets one too.
     #[serde(default)]
     pub(super) generate_password: bool,
     /// Whether clients may also authenticate by SCRAM with the new password.
@@ -151,7 +150,8 @@ pub(super) struct CredentialBody {
     pub(super) client_ids: Option<Vec<Box<str>>>,
     pub(super) disabled: Option<bool>,
     pub(super) note: Option<String>,
-    /// Whether rules that an import has stored with it stay. By default they go only when its roles are set to none.
+    /// Whether to keep the rules that an import stored with the credential. By default they are deleted only when its roles are
+    /// set to none.
     pub(super) keep_rules: Option<bool>,
 }
 
@@ -362,7 +362,7 @@ pub(super) async fn begin_credentials(api: &ApiState, author: &Author) -> Result
 
 pub(super) fn check_name(id: &CredentialId) -> Result<(), Problem> {
     if !id.is_valid() {
-        return Err(Problem::bad_request("a name has from 1 to 1024 bytes, and no U+0000".into()));
+        return Err(Problem::bad_request("a name must have from 1 to 1024 bytes, and no U+0000".into()));
     }
     Ok(())
 }
@@ -462,7 +462,7 @@ async fn scram_keys(password: String) -> Result<Vec<ScramKeys>, Problem> {
 }
 
 fn no_random() -> Problem {
-    Problem::unavailable("the system gives no random numbers")
+    Problem::unavailable("the system's random number generator failed")
 }
 
 fn missing(id: &CredentialId) -> Problem {

@@ -41,37 +41,37 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::PUT, "/api/v1/admins/{name}", ADMIN)
             .named(
                 "putAdmin",
-                "Creates or changes an administrator. Another password ends the logins. Whoever creates the \
-                 first one needs no authentication, at the machine of a node.",
+                "Creates or changes an administrator. A new password logs the administrator out. Creating the first \
+                 administrator needs no authentication on the machine of a node.",
             )
             .description(
                 "`name`: Name of the administrator: up to 64 letters, digits, `.`, `-`, `_` and `@`.",
             )
             .fails(
                 409,
-                "It was created at the same time as another first administrator, would leave nobody with the \
-                 role `admin`, or a node has an earlier version.",
+                "It was created at the same time as another first administrator, would leave nobody with the role \
+                 `admin`, or a node runs an earlier release.",
             ),
     );
     routes.add(
         remove,
         Operation::new(Method::DELETE, "/api/v1/admins/{name}", ADMIN)
-            .named("removeAdmin", "Removes an administrator, and ends the logins.")
+            .named("removeAdmin", "Removes an administrator, and logs the administrator out.")
             .fails(404, "No such administrator.")
-            .fails(409, "Nobody else has the role `admin`, or a node has an earlier version."),
+            .fails(409, "Nobody else has the role `admin`, or a node runs an earlier release."),
     );
     routes.add(
         change_password,
         Operation::new(Method::PUT, "/api/v1/password", METRICS)
             .named(
                 "changePassword",
-                "Changes the password of the administrator who is logged in, and ends the logins.",
+                "Changes the password of the administrator who is logged in, and logs the administrator out.",
             )
             .fails(
                 403,
-                "The current password is another one, or the request comes from a web page of another site.",
+                "The current password is wrong, or the request comes from a web page of another site.",
             )
-            .fails(409, "The request has no login, or a node has an earlier version.")
+            .fails(409, "The request has no login, or a node runs an earlier release.")
             .fails(412, "The administrator was changed at the same time."),
     );
 }
@@ -96,7 +96,7 @@ struct AdministratorBody {
     /// Whether payloads of retained messages may be read. `admin` includes it.
     #[serde(default)]
     payloads: bool,
-    /// A new administrator needs one. Without it the present one stays.
+    /// A new administrator needs one. If omitted, the current password is kept.
     #[schema(min_length = 8, max_length = 1024)]
     password: Option<String>,
 }
@@ -208,7 +208,7 @@ async fn change_password(
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("password"));
     };
     if !api.access.passwords.verify(Some(found.password.clone()), current, peer.address.ip()).await? {
-        let detail = "the current password is another one";
+        let detail = "the current password is wrong";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("password"));
     }
     let password = api.access.passwords.hash(new).await?;

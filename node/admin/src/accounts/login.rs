@@ -34,8 +34,7 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::POST, "/api/v1/login", Least::Anyone)
             .named(
                 "login",
-                "Logs an administrator in. The answer sets the cookie, which is valid on every node for \
-                 twelve hours.",
+                "Logs an administrator in. The response sets the cookie, which is valid on every node for twelve hours.",
             )
             .fails(401, "Name or password is wrong.")
             .fails(
@@ -43,7 +42,7 @@ pub(super) fn add(routes: &mut Routes) {
                 "A password would cross the network in clear text (http.plain_login), or the request comes \
                  from a web page of another site.",
             )
-            .fails(409, "A node has an earlier version.")
+            .fails(409, "A node runs an earlier release.")
             .fails(429, "Too many passwords are being checked."),
     );
     routes.add(
@@ -53,8 +52,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
     routes.add(
         logout,
-        Operation::new(Method::POST, "/api/v1/logout", METRICS)
-            .named("logout", "Ends the login on every node."),
+        Operation::new(Method::POST, "/api/v1/logout", METRICS).named("logout", "Logs out on every node."),
     );
 }
 
@@ -139,7 +137,8 @@ async fn login(
         let detail = "name or password is wrong";
         return Err(Problem::new(StatusCode::UNAUTHORIZED, detail).with_code("not_authenticated"));
     };
-    let cookie = generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))?;
+    let cookie =
+        generate_secret().map_err(|_| Problem::unavailable("the system's random number generator failed"))?;
     let stored = LoginDocument {
         administrator: name.clone(),
         sso: None,

@@ -181,10 +181,10 @@ impl IdentityProvider {
             .request(&send)
             .map_err(|error| match error {
                 RequestTokenError::ServerResponse(answer) => {
-                    format!("the provider refuses the code: {answer}")
+                    format!("the provider refused the code: {answer}")
                 }
-                RequestTokenError::Request(error) => format!("the provider does not answer: {error}"),
-                _ => "the provider gives no ID token".to_owned(),
+                RequestTokenError::Request(error) => format!("the provider does not respond: {error}"),
+                _ => "the provider returned no ID token".to_owned(),
             })
     }
 
@@ -282,14 +282,13 @@ fn agent(settings: &Oidc) -> Result<Agent, String> {
 }
 
 fn get<T: DeserializeOwned>(agent: &Agent, url: &str, token: Option<&str>) -> Result<T, String> {
-    let silent = |error| format!("the provider does not answer at {url}: {error}");
+    let silent = |error| format!("the provider does not respond at {url}: {error}");
     let request = token
         .into_iter()
         .fold(agent.get(url), |request, token| request.header("authorization", format!("Bearer {token}")));
     let (head, body) = request.header("accept", "application/json").call().map_err(silent)?.into_parts();
     let bytes = body.into_with_config().limit(ANSWER_BYTES_MAX).read_to_vec().map_err(silent)?;
-    serde_json::from_slice(&bytes)
-        .ok()
-        .filter(|_| head.status.is_success())
-        .ok_or_else(|| format!("{url} answers with {}, and not as OpenID Connect says", head.status))
+    serde_json::from_slice(&bytes).ok().filter(|_| head.status.is_success()).ok_or_else(|| {
+        format!("{url} responded with {}, which is not a valid OpenID Connect response", head.status)
+    })
 }

@@ -52,7 +52,7 @@ pub(super) fn add(routes: &mut Routes) {
             .named("finishSso", "Logs in with the code of the provider.")
             .fails(401, "The code or its token is not accepted.")
             .fails(403, "The person is in no group with a role.")
-            .fails(409, "A node has an earlier version."),
+            .fails(409, "A node runs an earlier release."),
     );
 }
 
@@ -168,7 +168,7 @@ fn settings(api: &ApiState, peer: Peer) -> Result<(&Oidc, Peer), Problem> {
 }
 
 fn new_secret() -> Result<String, Problem> {
-    generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))
+    generate_secret().map_err(|_| Problem::unavailable("the system's random number generator failed"))
 }
 
 async fn with_provider<T: Send + 'static>(

@@ -42,8 +42,7 @@ pub(super) fn add(routes: &mut Routes) {
             .answers(201, "The token. Its secret is never shown again.")
             .fails(
                 409,
-                "There is no administrator yet, there are too many tokens, or a node has an earlier \
-                 version.",
+                "There is no administrator yet, there are too many tokens, or a node runs an earlier release.",
             ),
     );
     routes.add(
@@ -57,7 +56,7 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::DELETE, "/api/v1/tokens/{id}", ADMIN)
             .named("removeToken", "Removes an API token.")
             .fails(404, "No such token.")
-            .fails(409, "A node has an earlier version."),
+            .fails(409, "A node runs an earlier release."),
     );
 }
 
@@ -72,10 +71,10 @@ struct Token {
     /// Roles of MQTT clients. A token that has some may only read and publish messages, as far as their rules allow it.
     #[schema(max_items = 32)]
     topic_roles: Vec<Box<str>>,
-    /// Time from which it is invalid; null: never.
+    /// Time at which the token expires; null: never.
     #[schema(required, value_type = Option<Time>)]
     expires: Option<Date>,
-    /// The secret, only in the answer to its creation.
+    /// The secret, only in the response that creates the token.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
 }
@@ -94,7 +93,7 @@ struct TokenBody {
     #[serde(default)]
     #[schema(max_items = 32)]
     topic_roles: Vec<Box<str>>,
-    /// Seconds until it is invalid; `None`: it never is.
+    /// Seconds until the token expires; `None`: never.
     expires_in: Option<u64>,
 }
 
@@ -129,7 +128,8 @@ async fn create(
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("no_administrator"));
     }
     check_topic_roles(&api, &topic_roles).await?;
-    let secret = generate_secret().map_err(|_| Problem::unavailable("the system gives no random numbers"))?;
+    let secret =
+        generate_secret().map_err(|_| Problem::unavailable("the system's random number generator failed"))?;
     let digest = SecretDigest::of(&secret);
     let expires =
         expires_in.map(|seconds| cluster_time::date().saturating_add(seconds.saturating_mul(1_000)));
@@ -153,7 +153,7 @@ async fn create(
 
 async fn check_topic_roles(api: &ApiState, roles: &[Box<str>]) -> Result<(), Problem> {
     if roles.len() > TOPIC_ROLES_MAX {
-        return Err(Problem::bad_request(format!("a token has at most {TOPIC_ROLES_MAX} topic roles")));
+        return Err(Problem::bad_request(format!("a token may have at most {TOPIC_ROLES_MAX} topic roles")));
     }
     for role in roles {
         if api.row(AccessKind::Role, role).await?.is_none() {

@@ -99,7 +99,7 @@ impl Guard {
         if self.least.is_met_by(requester.rights) {
             return Ok(requester);
         }
-        let least = self.least.names().join("` and the right `");
+        let least = self.least.names().join("` and the permission `");
         let detail = format!("this needs at least the role `{least}`");
         Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"))
     }

@@ -68,7 +68,7 @@ pub(crate) fn expected_version(headers: &HeaderMap) -> Result<Option<u64>, Probl
         (None, Some("*")) => Ok(Some(0)),
         (Some(tag), None) => {
             let version = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')?.parse().ok());
-            let fault = || Problem::bad_request(format!("{tag} is no ETag of this API"));
+            let fault = || Problem::bad_request(format!("{tag} is not an ETag of this API"));
             version.filter(|version| *version > 0).map(Some).ok_or_else(fault)
         }
         _ => Err(Problem::bad_request("send either If-Match with an ETag, or If-None-Match: *".to_owned())),
@@ -79,10 +79,10 @@ impl From<AccessError> for Problem {
     fn from(error: AccessError) -> Self {
         let conflict = |code, detail: &str| Self::new(StatusCode::CONFLICT, detail).with_code(code);
         match error {
-            AccessError::NotServing => Self::unavailable("this node does not serve; ask another one"),
+            AccessError::NotServing => Self::unavailable("this node is not serving; try another node"),
             AccessError::FeatureLevel => conflict(
                 "feature_level",
-                "some nodes have an earlier version, which does not know this change; upgrade them first",
+                "some nodes run an earlier release, which does not support this change; upgrade them first",
             ),
             AccessError::InFile => conflict(
                 "in_file",

@@ -165,8 +165,8 @@ impl ApiState {
             let author = Author { name: String::new(), address };
             return Ok(Requester { author, rights: Rights::ALL, proof: Proof::None });
         }
-        let detail = "the cluster has no administrator, so the admin API answers only on the machine of a node; create \
-                      one there with `holdfast admin add NAME`";
+        let detail = "the cluster has no administrator, so the admin API responds only on the machine of a node; create one there \
+         with `holdfast admin add NAME`";
         Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("no_administrator"))
     }
 
@@ -179,8 +179,8 @@ impl ApiState {
         if reasons.iter().all(|reason| reason.code != NO_LEASE) {
             return Ok(());
         }
-        let detail = "this node is cut off from the cluster and cannot tell whether the token or login is still valid; ask another \
-                      node, or use the commands on this machine";
+        let detail = "this node is cut off from the cluster and cannot tell whether the token or login is still valid; try another \
+         node, or use the commands on this machine";
         Err(Problem::unavailable(detail).with_code("cut_off"))
     }
 

@@ -63,7 +63,7 @@ pub(super) fn add(routes: &mut Routes) {
                  allow. A forbidden filter is refused for a connected client; for an absent one it is stored \
                  and delivers nothing.",
             )
-            .answers(204, "The subscription is in force.")
+            .answers(204, "The subscription is in effect.")
             .fails(400, "The subscription is invalid.")
             .fails(404, "No such session.")
             .fails(409, "Refused. `code` is not_authorized, quota_exceeded, integration or feature_level."),
@@ -103,7 +103,7 @@ struct Disconnected {
     done: Vec<String>,
     /// They have no session.
     unknown: Vec<String>,
-    /// The broker has not answered, so the result is not known.
+    /// The broker did not respond, so the result is not known.
     failed: Vec<String>,
 }
 
@@ -118,7 +118,7 @@ async fn disconnect_one(
     match result.unknown.first() {
         Some(client_id) => Err(Problem::no_client(client_id)),
         None if result.done.is_empty() => {
-            Err(Problem::unavailable("this node does not serve; ask another one"))
+            Err(Problem::unavailable("this node is not serving; try another node"))
         }
         None => Ok(StatusCode::NO_CONTENT),
     }
@@ -131,7 +131,7 @@ async fn disconnect_several(
 ) -> Result<Json<Disconnected>, Problem> {
     let body = checked_body(body)?;
     if body.client_ids.len() > CLIENTS_MAX {
-        return Err(Problem::bad_request(format!("a request names at most {CLIENTS_MAX} clients")));
+        return Err(Problem::bad_request(format!("a request may name at most {CLIENTS_MAX} clients")));
     }
     to_the_end(disconnect(api, author, body)).await.map(Json)
 }
@@ -185,21 +185,22 @@ struct SubscribeBody {
 impl SubscribeBody {
     /// The options, if a client could send this subscription. The error is a reason for the operator.
     fn options(&self, limits: &Limits) -> Result<SubscribeOptions, &'static str> {
-        let filter = TopicFilter::parse(&self.filter, limits).ok_or("`filter` is no valid topic filter")?;
+        let filter =
+            TopicFilter::parse(&self.filter, limits).ok_or("`filter` is not a valid topic filter")?;
         if self.no_local && filter.filter() != self.filter {
             // [MQTT-3.8.3-4]
             return Err("a shared subscription cannot have `no_local`");
         }
         if self.subscription_id.is_some_and(|id| !(1..=SUBSCRIPTION_ID_MAX).contains(&id)) {
-            return Err("`subscription_id` is a number from 1 to 268435455");
+            return Err("`subscription_id` must be a number from 1 to 268435455");
         }
         let handlings = [RetainHandling::Send, RetainHandling::SendIfNew, RetainHandling::DoNotSend];
         let retain_handling = handlings.get(usize::from(self.retain_handling));
         Ok(SubscribeOptions {
-            qos: Qos::from_u8(self.qos).ok_or("`qos` is 0, 1 or 2")?,
+            qos: Qos::from_u8(self.qos).ok_or("`qos` must be 0, 1 or 2")?,
             no_local: self.no_local,
             retain_as_published: self.retain_as_published,
-            retain_handling: *retain_handling.ok_or("`retain_handling` is 0, 1 or 2")?,
+            retain_handling: *retain_handling.ok_or("`retain_handling` must be 0, 1 or 2")?,
         })
     }
 }
@@ -242,7 +243,7 @@ async fn unsubscribe(
 ) -> Result<StatusCode, Problem> {
     let (client_id, filter) = (checked_id(id)?, expand_queue(&checked(url)?.filter).into_owned());
     if TopicFilter::parse(&filter, &Limits { topic_levels_max: u16::MAX, ..Limits::default() }).is_none() {
-        return Err(Problem::bad_request("`filter` is no valid topic filter".to_owned()));
+        return Err(Problem::bad_request("`filter` is not a valid topic filter".to_owned()));
     }
     let change = SubscriptionChange { client_id, filter, ..SubscriptionChange::default() };
     to_the_end(change_subscription(api, author, change)).await
@@ -279,10 +280,10 @@ async fn change_subscription(
             "the session is at a limit (mqtt.subscriptions_max), or a disk is full",
         ),
         SubscriptionOutcome::FeatureLevel => {
-            conflict("feature_level", "some nodes have an earlier version; upgrade them first")
+            conflict("feature_level", "some nodes run an earlier release; upgrade them first")
         }
         SubscriptionOutcome::Unavailable => {
-            Err(Problem::unavailable("a node does not serve, or a partition has no leader"))
+            Err(Problem::unavailable("a node is not serving, or a partition has no leader"))
         }
         SubscriptionOutcome::Busy | SubscriptionOutcome::ConnectedTo(_) => {
             Err(Problem::unavailable("the node of the client has not made the change in time; try again"))

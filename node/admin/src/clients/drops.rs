@@ -22,7 +22,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         list,
         Operation::new(Method::GET, "/api/v1/drops", VIEWER)
-            .named("drops", "Why messages are dropped, and the last clients that it has hit."),
+            .named("drops", "Why messages are dropped, and the most recently affected clients."),
     );
 }
 
@@ -35,7 +35,7 @@ struct DropsQuery {
     reason: String,
 }
 
-/// A sample of the clients, the last one first.
+/// A sample of the clients, newest first.
 #[derive(Serialize, ToSchema)]
 struct Drops {
     /// The reason in words.
@@ -87,7 +87,7 @@ pub(crate) async fn of_this_node(api: &ApiState, reason: &str) -> Result<Vec<Dro
 
 pub(super) fn in_words(reason: &str) -> &'static str {
     match reason {
-        "not_authorized" => "the client has no right to the topic",
+        "not_authorized" => "the client has no permission for the topic",
         "outgoing_full" => "the subscriber reads QoS 0 more slowly than it arrives",
         "expired" => "the Message Expiry Interval had passed",
         "packet_too_large" => "the message is larger than the subscriber accepts",

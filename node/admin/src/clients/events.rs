@@ -37,7 +37,7 @@ pub(super) fn add(routes: &mut Routes) {
 pub(crate) struct ClientEventList {
     /// The last 50, the newest first. Each node keeps those of its clients in memory.
     items: Vec<ShownEvent>,
-    /// Members that have not answered.
+    /// Members that did not respond.
     missing_nodes: Vec<u64>,
     /// A block that keeps the client out.
     #[schema(required)]

@@ -65,14 +65,14 @@ struct ClientsQuery {
     prefix: Option<String>,
     /// Only sessions of this user.
     user: Option<String>,
-    /// Only connected clients whose address begins with this text.
+    /// Only connected clients whose address begins with this string.
     address: Option<String>,
     /// Only clients that are connected to this node.
     node: Option<u64>,
-    /// `backlog`: the 1,000 sessions that are furthest behind, worst first, without other filters.
+    /// `backlog`: the 1,000 sessions with the largest backlog, largest first, without other filters.
     #[param(inline)]
     order: Option<Order>,
-    /// Only client ids with this text anywhere.
+    /// Only client ids that contain this string.
     contains: Option<String>,
     /// Also count the messages that wait for each.
     #[serde(default)]
@@ -83,7 +83,7 @@ struct ClientsQuery {
 #[derive(Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum Order {
-    /// Those that are furthest behind come first.
+    /// The largest backlog comes first.
     Backlog,
 }
 
@@ -104,7 +104,7 @@ async fn clients(
     };
     if let Some(Order::Backlog) = order {
         if filter != ClientFilter::default() {
-            let detail = "the list of those that are furthest behind has no other filters";
+            let detail = "`order=backlog` cannot be combined with other filters";
             return Err(Problem::bad_request(detail.to_owned()));
         }
         let found = api.page(page, |page, reply| Query::FurthestBehind { page, reply }).await?;

@@ -42,15 +42,14 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::GET, "/mqtt", VIEWER)
             .named("mqtt", "MQTT over WebSocket, for the test client of the console.")
             .description(
-                "The login opens the WebSocket and gives no rights in MQTT: the client authenticates by its \
-                 CONNECT. It needs the role admin if no MQTT listener accepts its address without a client \
-                 certificate, and the role operator with the right payloads while anonymous clients are \
-                 allowed.",
+                "The login opens the WebSocket and grants no MQTT permissions: the client authenticates by its CONNECT. \
+                 It needs the role admin if no MQTT listener accepts its address without a client certificate, and the \
+                 role operator with the permission `payloads` while anonymous clients are allowed.",
             )
             .answers(101, "MQTT follows.")
             .fails(400, "The handshake is invalid.")
-            .fails(426, "The request is no WebSocket handshake.")
-            .fails(503, "This node does not serve, or has no room for the client."),
+            .fails(426, "The request is not a WebSocket handshake.")
+            .fails(503, "This node is not serving, or has no room for the client."),
     );
 }
 
@@ -79,8 +78,8 @@ async fn upgrade(
     if allows_anonymous
         && !(OPERATOR.is_met_by(requester.rights) && Least::Payloads.is_met_by(requester.rights))
     {
-        let detail = "this node accepts anonymous clients, so MQTT on the HTTP port needs the role `operator` and the \
-                      right `payloads`";
+        let detail = "this node accepts anonymous clients, so MQTT on the HTTP port needs the role `operator` and the permission \
+         `payloads`";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail).with_code("not_allowed"));
     }
     let Some(upgraded) = request.extensions_mut().remove::<OnUpgrade>() else {

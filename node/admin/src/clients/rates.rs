@@ -33,7 +33,7 @@ pub(super) fn add(routes: &mut Routes) {
     );
 }
 
-/// Answer of `/api/v1/clients/{client_id}/rates`.
+/// Response of `/api/v1/clients/{client_id}/rates`.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ClientRates)]
 pub(crate) struct ClientProgress {
@@ -58,9 +58,9 @@ pub(crate) struct ClientProgress {
     subscriptions: Vec<SubscriptionProgress>,
     step_seconds: u64,
     counted_since: Time,
-    /// The last hour. Steps are kept for the 1,000 sessions that are furthest behind, and for an hour after a request.
+    /// The last hour. Steps are kept for the 1,000 sessions with the largest backlog, and for an hour after a request.
     steps: Vec<ShownStep>,
-    /// Members that have not answered.
+    /// Members that did not respond.
     missing_nodes: Vec<u64>,
 }
 
@@ -85,7 +85,7 @@ struct ShownStep {
     /// Known if somebody has asked in this step, or if `behind` is 0.
     #[schema(required)]
     waiting: Option<u32>,
-    /// Messages to the client, a second.
+    /// Messages to the client per second.
     #[schema(required)]
     delivered: Option<f64>,
 }
@@ -207,14 +207,14 @@ fn sentence(client: &Client, progress: &ClientProgress) -> String {
         (0, false) => "No message waits for it.".to_owned(),
         (1, false) => "1 message waits for it.".to_owned(),
         (0 | 1, true) => {
-            format!("It is {} behind, and few of them may be for it.", counted(client.backlog, "message"))
+            format!("Its backlog is {}, and few of them may be for it.", counted(client.backlog, "message"))
         }
         (count, false) => format!("{} messages wait for it.", number(count)),
         (count, true) => format!("At least {} messages wait for it.", number(count)),
     };
     let Some(node) = client.node else { return format!("It is away. {waiting}") };
     if progress.missing_nodes.contains(&node) {
-        return format!("It was connected to node {node}, which does not answer.");
+        return format!("It was connected to node {node}, which does not respond.");
     }
     if client.subscriptions == 0 {
         return "It has no subscriptions, so it gets no messages.".to_owned();
@@ -228,7 +228,7 @@ fn sentence(client: &Client, progress: &ClientProgress) -> String {
     let outlook = match progress.catches_up_seconds {
         Some(seconds) => format!("catches up in about {}", duration(seconds)),
         None if out > new => "catches up".to_owned(),
-        None if out < new => "falls further behind".to_owned(),
+        None if out < new => "lags more and more".to_owned(),
         None => "does not catch up".to_owned(),
     };
     format!("{waiting} It reads {} while {} arrive, so it {outlook}.", rate(out), rate(new))

@@ -151,12 +151,12 @@ fn slow_consumer(client: &Client, state: &MonitorState) -> Option<Finding> {
     let steps = state.clients.steps(client_id);
     let mut minute = steps.iter().rev().take(MINUTE_STEPS).filter(|step| step.time() > client.since.0);
     let advice = if minute.next_back().is_some_and(|step| u64::from(step.behind) < *backlog) {
-        "It falls further behind.".to_owned()
+        "It lags more and more.".to_owned()
     } else {
         let lasted = Some(event.to.saturating_sub(event.from)).filter(|lasted| *lasted > 10 * MINUTE)?;
-        format!("It has been far behind for {}.", duration(lasted / 1_000))
+        format!("It has had a large backlog for {}.", duration(lasted / 1_000))
     };
-    let detail = format!("{client_id} is {} behind.", counted(*backlog, "message"));
+    let detail = format!("{client_id} has a backlog of {}.", counted(*backlog, "message"));
     Some(warning("client_behind", client_id, detail, &advice))
 }
 
@@ -173,8 +173,8 @@ fn versions(cluster: &Cluster, now: u64) -> Option<Finding> {
 
 /// Names the roles that were stored with an unknown placeholder.
 pub(super) fn ambiguous_roles(policy: &Policy) -> Vec<Finding> {
-    let advice =
-        "An allow takes it as text, and a deny denies both readings. Check the role, and save it again.";
+    let advice = "In an allow rule it matches only the literal text. A deny rule matches both the literal text and the value of \
+         the placeholder. Check the role, and save it again.";
     let finding = |name| {
         warning(
             "role_ambiguous",

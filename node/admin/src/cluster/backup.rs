@@ -47,7 +47,7 @@ pub(super) fn add(routes: &mut Routes) {
             )
             .answers_with("application/octet-stream", "A stream of records.")
             .fails(400, "There is no such part or group.")
-            .fails(503, "The node does not serve, or has not all data."),
+            .fails(503, "The node is not serving, or lacks some of the data."),
     );
     routes.add(
         hold_logs,
@@ -73,8 +73,9 @@ async fn hold_logs(State(api): Shared) -> Result<Json<HeldLogs>, Problem> {
     let hold =
         cluster.partitions.iter().map(|partition| Position { partition: partition.id, next: 0 }).collect();
     let bounds = api.ask(|reply| Query::Status(StatusQuery::LogBounds { hold, reply })).await;
-    let bounds = bounds
-        .map_err(|_| Problem::unavailable("a partition has no leader; try again when the cluster is well"))?;
+    let bounds = bounds.map_err(|_| {
+        Problem::unavailable("a partition has no leader; try again when the cluster is healthy")
+    })?;
     Ok(Json(HeldLogs { first_offsets: bounds.iter().map(|offsets| offsets.start).collect() }))
 }
 
@@ -96,7 +97,7 @@ async fn backup(
     let ids: Option<Vec<u32>> =
         ids.map_err(|_| Problem::bad_request("ids must be numbers, separated by commas".to_owned()))?;
     if api.backup.get().is_none() {
-        return Err(Problem::unavailable("this node does not serve; ask another one"));
+        return Err(Problem::unavailable("this node is not serving; try another node"));
     }
     if let Some(ids) = &ids {
         check_ids(&api, part, ids).await?;

@@ -54,7 +54,7 @@ pub(crate) struct EventsQuery {
 pub(crate) struct ClusterEventList {
     /// The newest first.
     items: Vec<ShownEvent>,
-    /// Members that have not answered.
+    /// Members that did not respond.
     missing_nodes: Vec<u64>,
 }
 
@@ -124,7 +124,9 @@ async fn find_access_changes(api: &ApiState) -> Result<(), Problem> {
 /// The value of `?since=` in ms since 1970; 0 without one.
 pub(crate) fn checked_since(since: Option<&str>) -> Result<u64, Problem> {
     let since = since.map_or(Some(0), |since| parse_time(since, cluster_time::group_time()));
-    since.ok_or_else(|| Problem::bad_request("`since` is a time as -10m or 2026-12-31T12:00:00Z".to_owned()))
+    since.ok_or_else(|| {
+        Problem::bad_request("`since` must be a time such as -10m or 2026-12-31T12:00:00Z".to_owned())
+    })
 }
 
 impl ApiState {
@@ -132,7 +134,7 @@ impl ApiState {
     pub(crate) async fn fetch_reports(&self) -> Result<Vec<u64>, Problem> {
         let question = NodeQuestion::Monitor(self.monitor.state().reported.clone());
         let found = self.ask_nodes(&question).await?;
-        found.answers.into_iter().for_each(|(node, report)| self.monitor.state().merge(node, report));
+        found.answers.into_iter().for_each(|(node, report)| self.monitor.merge(node, report));
         Ok(found.missing)
     }
 
@@ -201,7 +203,7 @@ impl ShownEvent {
                     "no_majority",
                     Level::Bad,
                     node,
-                    &format!("{is} without a majority: no answer from {noun} {}", listed(&names)),
+                    &format!("{is} without a majority: no response from {noun} {}", listed(&names)),
                 )
             }
             Subject::MassDisconnect => {

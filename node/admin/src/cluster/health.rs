@@ -113,7 +113,7 @@ fn assess(cluster: &Cluster, reasons: &[Reason], attention: Vec<Finding>) -> Hea
         let (code, level, detail) = match node.state {
             NodeState::Dead if node.id == own || node.catching_up.is_some() => continue,
             NodeState::Alive | NodeState::Draining if is_missed => {
-                ("node_down", Level::Warn, format!("Node {} does not answer.", node.id))
+                ("node_down", Level::Warn, format!("Node {} does not respond.", node.id))
             }
             NodeState::Dead => ("node_down", Level::Warn, format!("Node {} is down.{others}", node.id)),
             NodeState::Joining => ("node_joining", Level::Plain, format!("Node {} is joining.", node.id)),

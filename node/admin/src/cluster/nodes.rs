@@ -1,5 +1,7 @@
 //! Routes that show the cluster, and that drain, replace and remove its nodes.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
@@ -7,8 +9,8 @@ use axum::http::{Method, StatusCode};
 use holdfast_node_api::answer::Cluster;
 use holdfast_node_api::rights::{OPERATOR, VIEWER};
 use holdfast_node_channel::query::{NodeAction, NodeRefusal, Query};
-use serde::Deserialize;
-use utoipa::IntoParams;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
@@ -31,20 +33,19 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::POST, "/api/v1/cluster/hand-over", OPERATOR)
             .named(
                 "handOver",
-                "Prepares the stop of the node that is asked: it gives up its leaders, and reports until its \
-                 restart that it is not ready. It still serves its clients.",
+                "Prepares this node for a stop. The node transfers its leaderships, and reports that it is not ready \
+                 until it restarts. It still serves its clients.",
             )
             .answers(202, "It has begun. /api/v1/cluster shows how many groups the node still leads."),
     );
     routes.add(
         pause_moves,
         action(Method::POST, "/api/v1/cluster/moves/pause")
-            .named("pauseMoves", "Lets no move of a replica begin. Those that run end."),
+            .named("pauseMoves", "Pauses replica moves. Running moves finish, and no new ones start."),
     );
     routes.add(
         resume_moves,
-        action(Method::POST, "/api/v1/cluster/moves/resume")
-            .named("resumeMoves", "Lets moves of replicas begin again."),
+        action(Method::POST, "/api/v1/cluster/moves/resume").named("resumeMoves", "Resumes replica moves."),
     );
     add_node_actions(routes);
 }
@@ -88,8 +89,7 @@ fn add_node_actions(routes: &mut Routes) {
         drain,
         node_action(Method::POST, "/api/v1/cluster/nodes/{node}/drain").named(
             "drainNode",
-            "Drains a node: it gives up its clients, its leaders and, if other nodes can take them, its \
-                 replicas.",
+            "Drains a node: its clients and leaderships move to other nodes, and its replicas too if those have room.",
         ),
     );
     routes.add(
@@ -107,13 +107,32 @@ struct ClusterQuery {
     partitions: Option<bool>,
 }
 
-async fn cluster(State(api): Shared, url: Url<ClusterQuery>) -> Result<Json<Cluster>, Problem> {
+/// The cluster, and the commits of its nodes.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Cluster)]
+pub(super) struct ClusterResponse {
+    #[serde(flatten)]
+    #[schema(inline)]
+    cluster: Cluster,
+    /// The commit from which each node was built, by the number of the node. A node is missing if its commit is unknown: it
+    /// runs a release before 0.4.0, it was built without git, or it has started in the last seconds.
+    commits: BTreeMap<String, String>,
+}
+
+impl ClusterResponse {
+    pub(super) fn new(api: &ApiState, cluster: Cluster) -> Self {
+        Self { commits: api.monitor.commits.of_nodes(&cluster), cluster }
+    }
+}
+
+async fn cluster(State(api): Shared, url: Url<ClusterQuery>) -> Result<Json<ClusterResponse>, Problem> {
     let mut cluster = api.cluster().await?;
     if checked(url)?.partitions == Some(false) {
         cluster.partitions.clear();
         cluster.session_groups.clear();
     }
-    Ok(Json(Cluster { integration_files_differ: integrations::differing_files(&api), ..cluster }))
+    cluster.integration_files_differ = integrations::differing_files(&api);
+    Ok(Json(ClusterResponse::new(&api, cluster)))
 }
 
 async fn hand_over(State(api): Shared) -> Result<StatusCode, Problem> {
@@ -190,7 +209,7 @@ fn accepted(result: Result<(), NodeRefusal>) -> Result<StatusCode, Problem> {
         }
         Err(NodeRefusal::Refused(reason)) => Err(Problem::new(StatusCode::CONFLICT, reason)),
         Err(NodeRefusal::NotServing) => {
-            Err(Problem::unavailable("this node does not serve; ask another one"))
+            Err(Problem::unavailable("this node is not serving; try another node"))
         }
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
         let detail =
             format!("The cluster has {} for {nodes} nodes.", counted(partitions as u64, "partition"));
         let advice =
-            "With fewer than two for each node the load is uneven. Their number is fixed at the founding.";
+            "With fewer than two for each node the load is uneven. Their number is fixed at bootstrap.";
         findings.push(finding("few_partitions", Level::Warn, detail, advice));
     }
     let groups = cluster.session_groups.len();
@@ -41,7 +41,7 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
         let detail =
             format!("The cluster has {} for {nodes} nodes.", counted(groups as u64, "session group"));
         let advice =
-            "Some nodes do the connects of all. Their number is fixed at the founding (--nodes-expected).";
+            "A few nodes handle all connects. Their number is fixed at bootstrap (--nodes-expected).";
         findings.push(finding("few_session_groups", Level::Warn, detail, advice));
     }
     findings.extend(unrouted_filters(cluster.nodes.iter().filter_map(|node| node.load.wide_filters).sum()));
@@ -51,7 +51,7 @@ pub(crate) fn placement_findings(cluster: &Cluster) -> Vec<Finding> {
 fn unrouted_filters(count: u64) -> Option<Finding> {
     const WARNED_FROM: u64 = 100_000;
     let detail = format!("{count} filters with wildcards read all partitions, and every leader keeps them.");
-    let advice = "Let devices subscribe to whole topics, or found the cluster with routing_rules for them.";
+    let advice = "Let devices subscribe to whole topics, or create the cluster with routing_rules for them.";
     (count >= WARNED_FROM).then(|| finding("unrouted_filters", Level::Warn, detail, advice))
 }
 

@@ -83,7 +83,7 @@ async fn readyz(State(api): Shared) -> Ready {
     }
     let reasons = match api.ask(|reply| Query::Ready { reply }).await {
         Ok(reasons) => reasons,
-        Err(_) => vec![Reason { code: "no_answer".into(), detail: "the broker does not answer".into() }],
+        Err(_) => vec![Reason { code: "no_answer".into(), detail: "the broker does not respond".into() }],
     };
     // Anybody may ask, so the figures come from the last sample, which costs the hub nothing.
     let sample = Arc::clone(&api.monitor.state().sample);

@@ -20,6 +20,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use utoipa::{IntoParams, ToSchema};
 
 use super::events::checked_since;
+use super::nodes::ClusterResponse;
 use crate::auth::routes::Routes;
 use crate::context::input::{Shared, Url, checked};
 use crate::context::nodes::NodeQuestion;
@@ -41,7 +42,7 @@ pub(super) fn add(routes: &mut Routes) {
         rates,
         Operation::new(Method::GET, "/api/v1/rates", VIEWER)
             .named("rates", "What the whole cluster did in the last hour, in steps of ten seconds.")
-            .answers(200, "The steps. One is missing if nobody knows when something happened."),
+            .answers(200, "The steps. A step is missing if no node has data for it."),
     );
     routes.add(
         history,
@@ -53,12 +54,12 @@ pub(super) fn add(routes: &mut Routes) {
         Operation::new(Method::GET, "/api/v1/stream", VIEWER)
             .named(
                 "stream",
-                "What changes, as server-sent events: `rates`, `health` and `cluster`, each as its own path \
-                 answers.",
+                "What changes, as server-sent events: `rates`, `health` and `cluster`, each with the same body as its \
+                 own route.",
             )
             .reads_header("Last-Event-ID", "Number of the last event; browsers send it by themselves.")
             .answers_with("text/event-stream", "The events.")
-            .fails(429, "100 others read the stream of this node."),
+            .fails(429, "This node already has 100 readers of the stream."),
     );
 }
 
@@ -81,23 +82,23 @@ struct Rates {
     missing_nodes: Vec<u64>,
 }
 
-/// Rates of one step. Unit: a second.
+/// Rates of one step. Rates are per second.
 #[derive(Serialize, ToSchema)]
 #[schema(as = RatesStep)]
 struct Step {
     /// End of the step.
     time: Time,
-    /// Messages from clients, a second.
+    /// Messages from clients per second.
     published: f64,
-    /// Messages to clients, a second.
+    /// Messages to clients per second.
     delivered: f64,
-    /// Messages that a subscriber did not get, a second.
+    /// Messages that a subscriber did not get per second.
     dropped: f64,
-    /// CONNECT packets, a second.
+    /// CONNECT packets per second.
     connects: f64,
-    /// Bytes from clients, a second.
+    /// Bytes from clients per second.
     bytes_in: f64,
-    /// Bytes to clients, a second.
+    /// Bytes to clients per second.
     bytes_out: f64,
     /// Connected clients at its end.
     clients: u64,
@@ -106,7 +107,7 @@ struct Step {
     /// Time in which 99 % of the stored publishes were committed; null without any.
     #[schema(required)]
     acknowledge_p99_ms: Option<u64>,
-    /// Refused connections, a second.
+    /// Refused connections per second.
     refused: f64,
     /// `dropped` by the reasons of the metrics, without zeros.
     dropped_by_reason: BTreeMap<String, f64>,
@@ -154,9 +155,9 @@ async fn rates(State(api): Shared, url: Url<RatesQuery>) -> Result<Json<Rates>, 
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct HistoryQuery {
-    /// First time, such as -6h or 2026-12-31T12:00:00Z; by default seven days ago.
+    /// Start time, such as -6h or 2026-12-31T12:00:00Z; by default seven days ago.
     since: Option<String>,
-    /// Last time; by default now.
+    /// End time; by default now.
     until: Option<String>,
     /// Also the series whose names begin with this: `node/`, `integration/NAME/` or `shared/NAME/FILTER/`.
     series: Option<String>,
@@ -167,7 +168,9 @@ async fn history(State(api): Shared, url: Url<HistoryQuery>) -> Result<Json<Rate
     let from = checked_since(since.as_deref())?.clamp(now.saturating_sub(7 * 24 * 60 * MINUTE), now);
     let until = until
         .map_or(Some(now), |until| parse_time(&until, now))
-        .ok_or_else(|| Problem::bad_request("`until` is a time as -10m or 2026-12-31T12:00:00Z".to_owned()))?
+        .ok_or_else(|| {
+            Problem::bad_request("`until` must be a time such as -10m or 2026-12-31T12:00:00Z".to_owned())
+        })?
         .min(now);
     let step = if from + 61 * MINUTE > now {
         STEP
@@ -225,7 +228,7 @@ struct Reader {
 
 async fn stream(State(api): Shared, headers: HeaderMap) -> Result<Response, Problem> {
     let Some(permit) = api.live.admit_stream() else {
-        let detail = format!("{STREAMS_MAX} others read the stream of this node; ask another one");
+        let detail = format!("{STREAMS_MAX} others read the stream of this node; try another node");
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
     let last = headers.get(LAST_EVENT).and_then(|last| last.to_str().ok()?.parse().ok());
@@ -269,7 +272,7 @@ impl Reader {
         }
         let states = Some(without_figures(cluster.clone()));
         if self.cluster != states || !rates.steps.is_empty() {
-            self.events.send("cluster", cluster).await?;
+            self.events.send("cluster", &ClusterResponse::new(&self.api, cluster.clone())).await?;
             self.cluster = states;
         }
         self.events.keep_open().await

@@ -55,7 +55,7 @@ pub(super) fn add(routes: &mut Routes) {
 #[derive(Serialize, ToSchema)]
 struct Settings {
     nodes: Vec<u64>,
-    /// Nodes that have not answered.
+    /// Nodes that did not respond.
     missing_nodes: Vec<u64>,
     items: Vec<ShownSetting>,
 }
@@ -153,9 +153,9 @@ fn add_limits(path: &str, limits: &Value, settings: &mut Vec<Setting>) {
 #[derive(Serialize, ToSchema)]
 struct Listeners {
     nodes: Vec<NodeListeners>,
-    /// Nodes that have not answered.
+    /// Nodes that did not respond.
     missing_nodes: Vec<u64>,
-    /// The asked node serves /api/v1/listeners/ca.pem.
+    /// This node serves /api/v1/listeners/ca.pem.
     ca: bool,
 }
 
@@ -185,7 +185,7 @@ async fn listeners(State(api): Shared) -> Result<Json<Listeners>, Problem> {
 
 async fn authority(State(api): Shared) -> Result<Response, Problem> {
     let Some(path) = api.node.get()?.config.http.ca.clone() else {
-        return Err(Problem::new(StatusCode::NOT_FOUND, "this node names no authority in tls.ca"));
+        return Err(Problem::new(StatusCode::NOT_FOUND, "tls.ca is not set on this node"));
     };
     let failed = |error: String| Problem::unavailable(&format!("cannot read the file of tls.ca: {error}"));
     let read = tokio::task::spawn_blocking(move || read_certificates(&path)).await;
@@ -210,10 +210,7 @@ fn read_certificates(path: &Path) -> std::io::Result<String> {
 
 /// The last cell of the row for a key in the manual, without its markup.
 fn description(key: &str) -> Option<String> {
-    const MANUAL: &str = concat!(
-        include_str!("../../../../docs/configuration.md"),
-        include_str!("../../../../docs/administrators.md")
-    );
+    const MANUAL: &str = include_str!("../../../../docs/configuration.md");
     let row = MANUAL.split_once(&format!("\n| `{key}` |"))?.1.lines().next()?;
     let mut parts = row.trim_end_matches([' ', '|']).rsplit(" | ").next()?.split("](");
     let first = parts.next()?;

@@ -70,7 +70,7 @@ pub(crate) fn checked_name(name: String) -> Result<String, Problem> {
     if (1..=64).contains(&name.len()) && name.chars().all(good) {
         return Ok(name);
     }
-    let detail = "a name has from 1 to 64 letters, digits, `.`, `-`, `_` and `@`";
+    let detail = "a name must have from 1 to 64 letters, digits, `.`, `-`, `_` and `@`";
     Err(Problem::bad_request(detail.to_owned()).with_code("name"))
 }
 

@@ -86,7 +86,7 @@ impl ApiState {
             (self.broker.send)(Query::Status(query));
             let receive = async { while statuses.recv_many(&mut all, CONNECTIONS_MAX).await > 0 {} };
             let received = tokio::time::timeout(self.answer_max, receive).await;
-            received.map_err(|_| Problem::unavailable("a worker did not answer in time"))?;
+            received.map_err(|_| Problem::unavailable("a worker did not respond in time"))?;
         }
         for ConnectionStatus { connection, .. } in &mut all {
             // A listener that the settings do not name is the WebSocket of the HTTP port.
@@ -138,7 +138,7 @@ impl ApiState {
             let answers = self.ask_members::<Page<Subscription>>(only, &question).await?.answers;
             if let Some(node) = only.filter(|_| answers.is_empty()) {
                 return Err(Problem::unavailable(&format!(
-                    "node {node} has the client, and does not answer"
+                    "node {node} has the client, and does not respond"
                 )));
             }
             for (_, part) in answers {

@@ -129,10 +129,10 @@ impl ApiState {
         (self.broker.send)(query(reply));
         match tokio::time::timeout(longest, answer).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(_)) => {
-                Err(Problem::unavailable("a leader does not answer, or the broker is overloaded or stopping"))
-            }
-            Err(_) => Err(Problem::unavailable("the broker did not answer in time")),
+            Ok(Err(_)) => Err(Problem::unavailable(
+                "a leader does not respond, or the broker is overloaded or stopping",
+            )),
+            Err(_) => Err(Problem::unavailable("the broker did not respond in time")),
         }
     }
 }

@@ -38,7 +38,7 @@ impl LocalNodeCell {
     /// # Errors
     /// [`Problem`] with status 503 before its listeners are open.
     pub(crate) fn get(&self) -> Result<&LocalNode, Problem> {
-        self.0.get().ok_or_else(|| Problem::unavailable("this node does not serve yet; ask another one"))
+        self.0.get().ok_or_else(|| Problem::unavailable("this node is not serving yet; try another node"))
     }
 }
 

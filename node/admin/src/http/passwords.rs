@@ -59,7 +59,7 @@ impl PasswordHasher {
         }
         let hash = self.run(move || PasswordHash::of_chosen(password.as_bytes())).await?;
         hash.map(|hash| hash.to_text())
-            .map_err(|_| Problem::unavailable("the system gives no random numbers"))
+            .map_err(|_| Problem::unavailable("the system's random number generator failed"))
     }
 
     /// Whether `password` belongs to `hash`. `None`: there is no such administrator. Of each address one password is checked at a

@@ -39,23 +39,23 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         pause,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/pause", OPERATOR)
-            .named("pauseIntegration", "No request starts after the answer.")
+            .named("pauseIntegration", "Pauses an integration. No request to the target starts after the response.")
             .fails(404, "No such integration.")
-            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
     );
     routes.add(
         resume,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/resume", OPERATOR)
-            .named("resumeIntegration", "Continues at the cursor.")
+            .named("resumeIntegration", "Resumes an integration at its cursor.")
             .fails(404, "No such integration.")
-            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
     );
     routes.add(
         seek,
         Operation::new(Method::POST, "/api/v1/integrations/{name}/seek", ADMIN)
             .named("seekIntegration", "Moves the cursor, and forgets unfinished messages.")
             .fails(404, "No such integration.")
-            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
     );
     routes.add(
         skip,
@@ -117,7 +117,7 @@ async fn seek(State(api): Shared, Extension(author): Extension<Author>, id: Id, 
 async fn checked_offsets(api: &ApiState, to: Value) -> Result<BTreeMap<u32, u64>, Problem> {
     let offsets: BTreeMap<u32, u64> = serde_json::from_value(to).unwrap_or_default();
     if offsets.is_empty() {
-        let detail = "`to` is `now`, `earliest`, a time, or offsets by partition such as {\"3\": 1200}";
+        let detail = "`to` must be `now`, `earliest`, a time, or offsets by partition such as {\"3\": 1200}";
         return Err(Problem::bad_request(detail.to_owned()));
     }
     let bounds = log_bounds(api).await?;
@@ -142,7 +142,7 @@ async fn skip(
 ) -> Changed {
     let (name, position) = (existing(&api, &checked_id(id)?).await?.name, checked_body(body)?);
     if !is_unfinished(&api, &name, position).await? {
-        let detail = "this is no unfinished message of the integration; its status names the oldest one";
+        let detail = "this is not an unfinished message of the integration; its status names the oldest one";
         return Err(Problem::new(StatusCode::CONFLICT, detail).with_code("not_unfinished"));
     }
     let action = format!("skip/{}/{}", position.partition, position.offset);

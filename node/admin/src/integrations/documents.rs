@@ -41,14 +41,14 @@ pub(super) fn add(routes: &mut Routes) {
         put,
         Operation::new(Method::PUT, "/api/v1/integrations/{name}", ADMIN)
             .named("putIntegration", "Creates an integration, or changes it and keeps its cursor.")
-            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
     );
     routes.add(
         delete,
         Operation::new(Method::DELETE, "/api/v1/integrations/{name}", ADMIN)
             .named("removeIntegration", "Removes an integration and its cursor.")
             .fails(404, "No such integration.")
-            .fails(409, "A file has it (`in_file`), there are too many, or a node has an earlier version."),
+            .fails(409, "The integration is defined in a file (`in_file`), there are too many, or a node runs an earlier release."),
     );
 }
 

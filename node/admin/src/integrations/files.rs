@@ -140,7 +140,7 @@ async fn check(
                 // Another node has written the row.
                 Err(problem) if problem.status() == StatusCode::PRECONDITION_FAILED => {}
                 Err(problem) => return Err(problem),
-                Ok(_) => tracing::info!(integration = name, "a change in integrations.dir is in force"),
+                Ok(_) => tracing::info!(integration = name, "a change in integrations.dir is in effect"),
             }
         }
     }

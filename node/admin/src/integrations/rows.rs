@@ -142,7 +142,7 @@ pub(super) async fn offsets_at(api: &ApiState, position: &str) -> Result<Vec<u64
         (_, Some(time)) => {
             api.read(|reply| HistoryRequest::Offsets(HistoryPosition::before(time), reply)).await
         }
-        _ => Err(Problem::bad_request("a position is `now`, `earliest` or a time".to_owned())),
+        _ => Err(Problem::bad_request("a position must be `now`, `earliest` or a time".to_owned())),
     }
 }
 
@@ -152,7 +152,8 @@ pub(super) fn check_name(name: &str) -> Result<(), Problem> {
     if (1..=64).contains(&name.len()) && name.chars().all(is_good) && !name.starts_with('.') {
         return Ok(());
     }
-    let detail = "a name has from 1 to 64 letters, digits, `.`, `-` and `_`, and does not begin with `.`";
+    let detail =
+        "a name must have from 1 to 64 letters, digits, `.`, `-` and `_`, and must not begin with `.`";
     Err(Problem::bad_request(detail.to_owned()).with_code("name"))
 }
 
@@ -173,7 +174,7 @@ impl NewSettings {
         seal(&mut document, old.map_or(&Map::new(), |old| &old.row.settings), outbound(api)?.sealing_key())?;
         if Value::from(document.clone()).to_string().len() > KIND.document_bytes_max() {
             return Err(Problem::bad_request(format!(
-                "settings may have {} bytes",
+                "the settings may have at most {} bytes",
                 KIND.document_bytes_max()
             )));
         }

@@ -50,7 +50,7 @@ pub(super) struct Integration {
     /// `http`.
     #[schema(pattern = "^(POST|PUT|PATCH|DELETE|GET)$")]
     method: Option<String>,
-    /// `http`: publishes the answer.
+    /// `http`: publishes the response.
     reply: Option<IntegrationReply>,
     /// `http`, `kafka`: values may have placeholders.
     headers: Option<BTreeMap<String, String>>,
@@ -140,7 +140,7 @@ pub(super) struct Integration {
     tls: Option<IntegrationTls>,
     /// An HTTP proxy, as `http://HOST:PORT`.
     proxy: Option<String>,
-    /// Limit for an answer, and for each step of a new connection.
+    /// Timeout for a response, and for each step of a new connection.
     timeout: Option<String>,
 }
 
@@ -232,7 +232,7 @@ struct IntegrationTls {
     key_file: Option<String>,
 }
 
-/// A number of bytes, or a text such as `16MiB`.
+/// A number of bytes, or a string such as `16MiB`.
 #[derive(Deserialize, ToSchema)]
 #[serde(untagged)]
 enum Size {
@@ -256,7 +256,7 @@ enum IntegrationFields {
     Values(BTreeMap<String, String>),
 }
 
-/// A text with placeholders, or names of columns.
+/// A string with placeholders, or names of columns.
 #[derive(Deserialize, ToSchema)]
 #[serde(untagged)]
 enum IntegrationKey {

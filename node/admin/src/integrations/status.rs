@@ -67,7 +67,7 @@ pub(super) struct IntegrationStatus {
     #[schema(required)]
     epoch: Option<u64>,
     lag: IntegrationLag,
-    /// Delivered messages a second.
+    /// Delivered messages per second.
     rate: u64,
     /// The same over the last ten seconds, with its fraction.
     mean_rate: f64,
@@ -98,7 +98,7 @@ struct MessageCounts {
 struct ShownGap {
     partition: u16,
     from: u64,
-    /// The offset behind the last lost one.
+    /// The offset after the last lost one.
     to: u64,
     time: Time,
 }
@@ -111,7 +111,7 @@ struct ShownError {
     error: String,
     #[schema(required)]
     status: Option<u16>,
-    /// Only with the right `payloads`.
+    /// Only with the permission `payloads`.
     #[schema(required)]
     body: Option<String>,
     count: u64,

@@ -88,16 +88,16 @@ pub(super) struct IntegrationTest {
     steps: Vec<Step>,
 }
 
-/// The newest matching messages, as they would leave.
+/// The newest matching messages, as they would be sent.
 #[derive(Serialize, ToSchema)]
 pub(super) struct IntegrationPreview {
     requests: Vec<PreviewedMessage>,
     messages: usize,
-    /// Matching messages a second.
+    /// Matching messages per second.
     matching: MatchingRates,
 }
 
-/// One message as it would leave, or why it would not.
+/// One message as it would be sent, or why it would not.
 #[derive(Serialize, ToSchema)]
 struct PreviewedMessage {
     #[serde(flatten)]
@@ -108,7 +108,7 @@ struct PreviewedMessage {
     error: Option<String>,
 }
 
-/// Matching messages a second, by QoS.
+/// Matching messages per second, by QoS.
 #[derive(Serialize, ToSchema)]
 struct MatchingRates {
     qos0: u64,

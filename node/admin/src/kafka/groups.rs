@@ -49,7 +49,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         reset,
         change(Method::POST, "/api/v1/kafka/groups/{id}/reset", OPERATOR)
-            .named("resetConsumerGroup", "Lets a group continue at another place in the log."),
+            .named("resetConsumerGroup", "Resets the offsets of a group."),
     );
     routes.add(
         release,
@@ -166,7 +166,7 @@ fn problem(id: &str, refusal: GroupRefusal) -> Problem {
         )
         .with_code("group_not_empty"),
         GroupRefusal::Unavailable => {
-            Problem::unavailable("the coordinator of the group does not answer; ask again")
+            Problem::unavailable("the coordinator of the group does not respond; try again")
         }
     }
 }

@@ -94,16 +94,16 @@ struct MessagesQuery {
     cursor: Option<String>,
     /// Only topics that this filter matches.
     filter: Option<String>,
-    /// First time: `-1h`, a time as in RFC 3339, `first` for the oldest message, or the position of the message before.
+    /// Start time: `-1h`, a time as in RFC 3339, `first` for the oldest message, or the position of the previous message.
     /// Default: `-1h`.
     from: Option<String>,
-    /// Last time: `-10m` or a time as in RFC 3339.
+    /// End time: `-10m` or a time as in RFC 3339.
     until: Option<String>,
     /// With `offset`, instead of `from`: the list begins with this message.
     partition: Option<u16>,
     /// See `partition`.
     offset: Option<u64>,
-    /// Only payloads with this text.
+    /// Only payloads that contain this string.
     contains: Option<String>,
     /// Only messages of this publisher.
     client_id: Option<String>,
@@ -270,8 +270,8 @@ async fn messages(
     };
     let until = url.until.as_deref().map_or(Some(u64::MAX), |until| parse_time(until, now));
     let (Some(from), Some(until)) = (from, until) else {
-        let detail = "`from` and `until` are times as -1h or 2026-12-31T12:00:00Z; `from` may also be first, or the position of a \
-                      message";
+        let detail = "`from` and `until` must be times such as -1h or 2026-12-31T12:00:00Z; `from` may also be first, or the \
+         position of a message";
         return Err(Problem::bad_request(detail.to_owned()));
     };
     let query = HistoryQuery {
@@ -303,7 +303,7 @@ fn checked_filter(filter: Option<String>) -> Result<String, Problem> {
     if is_filter(&filter) {
         return Ok(filter);
     }
-    Err(Problem::bad_request(format!("`{filter}` is no topic filter")))
+    Err(Problem::bad_request(format!("`{filter}` is not a topic filter")))
 }
 
 async fn density(State(api): Shared, url: Url<DensityQuery>) -> Result<Json<Density>, Problem> {
@@ -456,7 +456,7 @@ impl Message {
             publisher_note: client_id.is_none().then_some(if record.epoch == 0 {
                 "the API or the broker"
             } else {
-                "its session has ended"
+                "its session has expired"
             }),
             client_id,
             payload_bytes: record.payload.len(),

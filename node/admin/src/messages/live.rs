@@ -43,11 +43,11 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         live,
         Operation::new(Method::GET, "/api/v1/messages/live", Least::Payloads)
-            .named("liveMessages", "Messages as they come, those of QoS 0 too, as server-sent events.")
+            .named("liveMessages", "Messages as they arrive, including QoS 0, as server-sent events.")
             .answers_with(
                 "text/event-stream",
-                "Events `message` with a Message, at most 200 messages and 256 KiB a second, and `skipped` \
-                 with the number of those that were left out.",
+                "Events `message` with a Message, at most 200 messages and 256 KiB per second, and `skipped` with the \
+                 number of those that were left out.",
             )
             .fails(429, "20 others read live messages on this node."),
     );
@@ -59,7 +59,7 @@ pub(super) fn add(routes: &mut Routes) {
 struct LiveQuery {
     /// Only topics that this filter matches.
     filter: Option<String>,
-    /// Only payloads with this text.
+    /// Only payloads that contain this string.
     contains: Option<String>,
     /// Only messages of this publisher.
     client_id: Option<String>,
@@ -87,7 +87,7 @@ async fn live(
     let rules = api.topic_access(requester.topic_roles()).await?;
     let filter = api.history_filter(filter, contains, client_id, rules).await?;
     let Some(permit) = api.live.admit() else {
-        let detail = format!("{READERS_MAX} others read live messages on this node; ask another one");
+        let detail = format!("{READERS_MAX} others read live messages on this node; try another node");
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
     let (feed, messages) = mpsc::channel(FEED_MAX);

@@ -32,13 +32,12 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         publish,
         Operation::new(Method::POST, "/api/v1/publish", OPERATOR)
-            .named("publish", "Publishes a message. The answer comes when a majority has it on disk.")
+            .named("publish", "Publishes a message. The response is sent when a majority of the replicas has the message on disk.")
             .answers(204, "It is stored.")
             .fails(400, "The message is invalid.")
             .fails(
                 503,
-                "This node does not serve, or the broker does not respond: the message may be stored or \
-                 not.",
+                "This node is not serving, or the broker does not respond: the message may be stored or not.",
             )
             .fails(507, "The disk of a node is full."),
     );
@@ -59,7 +58,7 @@ struct Message {
     #[serde(default = "at_least_once")]
     #[schema(maximum = 2, default = 1)]
     qos: u8,
-    /// Keep it as the last message of the topic. An empty payload removes that.
+    /// Store it as the retained message of the topic. An empty payload deletes the retained message.
     #[serde(default)]
     retain: bool,
     /// Seconds until it expires.
@@ -110,7 +109,7 @@ async fn publish(
             let detail = "the disk of a node is full, or its memory too low for a retained message (memory_max, storage.retained_index_bytes)";
             Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail))
         }
-        PublishOutcome::NotServing => Err(Problem::unavailable("this node does not serve; ask another one")),
+        PublishOutcome::NotServing => Err(Problem::unavailable("this node is not serving; try another node")),
     }
 }
 
@@ -120,11 +119,17 @@ fn check_limits(message: &PublishedMessage, Config { mqtt, .. }: &Config) -> Res
         return Err("retained messages are switched off (mqtt.retained_available)".to_owned());
     }
     if message.topic.split('/').count() > mqtt.topic_levels_max {
-        return Err(format!("a topic has at most {} levels (mqtt.topic_levels_max)", mqtt.topic_levels_max));
+        return Err(format!(
+            "a topic may have at most {} levels (mqtt.topic_levels_max)",
+            mqtt.topic_levels_max
+        ));
     }
     if message.topic.len() + message.properties.len() + message.payload.len() > mqtt.packet_bytes_max as usize
     {
-        return Err(format!("a message has at most {} bytes (mqtt.packet_bytes_max)", mqtt.packet_bytes_max));
+        return Err(format!(
+            "a message may have at most {} bytes (mqtt.packet_bytes_max)",
+            mqtt.packet_bytes_max
+        ));
     }
     Ok(())
 }
@@ -143,18 +148,18 @@ fn message(message: Message) -> Result<PublishedMessage, &'static str> {
         return Err("the first level of this topic belongs to the broker");
     }
     if qos > 2 {
-        return Err("`qos` is 0, 1 or 2");
+        return Err("`qos` must be 0, 1 or 2");
     }
     let payload = match (payload, payload_base64) {
         (text, None) => text.unwrap_or_default().into_bytes(),
         (None, Some(text)) => STANDARD.decode(text).map_err(|_| "`payload_base64` is not base64")?,
-        (Some(_), Some(_)) => return Err("a message has either `payload` or `payload_base64`"),
+        (Some(_), Some(_)) => return Err("a message may have either `payload` or `payload_base64`"),
     };
     let mut properties = Vec::new();
     let texts = message.user_properties.iter().flat_map(|one| [&one.name, &one.value]);
     let is_text = |text: &String| text.len() <= usize::from(u16::MAX) && !text.contains('\0');
     if !texts.chain(&message.content_type).all(is_text) {
-        return Err("a property has at most 65535 bytes, and no U+0000");
+        return Err("a property may have at most 65535 bytes, and no U+0000");
     }
     if message.is_text {
         std::str::from_utf8(&payload).map_err(|_| "the payload is not UTF-8, although `is_text` says so")?;
@@ -165,7 +170,7 @@ fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     }
     if let Some(text) = &message.correlation_data {
         let data = STANDARD.decode(text).ok().filter(|data| data.len() <= usize::from(u16::MAX));
-        Property::CorrelationData(&data.ok_or("`correlation_data` is base64 of at most 65535 bytes")?)
+        Property::CorrelationData(&data.ok_or("`correlation_data` must be base64 of at most 65535 bytes")?)
             .encode(&mut properties);
     }
     if let Some(kind) = &message.content_type {

@@ -32,10 +32,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         reset,
         Operation::new(Method::POST, "/api/v1/shared_subscriptions/{name}/reset", OPERATOR)
-            .named(
-                "resetSharedSubscription",
-                "Lets a shared subscription continue at another place in the log.",
-            )
+            .named("resetSharedSubscription", "Moves a shared subscription to another position in the log.")
             .description("`name`: `$share/name/filter`, percent-encoded.")
             .answers(
                 202,
@@ -83,7 +80,7 @@ async fn reset(
             Err(Problem::new(StatusCode::NOT_FOUND, detail))
         }
         ResetOutcome::NoDispatcher => {
-            Err(Problem::unavailable("no node dispatches the shared subscription now; ask again"))
+            Err(Problem::unavailable("no node dispatches the shared subscription now; try again"))
         }
     }
 }
@@ -94,8 +91,7 @@ pub(crate) async fn reset_offsets(api: &ApiState, to: &str) -> Result<Option<Vec
         return Ok(None);
     }
     let Some(after) = HistoryPosition::parse_start(to, cluster_time::group_time()) else {
-        let detail =
-            "`to` is now, first, a time as -1h or 2026-12-31T12:00:00Z, or the position of a message";
+        let detail = "`to` must be now, first, a time such as -1h or 2026-12-31T12:00:00Z, or the position of a message";
         return Err(Problem::bad_request(detail.to_owned()));
     };
     api.read(|reply| HistoryRequest::Offsets(after, reply)).await.map(Some)

@@ -52,10 +52,10 @@ struct TopicsQuery {
     #[serde(default)]
     #[param(default = "name", inline)]
     order: TopicOrder,
-    /// Only levels whose name begins with this text.
+    /// Only levels whose name begins with this string.
     #[serde(default)]
     prefix: String,
-    /// In place of levels, the whole topics below `under` that have this text anywhere.
+    /// In place of levels, the whole topics below `under` that contain this string.
     #[serde(default)]
     contains: String,
 }
@@ -67,12 +67,12 @@ struct TopicPage {
     /// For the next page; null at the end.
     #[schema(required)]
     next_cursor: Option<String>,
-    /// Number of the levels behind this page, at least.
+    /// Number of the levels after this page, at least.
     more: usize,
     /// Messages to topics beyond the limit of a node, on any level.
     #[schema(required)]
     others: Option<Rate>,
-    /// Nodes that have not answered, so that their clients are not counted.
+    /// Nodes that did not respond, so that their clients are not counted.
     missing_nodes: Vec<u64>,
 }
 

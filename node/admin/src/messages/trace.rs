@@ -37,7 +37,7 @@ pub(super) fn add(routes: &mut Routes) {
     routes.add(
         trace,
         Operation::new(Method::GET, "/api/v1/clients/{client_id}/trace", VIEWER)
-            .named("trace", "What has become of the last message to a topic for a client.")
+            .named("trace", "Whether a client received the last message on a topic, and if not, why.")
             .answers(200, "The steps up to the first one that fails.")
             .fails(404, "No such session."),
     );
@@ -56,7 +56,7 @@ pub(crate) struct TraceQuery {
 /// The steps of a message on its way to a client.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(crate) struct Trace {
-    /// The answer in words.
+    /// The result as a sentence.
     sentence: String,
     /// The message; `null` if none was found.
     #[schema(required)]
@@ -115,7 +115,7 @@ impl Trace {
         let (passed, detail, found) = match best_match(&session.cursor, message.position(), is_own) {
             _ if is_unrecorded(&session.client) && session.connection.is_none() => (
                 None,
-                format!("Only the node of {client_id} knows its subscriptions, and it does not answer."),
+                format!("Only the node of {client_id} knows its subscriptions, and it does not respond."),
                 None,
             ),
             None => (Some(false), format!("No subscription of {client_id} matches the topic."), None),
@@ -124,7 +124,7 @@ impl Trace {
                     Match::Plain | Match::Shared => (Some(true), ""),
                     Match::Replayed => (Some(true), ", with a replay that includes the message"),
                     Match::MaybeReplayed => {
-                        (None, " later, with a replay that may have begun behind the message")
+                        (None, " later, with a replay that may have begun after the message")
                     }
                     Match::NoLocal => (Some(false), " with No Local, and the message is its own"),
                     Match::Later if message.record().retain => {
@@ -140,7 +140,7 @@ impl Trace {
         let detail = match session.cursor.allowed {
             Some(true) => format!("{client_id} may read the topic."),
             Some(false) => format!("{client_id} may not read the topic."),
-            None => format!("The rights of {client_id} come from its authentication provider."),
+            None => format!("The permissions of {client_id} come from its authentication provider."),
         };
         self.add("allowed", session.cursor.allowed, detail);
         Some(found).filter(|_| session.cursor.allowed != Some(false))
@@ -216,7 +216,7 @@ fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool
     if let Some(bytes) = packet_max.filter(|bytes| size + HEADER_BYTES_MIN > *bytes as usize) {
         (Some(false), format!("The message is larger than the {bytes} bytes that {client_id} accepts."))
     } else if has_expired {
-        (None, format!("{client_id} has got the message, unless it had expired before."))
+        (None, format!("{client_id} has received the message, unless it had expired before."))
     } else if qos == Qos::AtMostOnce {
         (
             None,
@@ -225,7 +225,7 @@ fn passed_by(session: &SessionStatus, message: &LoggedMessage, has_expired: bool
             ),
         )
     } else {
-        (Some(true), format!("{client_id} has got the message, and acknowledged it."))
+        (Some(true), format!("{client_id} has received the message, and acknowledged it."))
     }
 }
 
@@ -235,7 +235,7 @@ async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<
     let now = cluster_time::group_time();
     let until = at.as_deref().map_or(Some(now), |at| parse_time(at, now));
     let Some(until) = until.filter(|_| !topic.is_empty() && !is_wildcard(&topic)) else {
-        let detail = "`topic` is the name of a topic, and `at` a time as -1h or 2026-12-31T12:00:00Z";
+        let detail = "`topic` must be a topic name, and `at` a time such as -1h or 2026-12-31T12:00:00Z";
         return Err(Problem::bad_request(detail.to_owned()));
     };
     // The clocks of nodes and operators differ a little, and the last message is meant.

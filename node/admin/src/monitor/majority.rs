@@ -47,8 +47,8 @@ impl LostMajority {
             count => format!("{count} of them"),
         };
         match &names[..] {
-            [name] => format!("Node {name} does not answer. Start it."),
-            _ => format!("Nodes {} do not answer. Start {which}.", listed(&names)),
+            [name] => format!("Node {name} does not respond. Start it."),
+            _ => format!("Nodes {} do not respond. Start {which}.", listed(&names)),
         }
     }
 }

@@ -8,6 +8,7 @@ mod access_changes;
 mod refused_logins;
 mod journal;
 mod clients;
+mod commits;
 mod events;
 mod majority;
 mod connections;
@@ -47,6 +48,7 @@ const REPORT_AGE_MAX: u64 = 2 * STEP;
 pub struct Monitor {
     state: Mutex<MonitorState>,
     archive: Arc<tokio::sync::Mutex<archive::Archive>>,
+    pub(crate) commits: commits::Commits,
     /// Files with the certificates of this node.
     pub(crate) certificates: Vec<PathBuf>,
     /// Kind of each listener, by its name.
@@ -72,6 +74,7 @@ impl Monitor {
         let link = config.cluster.tls.iter().flat_map(|tls| [&tls.cert, &tls.ca]);
         Self {
             state: Mutex::default(),
+            commits: Default::default(),
             consumer_groups: Default::default(),
             unusable_providers: Default::default(),
             archive: Arc::new(archive::Archive::new(config.data_dir.join("monitor")).into()),
@@ -81,6 +84,28 @@ impl Monitor {
             retention_age: config.retention.age,
             stall: stall::Stall::new(config.cluster.election_timeout_max, config.cluster.lease),
         }
+    }
+
+    /// Sets the commit from which this node was built.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_commit(mut self, commit: Option<&'static str>) -> Self {
+        self.commits.local = commit;
+        self
+    }
+
+    /// The report for a node that has the reports of these times.
+    pub(crate) fn report(&self, reported: &BTreeMap<u64, u64>) -> MonitorReport {
+        MonitorReport { commit: self.commits.local.map(str::to_owned), ..self.state().report(reported) }
+    }
+
+    /// Merges the report of a node.
+    pub(crate) fn merge(&self, node: u64, mut report: MonitorReport) {
+        let mut state = self.state();
+        if let Some(row) = state.sample.cluster.nodes.iter().find(|row| row.id == node) {
+            self.commits.record(row, report.commit.take());
+        }
+        state.merge(node, report);
     }
 
     /// The state. Only the admin thread uses it.
@@ -193,6 +218,7 @@ pub(crate) struct MonitorReport {
     certificate: Option<CertificateEnd>,
     integrations: BTreeMap<String, FailingIntegration>,
     last_finding: Option<u64>,
+    commit: Option<String>,
 }
 
 impl MonitorState {
@@ -219,6 +245,7 @@ impl MonitorState {
             certificate: self.certificates.get(&own).cloned().flatten(),
             integrations: self.integrations.get(&own).cloned().unwrap_or_default(),
             last_finding: self.last_finding,
+            commit: None,
         }
     }
 

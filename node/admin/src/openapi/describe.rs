@@ -114,13 +114,13 @@ impl<T: Describe> Describe for Result<T, Problem> {
 
 impl<T: ToSchema> Describe for Json<T> {
     fn describe(operation: &mut Operation) {
-        operation.add_json::<T>(200, "The answer.");
+        operation.add_json::<T>(200, "The response.");
     }
 }
 
 impl<T: ToSchema> Describe for Versioned<T> {
     fn describe(operation: &mut Operation) {
-        operation.add_json::<T>(200, "The answer. `ETag` has its version.");
+        operation.add_json::<T>(200, "The response. `ETag` has its version.");
         operation.add_header(200, "ETag");
     }
 }
@@ -134,7 +134,7 @@ impl<T: ToSchema> Describe for Created<T> {
 
 impl Describe for AccessAnswer {
     fn describe(operation: &mut Operation) {
-        operation.add_response(204, "The change is in force on every node that serves.");
+        operation.add_response(204, "The change is in effect on every serving node.");
         operation.add_header(204, "ETag");
         operation.add_pending_change();
     }
@@ -143,7 +143,7 @@ impl Describe for AccessAnswer {
 impl Operation {
     /// Adds the answers to a change of access control that is not in force everywhere.
     pub(crate) fn add_pending_change(&mut self) {
-        let stored = "The change is stored. The nodes in `pending` have not confirmed that it is in force.";
+        let stored = "The change is stored. The nodes in `pending` have not confirmed that it is in effect.";
         self.add_json::<Pending>(202, stored);
         self.add_header(202, "ETag");
         self.add_change_refusals();
@@ -152,9 +152,9 @@ impl Operation {
     fn add_change_refusals(&mut self) {
         self.add_problem(
             409,
-            "The password file has it, there are too many, or a node has an earlier version.",
+            "The password file defines it, there are too many, or a node runs an earlier release.",
         );
-        self.add_problem(412, "It has another version.");
+        self.add_problem(412, "The version does not match.");
         self.add_problem(429, "Too many changes in this second.");
     }
 }

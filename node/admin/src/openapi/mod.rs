@@ -16,9 +16,9 @@ use operation::{Schemas, register};
 
 use crate::http::problem::ProblemDetails;
 
-const TOKEN: &str = "An API token, or the key of the operator. The names after it are the least role that the operation needs \
-    (metrics, viewer, operator, admin; each includes those before it), and the right `payloads` if it is needed. Until there \
-    is an administrator, requests from the machine of the node need nothing.";
+const TOKEN: &str = "An API token, or the key of the operator. The names after it are the least role that the operation needs (metrics, \
+ viewer, operator, admin; each includes those before it), and the permission `payloads` if it is needed. Until there is \
+ an administrator, requests from the machine of the node need nothing.";
 
 /// The description of these operations. `cookie` is the name of a login's cookie.
 pub(crate) fn document(operations: impl Iterator<Item = Operation>, cookie: &str) -> Value {

@@ -566,6 +566,10 @@ node  address         state  leads  votes  replicas  version  knows level  zone
 partition  leader  term  messages  committed  replicas (lag)
 0          1       2     25        42         1 (2)
 1          none    2     25        42         1 (2)
+
+clients   0 connected, 0 offline sessions
+messages  no rates yet; they are measured every 10 seconds
+disk      node 1: no report
 ";
     assert_eq!(table, expected);
 }

@@ -35,7 +35,7 @@ pub enum AdminCommand {
         #[arg(long)]
         password_stdin: bool,
     },
-    /// Gives an administrator another password, and ends the administrator's logins
+    /// Changes the password of an administrator, and logs the administrator out
     Password {
         /// Name of the administrator
         #[arg(value_name = "NAME")]
@@ -46,7 +46,7 @@ pub enum AdminCommand {
     },
     /// Lists the administrators
     List,
-    /// Removes an administrator, and ends the administrator's logins
+    /// Removes an administrator, and logs the administrator out
     Remove {
         /// Name of the administrator
         #[arg(value_name = "NAME")]
@@ -71,10 +71,10 @@ pub enum TokenCommand {
         /// The program may only read and publish messages, as an MQTT client with this role may; can be repeated
         #[arg(long = "topic-role", value_name = "ROLE")]
         topic_roles: Vec<String>,
-        /// Time after which the token is invalid, such as 90d [default: never]
+        /// Time after which the token expires, such as 90d [default: never]
         #[arg(long = "for", value_name = "TIME", value_parser = time)]
         valid_for: Option<Duration>,
-        /// Write it to this file instead; if the file exists, nothing is done
+        /// Write the token to this file instead; if the file exists, no token is created
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },

@@ -20,11 +20,11 @@ pub enum GroupCommand {
         /// Its group.id
         id: String,
     },
-    /// Lets a group without members continue at another place in the log
+    /// Resets the offsets of a group that has no members
     Reset {
         /// Its group.id
         id: String,
-        /// now, first, 2h or 2026-12-31T12:00:00Z
+        /// now, first, 2h (ago), 08:00 or 2026-12-31T12:00:00Z
         #[arg(allow_hyphen_values = true, value_parser = past)]
         to: String,
         /// Only in this view

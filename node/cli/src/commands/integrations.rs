@@ -67,11 +67,11 @@ pub enum IntegrationCommand {
     Seek {
         /// Name of the integration
         name: String,
-        /// now, earliest, -1h, 2026-12-31T12:00:00Z, or PARTITION:OFFSET,...
-        #[arg(allow_hyphen_values = true, value_parser = crate::times::past)]
+        /// now, earliest, -1h, 'today 08:00', 2026-12-31T12:00:00Z, or PARTITION:OFFSET,...
+        #[arg(allow_hyphen_values = true, value_parser = crate::times::past_or_offsets)]
         to: String,
     },
-    /// Gives up one unfinished message; `status` names the oldest
+    /// Skips one unfinished message; `status` names the oldest
     Skip {
         /// Name of the integration
         name: String,
@@ -83,7 +83,7 @@ pub enum IntegrationCommand {
     DeadLetters {
         /// Name of the integration
         name: String,
-        /// First time: -1h, 2026-12-31T12:00:00Z, `first`, or the position of the dead letter before
+        /// Start time: 1h (ago), 08:00, 2026-12-31T12:00:00Z, `first`, or the position of the previous dead letter
         #[arg(long, value_name = "TIME", default_value = "first", allow_hyphen_values = true, value_parser = crate::times::past)]
         from: String,
     },
@@ -98,7 +98,7 @@ pub enum IntegrationCommand {
         #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
         to: Option<String>,
     },
-    /// Removes an integration; messages that it has not sent are not sent any more
+    /// Removes an integration; its pending messages are never sent
     Remove {
         /// Name of the integration
         name: String,

@@ -21,19 +21,19 @@ pub struct MessagesArgs {
     /// Only topics that this filter matches
     #[arg(value_name = "FILTER", default_value = "#")]
     pub filter: String,
-    /// First time: -1h, 2026-12-31T12:00:00Z, `first`, or the position of the message before
+    /// Start time: 1h (ago), 08:00, 'yesterday 17:13', 2026-12-31T12:00:00Z, `first`, or the position of the previous message
     #[arg(long, value_name = "TIME", default_value = "-1h", allow_hyphen_values = true, value_parser = crate::times::past)]
     pub from: String,
-    /// Last time
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
+    /// End time, in the same forms; also --to [default: now]
+    #[arg(long, alias = "to", value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
     pub until: Option<String>,
-    /// Only payloads with this text
+    /// Only payloads that contain this string
     #[arg(long, value_name = "TEXT")]
     pub contains: Option<String>,
     /// Only messages of this publisher
     #[arg(long, value_name = "ID")]
     pub client_id: Option<String>,
-    /// Messages, at most
+    /// Maximum number of messages
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub limit: u16,
 }
@@ -47,7 +47,7 @@ pub struct TraceArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
     pub topic: String,
-    /// The last message up to this time: -1h or 2026-12-31T12:00:00Z [default: now]
+    /// Trace the last message up to this time: 1h (ago), 08:00 or 2026-12-31T12:00:00Z [default: now]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::times::past)]
     pub at: Option<String>,
 }
@@ -58,13 +58,13 @@ pub struct ClientsArgs {
     /// Only client ids that begin with this
     #[arg(value_name = "PREFIX")]
     pub prefix: Option<String>,
-    /// Those that are furthest behind, worst first
+    /// List the clients with the largest backlog first
     #[arg(long, conflicts_with = "prefix")]
     pub behind: bool,
-    /// Clients, at most
+    /// Maximum number of clients
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub limit: u16,
-    /// Only client ids with this text anywhere
+    /// Only client ids that contain this string
     #[arg(long, value_name = "TEXT", conflicts_with = "behind")]
     pub contains: Option<String>,
     /// Only clients of this user
@@ -87,7 +87,7 @@ pub struct TopicsArgs {
     /// Order of the levels
     #[arg(long, value_name = "ORDER", default_value = "messages", value_parser = ["name", "messages", "bytes"])]
     pub order: String,
-    /// Levels, at most
+    /// Maximum number of levels
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub limit: u16,
 }
@@ -104,7 +104,7 @@ pub struct PublishArgs {
     /// Highest QoS with which subscribers get it
     #[arg(long, value_name = "QOS", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub qos: u8,
-    /// Keep it as the last message of the topic; an empty payload removes that
+    /// Store it as the retained message of the topic; an empty payload deletes the retained message
     #[arg(long)]
     pub retain: bool,
     /// Read the payload from this file; - is standard input
@@ -266,7 +266,7 @@ impl TopicsArgs {
             text += &format!("{rate:.1} messages/s go to more topics than a node counts\n");
         }
         for node in page["missing_nodes"].as_array().into_iter().flatten() {
-            text += &format!("node {node} does not answer: its clients are not counted\n");
+            text += &format!("node {node} does not respond: its clients are not counted\n");
         }
         Ok(text)
     }

@@ -7,6 +7,7 @@ pub mod subscribe;
 #[doc(hidden)]
 pub mod groups;
 pub mod status;
+mod usage;
 pub mod nodes;
 mod stop_check;
 pub mod accounts;

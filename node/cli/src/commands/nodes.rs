@@ -179,8 +179,12 @@ pub fn pause_moves(api: &ApiClient, paused: bool) -> Result<String, NodeActionEr
         Method::POST,
         if paused { "/api/v1/cluster/moves/pause" } else { "/api/v1/cluster/moves/resume" },
     )?;
-    Ok(if paused { "moves are paused: those that run end, and no other begins" } else { "moves are resumed" }
-        .to_owned())
+    Ok(if paused {
+        "moves are paused: running moves finish, and no new ones start"
+    } else {
+        "moves are resumed"
+    }
+    .to_owned())
 }
 
 /// Removes `node`, and waits until no group has a replica on it and other nodes vote in its place. Parameters and result are as

@@ -18,7 +18,7 @@ use crate::times::past;
 /// The length of a list.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Rows, at most
+    /// Maximum number of rows
     #[arg(long, value_name = "N", default_value = "100")]
     limit: NonZeroUsize,
 }
@@ -35,7 +35,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Shared subscriptions
+    /// Lists and resets shared subscriptions
     Shared {
         /// The command.
         #[command(subcommand)]
@@ -44,7 +44,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Views: Topic Filters that Kafka consumers read as one topic
+    /// Manages views, the topic filters that Kafka consumers read as one topic
     #[command(
         mut_subcommand("set", |set| set.about("Creates a view, or changes its readers and limits")),
         mut_subcommand("remove", |remove| remove.about("Removes a view, and all offsets in it"))
@@ -57,7 +57,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Kafka consumer groups and their lag
+    /// Manages Kafka consumer groups, and shows their lag
     Group {
         /// The command.
         #[command(subcommand)]
@@ -66,7 +66,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Authentication providers
+    /// Manages authentication providers such as JWT and HTTP
     Provider {
         /// The command.
         #[command(subcommand)]
@@ -75,7 +75,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Rules that say which client certificates are admitted
+    /// Manages the rules that admit client certificates
     CertRule {
         /// The command.
         #[command(subcommand)]
@@ -84,7 +84,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Rate limits, and the limit of sessions
+    /// Shows and changes rate limits and the session limit
     Limits {
         /// The command.
         #[command(subcommand)]
@@ -119,12 +119,12 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Lists refused clients and forbidden messages, the last one first
+    /// Lists refused clients and forbidden messages, newest first
     Refusals {
-        /// Empty the list instead
+        /// Clear the list instead
         #[arg(long)]
         clear: bool,
-        /// Only those with this text in client id, user name, address or a reason
+        /// Only refusals whose client id, user name, address or reason contains this string
         #[arg(long, value_name = "TEXT", conflicts_with = "clear")]
         contains: Option<String>,
         /// How many
@@ -134,7 +134,7 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Lists what administrators have done, the last action first
+    /// Lists the audit log of administrators' actions, newest first
     Audit {
         /// How many
         #[command(flatten)]
@@ -143,9 +143,9 @@ pub enum ResourceCommand {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Lists the events of the cluster, the last one first
+    /// Lists the events of the cluster, newest first
     Events {
-        /// First time: 2h or 2026-12-31T12:00:00Z
+        /// Start time: 2h (ago), 08:00 or 2026-12-31T12:00:00Z
         #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = past)]
         since: Option<String>,
         /// How many
@@ -157,7 +157,7 @@ pub enum ResourceCommand {
     },
     /// Shows the rates of the cluster over time
     Rates {
-        /// First time: 2h or 2026-12-31T12:00:00Z
+        /// Start time: 2h (ago), 08:00 or 2026-12-31T12:00:00Z
         #[arg(long, value_name = "TIME", default_value = "5m", allow_hyphen_values = true, value_parser = past)]
         since: String,
         /// The node whose API is used
@@ -209,13 +209,13 @@ pub enum ClientCommand {
 /// Commands for shared subscriptions.
 #[derive(Debug, Subcommand)]
 pub enum SharedCommand {
-    /// Lists them with their members and lag
+    /// Lists the shared subscriptions with their members and lag
     List(ListArgs),
-    /// Lets one continue at another place in the log
+    /// Moves a shared subscription to another position in the log
     Reset {
         /// Its name: $share/GROUP/FILTER
         share: String,
-        /// now, first, a time such as 2h, or the position of a message
+        /// now, first, a time such as 2h (ago) or 08:00, or the position of a message
         #[arg(allow_hyphen_values = true, value_parser = past)]
         to: String,
     },
@@ -231,11 +231,11 @@ pub enum DocumentCommand {
         /// Its name
         name: String,
     },
-    /// Creates or replaces one; the clients that the old one has admitted are disconnected
+    /// Creates or replaces one; clients that the old version admitted are disconnected
     Set {
         /// Its name
         name: String,
-        /// A file of TOML or JSON
+        /// A TOML or JSON file
         file: PathBuf,
     },
     /// Removes one, and disconnects its clients
@@ -248,11 +248,11 @@ pub enum DocumentCommand {
 /// Commands for limits.
 #[derive(Debug, Subcommand)]
 pub enum LimitsCommand {
-    /// Prints those in force as JSON
+    /// Prints the limits that apply, as JSON
     Show,
-    /// Changes those that a file names; null returns to the settings of each node
+    /// Changes the limits that a file names; null restores the setting of each node
     Set {
-        /// A file of TOML or JSON
+        /// A TOML or JSON file
         file: PathBuf,
     },
 }

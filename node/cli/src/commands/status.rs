@@ -5,26 +5,60 @@ use std::time::Duration;
 
 use holdfast_node_api::answer::{Cluster, NodeState, Partition, Reason, Replica, ReplicaState};
 use holdfast_node_api::findings::{Finding, Health, Level};
-use holdfast_node_api::format::printable;
+use holdfast_node_api::format::{counted, printable};
 use holdfast_node_base::offsets::messages_between;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::usage::usage;
 use crate::client::{ApiClient, CallError};
 
 /// Time limit of a health check.
 const READY_MAX: Duration = Duration::from_secs(5);
+
+/// The reader of `holdfast status`.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StatusLayout {
+    /// A person.
+    Terminal {
+        /// Whether each partition has a row.
+        partitions: bool,
+    },
+    /// A script, which may rely on the positions of lines and columns. Whatever a release adds comes last.
+    Piped,
+}
 
 /// State of the cluster in words and tables, from the view of `node`.
 ///
 /// # Errors
 /// [`CallError`] if the node does not answer. The command prints it and ends.
 pub fn status(node: &ApiClient) -> Result<String, CallError> {
+    status_in(node, StatusLayout::Piped)
+}
+
+/// As [`status`], in this layout.
+///
+/// # Errors
+/// As [`status`].
+#[doc(hidden)]
+pub fn status_in(node: &ApiClient, layout: StatusLayout) -> Result<String, CallError> {
     let health = health(node)?;
-    let text = words(&health) + "\n" + &table(&node.get("/api/v1/cluster")?);
-    let cluster = node.set_result(Value::Null);
-    node.set_result(json!({ "health": health, "cluster": cluster }));
-    Ok(text)
+    let cluster: Cluster = node.get("/api/v1/cluster")?;
+    let response = node.set_result(Value::Null);
+    // Health and nodes are worth showing without the rates.
+    let rates: Value = node.get("/api/v1/rates?since=-30s").unwrap_or_default();
+    let last_step = rates["steps"].as_array().and_then(|steps| steps.last());
+    let mut sections =
+        vec![words(&health), heading(&cluster), node_table(&cluster, &response["commits"], layout)];
+    let usage = usage(&cluster, last_step);
+    sections.extend(match layout {
+        StatusLayout::Terminal { partitions: false } => [usage, partition_summary(&cluster)],
+        StatusLayout::Terminal { partitions: true } => [usage, partition_table(&cluster)],
+        StatusLayout::Piped => [partition_table(&cluster), usage],
+    });
+    node.set_result(json!({ "health": health, "cluster": response, "rates": last_step }));
+    Ok(sections.join("\n"))
 }
 
 /// The findings, and their exit code as monitoring plugins have it.
@@ -62,7 +96,7 @@ fn health(node: &ApiClient) -> Result<Health, CallError> {
 /// The health of a node that is in no cluster yet.
 fn founding(state: &str) -> Health {
     let (level, sentence) = (Level::Bad, format!("This node is in no cluster yet: {state}."));
-    let detail = "It serves no clients until it has founded or joined one.".to_owned();
+    let detail = "It serves no clients until it has created or joined one.".to_owned();
     let finding = Finding {
         code: "founding".to_owned(),
         level,
@@ -129,7 +163,7 @@ pub(crate) fn name(state: NodeState) -> &'static str {
     }
 }
 
-fn table(cluster: &Cluster) -> String {
+fn heading(cluster: &Cluster) -> String {
     let Cluster { cluster_id, node_id, feature_level, .. } = cluster;
     let mut text = format!("cluster {cluster_id}, seen by node {node_id}, feature level {feature_level}");
     if !cluster.routing_rules.is_empty() {
@@ -138,8 +172,21 @@ fn table(cluster: &Cluster) -> String {
     if cluster.fsync != "always" {
         let _ = write!(text, ", storage.fsync = {}", cluster.fsync);
     }
-    text.push_str("\n\n");
+    text + "\n"
+}
+
+/// `commits` is an object with the known commits, by the number of the node.
+fn node_table(cluster: &Cluster, commits: &Value, layout: StatusLayout) -> String {
+    const AFTER_VERSION: usize = 7;
     let any_catches_up = cluster.nodes.iter().any(|node| node.catching_up.is_some());
+    let mut head =
+        vec!["node", "address", "state", "leads", "votes", "replicas", "version", "knows level", "zone"];
+    head.extend(any_catches_up.then_some("catching up"));
+    let commit_column = if layout == StatusLayout::Piped { head.len() } else { AFTER_VERSION };
+    let has_commits = commits.as_object().is_some_and(|commits| !commits.is_empty());
+    if has_commits {
+        head.insert(commit_column, "commit");
+    }
     let nodes = cluster.nodes.iter().map(|node| {
         let counts = [node.leads, node.votes, node.replicas].map(|count| count.to_string());
         let mut row = vec![node.id.to_string(), node.address.clone(), name(node.state).to_owned()];
@@ -149,19 +196,28 @@ fn table(cluster: &Cluster) -> String {
         if any_catches_up {
             row.push(node.catching_up.map_or_else(|| "-".to_owned(), |progress| progress.remainder()));
         }
+        if has_commits {
+            row.insert(commit_column, commits[node.id.to_string()].as_str().unwrap_or("-").to_owned());
+        }
         row
     });
-    let mut head =
-        vec!["node", "address", "state", "leads", "votes", "replicas", "version", "knows level", "zone"];
-    head.extend(any_catches_up.then_some("catching up"));
-    text.push_str(&columns(&head, nodes.collect()));
-    text.push('\n');
-    let partitions = cluster.partitions.iter().map(partition_row).collect();
-    text.push_str(&columns(
-        &["partition", "leader", "term", "messages", "committed", "replicas (lag)"],
-        partitions,
-    ));
-    text
+    columns(&head, nodes.collect())
+}
+
+fn partition_summary(cluster: &Cluster) -> String {
+    let partitions = &cluster.partitions;
+    let stored =
+        partitions.iter().map(|partition| messages_between(partition.first_offset, partition.next_offset));
+    format!(
+        "{} stored in {}; `holdfast status --partitions` lists the partitions\n",
+        counted(stored.sum(), "message"),
+        counted(partitions.len() as u64, "partition")
+    )
+}
+
+fn partition_table(cluster: &Cluster) -> String {
+    let head = ["partition", "leader", "term", "messages", "committed", "replicas (lag)"];
+    columns(&head, cluster.partitions.iter().map(partition_row).collect())
 }
 
 fn partition_row(partition: &Partition) -> Vec<String> {

@@ -71,7 +71,7 @@ fn available_others(cluster: &Cluster) -> impl Iterator<Item = &Node> {
 /// Why a majority cannot count on this node. A drained node that runs still votes.
 fn why_unavailable(node: &Node) -> Option<&'static str> {
     match node.state {
-        _ if node.placement.unreachable || node.placement.suspected => Some("does not answer"),
+        _ if node.placement.unreachable || node.placement.suspected => Some("does not respond"),
         _ if node.placement.stopping => Some("is about to stop"),
         _ if node.disk_full => Some("has a full disk"),
         _ if node.catching_up.is_some_and(|progress| progress.is_prolonged()) => Some("is catching up"),

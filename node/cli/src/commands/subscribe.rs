@@ -17,7 +17,7 @@ use crate::client::{ApiClient, CallError};
 pub struct SubscribeArgs {
     /// A Topic Filter
     filter: String,
-    /// End after so many messages
+    /// Exit after this many messages
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     /// Only messages of this publisher
@@ -56,6 +56,6 @@ impl SubscribeArgs {
                 return Ok(());
             }
         }
-        Err(CallError::Unknown("the node has ended the stream".to_owned()))
+        Err(CallError::Unknown("the node closed the stream".to_owned()))
     }
 }

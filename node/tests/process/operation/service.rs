@@ -67,7 +67,7 @@ fn a_node_hands_its_leaders_over_and_serves_its_clients_until_it_is_stopped() {
     assert_eq!(leads(cluster.node(0))[1], 0, "nobody hands leaders over to it");
     cluster.stop(1);
     let (code, text) = holdfast(&["ready", "--http", &http]);
-    assert!(code == FAILED && text.contains("no answer from"), "{text}");
+    assert!(code == FAILED && text.contains("no response from"), "{text}");
     cluster.start(1);
     cluster.wait_preferred_leaders();
 }

@@ -230,7 +230,7 @@ fn settings_that_cannot_work_are_refused_with_the_reason() {
         ("providers/a", json!({ "jwt": { "secret_file": "../passwd" } }), "not a plain file name"),
         ("providers/a", json!({ "jwt": { "public_key": "kelp" } }), "PEM"),
         ("providers/a", json!({ "jwt": { "secret": "kelp" } }), "unknown field"),
-        ("providers/a%20b", json!({ "basic": {} }), "a name has"),
+        ("providers/a%20b", json!({ "basic": {} }), "a name may have"),
         ("certificates/a", json!({ "common_name": "(" }), "regex"),
     ] {
         let (status, text) = call(&node, "PUT", &format!("/api/v1/access/{path}"), &body);

@@ -1,0 +1,40 @@
+//! The lines of `holdfast status` about clients, message rates and disks.
+
+use holdfast_node_api::answer::{Cluster, Node, NodeState};
+use holdfast_node_api::format::{counted, number, rate, size};
+use serde_json::Value;
+
+/// `step` is the last step of `/api/v1/rates`, if there is one.
+pub(super) fn usage(cluster: &Cluster, step: Option<&Value>) -> String {
+    let mut lines = vec![("clients", clients(cluster))];
+    match step {
+        Some(step) => {
+            let per_second = |name: &str| step[name].as_f64().unwrap_or_default();
+            let [published, delivered, dropped] =
+                ["published", "delivered", "dropped"].map(|name| rate(per_second(name)));
+            let [bytes_in, bytes_out] = ["bytes_in", "bytes_out"].map(|name| size(per_second(name) as u64));
+            lines.push(("messages", format!("{published} in, {delivered} out, {dropped} dropped")));
+            lines.push(("traffic", format!("{bytes_in}/s in, {bytes_out}/s out")));
+        }
+        None => lines.push(("messages", "no rates yet; they are measured every 10 seconds".to_owned())),
+    }
+    let members = cluster.nodes.iter().filter(|node| node.state != NodeState::Removed);
+    lines.extend(members.map(|node| ("disk", format!("node {}: {}", node.id, disk(node)))));
+    lines.iter().map(|(name, text)| format!("{name:<10}{text}\n")).collect()
+}
+
+/// A silent node reports no clients, so they are not counted.
+fn clients(cluster: &Cluster) -> String {
+    let connected: u64 = cluster.nodes.iter().filter_map(|node| node.load.clients).sum();
+    format!("{} connected, {}", number(connected), counted(cluster.sessions.disconnected, "offline session"))
+}
+
+fn disk(node: &Node) -> String {
+    let load = &node.load;
+    let (Some(stored), Some(free), Some(total)) = (load.stored_bytes, load.disk_free_bytes, load.disk_bytes)
+    else {
+        return "no report".to_owned();
+    };
+    let full = if node.disk_full { ", full" } else { "" };
+    format!("{} stored, {} free of {}{full}", size(stored), size(free), size(total))
+}

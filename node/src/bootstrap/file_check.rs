@@ -1,0 +1,36 @@
+//! Checks the certificates, keys and secrets that the settings name. A start stops at the first bad file; this finds them all.
+
+use holdfast_node_config::Config;
+
+use super::access::{first_password, read_secrets};
+use super::integrations::read_key;
+use super::{NodeError, chain};
+use crate::listener::{link_certificate_faults, listener_certificate_faults};
+
+/// Describes each file with which a node would not start. `Config::load` checks the files of users and rules.
+pub fn file_faults(config: &Config) -> Vec<String> {
+    let mut faults = Vec::new();
+    let of_listeners =
+        config.listeners.mqtt.iter().map(|listener| (listener.name.as_str(), listener.tls.as_ref()));
+    for (name, files) in of_listeners.chain([("http", config.http.tls.as_ref())]) {
+        for source in files.into_iter().flat_map(listener_certificate_faults) {
+            // Listeners often share their files.
+            let cause = chain(&source);
+            if !faults.iter().any(|fault: &String| fault.ends_with(&cause)) {
+                faults.push(chain(&NodeError::ListenerCertificate { listener: name.to_owned(), source }));
+            }
+        }
+    }
+    for fault in config.cluster.tls.iter().flat_map(link_certificate_faults) {
+        faults.push(format!("cluster.tls: {}", chain(&fault)));
+    }
+    let access = &config.access;
+    let of_access = [
+        ("access.admin_password_file", first_password(config).err()),
+        ("access.secrets_dir", access.secrets_dir.as_deref().and_then(|dir| read_secrets(dir).err())),
+        ("access.key_file", access.key_file.as_deref().and_then(|file| read_key(file).err())),
+    ];
+    faults
+        .extend(of_access.into_iter().filter_map(|(key, fault)| Some(format!("{key}: {}", chain(&fault?)))));
+    faults
+}
