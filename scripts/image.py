@@ -112,7 +112,7 @@ def make_layer(program, architecture, epoch):
     return layer.getvalue()
 
 
-def make_config(layer, architecture, version, epoch):
+def make_config(layer, architecture, version, commit, epoch):
     created = datetime.datetime.fromtimestamp(epoch, datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
     return {
         "architecture": architecture,
@@ -130,7 +130,7 @@ def make_config(layer, architecture, version, epoch):
             "Healthcheck": {"Test": ["CMD", "/usr/bin/holdfast", "ready"], "Interval": 10 * SECOND,
                             "Timeout": 6 * SECOND, "StartPeriod": 60 * SECOND, "Retries": 3},
             "Labels": {"org.opencontainers.image.title": "holdfast", "org.opencontainers.image.version": version,
-                       "org.opencontainers.image.licenses": "Apache-2.0"},
+                       "org.opencontainers.image.revision": commit, "org.opencontainers.image.licenses": "Apache-2.0"},
         },
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
         "history": [{"created": created, "created_by": "scripts/image.py"}],
@@ -139,12 +139,12 @@ def make_config(layer, architecture, version, epoch):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("program", "architecture", "version", "epoch", "out"):
+    for name in ("program", "architecture", "version", "commit", "epoch", "out"):
         parser.add_argument(f"--{name}", required=True)
     args = parser.parse_args()
     epoch = int(args.epoch)
     layer = make_layer(args.program, args.architecture, epoch)
-    config = json.dumps(make_config(layer, args.architecture, args.version, epoch)).encode()
+    config = json.dumps(make_config(layer, args.architecture, args.version, args.commit, epoch)).encode()
     names = f"{hashlib.sha256(config).hexdigest()}.json", f"{hashlib.sha256(layer).hexdigest()}/layer.tar"
     # A tag may not have every character of a version.
     tags = [f"holdfast:{re.sub('[^A-Za-z0-9_.-]', '-', args.version)}", "holdfast:latest"]

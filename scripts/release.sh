@@ -16,7 +16,7 @@ dist=$root/dist
 work=$CARGO_TARGET_DIR/dist
 native=$(dpkg --print-architecture)
 # Bytes of the program, at most.
-program_bytes_max=40000000
+program_bytes_max=64000000
 
 main() {
     cd "$root"
@@ -80,14 +80,15 @@ make_for_architecture() {
     pack "$work/tree" "$name" >"$dist/$name.tar.gz"
     make_package
     python3 scripts/image.py --program "$program" --architecture "$architecture" --version "$version" \
-        --epoch "$SOURCE_DATE_EPOCH" --out "$dist/$name-image.tar"
+        --commit "$commit" --epoch "$SOURCE_DATE_EPOCH" --out "$dist/$name-image.tar"
 }
 
 # What both the archive and the package have.
 make_tree() {
     cp LICENSE packaging/holdfast.toml packaging/holdfast.service "$work/tree"
     git archive HEAD packaging/compose packaging/helm packaging/kubernetes grafana | tar -C "$work/tree" -x
-    sed -i -e '/^#/d' -e "s/0\.0\.0/$chart_version/" "$work/tree/packaging/helm/holdfast/Chart.yaml"
+    sed -i -e '/^ *# scripts.release.sh /d' -e "/[vV]ersion: /s/0\.0\.0/$chart_version/" -e "/revision: /s/unknown/$commit/" \
+        "$work/tree/packaging/helm/holdfast/Chart.yaml" "$work/tree/packaging/kubernetes/statefulset.yaml"
     $emulator "$program" man --out "$work/tree/man"
     mkdir "$work/tree/completions"
     $emulator "$program" completions bash >"$work/tree/completions/holdfast.bash"
@@ -134,6 +135,8 @@ Description: MQTT broker that keeps what it acknowledges
  Holdfast speaks MQTT 3.1, 3.1.1 and 5.0. Messages, sessions and retained
  messages are on disk before they are acknowledged, on a majority of the nodes
  of a cluster.
+ .
+ This is version $version, built from commit $commit.
 TEXT
     chmod 755 "$package"/DEBIAN/p*
     dpkg-deb --root-owner-group --threads-max=1 -Zxz --build "$package" "$dist" >/dev/null

@@ -2,6 +2,10 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: holdfast
+  # scripts/release.sh writes the version and the commit of the release.
+  annotations:
+    org.opencontainers.image.version: "0.0.0"
+    org.opencontainers.image.revision: "unknown"
 spec:
   serviceName: holdfast-nodes
   # The three nodes found the cluster when all of them are up.

@@ -40,7 +40,7 @@ def test_helm_lint_finds_nothing():
     ("listeners.devices.enabled=true,listeners.devices.port=9000", "needs a kind"),
     ("settings.cluster.tls.ca=other", "the chart decides settings.cluster.tls.ca"),
     ("settings.node_id=1", "the chart decides settings.node_id"),
-    ("settings.a b=1", "which is no key"),
+    ("settings.a b=1", "which is not a key"),
     ("tls.certManager.enabled=true", "needs tls.hosts"),
     (f"{INGRESS},ingress.tlsSecret=", "needs ingress.tlsSecret"),
     (f"{INGRESS},ingress.controllerNamespace=", "needs ingress.controllerNamespace"),
