@@ -366,6 +366,15 @@ fn cause(error: Error) -> String {
         Error::Io(error) if error.to_string().contains("UnknownIssuer") => {
             format!("the certificate of the node is not trusted; name its CA with --ca: {error}")
         }
+        Error::Io(error) if error.to_string().contains("InvalidContentType") => {
+            "the server does not use TLS; use http://, or set http.tls on the node".to_owned()
+        }
+        Error::Io(error) if error.kind() == ErrorKind::UnexpectedEof => {
+            "the server closed the connection; check that this is the HTTP port of a node".to_owned()
+        }
+        Error::Protocol(error) => {
+            format!("the response is not HTTP; a node with http.tls needs https://: {error}")
+        }
         Error::Io(error) => error.to_string(),
         Error::HostNotFound => "the host name has no IP address".to_owned(),
         Error::Timeout(Timeout::Resolve) => "the DNS lookup timed out".to_owned(),
