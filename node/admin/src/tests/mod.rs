@@ -691,7 +691,12 @@ fn assert_described(api: &Value, schema: &Value, value: &Value, place: &str) {
         Some(name) => api.pointer(name.trim_start_matches('#')).expect("the schema exists"),
         None => schema,
     };
-    if let Some(fields) = value.as_object() {
+    let is_map = schema["properties"].is_null() && schema["additionalProperties"].is_object();
+    if is_map {
+        for entry in value.as_object().expect("a map").values() {
+            assert_described(api, &schema["additionalProperties"], entry, place);
+        }
+    } else if let Some(fields) = value.as_object() {
         let described = schema["properties"].as_object().expect("an object");
         let required = schema["required"].as_array().expect("a list").iter().filter_map(Value::as_str);
         let found: BTreeSet<&str> = fields.keys().map(String::as_str).collect();
