@@ -41,6 +41,9 @@ fn commit_interval(config: &NodeConfig, seed: u64) -> Duration {
     if config.is_fleet { longest } else { COMMIT_INTERVALS[seed as usize % COMMIT_INTERVALS.len()] }
 }
 
+/// A backlog keeps the order of a connection only while group times agree as closely.
+const TIME_JUMP_MS_MAX: u64 = 3_000;
+
 /// Clock, disk and network of a node.
 #[derive(Clone)]
 pub(super) struct NodeEnvironment {
@@ -246,7 +249,12 @@ impl Node {
                 batch.is_urgent &= !self.is_fleet;
             }
         }
+        let serving_base = self.hub.serving().then(|| self.ahead.load(Ordering::Relaxed));
         let turned = self.hub.turn(&mut self.requests.taken);
+        if let Some(before) = serving_base {
+            let jump_ms = self.ahead.load(Ordering::Relaxed).abs_diff(before);
+            assert!(jump_ms <= TIME_JUMP_MS_MAX, "group time jumps by {jump_ms} ms under a node that serves");
+        }
         self.hub_tick_at = now + self.hub.timeout().as_micros() as u64;
         self.writer.hub_turned(now, self.hub.serving().then(|| self.hub.renewal_due_at()));
         self.busy_until = now + self.environment.disk.take_sync_wait();

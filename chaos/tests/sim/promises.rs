@@ -19,8 +19,9 @@ const REGRESSIONS: [u64; 8] = [1265, 1911, 2782, 13020, 14424, 20125, 24395, 242
 /// clock as group time (the next four); a former owner handed a session over; two connections were served; a message
 /// whose refusal was lost came after later ones; a node that did not hear of a takeover served on; the former
 /// connection of a member of a shared subscription replaced its later one; the simulation did not repeat a read after the
-/// repair of its entry; a router forwarded QoS 0 that was given up while its link was broken.
-const REGRESSIONS_OF_SEVERAL: [u64; 18] = [
+/// repair of its entry; a router forwarded QoS 0 that was given up while its link was broken; a node served before it had
+/// added the downtime to its group time.
+const REGRESSIONS_OF_SEVERAL: [u64; 19] = [
     12,
     24,
     33,
@@ -39,14 +40,16 @@ const REGRESSIONS_OF_SEVERAL: [u64; 18] = [
     430_713,
     12_250_573,
     5_730_022,
+    6_202_095,
 ];
 /// Seeds that once failed over four nodes: drains at the same time left no node that could undo them; the last node that
 /// was not drained died.
 const REGRESSIONS_OF_FOUR: [u64; 2] = [126_000_250, 133_007_607];
 /// Seeds that once failed over five nodes: a late handover of an earlier owner was taken for that of the last one; the
 /// checker took two of three voters for a minority; it compared what a crash had left of a deleted replica; messages of
-/// QoS 2 passed earlier ones whose refusal came in the same turn of the worker.
-const REGRESSIONS_OF_FIVE: [u64; 4] = [70_147, 122_800_443, 126_050_954, 127_100_058];
+/// QoS 2 passed earlier ones whose refusal came in the same turn of the worker; a leader that had just started stamped
+/// messages with the time before its stop.
+const REGRESSIONS_OF_FIVE: [u64; 5] = [70_147, 122_800_443, 126_050_954, 127_100_058, 6_203_011];
 /// Seeds that once failed over six nodes: a subscription got QoS 0 of a former leader before its barrier; all nodes were
 /// drained but one whose join was not complete.
 const REGRESSIONS_OF_SIX: [u64; 2] = [132_100_427, 132_101_907];

@@ -74,8 +74,8 @@ enum BootState {
 pub(crate) struct LeaseView {
     /// This node has the meta group, and is a full member or has to undo its drain.
     pub(crate) may_request: bool,
-    /// The earlier boots of this node are closed in all groups.
-    pub(crate) earlier_closed: bool,
+    /// The earlier boots of this node are closed in all groups, and its group time includes the downtime.
+    pub(crate) may_serve: bool,
     /// This node leads the meta group.
     pub(crate) leads_meta: bool,
     /// A write of the log hangs. The clients of such a node are better off elsewhere.
@@ -175,7 +175,7 @@ impl BootLease {
             return vec![LeaseAction::StopServing(LEASE_ENDED)];
         }
         let mut actions = Vec::new();
-        if self.state == BootState::ClosingEarlier && view.earlier_closed {
+        if self.state == BootState::ClosingEarlier && view.may_serve {
             self.state = BootState::Serving;
             actions.push(LeaseAction::StartServing);
         }
@@ -390,7 +390,7 @@ mod tests {
     fn a_node_serves_when_its_earlier_boots_are_closed() {
         let mut lease = granted();
         assert_eq!(lease.advance(second(1), &LeaseView::default()), []);
-        let closed = LeaseView { earlier_closed: true, ..LeaseView::default() };
+        let closed = LeaseView { may_serve: true, ..LeaseView::default() };
         assert_eq!(lease.advance(second(1), &closed), [LeaseAction::StartServing]);
         assert!(lease.serving() && lease.advance(second(1), &closed).is_empty());
     }

@@ -48,6 +48,8 @@ pub(crate) fn advance_lease(hub: &mut Hub) {
     if hub.lease.is_undraining() {
         hub.lease.answer_undrain(hub.groups.meta().member_state(hub.node()));
     }
+    let earlier_closed =
+        !hub.lease.serving() && hub.serving.as_ref().is_some_and(Serving::earlier_boots_closed);
     let view = LeaseView {
         is_stalled: hub.groups.engine.is_stalled() && !Fault::RenewWhileStalled.is_in(hub.groups.fault),
         may_request: hub.lease.is_requesting()
@@ -56,8 +58,7 @@ pub(crate) fn advance_lease(hub: &mut Hub) {
                 || hub.nodes.is_recovering(hub.groups.meta()))
             && hub.nodes.watermarks.is_loaded()
             && hub.groups.has_meta(),
-        earlier_closed: !hub.lease.serving()
-            && hub.serving.as_ref().is_some_and(Serving::earlier_boots_closed),
+        may_serve: earlier_closed && hub.clock.settle_downtime(),
         leads_meta: hub.groups.leads(META),
     };
     for action in hub.lease.advance(hub.clock.monotonic(), &view) {

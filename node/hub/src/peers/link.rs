@@ -51,7 +51,7 @@ pub(crate) struct Peers {
     up: BTreeMap<NodeId, Silence>,
     /// Last status of each node, and the time at which it came.
     statuses: BTreeMap<NodeId, (NodeStatus, Duration)>,
-    status_sent_at: Duration,
+    status_due_at: Duration,
     /// Time of the last call of [`Peers::receive`].
     pub(crate) received_at: Duration,
     incoming: Vec<Incoming>,
@@ -79,7 +79,7 @@ impl Peers {
             others: BTreeSet::new(),
             up: BTreeMap::new(),
             statuses: BTreeMap::new(),
-            status_sent_at: Duration::ZERO,
+            status_due_at: Duration::ZERO,
             received_at: Duration::ZERO,
             incoming: Vec::new(),
             answer_non_member: answer,
@@ -276,17 +276,17 @@ impl Peers {
 
     /// Whether the next status message is due.
     pub(crate) fn is_status_due(&self, now: Duration) -> bool {
-        now >= self.status_sent_at + STATUS_INTERVAL
+        now >= self.status_due_at
     }
 
     /// Makes the next status message due with the next turn.
     pub(crate) fn send_status_soon(&mut self) {
-        self.status_sent_at = Duration::ZERO;
+        self.status_due_at = Duration::ZERO;
     }
 
     /// Sends this node's status to all other nodes.
     pub(crate) fn send_status(&mut self, status: NodeStatus, now: Duration) {
-        self.status_sent_at = now;
+        self.status_due_at = now + STATUS_INTERVAL;
         let frame = Frame::App(PeerMessageKind::NodeStatus(Box::new(status)).into_bytes());
         for node in &self.others {
             // A lost status is followed by the next one.

@@ -20,6 +20,9 @@ use holdfast_node_takeover::producer_gate::producer_of;
 /// Appends a proposal of another node. It gets the group time of this node.
 pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Proposal, wants_result: bool) {
     hub.workers.interval.proposal_arrived(from, proposal.group, hub.peers.received_at);
+    if matches!(proposal.body, Body::Records { .. }) {
+        hub.clock.records_proposed(proposal.stamp.get());
+    }
     proposal.stamp = Stamp::new(hub.clock.now().group);
     let Proposal { group, node, seq, .. } = proposal;
     let boot = BootEpoch::new(producer_of(&proposal).boot);

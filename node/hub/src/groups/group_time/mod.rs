@@ -24,6 +24,8 @@ const CONFIRMATION_MS: u64 = 1_500;
 const REPORT_DELAY_MS_MAX: u64 = JUMP_MS_MIN / 2;
 /// Time after the first majority of clocks in which further clocks may show a longer downtime.
 const LATE_CLOCKS_MS: u64 = 60_000;
+/// Time for which a node that is ready to serve waits for the clocks that would show the downtime.
+const SERVING_DELAY_MS_MAX: u64 = 2_000;
 /// 2020-01-01. An earlier stamp is of an unset clock, which releases before feature level 13 followed.
 const STAMP_MIN: u64 = 1_577_836_800_000;
 
@@ -48,6 +50,8 @@ pub(crate) struct HubClock {
     downtime_limit: u64,
     /// Monotonic time in ms at which the downtime was first counted.
     downtime_counted_at: Option<u64>,
+    /// Monotonic time in ms at which this node was first ready to serve.
+    ready_at: Option<u64>,
     /// A node without any stamp starts with its own clock, and may step back at first: at most to this base, which others have.
     unchecked: Option<u64>,
     /// The first stamp whose date the clocks have not confirmed.
@@ -76,6 +80,7 @@ impl HubClock {
             has_current_offsets: false,
             downtime_limit: u64::MAX,
             downtime_counted_at: None,
+            ready_at: None,
             unchecked: (last == 0).then_some(0),
             unconfirmed_from: last + 1,
             outdated_since: None,
@@ -105,8 +110,34 @@ impl HubClock {
 
     /// Group time for the other nodes. `None` while this node may still have to correct it.
     pub(crate) fn settled_time(&self) -> Option<u64> {
-        let is_settled = self.unchecked.is_none() && self.downtime_limit < self.base() + JUMP_MS_MIN;
+        let is_settled = self.unchecked.is_none() && !self.may_lack_downtime();
         is_settled.then(|| self.now().group)
+    }
+
+    /// This node is otherwise ready to serve. Returns whether it may, because its group time will not jump any more.
+    ///
+    /// After such a jump the messages and sessions of its clients would be older by the downtime: they would expire early, and
+    /// a backlog, which merges by stamps, would lose their order.
+    pub(crate) fn settle_downtime(&mut self) -> bool {
+        let now = millis(self.monotonic());
+        let ready_at = *self.ready_at.get_or_insert(now);
+        if self.may_lack_downtime() && now < ready_at + SERVING_DELAY_MS_MAX {
+            return false;
+        }
+        // A majority of clocks has shown a downtime, and a later clock adds none. Without that majority, as in a recovery, it is
+        // still to be counted.
+        if self.downtime_counted_at.is_some() {
+            self.downtime_limit = 0;
+        }
+        true
+    }
+
+    /// Notes the stamp that a serving node has given to its messages. A leader that has just started may not have that node's
+    /// status yet, and would stamp them with the time before the downtime.
+    pub(crate) fn records_proposed(&mut self, stamp: u64) {
+        if self.may_lack_downtime() {
+            self.applied(stamp);
+        }
     }
 
     /// The base of group time, for other threads.
@@ -173,6 +204,10 @@ impl HubClock {
         let now = millis(self.monotonic());
         let since = *self.outdated_since.get_or_insert(now);
         (nodes == 1 || now >= since + CONFIRMATION_MS).then_some(offsets)
+    }
+
+    fn may_lack_downtime(&self) -> bool {
+        self.downtime_limit >= self.base() + JUMP_MS_MIN
     }
 
     /// Moves group time by the median of a majority. `None`: no clock is set.

@@ -120,6 +120,51 @@ fn a_third_clock_completes_the_downtime_that_a_slow_one_has_hidden() {
 }
 
 #[test]
+fn a_node_serves_once_it_has_counted_the_downtime_or_another_node_has() {
+    let mut counting = Node::start(3, TODAY - DAY, TODAY);
+    assert!(!counting.time.settle_downtime());
+    counting.time.receive_clock(NodeId::new(2), TODAY, None);
+    counting.time.update(NodeId::new(1), 3);
+    assert!(counting.time.settle_downtime());
+    assert_eq!(counting.time.now().group, TODAY);
+
+    let mut told = Node::start(3, TODAY - DAY, TODAY);
+    assert!(!told.time.settle_downtime());
+    told.time.receive_clock(NodeId::new(2), TODAY, Some(TODAY));
+    assert!(told.time.settle_downtime());
+    assert_eq!(told.time.now().group, TODAY);
+}
+
+#[test]
+fn a_third_clock_adds_no_downtime_under_a_node_that_serves() {
+    let mut node = Node::start(3, TODAY - DAY, 0);
+    node.run(&[TODAY - 2 * DAY, TODAY]);
+    assert!(!node.time.settle_downtime());
+    node.run(&[TODAY - 2 * DAY, TODAY]);
+    assert!(node.time.settle_downtime());
+    assert_eq!(node.run(&[TODAY - 2 * DAY, TODAY, TODAY]), [TODAY - DAY, TODAY, TODAY]);
+}
+
+#[test]
+fn a_node_without_a_majority_of_clocks_serves_after_a_wait_and_counts_the_downtime_later() {
+    let mut node = Node::start(3, TODAY - DAY, TODAY);
+    assert!(!node.time.settle_downtime());
+    node.run(&[TODAY]);
+    assert!(node.time.settle_downtime());
+    assert_eq!(node.run(&[TODAY; 2]), [TODAY; 3]);
+}
+
+#[test]
+fn only_a_leader_that_may_lack_the_downtime_follows_the_stamps_of_proposals() {
+    let mut node = Node::start(3, TODAY - DAY, TODAY);
+    node.time.records_proposed(TODAY);
+    assert_eq!(node.time.now().group, TODAY);
+    node.run(&[TODAY; 3]);
+    node.time.records_proposed(TODAY + DAY);
+    assert_eq!(node.time.now().group, TODAY + RUN);
+}
+
+#[test]
 fn a_node_that_has_missed_a_jump_does_not_take_it_for_downtime() {
     let mut beside_running = Node::start(3, TODAY - 9_000, 0);
     beside_running.time.receive_clock(NodeId::new(2), TODAY + DAY, Some(TODAY));
