@@ -259,8 +259,8 @@ fn check_open_addresses(layers: &Layers, mqtt: &[Listener], mistakes: &mut Mista
     for (key, address) in addresses {
         if !address.ip().is_loopback() {
             let text = format!(
-                "{address} is open to other machines, and there are no users; set a password file in \
-                 access.password_file, or allow anonymous clients with --allow-anonymous (allow_anonymous = true)"
+                "{address} is open to other machines, and the settings do not say who may connect; require a \
+                 login with allow_anonymous = false or access.password_file, or let everybody in with --allow-anonymous"
             );
             mistakes.add(layers.origin(&key), &key, text);
         }
