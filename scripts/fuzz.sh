@@ -19,6 +19,7 @@ for file in "$root"/*/fuzz/fuzz_targets/${2:-*}.rs; do
     sanitizer=address
     [ "$(basename "$(pwd)")" = node ] && sanitizer=none
     mkdir -p "$fuzz/corpus/$target"
-    cargo fuzz run --sanitizer "$sanitizer" "$target" "$fuzz/corpus/$target" "$fuzz/seeds/$target" -- \
+    # cargo-fuzz keeps only the flags of RUSTFLAGS, so scripts/env.sh has to put the path of RocksDB there.
+    RUSTFLAGS=${RUSTFLAGS:-} "$root/scripts/env.sh" cargo fuzz run --sanitizer "$sanitizer" "$target" "$fuzz/corpus/$target" "$fuzz/seeds/$target" -- \
         -max_total_time="$seconds" -timeout=60
 done

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Compiles RocksDB once for all profiles: $CARGO_TARGET_DIR/rocksdb/librocksdb.a, which scripts/env.sh links everything
-# with. Run it through scripts/env.sh. Left alone, cargo would compile the same C++ for each profile.
+# Compiles RocksDB once for all profiles: $CARGO_TARGET_DIR/rocksdb/librocksdb.a, which scripts/env.sh links with unless
+# there is a prebuilt one. Run it through scripts/env.sh. Left alone, cargo would compile the same C++ for each profile.
 #
 # The archive depends on the version of librocksdb-sys, its features and the compiler flags, which are in the file
 # `stamp`.
