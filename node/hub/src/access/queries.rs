@@ -19,6 +19,7 @@ use holdfast_node_state::meta::KAFKA_LEVEL;
 use holdfast_node_state::meta::{
     ACCESS_LEVEL, CLIENT_ACTIONS_LEVEL, INTEGRATIONS_LEVEL, MOUNTS_LEVEL, QUOTAS_LEVEL, RAW_LINE_BREAKS_LEVEL,
 };
+use serde_json::Value;
 use tokio::sync::oneshot::Sender;
 
 use crate::Hub;
@@ -113,8 +114,22 @@ pub(crate) fn feature_level(op: &AccessOp) -> u32 {
 
 fn needs_level_13(change: &AccessChange) -> bool {
     let Some(document) = &change.document else { return false };
-    change.kind() == AccessKind::Integration
-        && serde_json::from_str::<IntegrationRow>(document).is_ok_and(|row| row.needs_level_13())
+    match change.kind() {
+        AccessKind::Integration => serde_json::from_str::<IntegrationRow>(document)
+            .is_ok_and(|row| row.needs_level_13() || has_decimal_size(&row.settings.into())),
+        AccessKind::View => serde_json::from_str(document).is_ok_and(|view| has_decimal_size(&view)),
+        _ => false,
+    }
+}
+
+/// Whether the settings of an integration or a view have a size such as `10GB`. They are stored as they were written, and
+/// nodes below feature level 13 know only units such as `GiB`.
+fn has_decimal_size(settings: &Value) -> bool {
+    let is_decimal = |size: &str| ["kB", "KB", "MB", "GB", "TB"].iter().any(|unit| size.ends_with(unit));
+    ["/backlog_max", "/batch/bytes_max", "/request_bytes_max"]
+        .iter()
+        .filter_map(|field| settings.pointer(field)?.as_str())
+        .any(is_decimal)
 }
 
 fn needs_level_12(change: &AccessChange) -> bool {
@@ -408,6 +423,10 @@ mod tests {
             ("when", "true", 10),
             ("template", "${payload.a:=0}", 10),
             ("key", "${time}", 10),
+            ("template", "10GB", 3),
+            ("backlog_max", "10GiB", 3),
+            ("backlog_max", "10GB", 13),
+            ("request_bytes_max", "64 kB", 13),
         ] {
             let row = IntegrationRow {
                 settings: [(field.to_owned(), value.into())].into_iter().collect(),
@@ -420,5 +439,11 @@ mod tests {
             );
         }
         assert_eq!(level(AccessKind::Provider, r#"{"postgres":{}}"#.to_owned()), 10);
+        assert_eq!(level(AccessKind::View, r#"{"backlog_max":"1GiB"}"#.to_owned()), 12);
+        assert_eq!(level(AccessKind::View, r#"{"backlog_max":"1GB"}"#.to_owned()), 13);
+        let settings =
+            [("batch".to_owned(), serde_json::json!({ "bytes_max": "1MB" }))].into_iter().collect();
+        let row = IntegrationRow { settings, ..Default::default() };
+        assert_eq!(level(AccessKind::Integration, serde_json::to_string(&row).unwrap()), 13);
     }
 }
