@@ -110,7 +110,10 @@ def take_pictures(browser, farm, folder):
     def take(name, state="Healthy"):
         expect(tab.page.locator("header")).to_contain_text(state)
         tab.page.wait_for_timeout(700)
-        tab.page.screenshot(path=folder / f"{name}.png")
+        # The edge of the window must not cut through the footer.
+        size, footer = tab.page.viewport_size, tab.page.locator("footer").bounding_box()
+        is_cut = footer["y"] < size["height"] < footer["y"] + footer["height"] - 1
+        tab.page.screenshot(path=folder / f"{name}.png", clip={"x": 0, "y": 0, **size, "height": footer["y"]} if is_cut else None)
 
     tab.open("overview", "Partitions by leader").page.emulate_media(color_scheme="dark")
     tab.page.mouse.move(590, 300)
