@@ -400,7 +400,7 @@ def test_refusals_of_all_nodes_are_grouped_and_their_network_is_blocked(tab, far
 
 
 def test_settings_mark_differences_and_a_limit_changes_on_all_nodes(tab, farm):
-    expect(tab.open("settings?show=different").row("")).to_have_text([re.compile("mqtt.connections_max differs.*50000file")])
+    expect(tab.open("settings?show=different").row("")).to_have_text([re.compile("mqtt.connections_max differs.*50000 file")])
     tab.expected = {400}
     tab.open("settings?key=limits.client.subscribes").click("Change")
     tab.fill({"New value": "fast"})
