@@ -36,6 +36,15 @@ pub(crate) fn read(text: &str) -> (Vec<Entry>, Vec<(usize, String)>) {
     (entries, errors.iter().map(message).collect())
 }
 
+/// The value of an entry that lacks its quotes. Removes the syntax error about it, which names neither key nor value.
+pub(crate) fn take_unquoted<'a>(errors: &mut Vec<(usize, String)>, entry: &'a Entry) -> Option<&'a str> {
+    let Found::Text(text) = &entry.found else { return None };
+    let is_about_it =
+        |(line, error): &(usize, String)| *line == entry.line && error.contains("must be quoted");
+    errors.remove(errors.iter().position(is_about_it)?);
+    Some(text)
+}
+
 /// Whether a text has one of the usual directives of a mosquitto.conf, and no line of TOML.
 pub(crate) fn is_of_mosquitto(text: &str) -> bool {
     const USUAL: &str = "listener port allow_anonymous persistence include_dir password_file acl_file log_dest pid_file connection plugin";

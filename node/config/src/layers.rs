@@ -130,7 +130,7 @@ impl Layers {
                 return;
             }
         };
-        let (entries, errors) = file::read(&text);
+        let (entries, mut errors) = file::read(&text);
         if !errors.is_empty() && file::is_of_mosquitto(&text) {
             let advice = format!(
                 "is a configuration of mosquitto; convert it with `holdfast import mosquitto {} --out DIR`",
@@ -138,16 +138,34 @@ impl Layers {
             );
             return mistakes.add(Origin::File(path.into(), None), "", advice);
         }
+        let first_mistake = mistakes.0.len();
+        for entry in entries {
+            let origin = Origin::File(path.into(), Some(entry.line));
+            let Some(key) = Key::named(&entry.key) else {
+                mistakes.add(origin, &entry.key, unknown_key(&entry.key));
+                continue;
+            };
+            let value = match file::take_unquoted(&mut errors, &entry) {
+                Some(text) => Err(unquoted(key.kind, text)),
+                None => from_file(key.kind, entry.found),
+            };
+            self.put(&entry.key, value, origin, mistakes);
+        }
         for (line, text) in errors {
             mistakes.add(Origin::File(path.into(), Some(line)), "", text);
         }
-        for entry in entries {
-            let origin = Origin::File(path.into(), Some(entry.line));
-            match Key::named(&entry.key) {
-                Some(key) => self.put(&entry.key, from_file(key.kind, entry.found), origin, mistakes),
-                None => mistakes.add(origin, &entry.key, unknown_key(&entry.key)),
-            }
-        }
+        mistakes.0[first_mistake..].sort_by_key(|mistake| match mistake.origin {
+            Origin::File(_, line) => line,
+            _ => None,
+        });
+    }
+}
+
+/// Describes a value without quotes that TOML does not know, such as `10GB` or `yes`.
+fn unquoted(kind: Kind, text: &str) -> String {
+    match kind {
+        Kind::Count { .. } | Kind::Switch => format!("`{text}` is not {kind}"),
+        _ => format!("a string needs quotes; write \"{text}\""),
     }
 }
 
@@ -167,7 +185,11 @@ fn from_file(kind: Kind, found: Found) -> Result<Value, String> {
             Err(format!("is the string \"{text}\"; expected {kind}, without quotes"))
         }
         (Kind::Time { .. }, Found::Number(text)) => {
-            Err(format!("{text} has no unit; write a string such as \"{text}s\""))
+            let mut examples = ["s", "d", "h", "m", "ms"].iter().map(|unit| format!("{text}{unit}"));
+            Err(match examples.find(|example| value::read(kind, example).is_ok()) {
+                Some(example) => format!("{text} has no unit; write a string such as \"{example}\""),
+                None => format!("{text} has no unit; expected {kind}, in quotes"),
+            })
         }
         (Kind::Unavailable, Found::Other(_) | Found::Number(_) | Found::Switch(_) | Found::List(_)) => {
             value::read(kind, "set")

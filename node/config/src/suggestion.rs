@@ -23,7 +23,10 @@ pub(crate) fn unknown_key(name: &str) -> String {
     if lowercase == "log.level" {
         return "no such setting; the environment variable HOLDFAST_LOG sets the log level".to_owned();
     }
-    match of_flag.or_else(|| nearest(&lowercase, &known)).filter(|near| *near != name) {
+    // A line that is appended to a file lands in its last section.
+    let top_level =
+        KEYS.iter().map(|key| key.name).find(|key| parts.len() == 2 && *key == last_part(&lowercase));
+    match of_flag.or(top_level).or_else(|| nearest(&lowercase, &known)).filter(|near| *near != name) {
         Some(near) if name.contains('.') && !near.contains('.') => {
             format!("no such setting; did you mean {near}? It belongs above the first [section]")
         }
@@ -118,6 +121,7 @@ mod tests {
             assert_eq!(unknown_key(typed), format!("no such setting; did you mean {meant}?"), "{typed}");
         }
         assert!(unknown_key("mqtt.data_dir").ends_with("data_dir? It belongs above the first [section]"));
+        assert!(unknown_key("listeners.allow_anonymous").contains("mean allow_anonymous? It belongs above"));
         assert!(unknown_key("retention").starts_with("is a section"));
         assert!(unknown_key("log.level").contains("HOLDFAST_LOG"));
         assert!(unknown_key("listener.a b.kind").starts_with("the name of a listener"));

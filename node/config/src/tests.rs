@@ -451,6 +451,20 @@ fn units_are_read_as_written() {
 }
 
 #[test]
+fn a_value_without_quotes_or_unit_gets_one_hint_that_works() {
+    let file = "allow_anonymous = yes\n[retention]\nage = 7\nnode_bytes = 10GB\n";
+    let error = load_file(file).expect_err("refused").to_string();
+    let hints: Vec<&str> = error.lines().filter_map(|line| Some(line.split_once(": ")?.1)).collect();
+    let expected = [
+        "allow_anonymous: `yes` is not true or false",
+        "retention.age: 7 has no unit; write a string such as \"7d\"",
+        "retention.node_bytes: a string needs quotes; write \"10GB\"",
+    ];
+    assert_eq!(hints, expected);
+    load_file("[retention]\nage = \"7d\"\nnode_bytes = \"10GB\"\n").expect("the hints work");
+}
+
+#[test]
 fn the_manual_has_every_key_with_its_default_and_range() {
     let manual = include_str!("../../../docs/configuration.md");
     let row = |line: &str| -> Option<Vec<String>> {

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from broker import Broker, binary, call, holdfast, until
+
 from cluster import Cluster
 
 pytestmark = [pytest.mark.timeout(180), pytest.mark.usefixtures("holdfast_only")]

@@ -281,7 +281,8 @@ fn check_retention(layers: &Layers, mistakes: &mut Mistakes) {
         return;
     };
     if hard < soft {
-        let text = format!("{hard} bytes is less than retention.bytes ({soft})");
+        let text =
+            format!("{hard} bytes is less than retention.bytes ({soft} bytes); raise this hard limit too");
         let origin = match layers.origin("retention.hard_bytes") {
             Origin::Default => layers.origin("retention.bytes"),
             given => given,
