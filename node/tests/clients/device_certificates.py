@@ -151,7 +151,7 @@ def test_der_and_a_reversed_chain_serve(tmp_path, certs, cert, key):
     with running(tmp_path, settings(certs, cert=cert, key=key)) as node:
         assert handshake(node, certs, None)
         with contextlib.closing(mqtt.Raw(listener(node, "mqtts")).send(mqtt.connect("plain"))):
-            refusal(node, "it does not speak TLS")
+            refusal(node, "the client does not speak TLS")
 
 
 @pytest.mark.parametrize(("key", "cause"), [("pkcs8", "is encrypted; decrypt"), ("pkcs1", "is encrypted; decrypt"),

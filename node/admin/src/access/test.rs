@@ -129,7 +129,11 @@ async fn credential_of(api: &ApiState, user: Option<&str>, client_id: &str) -> R
             return Ok(credential);
         }
     }
-    Err(Problem::new(StatusCode::NOT_FOUND, "the client has no credential; name its roles in `roles`"))
+    let cause = match user {
+        Some(user) => format!("there is no user {user:?}"),
+        None => format!("the client id {client_id:?} has no credential"),
+    };
+    Err(Problem::new(StatusCode::NOT_FOUND, format!("{cause}; check the name, or name the roles to test")))
 }
 
 /// `None`: the question names roles, or no user of the password file.

@@ -471,5 +471,5 @@ fn missing(id: &CredentialId) -> Problem {
         (Some(user), None) => format!("user \"{user}\""),
         (None, client_id) => format!("client id \"{}\"", client_id.as_deref().unwrap_or_default()),
     };
-    Problem::new(StatusCode::NOT_FOUND, format!("there is no credential of the {of}"))
+    Problem::new(StatusCode::NOT_FOUND, format!("there is no credential for the {of}"))
 }

@@ -246,22 +246,23 @@ async fn trace(State(api): Shared, id: Id, url: Url<TraceQuery>) -> Result<Json<
     let mut trace = Trace::default();
     let Some(found) = found else {
         if complete {
-            let detail = "There is no message to this topic in the log. It keeps those of QoS 1 and 2, and retained ones.";
+            let detail =
+                "No message is stored for this topic. Only QoS 1, QoS 2 and retained messages are stored.";
             trace.add("published", Some(false), detail);
         } else {
-            let detail = "No message to this topic was found in the newest part of the log. For an older one name its time.";
+            let detail = "No message on this topic is among the newest stored messages. To trace an older one, give its time.";
             trace.add("published", None, detail);
         }
         return Ok(Json(trace));
     };
     let time = Time(found.stamp);
     let away = if session.client.node.is_none() {
-        format!(", and {client_id} misses it while it is not connected")
+        format!(" {client_id} does not get QoS 0 messages while it is not connected.")
     } else {
         String::new()
     };
     trace.scope = format!(
-        "This traces the last stored message to {topic}{}, of {time}. QoS 0 is not stored: it has no trace{away}.",
+        "This is the last stored message on {topic}{}, published at {time}. QoS 0 is not stored, so it cannot be traced.{away}",
         if at.is_some() { " up to that time" } else { "" }
     );
     (trace.position, trace.time) = (Some(found.position().to_string()), Some(time));
@@ -314,7 +315,7 @@ impl ApiState {
                 });
                 let starts = starts.chain([(subscription.plain(), next)]).collect();
                 format!(
-                    "The message waits for {client_id}{away}, {}.",
+                    "The message waits for {client_id}{away}. It is {}.",
                     self.place_in_line(starts, message).await?
                 )
             }
@@ -333,7 +334,7 @@ impl ApiState {
         Ok(match self.ask(query).await? {
             Some((DeliveryState::Waiting, next)) => {
                 let place = self.place_in_line([(subscription.plain(), next)].into(), message).await?;
-                (Some(false), format!("The message waits for a member of {share}, {place}."))
+                (Some(false), format!("The message waits for a member of {share}. It is {place}."))
             }
             Some((DeliveryState::Sent, _)) => {
                 (Some(false), format!("No member of {share} has acknowledged the message yet."))
@@ -360,9 +361,9 @@ impl ApiState {
         let ranges = starts.into_iter().map(range).collect();
         let count = self.read(|reply| HistoryRequest::Count(ranges, reply)).await?;
         Ok(match (count.total, count.is_partial) {
-            (0, false) => "as the next one of its partition".to_owned(),
-            (total, false) => format!("behind {} of its partition", counted(total, "older message")),
-            (total, true) => format!("behind at least {} of its partition", counted(total, "older message")),
+            (0, false) => "the next message in its partition".to_owned(),
+            (total, false) => format!("behind {} in its partition", counted(total, "older message")),
+            (total, true) => format!("behind at least {} in its partition", counted(total, "older message")),
         })
     }
 

@@ -154,7 +154,9 @@ impl MessagesArgs {
             Some(_) => {}
             None => {
                 text += &format!(
-                    "No message was found. {}\n",
+                    "No message was found for the filter {:?} from {}. {}\n",
+                    self.filter,
+                    self.from,
                     page["retention"]["holds"].as_str().unwrap_or_default()
                 )
             }

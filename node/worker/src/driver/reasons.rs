@@ -26,13 +26,13 @@ fn of_tls(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => of_certificate(error),
         Error::NoCertificatesPresented => {
-            "it has presented no certificate (listener.*.client_certificate)".to_owned()
+            "the client has presented no certificate (listener.*.client_certificate)".to_owned()
         }
         Error::InvalidCertRevocationList(error) => {
             format!("the revocation list cannot be used: {error:?} (listener.*.client_crl)")
         }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "it does not speak TLS (listener.*.kind)".to_owned()
+            "the client does not speak TLS, which this port requires (listener.*.kind)".to_owned()
         }
         Error::AlertReceived(
             alert @ (Alert::UnknownCA
@@ -40,11 +40,13 @@ fn of_tls(error: &Error) -> String {
             | Alert::CertificateUnknown
             | Alert::CertificateExpired),
         ) => {
-            format!("it does not accept the certificate of this node: {alert:?} (tls.cert, listener.*.cert)")
+            format!(
+                "the client rejects the certificate of this node; check its CA file and the host name: {alert:?}"
+            )
         }
         Error::PeerIncompatible(error) => {
             format!(
-                "it lacks TLS 1.2 or 1.3 with ECDHE and AEAD, or cannot use the kind of key in tls.cert: {error:?}"
+                "the TLS version or cipher suites of the client are too old, or it cannot use the key type of tls.cert: {error:?}"
             )
         }
         _ => format!("TLS has failed: {error}"),
