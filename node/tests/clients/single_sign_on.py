@@ -59,7 +59,7 @@ def test_groups_give_the_role_and_the_local_administrator_needs_no_provider(tmp_
             try:
                 assert b"listening\n" in provider.stdout
                 tab = sign_on("shift")
-                tab.sees("Groups whose members get the role viewer")
+                tab.sees("The groups whose members get the role viewer")
                 expect(sign_on("guests").page.get_by_role("alert")).to_contain_text("no group")
             finally:
                 provider.kill()
