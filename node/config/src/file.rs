@@ -39,6 +39,10 @@ pub(crate) fn read(text: &str) -> (Vec<Entry>, Vec<(usize, String)>) {
 /// The value of an entry that lacks its quotes. Removes the syntax error about it, which names neither key nor value.
 pub(crate) fn take_unquoted<'a>(errors: &mut Vec<(usize, String)>, entry: &'a Entry) -> Option<&'a str> {
     let Found::Text(text) = &entry.found else { return None };
+    // The parser says the same of a missing value, which quotes would not mend.
+    if text.is_empty() {
+        return None;
+    }
     let is_about_it =
         |(line, error): &(usize, String)| *line == entry.line && error.contains("must be quoted");
     errors.remove(errors.iter().position(is_about_it)?);
