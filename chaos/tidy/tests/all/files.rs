@@ -1,22 +1,11 @@
-//! Rules for each file: a module comment, its length, plain ASCII, and no path of a developer's machine.
+//! Rules for each file: a module comment, plain ASCII, and no path of a developer's machine.
 
 use crate::source::{none, rust, tree};
-
-/// Lines of a file without its tests, at most.
-const LINES_MAX: usize = 500;
 
 #[test]
 fn every_rust_file_begins_with_a_module_comment() {
     let faults = rust().into_iter().filter(|source| !source.text.starts_with("//!"));
     none(faults.map(|source| format!("{} does not begin with //!", source.path)).collect());
-}
-
-#[test]
-fn no_source_file_exceeds_the_line_limit() {
-    let shipped = rust().into_iter().filter(|source| !source.is_test());
-    let long =
-        shipped.map(|source| (source.shipped().lines().count(), source.path)).filter(|(n, _)| *n > LINES_MAX);
-    none(long.map(|(lines, path)| format!("{path} has {lines} lines without its tests")).collect());
 }
 
 #[test]

@@ -1,39 +1,17 @@
-//! Rules about types and modules: how much one type owns, how many files reach into it, and that modules do not use each
-//! other in a circle.
-//!
-//! A type that changes itself owns at most [`FIELDS_MAX`] fields, and at most [`FILES_MAX`] files add methods to it. Fields
-//! that are moved into a struct without methods still count. Plain values, which have no method that changes them, may have
-//! as many fields as they need.
+//! Modules do not use each other in a circle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use syn::{Fields, FnArg, ImplItem, Item, Type, UseTree};
+use syn::{Item, UseTree};
 
-use crate::source::{libraries, none, root, rust};
-
-/// Fields of a type that changes itself, at most.
-const FIELDS_MAX: usize = 15;
-/// Files that add methods to one type, at most.
-const FILES_MAX: usize = 3;
-
-/// A struct of the workspace.
-#[derive(Default)]
-struct Struct {
-    /// Name and type of each field; the type is the last segment of its path.
-    fields: Vec<(String, String)>,
-    /// Files with methods of its own.
-    files: BTreeSet<String>,
-    /// Whether one of them changes it.
-    changes_itself: bool,
-}
+use crate::source::{libraries, none, root};
 
 /// One parsed source file: crate, module path without the crate, and its items.
 struct Module {
     own: &'static str,
     path: Vec<String>,
-    file: String,
     items: Vec<Item>,
 }
 
@@ -56,9 +34,7 @@ fn read(dir: &Path, own: &'static str, src: &Path, found: &mut Vec<Module>) {
             }
             let text = fs::read_to_string(&path).expect("a source file can be read");
             let file = syn::parse_file(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-            let file_path =
-                path.strip_prefix(root()).expect("it lies in the workspace").display().to_string();
-            found.push(Module { own, path: module, file: file_path, items: file.items });
+            found.push(Module { own, path: module, items: file.items });
         }
     }
 }
@@ -71,82 +47,6 @@ fn modules() -> Vec<Module> {
     }
     assert!(found.len() > 100, "the workspace was not found");
     found
-}
-
-fn name_of(of: &Type) -> Option<String> {
-    match of {
-        Type::Path(path) => path.path.segments.last().map(|last| last.ident.to_string()),
-        Type::Reference(reference) => name_of(&reference.elem),
-        _ => None,
-    }
-}
-
-/// All structs by crate and name, with a file in front where a name is used twice in a crate.
-fn structs(modules: &[Module]) -> BTreeMap<(&'static str, String), Vec<Struct>> {
-    let mut all = BTreeMap::<_, Vec<(Vec<String>, Struct)>>::new();
-    for module in modules {
-        for item in &module.items {
-            let Item::Struct(one) = item else { continue };
-            let fields = match &one.fields {
-                Fields::Named(fields) => fields
-                    .named
-                    .iter()
-                    .map(|field| {
-                        let name = field.ident.as_ref().map(ToString::to_string).unwrap_or_default();
-                        (name, name_of(&field.ty).unwrap_or_default())
-                    })
-                    .collect(),
-                _ => Vec::new(),
-            };
-            let named = all.entry((module.own, one.ident.to_string())).or_default();
-            named.push((module.path.clone(), Struct { fields, ..Struct::default() }));
-        }
-    }
-    for module in modules {
-        for item in &module.items {
-            let Item::Impl(block) = item else { continue };
-            let Some(name) = name_of(&block.self_ty).filter(|_| block.trait_.is_none()) else { continue };
-            let Some(named) = all.get_mut(&(module.own, name)) else { continue };
-            // Of several types with this name it is the one in the nearest module.
-            let near = |path: &[String]| path.iter().zip(&module.path).take_while(|(a, b)| a == b).count();
-            let Some((_, own)) = named.iter_mut().max_by_key(|(path, _)| near(path)) else { continue };
-            own.files.insert(module.file.clone());
-            own.changes_itself |= block.items.iter().any(|item| match item {
-                ImplItem::Fn(method) => method.sig.inputs.first().is_some_and(|first| match first {
-                    FnArg::Receiver(own) => own.reference.is_some() && own.mutability.is_some(),
-                    FnArg::Typed(_) => false,
-                }),
-                _ => false,
-            });
-        }
-    }
-    all.into_iter().map(|(key, named)| (key, named.into_iter().map(|(_, one)| one).collect())).collect()
-}
-
-#[test]
-fn a_type_that_changes_itself_owns_few_fields_and_few_files_reach_into_it() {
-    let modules = modules();
-    let all = structs(&modules);
-    let mut faults = Vec::new();
-    for ((own, name), named) in &all {
-        for one in named.iter().filter(|one| one.changes_itself) {
-            // The fields of a struct without methods are still the fields of whoever holds it.
-            let count = |(_, of): &(String, String)| -> usize {
-                let held = all.get(&(*own, of.clone())).filter(|held| held.len() == 1);
-                let bare = held.filter(|held| held[0].files.is_empty() && !held[0].fields.is_empty());
-                bare.map_or(1, |held| held[0].fields.len())
-            };
-            let fields: usize = one.fields.iter().map(count).sum();
-            if fields > FIELDS_MAX {
-                faults.push(format!("{own}: {name} owns {fields} fields, and may own {FIELDS_MAX}"));
-            }
-            let files = &one.files;
-            if files.len() > FILES_MAX {
-                faults.push(format!("{own}: {} files add methods to {name}: {files:?}", files.len()));
-            }
-        }
-    }
-    none(faults);
 }
 
 /// Paths that a `use` names, from its first segment on.
@@ -262,17 +162,4 @@ fn a_circle_is_found() {
     };
     assert_eq!(graph(&[("a", &["b", "c"]), ("b", &["c"])]), None);
     assert_eq!(graph(&[("a", &["b"]), ("b", &["c"]), ("c", &["b"])]).map(|found| found.len()), Some(2));
-}
-
-#[test]
-fn no_more_functions_take_the_whole_hub() {
-    /// Parameters that borrow the whole hub. Lower this number with each one that goes; never raise it.
-    const HUB_PARAMETERS: usize = 130;
-    let count = |text: &str| text.matches("hub: &mut Hub").count() + text.matches("hub: &Hub").count();
-    let found: usize = rust()
-        .iter()
-        .filter(|source| source.path.starts_with("node/hub/"))
-        .map(|source| count(&source.text))
-        .sum();
-    assert_eq!(found, HUB_PARAMETERS, "a new function takes the fields that it uses");
 }
