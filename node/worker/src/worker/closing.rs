@@ -11,15 +11,15 @@ use holdfast_node_channel::{ConnectionKey, DrainId, Released, Request};
 use holdfast_node_state::session::op::{Detach, Kind, WindowOp};
 use holdfast_node_state::session::record::Window;
 
-use super::connections::Connections;
-use super::environment::Environment;
+use super::connection::connections::Connections;
+use super::context::environment::Environment;
 
 /// Milliseconds for which waiting packets of a connection may hold up the next owner of its session.
 const DRAIN_MAX: u64 = 500;
 
 /// Connections that have ended, and requests to read others to their end.
 #[derive(Debug, Default)]
-pub(super) struct ClosingConnections {
+pub(crate) struct ClosingConnections {
     connections: HashMap<ConnectionKey, ClosingConnection, RandomState>,
     drains: Vec<PendingDrain>,
 }
@@ -40,9 +40,9 @@ struct ClosingConnection {
 
 /// The end of a connection, and the paths that its will depends on.
 #[derive(Debug)]
-pub(super) struct Ending {
-    pub(super) detach: Detach,
-    pub(super) paths: PathMasks,
+pub(crate) struct Ending {
+    pub(crate) detach: Detach,
+    pub(crate) paths: PathMasks,
 }
 
 impl From<Detach> for Ending {
@@ -62,17 +62,17 @@ struct PendingDrain {
 
 impl ClosingConnections {
     /// Whether there is no connection whose publishes are not settled.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.connections.is_empty()
     }
 
     /// The node serves under another boot epoch: the end of the boot releases all sessions.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.connections.clear();
     }
 
     /// A connection with this many unsettled publishes has ended.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         &mut self,
         env: &mut Environment,
         key: ConnectionKey,
@@ -97,7 +97,7 @@ impl ClosingConnections {
     }
 
     /// A publish of a connection that has ended is settled.
-    pub(super) fn publish_settled(&mut self, env: &mut Environment, key: ConnectionKey) {
+    pub(crate) fn publish_settled(&mut self, env: &mut Environment, key: ConnectionKey) {
         let Some(closing) = self.connections.get_mut(&key) else { return };
         closing.unsettled -= 1;
         if closing.unsettled == 0
@@ -109,7 +109,7 @@ impl ClosingConnections {
 
     /// Another owner waits for the session of a connection that has ended; `window` is its last one. The owner is told
     /// when the publishes of the connection are settled.
-    pub(super) fn release(&mut self, env: &mut Environment, key: ConnectionKey, window: Option<Window>) {
+    pub(crate) fn release(&mut self, env: &mut Environment, key: ConnectionKey, window: Option<Window>) {
         match self.connections.get_mut(&key) {
             Some(closing) => closing.owner_waits = true,
             None => send_released(env, key, window),
@@ -117,7 +117,7 @@ impl ClosingConnections {
     }
 
     /// Another connection will own the session, and asks whether all packets of this one were handled.
-    pub(super) fn drain_input(&mut self, conns: &mut Connections, key: ConnectionKey, by: DrainId) {
+    pub(crate) fn drain_input(&mut self, conns: &mut Connections, key: ConnectionKey, by: DrainId) {
         if conns.get(key).is_some_and(|conn| conn.has_deferred_input()) {
             // A DISCONNECT may wait for a SUBSCRIBE that has not taken effect.
             let deadline = conns.env.now.monotonic + DRAIN_MAX;
@@ -137,7 +137,7 @@ impl ClosingConnections {
     }
 
     /// End of turn: answers requests for connections whose packets no longer wait.
-    pub(super) fn answer_drains(&mut self, conns: &mut Connections) {
+    pub(crate) fn answer_drains(&mut self, conns: &mut Connections) {
         for drain in std::mem::take(&mut self.drains) {
             let PendingDrain { key, by, deadline } = drain;
             let in_time = conns.env.now.monotonic < deadline;

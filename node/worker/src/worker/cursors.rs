@@ -13,11 +13,11 @@ use holdfast_node_state::session::op::{Kind, WindowOp};
 use holdfast_node_state::session::record::Position;
 use holdfast_node_state::session::record::{Positions, Window};
 
-use super::connections::Connections;
+use super::connection::connections::Connections;
+use super::context::tags;
 use super::delivery::Delivery;
 use super::delivery::backlogs::complete_window;
 use super::delivery::broadcasts;
-use super::tags;
 use crate::session::Flight;
 
 /// Milliseconds between commits of windows that no packet waits for.
@@ -31,7 +31,7 @@ const LOOKS_PER_COMMIT: usize = 4;
 
 /// Commits of cursors and windows.
 #[derive(Debug, Default)]
-pub(super) struct Cursors {
+pub(crate) struct Cursors {
     /// Monotonic time of the last commits of windows, ms.
     windows_committed_at: u64,
     /// Next offsets of the partitions that durable sessions read, when the hub asked last.
@@ -58,7 +58,7 @@ struct Pass {
 
 impl Cursors {
     /// The hub asks for the offsets of this moment. They are sent after a delay, behind the commits of windows.
-    pub(super) fn report_requested(&mut self, conns: &Connections, delivery: &Delivery, boot: u64) {
+    pub(crate) fn report_requested(&mut self, conns: &Connections, delivery: &Delivery, boot: u64) {
         let read = &delivery.subscriptions.durable_reads;
         let passes_waiting = Fault::WatermarkPassesWaiting.is_in(conns.env.settings.fault);
         let reached = |tail: Position| {
@@ -80,7 +80,7 @@ impl Cursors {
     }
 
     /// End of turn: commits windows that a packet waits for.
-    pub(super) fn commit_urgent(&self, conns: &mut Connections, delivery: &mut Delivery) {
+    pub(crate) fn commit_urgent(&self, conns: &mut Connections, delivery: &mut Delivery) {
         for key in conns.take_urgent_windows() {
             broadcasts::settle(conns, delivery, key.slot);
             let Some(session) = conns.session(key) else { continue };
@@ -94,7 +94,7 @@ impl Cursors {
     }
 
     /// Commits changed windows if their interval has passed, and tells the hub how far delivery has come.
-    pub(super) fn commit_due(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
+    pub(crate) fn commit_due(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
         let now = conns.env.now.monotonic;
         if now >= self.answered_at + ANSWER_MAX {
             (self.open_commits, self.answered_at) = (0, now);
@@ -111,17 +111,17 @@ impl Cursors {
     }
 
     /// The commit of a window is answered. `now` is monotonic, ms.
-    pub(super) fn commit_answered(&mut self, now: u64) {
+    pub(crate) fn commit_answered(&mut self, now: u64) {
         (self.open_commits, self.answered_at) = (self.open_commits.saturating_sub(1), now);
     }
 
     /// Whether a pass can go on.
-    pub(super) fn has_more(&self, conns: &Connections) -> bool {
+    pub(crate) fn has_more(&self, conns: &Connections) -> bool {
         self.pass.is_some() && self.open_commits < conns.env.step
     }
 
     /// Does the next step of the pass, and reports at its end.
-    pub(super) fn continue_pass(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
+    pub(crate) fn continue_pass(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
         let Some(Pass { ref mut left, report_for }) = self.pass else { return };
         let reports = report_for.is_some() && !Fault::ReportPassesFlight.is_in(conns.env.settings.fault);
         // Another worker may report a partition that this one no longer reads.
@@ -206,7 +206,7 @@ fn window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey, own:
 
 /// The last window of a durable session whose connection ends, with positions of its own. `None` for other sessions,
 /// and while the subscriptions of a resumed session are not in place: its committed window is still right.
-pub(super) fn last_window(
+pub(crate) fn last_window(
     conns: &mut Connections,
     delivery: &Delivery,
     key: ConnectionKey,

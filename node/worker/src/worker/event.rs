@@ -13,18 +13,19 @@ use holdfast_node_state::partition::OwnedRetained;
 use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
+use super::connect::handshake;
+use super::context::tags;
 use super::delivery::arrivals;
 use super::delivery::broadcasts;
-use super::ended_publishers::intents_stale;
-use super::publisher::SettleAction;
+use super::delivery::check_holds;
+use super::publish::ended_publishers::intents_stale;
+use super::publish::publisher::SettleAction;
+use super::publish::{qos2_inbound, retained_limits};
+use super::reports::{client_events, client_log, refusals};
 use super::requests::{RequestKey, change_subscription};
 use super::shared::MemberFinished;
 use super::walks;
-use super::{
-    Close, Conn, Phase, Worker, client_events, client_log, connect, cursors, delivery, qos2_inbound,
-    refusals, retained_limits, status, tags,
-};
-use crate::worker::delivery::check_holds;
+use super::{Close, Conn, Phase, Worker, cursors, delivery, status};
 
 impl Worker {
     /// Handles one event.
@@ -226,7 +227,7 @@ impl Worker {
             // The client has gone meanwhile.
             return self.detach_unused(key, attached);
         };
-        let session = connect::session(&self.conns.env, &mut pending, attached);
+        let session = handshake::session(&self.conns.env, &mut pending, attached);
         let durable = session.durable();
         let conn = self.conns.open(key, session);
         // A client that has taken the place of its former connection is counted now.
@@ -238,7 +239,7 @@ impl Worker {
         self.set_timer(key);
         self.conns.env.counters.connect(Connect::Accepted);
         client_log::connected(&mut self.conns, key, attached.session_present);
-        if !connect::send_connack(&mut self.conns, key, &pending, attached) {
+        if !handshake::send_connack(&mut self.conns, key, &pending, attached) {
             // There is no DISCONNECT without a CONNACK before it [MQTT-3.14.0-1].
             return self.close(key, Close::Lost);
         }

@@ -8,18 +8,18 @@ use holdfast_codec::{
 use holdfast_node_channel::{ConnectionKey, FeedEvent, Request};
 use holdfast_node_state::session::op::Kind;
 
-use super::authentication::ConnectStep;
-use super::back_pressure::{Allowance, NextPublish};
-use super::client_topics::{resolve_filters, with_filters};
-use super::conn::{AcceptedConnect, List};
+use super::connect::authentication::ConnectStep;
+use super::connect::handshake;
+use super::connection::conn::{AcceptedConnect, List};
+use super::connection::delivery_cutoff::DeliveryCutoff;
 use super::delivery::{broadcasts, take_direct_pubacks};
-use super::delivery_cutoff::DeliveryCutoff;
-use super::publisher::Publisher;
+use super::publish::back_pressure::{Allowance, NextPublish};
+use super::publish::client_topics::{resolve_filters, with_filters};
+use super::publish::publisher::Publisher;
+use super::publish::{qos2_inbound, retained_limits};
+use super::reports::{client_events, client_log, refusals};
 use super::walks;
-use super::{
-    Close, Phase, Worker, client_events, client_log, connect, integration, qos2_inbound, refusals,
-    retained_limits,
-};
+use super::{Close, Phase, Worker, integration};
 
 /// Bytes of a read while the paused connections of a worker hold much input.
 const SHORT_READ_BYTES: usize = 2 * 1024;
@@ -40,14 +40,14 @@ impl Worker {
     }
 
     /// Handles the packets that bridges have sent.
-    pub(super) fn read_bridges(&mut self) {
+    pub(crate) fn read_bridges(&mut self) {
         for key in self.feeds.with_input(&mut self.conns) {
             self.handle_buffered_input(key);
         }
     }
 
     /// End of turn: paused connections publish in turn, as far as there is room.
-    pub(super) fn resume_publishers(&mut self) {
+    pub(crate) fn resume_publishers(&mut self) {
         for _ in 0..self.conns.env.step {
             let is_above_bound = self.must_pause_publishers();
             let Publisher { back_pressure, budget, .. } = &mut self.publisher;
@@ -281,7 +281,7 @@ impl Worker {
         let checked = if unavailable {
             Err(ReasonCode::ServerUnavailable)
         } else {
-            connect::check(env, policy, connect)
+            handshake::check(env, policy, connect)
         };
         if let Err(reason) = checked {
             return self.refuse_connect(key, connect.version, reason);
@@ -290,13 +290,13 @@ impl Worker {
         if !self.conns.env.admits_address(peer.ip()) {
             return self.refuse_connect(key, connect.version, ReasonCode::ConnectionRateExceeded);
         }
-        let accepted = connect::attach(&mut self.conns.env, key, peer, connect);
+        let accepted = handshake::attach(&mut self.conns.env, key, peer, connect);
         let step = self.authentication.begin(&mut self.conns, key, connect, accepted);
         self.continue_connect(key, step)
     }
 
     /// Accepts or refuses a client, once that is decided.
-    pub(super) fn continue_connect(&mut self, key: ConnectionKey, step: ConnectStep) -> Result<(), Close> {
+    pub(crate) fn continue_connect(&mut self, key: ConnectionKey, step: ConnectStep) -> Result<(), Close> {
         let AcceptedConnect { pending, mut attach } = match step {
             ConnectStep::Attach(connect) => *connect,
             ConnectStep::Wait => return Ok(()),
@@ -326,7 +326,7 @@ impl Worker {
         Ok(())
     }
 
-    pub(super) fn refuse_connect(
+    pub(crate) fn refuse_connect(
         &mut self,
         key: ConnectionKey,
         version: Version,
@@ -356,7 +356,7 @@ impl Worker {
         if self.conns.session(key).is_some() {
             return self.close_reported(key, violation.into());
         }
-        connect::refuse_malformed(&mut self.conns, key, violation, bytes);
+        handshake::refuse_malformed(&mut self.conns, key, violation, bytes);
         self.close(key, Close::Lost);
     }
 }

@@ -9,9 +9,9 @@ use holdfast_node_integration::row::client_id;
 use holdfast_node_state::session::op::{Attach, Kind, RecordTarget, Release};
 use holdfast_node_state::session::record::NEVER;
 
-use super::conn::{PendingConnack, Phase};
-use super::connections::Connections;
-use super::tags;
+use super::connection::conn::{PendingConnack, Phase};
+use super::connection::connections::Connections;
+use super::context::tags;
 use crate::session::{Feed, IntegrationClient};
 
 /// Address of a connection without a socket.
@@ -19,7 +19,7 @@ const NO_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UN
 
 /// Makes a new connection the owner of the session of an integration. The session is restored as that of any client, but
 /// no CONNACK is written.
-pub(super) fn attach(
+pub(crate) fn attach(
     conns: &mut Connections,
     key: ConnectionKey,
     client: IntegrationClient,
@@ -59,7 +59,7 @@ pub(super) fn attach(
 
 /// The connections of this worker that have a feed instead of a socket.
 #[derive(Debug, Default)]
-pub(super) struct Feeds {
+pub(crate) struct Feeds {
     connections: Vec<FeedConnection>,
 }
 
@@ -74,7 +74,7 @@ struct FeedConnection {
 
 impl Feeds {
     /// Handles a request of the integration thread. A worker that `is_stopping` opens no feed.
-    pub(super) fn handle(&mut self, conns: &mut Connections, request: FeedRequest, is_stopping: bool) {
+    pub(crate) fn handle(&mut self, conns: &mut Connections, request: FeedRequest, is_stopping: bool) {
         match request {
             FeedRequest::Open(assignment, _) if is_stopping || assignment.boot != conns.env.context.boot => {}
             FeedRequest::Open(assignment, sender) => {
@@ -111,13 +111,13 @@ impl Feeds {
     }
 
     /// The connections with packets that are not handled.
-    pub(super) fn with_input(&self, conns: &mut Connections) -> Vec<ConnectionKey> {
+    pub(crate) fn with_input(&self, conns: &mut Connections) -> Vec<ConnectionKey> {
         let keys = self.connections.iter().map(|one| one.key);
         keys.filter(|key| conns.get(*key).is_some_and(|conn| !conn.input.is_empty())).collect()
     }
 
     /// End of turn: sends the messages of this turn. Returns the connections that have ended; the caller removes them.
-    pub(super) fn end_turn(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
+    pub(crate) fn end_turn(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
         let ended = self.connections.extract_if(.., |one| one.must_close || one.flush(conns).is_none());
         ended.map(|one| one.key).collect()
     }
@@ -160,7 +160,7 @@ fn finish(conns: &mut Connections, key: ConnectionKey, packet_ids: &[u16]) {
 }
 
 /// Sends an event to the integration thread at once.
-pub(super) fn notify(conns: &mut Connections, key: ConnectionKey, event: FeedEvent) {
+pub(crate) fn notify(conns: &mut Connections, key: ConnectionKey, event: FeedEvent) {
     if let Some(feed) = conns.session(key).and_then(|session| session.client.feed()) {
         // The end of the turn notices a closed channel.
         let _ = feed.sender.send(event);

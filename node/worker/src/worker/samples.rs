@@ -9,14 +9,14 @@ use holdfast_node_base::routing::Routing;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::shared_state::SharedState;
 
-use super::connections::Connections;
-use super::environment::{Environment, Now, WorkerContext};
+use super::connection::connections::Connections;
+use super::context::environment::{Environment, Now, WorkerContext};
 use super::{Settings, WorkerCounters};
 use crate::session::{Inbound, Lifetime, Outbound, Session, TopicAliases};
 
 impl WorkerContext {
     /// Worker 0 of 1 on node 1, which is the whole cluster. It has 4 partitions and 1 session group.
-    pub(super) fn sample() -> Self {
+    pub(crate) fn sample() -> Self {
         let route = Routing::new(4, 1);
         Self {
             worker: 0,
@@ -31,7 +31,7 @@ impl WorkerContext {
 }
 
 impl Environment {
-    pub(super) fn sample() -> Self {
+    pub(crate) fn sample() -> Self {
         let counters = WorkerCounters::new(Counters::new());
         let mut env = Self::new(WorkerContext::sample(), Arc::new(Settings::default()), counters);
         env.now = Now { monotonic: 1_000, wall: 50_000 };
@@ -40,12 +40,12 @@ impl Environment {
 }
 
 impl Connections {
-    pub(super) fn sample() -> Self {
+    pub(crate) fn sample() -> Self {
         Self::new(Environment::sample())
     }
 
     /// Adds a connection with an open session. `expiry` is its Session Expiry Interval, seconds.
-    pub(super) fn add_client(&mut self, client_id: &str, version: Version, expiry: u32) -> ConnectionKey {
+    pub(crate) fn add_client(&mut self, client_id: &str, version: Version, expiry: u32) -> ConnectionKey {
         let key = self.insert(([127, 0, 0, 1], 9).into());
         let session = Session {
             client_id: client_id.into(),

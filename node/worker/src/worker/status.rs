@@ -12,13 +12,13 @@ use holdfast_node_channel::topic_rates::UNCOUNTED;
 use holdfast_node_channel::{ConnectionKey, CountSubscribers, ReadConnections, ReadSubscriptions};
 use holdfast_node_state::session::SLOW_BEHIND;
 
-use super::conn::List;
-use super::connections::Connections;
+use super::connection::conn::List;
+use super::connection::connections::Connections;
 use super::delivery::Delivery;
 use super::delivery::backlogs::rewind_to_unsent;
-use super::subscriptions::LocalSubscriptions;
+use super::matching::subscriptions::LocalSubscriptions;
+use super::matching::watchers;
 use super::tail::Tails;
-use super::watchers;
 use crate::session::Session;
 
 /// Subscriptions that are read for one answer to the admin API. Those of the last session are completed.
@@ -28,7 +28,7 @@ const SUBSCRIPTIONS_READ_MAX: usize = 4_096;
 const COUNTED_MAX: usize = 200_000;
 
 /// Counts the subscribers of topics.
-pub(super) fn count_subscribers(subscriptions: &mut LocalSubscriptions, question: &CountSubscribers) {
+pub(crate) fn count_subscribers(subscriptions: &mut LocalSubscriptions, question: &CountSubscribers) {
     let mut budget = COUNTED_MAX;
     let mut count = |topic: &String| subscriptions.count(topic, watchers::FIRST, &mut budget);
     question
@@ -37,7 +37,7 @@ pub(super) fn count_subscribers(subscriptions: &mut LocalSubscriptions, question
 }
 
 /// Lists the subscriptions of connections.
-pub(super) fn read_subscriptions(conns: &mut Connections, question: &ReadSubscriptions) {
+pub(crate) fn read_subscriptions(conns: &mut Connections, question: &ReadSubscriptions) {
     let (mut found, mut read) = (Vec::new(), 0);
     for (at, key) in (1..).zip(&question.connections) {
         // The connection may be gone, and its subscriptions with it.
@@ -59,7 +59,7 @@ pub(super) fn read_subscriptions(conns: &mut Connections, question: &ReadSubscri
 }
 
 /// Describes connections. Those that have ended are left out.
-pub(super) fn read_connections(conns: &mut Connections, delivery: &Delivery, question: &ReadConnections) {
+pub(crate) fn read_connections(conns: &mut Connections, delivery: &Delivery, question: &ReadConnections) {
     let tails = &delivery.tails;
     for key in &question.connections {
         let Some(mut status) = status(conns, tails, *key) else { continue };
@@ -75,7 +75,7 @@ pub(super) fn read_connections(conns: &mut Connections, delivery: &Delivery, que
 }
 
 /// Finds slow consumers whose sessions end with their connections. No session group knows their cursors.
-pub(super) fn find_slow_consumers(conns: &mut Connections, tails: &Tails, search: &SlowConsumerSearch) {
+pub(crate) fn find_slow_consumers(conns: &mut Connections, tails: &Tails, search: &SlowConsumerSearch) {
     if search.slots.start as usize >= conns.slot_bound() {
         return;
     }

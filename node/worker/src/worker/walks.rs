@@ -9,30 +9,30 @@ use holdfast_node_base::limits::Limits;
 use holdfast_node_channel::{AccessChanged, ConnectionKey, CountClosed, Event, Request};
 
 use super::Worker;
-use super::close::Close;
-use super::conn::{Conn, Phase};
-use super::rights;
+use super::connection::conn::{Conn, Phase};
+use super::context::close::Close;
+use super::requests::rights;
 
 /// The walks of one worker.
 #[derive(Default)]
-pub(super) struct Walks {
+pub(crate) struct Walks {
     queue: VecDeque<Walk>,
     /// Slot at which the first one goes on.
     next_slot: u32,
     /// The rate limits at the last change of access.
     limits: Option<Arc<Limits>>,
-    pub(super) stopping: bool,
+    pub(crate) stopping: bool,
     /// While it is set, the worker does nothing but close connections.
-    pub(super) boot_change: Option<BootChange>,
+    pub(crate) boot_change: Option<BootChange>,
 }
 
 /// The end of a boot epoch.
-pub(super) struct BootChange {
+pub(crate) struct BootChange {
     /// The next one; 0: none.
-    pub(super) boot: u64,
-    pub(super) next_slot: u32,
+    pub(crate) boot: u64,
+    pub(crate) next_slot: u32,
     /// Events that have come since. They are few, because the worker asks for nothing.
-    pub(super) deferred: Vec<Event>,
+    pub(crate) deferred: Vec<Event>,
 }
 
 enum Walk {
@@ -50,7 +50,7 @@ enum Walk {
 }
 
 impl Walks {
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         !self.queue.is_empty() || self.boot_change.is_some()
     }
 }
@@ -64,7 +64,7 @@ fn begin(worker: &mut Worker, walks: impl IntoIterator<Item = Walk>) {
 }
 
 /// Users, rules, limits or credentials have changed. The hub is told when every decision follows the new ones.
-pub(super) fn change_access(worker: &mut Worker, change: Arc<AccessChanged>) {
+pub(crate) fn change_access(worker: &mut Worker, change: Arc<AccessChanged>) {
     if !change.stale_groups.is_empty() {
         let route = worker.conns.env.context.route;
         close_all(worker, |conn| rights::uses_credential_of(conn, &change.stale_groups, route));
@@ -86,18 +86,18 @@ pub(super) fn change_access(worker: &mut Worker, change: Arc<AccessChanged>) {
 }
 
 /// Counts the connections that a change of access would close.
-pub(super) fn count_closed(worker: &mut Worker, question: Arc<CountClosed>) {
+pub(crate) fn count_closed(worker: &mut Worker, question: Arc<CountClosed>) {
     begin(worker, [Walk::Count(question, 0)]);
 }
 
 /// Closes all connections, because the node stops.
-pub(super) fn stop(worker: &mut Worker) {
+pub(crate) fn stop(worker: &mut Worker) {
     worker.walks.stopping = true;
     begin(worker, [Walk::Stop]);
 }
 
 /// Sends clients to other nodes in this turn: none of their packets may count any more.
-pub(super) fn close_all(worker: &mut Worker, which: impl Fn(&Conn) -> bool) {
+pub(crate) fn close_all(worker: &mut Worker, which: impl Fn(&Conn) -> bool) {
     let keys = worker.conns.iter_from(0).filter(|(_, conn)| which(conn)).map(|(key, _)| key);
     for key in keys.collect::<Vec<_>>() {
         worker.close(key, Close::ByBroker(ReasonCode::UseAnotherServer));
@@ -105,14 +105,14 @@ pub(super) fn close_all(worker: &mut Worker, which: impl Fn(&Conn) -> bool) {
 }
 
 /// Closes a connection of the boot that has ended. It belongs to a boot from its CONNECT on.
-pub(super) fn close_if_of_boot(worker: &mut Worker, key: ConnectionKey) {
+pub(crate) fn close_if_of_boot(worker: &mut Worker, key: ConnectionKey) {
     if worker.conns.get(key).is_some_and(|conn| !matches!(conn.phase, Phase::AwaitingConnect)) {
         worker.close(key, Close::ByBroker(ReasonCode::UseAnotherServer));
     }
 }
 
 /// Closes the next connections of the boot that has ended. Returns the change after the last.
-pub(super) fn continue_boot_change(worker: &mut Worker) -> Option<BootChange> {
+pub(crate) fn continue_boot_change(worker: &mut Worker) -> Option<BootChange> {
     let (change, step) = (worker.walks.boot_change.as_mut()?, worker.conns.env.step);
     let keys: Vec<_> = worker.conns.iter_from(change.next_slot).take(step).map(|(key, _)| key).collect();
     change.next_slot = keys.last().map_or(0, |last| last.slot + 1);
@@ -123,7 +123,7 @@ pub(super) fn continue_boot_change(worker: &mut Worker) -> Option<BootChange> {
 }
 
 /// Does the next step.
-pub(super) fn step(worker: &mut Worker) {
+pub(crate) fn step(worker: &mut Worker) {
     let mut budget = worker.conns.env.step;
     while budget > 0
         && let Some(mut walk) = worker.walks.queue.pop_front()
@@ -184,7 +184,7 @@ fn follow_credentials(worker: &mut Worker, key: ConnectionKey, changed: &rights:
     }
 }
 
-pub(super) fn follow_policy(worker: &mut Worker, key: ConnectionKey, policy: &Arc<Policy>) {
+pub(crate) fn follow_policy(worker: &mut Worker, key: ConnectionKey, policy: &Arc<Policy>) {
     let (conns, delivery, requests) = (&mut worker.conns, &mut worker.delivery, &mut worker.requests);
     if let Err(close) = rights::follow_policy(conns, delivery, requests, key, policy) {
         worker.close(key, close);

@@ -9,14 +9,14 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_channel::SelectedRecords;
 
 use super::{Audience, Delivery, broadcasts};
-use crate::worker::connections::Connections;
+use crate::worker::connection::connections::Connections;
+use crate::worker::matching::receiver::Matches;
 use crate::worker::order::{Arrival, Source};
-use crate::worker::origin::{LogPosition, LogRecord, Message, Origin, records_from};
-use crate::worker::receiver::Matches;
 use crate::worker::shared::Dispatcher;
+use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin, records_from};
 
 /// Handles the next entry of a local partition.
-pub(in crate::worker) fn receive_entry(
+pub(crate) fn receive_entry(
     conns: &mut Connections,
     delivery: &mut Delivery,
     dispatcher: &mut Dispatcher,
@@ -29,7 +29,7 @@ pub(in crate::worker) fn receive_entry(
 }
 
 /// Handles the records of a feed. If it has skipped offsets, all readers of the partition lag from there.
-pub(in crate::worker) fn receive_selected(
+pub(crate) fn receive_selected(
     conns: &mut Connections,
     delivery: &mut Delivery,
     dispatcher: &mut Dispatcher,
@@ -90,7 +90,7 @@ fn add_entry(
 }
 
 /// Handles QoS 0 records.
-pub(in crate::worker) fn receive_qos0(
+pub(crate) fn receive_qos0(
     conns: &mut Connections,
     delivery: &mut Delivery,
     dispatcher: &mut Dispatcher,
@@ -136,11 +136,7 @@ fn deliver_or_hold(
 }
 
 /// Delivers the waiting records whose turn has come.
-pub(in crate::worker) fn release(
-    conns: &mut Connections,
-    delivery: &mut Delivery,
-    dispatcher: &mut Dispatcher,
-) {
+pub(crate) fn release(conns: &mut Connections, delivery: &mut Delivery, dispatcher: &mut Dispatcher) {
     while delivery.order.begin_pass() {
         let own_terms = Arc::clone(dispatcher.router_terms());
         while let Some((ticket, mut waiting)) = delivery.order.next() {

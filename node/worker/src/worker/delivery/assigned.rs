@@ -15,14 +15,14 @@ use super::catch_up::CatchUp;
 use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
 use crate::session::{Flight, Session};
-use crate::worker::connections::Connections;
-use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
-use crate::worker::receiver::Receiver;
+use crate::worker::connection::connections::Connections;
+use crate::worker::matching::receiver::Receiver;
 use crate::worker::shared::Finished;
 use crate::worker::tail::Tails;
+use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 /// Tag of reads for assigned messages.
-pub(in crate::worker) const TAG_ASSIGNED: u64 = 2;
+pub(crate) const TAG_ASSIGNED: u64 = 2;
 /// Waiting messages of a session that keep their records in memory. Only a member at QoS 0 gets more; it reads them again.
 const IN_MEMORY_MAX: usize = 256;
 /// Messages of one partition that are read at once.
@@ -40,7 +40,7 @@ enum Availability {
 
 impl CatchUp {
     /// A dispatcher assigns a message to a session here.
-    pub(in crate::worker) fn receive_assignment(
+    pub(crate) fn receive_assignment(
         &mut self,
         conns: &mut Connections,
         delivery: &mut Delivery,
@@ -69,7 +69,7 @@ impl CatchUp {
     }
 
     /// Entries have arrived: assigned messages that wait for them may be among them.
-    pub(in crate::worker) fn entries_arrived(&mut self, conns: &mut Connections) {
+    pub(crate) fn entries_arrived(&mut self, conns: &mut Connections) {
         for slot in std::mem::take(&mut self.awaiting_entries) {
             conns.schedule_catch_up(slot);
         }
@@ -174,7 +174,7 @@ fn request_assigned(conns: &mut Connections, slot: u32, partition: u16, mut offs
 }
 
 /// Entries with assigned messages came from the log.
-pub(in crate::worker) fn assigned_read(
+pub(crate) fn assigned_read(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,

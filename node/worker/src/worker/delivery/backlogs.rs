@@ -12,10 +12,10 @@ use holdfast_node_state::session::record::{Position, Window};
 use super::Delivery;
 use super::session_reader::SessionReader;
 use crate::session::{Lag, Session};
-use crate::worker::connections::Connections;
+use crate::worker::connection::connections::Connections;
 use crate::worker::order::{Backlog, Merge, Stop, Unread};
-use crate::worker::origin::{LogPosition, Message};
 use crate::worker::tail::Tails;
+use crate::worker::tail::origin::{LogPosition, Message};
 
 /// Bytes of all backlogs above which pages are small, and sessions that stand still keep none.
 const BYTES_SPARING: usize = 16 << 20;
@@ -31,7 +31,7 @@ const CHECK_INTERVAL: u64 = 250;
 
 /// By slot.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Backlogs {
+pub(crate) struct Backlogs {
     all: BTreeMap<u32, Box<SessionBacklog>>,
     /// Those that wait for records of the worker.
     blocked: BTreeSet<u32>,
@@ -120,7 +120,7 @@ impl Backlogs {
     }
 
     /// Moves the lags of a session back to the first records that it lacks.
-    pub(in crate::worker) fn rewind(&mut self, conns: &mut Connections, key: ConnectionKey) {
+    pub(crate) fn rewind(&mut self, conns: &mut Connections, key: ConnectionKey) {
         if let Some(session) = conns.session(key).filter(|_| self.all.contains_key(&key.slot)) {
             let mut own = self.take(key.slot);
             own.backlog.rewind(&mut session.outbound.lags);
@@ -169,12 +169,7 @@ pub(super) fn start_lag(conns: &mut Connections, delivery: &mut Delivery, slot: 
 }
 
 /// Moves the positions of a window back to the first records that wait for the session, and adds what it has got behind them.
-pub(in crate::worker) fn complete_window(
-    delivery: &Delivery,
-    session: &Session,
-    slot: u32,
-    window: &mut Window,
-) {
+pub(crate) fn complete_window(delivery: &Delivery, session: &Session, slot: u32, window: &mut Window) {
     let mut live: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
     for position in waiting_in_worker(delivery, session, slot) {
         live.entry(position.partition).or_default().push(position.offset);
@@ -199,12 +194,7 @@ pub(in crate::worker) fn complete_window(
 }
 
 /// Moves the read position in each partition back to the first record that is loaded or waits for its order.
-pub(in crate::worker) fn rewind_to_unsent(
-    delivery: &Delivery,
-    session: &Session,
-    slot: u32,
-    next: &mut [u64],
-) {
+pub(crate) fn rewind_to_unsent(delivery: &Delivery, session: &Session, slot: u32, next: &mut [u64]) {
     if let Some(own) = delivery.backlogs.all.get(&slot) {
         let mut unread = own.backlog.unread();
         (0..).zip(&mut *next).for_each(|(partition, next)| *next = unread(partition, *next).next);
@@ -301,7 +291,7 @@ pub(super) fn hold_qos0(
 }
 
 /// Ends waits that have taken too long, and lets the sessions that were full longest give their memory back.
-pub(in crate::worker) fn check(conns: &mut Connections, delivery: &mut Delivery) {
+pub(crate) fn check(conns: &mut Connections, delivery: &mut Delivery) {
     let (now, backlogs) = (conns.env.now.monotonic, &mut delivery.backlogs);
     if now < backlogs.checked_at + CHECK_INTERVAL {
         return;

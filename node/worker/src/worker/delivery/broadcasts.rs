@@ -16,9 +16,9 @@ use super::Audience;
 use super::Delivery;
 use super::backlogs::{self, LagStart};
 use super::session_reader::reads;
-use crate::worker::connections::Connections;
-use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
-use crate::worker::receiver::{SlotSet, live_receiver};
+use crate::worker::connection::connections::Connections;
+use crate::worker::matching::receiver::{SlotSet, live_receiver};
+use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 /// Unfinished broadcasts, and their bytes. Beyond either the oldest is finished in one turn, which slows the publishers down.
 const OPEN_MAX: usize = 256;
@@ -28,7 +28,7 @@ const MESSAGES_PER_VISIT: usize = 8;
 
 /// Unfinished broadcasts, the oldest first.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Broadcasts(VecDeque<Broadcast>);
+pub(crate) struct Broadcasts(VecDeque<Broadcast>);
 
 #[derive(Debug)]
 struct Broadcast {
@@ -57,12 +57,12 @@ enum Source {
 }
 
 impl Broadcasts {
-    pub(in crate::worker) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The first offset of a partition that some session has neither got nor noted as its lag.
-    pub(in crate::worker) fn first_open(&self, partition: u32) -> Option<u64> {
+    pub(crate) fn first_open(&self, partition: u32) -> Option<u64> {
         self.after(0)
             .map(LagStart::position)
             .filter(|at| u32::from(at.partition) == partition)
@@ -128,7 +128,7 @@ fn add(conns: &mut Connections, delivery: &mut Delivery, content: Content, slots
 }
 
 /// Gives the next sessions of the oldest broadcast all that they lack.
-pub(in crate::worker) fn step(conns: &mut Connections, delivery: &mut Delivery) {
+pub(crate) fn step(conns: &mut Connections, delivery: &mut Delivery) {
     // A look at a session that lacks nothing costs little.
     let (mut budget, open) = (conns.env.step * MESSAGES_PER_VISIT, delivery.broadcasts.0.len());
     while budget > 0 && !delivery.broadcasts.is_empty() {
@@ -160,7 +160,7 @@ fn continue_oldest(
 
 /// Gives a session the broadcasts that it lacks.
 #[inline]
-pub(in crate::worker) fn settle(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
+pub(crate) fn settle(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
     let newest = conns.index.newest.broadcast;
     if !delivery.broadcasts.is_empty()
         && conns.at(slot).is_some_and(|conn| conn.peer.followed.broadcast < newest)
@@ -233,7 +233,7 @@ fn start_lag(
 }
 
 /// The connection whose subscriptions, positions or output an event may use.
-pub(in crate::worker) fn session_of(event: &Event) -> Option<ConnectionKey> {
+pub(crate) fn session_of(event: &Event) -> Option<ConnectionKey> {
     match event {
         Event::OpCommitted { connection, .. }
         | Event::BarrierPassed { connection, .. }

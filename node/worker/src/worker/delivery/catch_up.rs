@@ -11,21 +11,21 @@ use super::broadcasts::{self};
 use super::integration_queue::count_lost;
 use super::resend::send_resends;
 use super::retained_replay::replay_retained;
-use crate::worker::client_events::add_drops;
-use crate::worker::close::Close;
-use crate::worker::connections::Connections;
-use crate::worker::refusals;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::reports::client_events::add_drops;
+use crate::worker::reports::refusals;
 
 /// Sessions that catch up, and assigned messages that wait for their entries.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct CatchUp {
+pub(crate) struct CatchUp {
     /// Slots of connections with assigned messages whose entries have not arrived here.
     pub(super) awaiting_entries: Vec<u32>,
 }
 
 impl CatchUp {
     /// End of turn: every listed session reads on. Those that have more to read are listed again.
-    pub(in crate::worker) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
+    pub(crate) fn end_turn(&mut self, conns: &mut Connections, delivery: &mut Delivery) {
         for _ in 0..conns.catching_up().min(conns.env.step.div_ceil(2)) {
             let Some(slot) = conns.next_catching_up() else { return };
             broadcasts::settle(conns, delivery, slot);
@@ -34,7 +34,7 @@ impl CatchUp {
     }
 
     /// As [`log_read`]. A session that has used the index reads the rest of the tail at once, while that is short.
-    pub(in crate::worker) fn log_read(
+    pub(crate) fn log_read(
         &mut self,
         conns: &mut Connections,
         delivery: &mut Delivery,
@@ -94,7 +94,7 @@ fn log_read(
     if missed > 0 {
         count_lost(conns, key.slot, partition, lost);
         add_drops(conns, key.slot, Dropped::RetentionGap, missed);
-        crate::worker::drop_samples::note(conns, key.slot, Dropped::RetentionGap, "", false);
+        crate::worker::reports::drop_samples::note(conns, key.slot, Dropped::RetentionGap, "", false);
         if !durable {
             // The hard limit of retention applies. The client notices the gap, because its session ends.
             return Err(refusals::overtaken_by_retention(conns, key));

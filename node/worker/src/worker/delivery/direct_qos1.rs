@@ -5,15 +5,15 @@ use holdfast_codec::{PacketId, PacketKind, Qos, SubscribeOptions};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
+use super::encoded::{EncodedPublishes, PublishForm};
 use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::output::append_direct;
 use crate::session::Flight;
-use crate::worker::client_events::message_dropped;
-use crate::worker::conn::{List, Phase};
-use crate::worker::connections::Connections;
-use crate::worker::encoded::{EncodedPublishes, PublishForm};
-use crate::worker::origin::Message;
-use crate::worker::receiver::Receiver;
+use crate::worker::connection::conn::{List, Phase};
+use crate::worker::connection::connections::Connections;
+use crate::worker::matching::receiver::Receiver;
+use crate::worker::reports::client_events::message_dropped;
+use crate::worker::tail::origin::Message;
 
 /// Fixed header of a PUBACK without reason and properties, in all versions. MQTT 5.0, 3.4.2.1.
 const PUBACK_HEADER: [u8; 2] = [0x40, 2];
@@ -74,11 +74,7 @@ fn drop_too_large(conns: &mut Connections, slot: u32, packet_id: PacketId, topic
 }
 
 /// Handles the PUBACKs at the front of `bytes`, up to the first one that needs the general path. Returns their length.
-pub(in crate::worker) fn take_direct_pubacks(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    bytes: &[u8],
-) -> usize {
+pub(crate) fn take_direct_pubacks(conns: &mut Connections, key: ConnectionKey, bytes: &[u8]) -> usize {
     let Some((conn, _, env)) = conns.direct_receiver(key.slot) else { return 0 };
     let Some(session) = conn.session() else { return 0 };
     let mut used = 0;

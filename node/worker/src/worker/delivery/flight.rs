@@ -7,18 +7,18 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
 use super::Delivery;
+use super::encoded::PublishForm;
 use super::integration_queue::{self, FeedRecord};
 use crate::session::{Flight, Source, Step};
-use crate::worker::client_events::message_dropped;
-use crate::worker::close::Close;
-use crate::worker::connections::Connections;
-use crate::worker::encoded::PublishForm;
-use crate::worker::origin::LogPosition;
-use crate::worker::receiver::receiver_in_slot;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::matching::receiver::receiver_in_slot;
+use crate::worker::reports::client_events::message_dropped;
 use crate::worker::shared::Finished;
+use crate::worker::tail::origin::LogPosition;
 
 impl Delivery {
-    pub(in crate::worker) fn puback(
+    pub(crate) fn puback(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
@@ -35,7 +35,7 @@ impl Delivery {
         Ok(())
     }
 
-    pub(in crate::worker) fn pubrec(
+    pub(crate) fn pubrec(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
@@ -62,7 +62,7 @@ impl Delivery {
         Ok(())
     }
 
-    pub(in crate::worker) fn pubcomp(&mut self, conns: &mut Connections, key: ConnectionKey, ack: &Ack<'_>) {
+    pub(crate) fn pubcomp(&mut self, conns: &mut Connections, key: ConnectionKey, ack: &Ack<'_>) {
         let id = ack.packet_id.get();
         let flight = conns.open_session(key).outbound.by_id(id).filter(|one| one.step == Step::Released);
         match flight {
@@ -83,7 +83,7 @@ impl Delivery {
     }
 
     /// The dispatcher has recorded the end of a QoS 2 message.
-    pub(in crate::worker) fn share_done_recorded(
+    pub(crate) fn share_done_recorded(
         &mut self,
         conns: &mut Connections,
         key: ConnectionKey,
@@ -133,12 +133,7 @@ impl Delivery {
     }
 
     /// A commit of a session's window is done: the packets that waited for it are sent.
-    pub(in crate::worker) fn window_committed(
-        &mut self,
-        conns: &mut Connections,
-        key: ConnectionKey,
-        number: u64,
-    ) {
+    pub(crate) fn window_committed(&mut self, conns: &mut Connections, key: ConnectionKey, number: u64) {
         let Some(session) = conns.session(key) else { return };
         let outbound = &mut session.outbound;
         if let Some(reserved) = outbound.commit.finish(number) {

@@ -9,9 +9,9 @@ use holdfast_node_base::fault::Fault;
 use holdfast_node_channel::RetainedScan;
 
 use super::Delivery;
-use crate::worker::conn::List;
-use crate::worker::connections::Connections;
-use crate::worker::origin::{LogRecord, Origin};
+use crate::worker::connection::conn::List;
+use crate::worker::connection::connections::Connections;
+use crate::worker::tail::origin::{LogRecord, Origin};
 
 /// Time without an answer of the cluster after which live messages go on. Unit: ms.
 const WAIT_MAX: u64 = 5_000;
@@ -40,7 +40,7 @@ impl Holds {
 }
 
 /// Replays of a session have begun or ended.
-pub(in crate::worker) fn replays_changed(delivery: &mut Delivery, conns: &mut Connections, slot: u32) {
+pub(crate) fn replays_changed(delivery: &mut Delivery, conns: &mut Connections, slot: u32) {
     let (now, fault) = (conns.env.now.monotonic, conns.env.settings.fault);
     let Some(session) = conns.session_at(slot) else { return };
     if delivery.holds.0.contains_key(&slot) {
@@ -62,7 +62,7 @@ pub(in crate::worker) fn replays_changed(delivery: &mut Delivery, conns: &mut Co
 }
 
 /// Lets the live messages of sessions go on that have waited too long. The time that a client takes does not count.
-pub(in crate::worker) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
+pub(crate) fn check_holds(delivery: &mut Delivery, conns: &mut Connections) {
     let (now, mut late) = (conns.env.now.monotonic, Vec::new());
     for (slot, since) in &mut delivery.holds.0 {
         let Some(session) = conns.session_at(*slot).filter(|session| session.is_held()) else {

@@ -16,8 +16,8 @@ use holdfast_node_integration::status::Gap;
 
 use super::{Offer, start_flight};
 use crate::session::{Flight, Session, Source, Step};
-use crate::worker::connections::Connections;
-use crate::worker::origin::{LogPosition, Message, Origin};
+use crate::worker::connection::connections::Connections;
+use crate::worker::tail::origin::{LogPosition, Message, Origin};
 
 /// A message of the log for a feed.
 #[derive(Clone, Copy)]

@@ -6,8 +6,8 @@ use holdfast_node_base::message::Record;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_channel::byte_count::Charge;
 
-use crate::worker::conn::List;
-use crate::worker::connections::Connections;
+use crate::worker::connection::conn::List;
+use crate::worker::connection::connections::Connections;
 
 /// A message with more bytes is large.
 pub(super) const LARGE_BYTES: usize = 1 << 20;

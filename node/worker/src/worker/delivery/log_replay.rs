@@ -12,10 +12,10 @@ use holdfast_node_state::session::record::Positions;
 
 use super::Delivery;
 use super::backlogs::{LagStart, start_lag};
-use crate::worker::close::Close;
-use crate::worker::connections::Connections;
-use crate::worker::origin::LogPosition;
-use crate::worker::refusals;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::reports::refusals;
+use crate::worker::tail::origin::LogPosition;
 
 /// Messages of one page. Many clients may replay at once and read slowly, and each has a page in memory.
 const PAGE_MESSAGES: usize = 256;
@@ -25,7 +25,7 @@ const PAGE_BYTES: usize = 32 * 1024;
 const PAGE_READ_BYTES: u64 = 4 << 20;
 
 /// Lets a session lag in all partitions of the subscriptions for which the log is replayed.
-pub(in crate::worker) fn hold_newer_messages(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
+pub(crate) fn hold_newer_messages(conns: &mut Connections, delivery: &mut Delivery, slot: u32) {
     let route = conns.env.context.route;
     let Some(session) = conns.session_at(slot) else { return };
     let covers: Vec<_> = session
@@ -79,7 +79,7 @@ pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
 /// # Errors
 /// The reason to close the connection if the log cannot be read here now, or retention has overtaken the replay.
 /// The client can ask again.
-pub(in crate::worker) fn log_page(
+pub(crate) fn log_page(
     conns: &mut Connections,
     delivery: &mut Delivery,
     answer: ReplayPage,
@@ -120,11 +120,7 @@ pub(super) fn with_position(message: &LoggedMessage) -> RetainedHit {
 }
 
 /// The next offset of each partition that the session reads.
-pub(in crate::worker) fn positions(
-    conns: &mut Connections,
-    delivery: &Delivery,
-    key: ConnectionKey,
-) -> Positions {
+pub(crate) fn positions(conns: &mut Connections, delivery: &Delivery, key: ConnectionKey) -> Positions {
     let outbound = &conns.open_session(key).outbound;
     let mut next = delivery.tails.all_next();
     for lag in &outbound.lags {

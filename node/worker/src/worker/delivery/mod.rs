@@ -1,15 +1,16 @@
 //! Delivery of messages to the sessions of this worker. A message is matched once, encoded once for each shape and
 //! copied to each receiver. Sessions without room leave the tail and catch up later.
 
-pub(super) mod arrivals;
-pub(super) mod backlogs;
+mod encoded;
+pub(crate) mod arrivals;
+pub(crate) mod backlogs;
 mod flight;
 mod resend;
 mod retained_replay;
 mod log_replay;
 mod assigned;
 mod catch_up;
-pub(super) mod broadcasts;
+pub(crate) mod broadcasts;
 mod session_reader;
 mod shared_reads;
 mod restore;
@@ -28,49 +29,49 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_state::session::record::Positions;
 
-use super::client_events::message_dropped;
-use super::conn::Phase;
-use super::connections::Connections;
-use super::encoded::{EncodedPublishes, PublishForm};
-use super::environment::Environment;
+use super::connection::conn::Phase;
+use super::connection::connections::Connections;
+use super::context::environment::Environment;
+use super::matching::receiver::{Matches, Receiver};
+use super::matching::subscriptions::LocalSubscriptions;
+use super::matching::watchers::{self, Watchers};
 use super::order::{LiveOrder, Merge};
-use super::origin::{LogPosition, LogRecord, Message, Origin};
-use super::receiver::{Matches, Receiver};
+use super::reports::client_events::message_dropped;
 use super::shared::ShareContext;
 use super::shared::{Dispatcher, MemberSide};
-use super::subscriptions::LocalSubscriptions;
 use super::tail::Tails;
-use super::watchers::{self, Watchers};
+use super::tail::origin::{LogPosition, LogRecord, Message, Origin};
 use crate::session::{Flight, Source, Step};
+use encoded::{EncodedPublishes, PublishForm};
 use holds::Holds;
 use large_outputs::{LargeOutputs, content_bytes};
 use qos0_queues::Qos0Queues;
 
-pub(super) use assigned::{TAG_ASSIGNED, assigned_read};
-pub(super) use catch_up::CatchUp;
-pub(super) use direct_qos1::take_direct_pubacks;
-pub(super) use holds::{check_holds, replays_changed};
-pub(super) use log_replay::{hold_newer_messages, log_page, positions};
-pub(super) use resend::{TAG_RESEND, resends_read};
-pub(super) use restore::{begin_restore, finish_restore};
-pub(super) use retained_replay::retained_page;
+pub(crate) use assigned::{TAG_ASSIGNED, assigned_read};
+pub(crate) use catch_up::CatchUp;
+pub(crate) use direct_qos1::take_direct_pubacks;
+pub(crate) use holds::{check_holds, replays_changed};
+pub(crate) use log_replay::{hold_newer_messages, log_page, positions};
+pub(crate) use resend::{TAG_RESEND, resends_read};
+pub(crate) use restore::{begin_restore, finish_restore};
+pub(crate) use retained_replay::retained_page;
 
 /// Delivery to the sessions of one worker.
-pub(super) struct Delivery {
-    pub(super) subscriptions: LocalSubscriptions,
-    pub(super) tails: Tails,
-    pub(super) members: MemberSide,
-    pub(super) watchers: Watchers,
+pub(crate) struct Delivery {
+    pub(crate) subscriptions: LocalSubscriptions,
+    pub(crate) tails: Tails,
+    pub(crate) members: MemberSide,
+    pub(crate) watchers: Watchers,
     encoded: EncodedPublishes,
     queues: Qos0Queues,
     large: LargeOutputs,
     holds: Holds,
-    pub(super) broadcasts: broadcasts::Broadcasts,
-    pub(super) shared_reads: shared_reads::SharedReads,
+    pub(crate) broadcasts: broadcasts::Broadcasts,
+    pub(crate) shared_reads: shared_reads::SharedReads,
     /// Offsets of the last barrier, in both forms.
     last_starts: (Arc<[u64]>, Positions),
-    pub(super) order: LiveOrder,
-    pub(super) backlogs: backlogs::Backlogs,
+    pub(crate) order: LiveOrder,
+    pub(crate) backlogs: backlogs::Backlogs,
     /// The record of an entry that is being delivered. The tail does not have the entry yet.
     arriving: Option<LogPosition>,
     /// Whether the worker has ever had the session of an integration.
@@ -97,7 +98,7 @@ enum Audience {
 }
 
 impl Delivery {
-    pub(super) fn new(env: &Environment) -> Self {
+    pub(crate) fn new(env: &Environment) -> Self {
         let route = env.context.route;
         Self {
             subscriptions: LocalSubscriptions::default(),
@@ -119,7 +120,7 @@ impl Delivery {
     }
 
     /// The offsets of a barrier as positions. Subscriptions with the same starts share them.
-    pub(super) fn start_positions(&mut self, starts: &Arc<[u64]>) -> Positions {
+    pub(crate) fn start_positions(&mut self, starts: &Arc<[u64]>) -> Positions {
         if self.last_starts.0 != *starts {
             self.last_starts = (Arc::clone(starts), Positions::from_dense(starts));
         }
@@ -128,7 +129,7 @@ impl Delivery {
 
     /// Delivers a message to the sessions here that match it, and to the shared subscriptions that this worker
     /// dispatches.
-    pub(super) fn deliver(
+    pub(crate) fn deliver(
         &mut self,
         conns: &mut Connections,
         dispatcher: &mut Dispatcher,
@@ -364,12 +365,12 @@ impl Delivery {
     }
 
     /// Removes readers of live messages that have gone; with `all` also the others.
-    pub(super) fn remove_watchers(&mut self, env: &Environment, all: bool) {
+    pub(crate) fn remove_watchers(&mut self, env: &Environment, all: bool) {
         self.watchers.remove(env, &mut self.subscriptions, all);
     }
 
     /// Takes a connection that ends out of the budgets of the node.
-    pub(super) fn forget_output(&mut self, conns: &mut Connections, slot: u32) {
+    pub(crate) fn forget_output(&mut self, conns: &mut Connections, slot: u32) {
         self.queues.remove(conns, slot);
         self.holds.remove(slot);
         self.backlogs.remove(slot);
@@ -377,7 +378,7 @@ impl Delivery {
     }
 
     /// Removes the subscriptions of a session whose connection ends.
-    pub(super) fn forget_subscriptions(&mut self, conns: &mut Connections, key: ConnectionKey) {
+    pub(crate) fn forget_subscriptions(&mut self, conns: &mut Connections, key: ConnectionKey) {
         let session = conns.open_session(key);
         let subscriptions = std::mem::take(&mut session.subscriptions);
         let restoring = session.requests.restoring.take();

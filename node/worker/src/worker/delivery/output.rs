@@ -6,15 +6,15 @@ use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::ConnectionKey;
 
 use super::Delivery;
+use super::encoded::{ClientForm, EncodedPublishes, PublishForm, encode_directly};
 use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::qos0_queues::QueuedMessage;
-use crate::worker::client_events::message_dropped;
-use crate::worker::conn::{Conn, DirectReceiver, List, Phase};
-use crate::worker::connections::Connections;
-use crate::worker::encoded::{ClientForm, EncodedPublishes, PublishForm, encode_directly};
-use crate::worker::environment::Environment;
-use crate::worker::origin::Message;
-use crate::worker::receiver::Receiver;
+use crate::worker::connection::conn::{Conn, DirectReceiver, List, Phase};
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::environment::Environment;
+use crate::worker::matching::receiver::Receiver;
+use crate::worker::reports::client_events::message_dropped;
+use crate::worker::tail::origin::Message;
 
 impl Delivery {
     /// Writes a QoS 0 message to a client that needs nothing of its session. Returns false if it needs that.
@@ -109,7 +109,7 @@ impl Delivery {
     }
 
     /// A socket has accepted output.
-    pub(in crate::worker) fn output_written(&mut self, conns: &mut Connections, slot: u32) {
+    pub(crate) fn output_written(&mut self, conns: &mut Connections, slot: u32) {
         let Some(listed) = conns.at(slot).map(|conn| conn.listed) else { return };
         if listed.has(List::LargeOutput) {
             self.large.written(conns, slot);
@@ -129,19 +129,19 @@ impl Delivery {
     }
 
     /// Lets the slowest readers give way. Returns those that have to be closed for that.
-    pub(in crate::worker) fn check_budgets(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
+    pub(crate) fn check_budgets(&mut self, conns: &mut Connections) -> Vec<ConnectionKey> {
         self.encoded.clear();
         self.queues.drop_old(conns);
         self.resume_large(conns);
         self.large.stalled(conns)
     }
 
-    pub(in crate::worker) fn has_ready_queues(&self) -> bool {
+    pub(crate) fn has_ready_queues(&self) -> bool {
         !self.queues.ready.is_empty()
     }
 
     /// End of turn: moves queued messages into the outputs that have room.
-    pub(in crate::worker) fn send_queued(&mut self, conns: &mut Connections) {
+    pub(crate) fn send_queued(&mut self, conns: &mut Connections) {
         let bytes_max = conns.env.settings.out_bytes_max;
         for slot in std::mem::take(&mut self.queues.ready) {
             while conns.at(slot).is_some_and(|conn| conn.unwritten() < bytes_max)

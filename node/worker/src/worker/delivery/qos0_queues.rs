@@ -9,12 +9,12 @@ use std::rc::Rc;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_channel::byte_count::Charge;
 
-use crate::worker::client_events::message_dropped;
-use crate::worker::conn::List;
-use crate::worker::connections::Connections;
-use crate::worker::encoded::{EncodedPublishes, SharedRecord};
-use crate::worker::origin::{Message, Origin};
-use crate::worker::receiver::Receiver;
+use super::encoded::{EncodedPublishes, SharedRecord};
+use crate::worker::connection::conn::List;
+use crate::worker::connection::connections::Connections;
+use crate::worker::matching::receiver::Receiver;
+use crate::worker::reports::client_events::message_dropped;
+use crate::worker::tail::origin::{Message, Origin};
 
 /// Limits of one queue. Further messages are dropped, so that a reader that is always too slow does not get ever older ones.
 const MESSAGES_MAX: usize = 10_000;

@@ -19,11 +19,11 @@ use super::integration_queue::count_lost;
 use super::large_outputs::{LARGE_BYTES, content_bytes};
 use super::log_replay::with_position;
 use crate::session::{Flight, Source, Step};
-use crate::worker::conn::List;
-use crate::worker::connections::Connections;
+use crate::worker::connection::conn::List;
+use crate::worker::connection::connections::Connections;
 
 /// Tag of reads for messages that are sent again.
-pub(in crate::worker) const TAG_RESEND: u64 = 1;
+pub(crate) const TAG_RESEND: u64 = 1;
 
 /// Sends PUBRELs again at once, and asks the log reader for the messages whose PUBLISH is sent again.
 pub(super) fn request_resends(conns: &mut Connections, key: ConnectionKey) {
@@ -54,7 +54,7 @@ pub(super) fn request_resends(conns: &mut Connections, key: ConnectionKey) {
 }
 
 /// Entries with messages that are sent again came from the log.
-pub(in crate::worker) fn resends_read(
+pub(crate) fn resends_read(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,

@@ -17,13 +17,14 @@ use super::holds::replays_changed;
 use super::log_replay::hold_newer_messages;
 use super::resend::request_resends;
 use crate::session::{RestoringSession, Subscription};
-use crate::worker::connections::Connections;
-use crate::worker::environment::Environment;
-use crate::worker::{shared, tags};
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::environment::Environment;
+use crate::worker::context::tags;
+use crate::worker::shared;
 
 /// The CONNECT of a durable session is committed. Its subscriptions are announced, and the hub is asked for the next
 /// offset of each partition that it reads.
-pub(in crate::worker) fn begin_restore(
+pub(crate) fn begin_restore(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,
@@ -70,7 +71,7 @@ fn subscriptions(env: &Environment, attached: &Attached) -> Vec<Subscription> {
 }
 
 /// The next offset of each partition is known: puts the subscriptions in place and continues from the record.
-pub(in crate::worker) fn finish_restore(
+pub(crate) fn finish_restore(
     conns: &mut Connections,
     delivery: &mut Delivery,
     key: ConnectionKey,

@@ -9,6 +9,7 @@ use holdfast_node_base::message::Record;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{Request, RetainedHit, RetainedPage, RetainedScan};
 
+use super::encoded::PublishForm;
 use super::holds::{is_blocked, replays_changed};
 use super::integration_queue::{self, FeedRecord};
 use super::large_outputs::content_bytes;
@@ -16,9 +17,8 @@ use super::log_replay::request_log_page;
 use super::resend::resend_retained;
 use super::{Delivery, Offer, start_flight};
 use crate::session::{Flight, Lag, Session, Source, Step};
-use crate::worker::connections::Connections;
-use crate::worker::encoded::PublishForm;
-use crate::worker::origin::LogPosition;
+use crate::worker::connection::connections::Connections;
+use crate::worker::tail::origin::LogPosition;
 
 /// Tag of pages for new subscriptions, with a number in the low bits. Without it the page is for a message that is sent
 /// again, and the tag is its Packet Identifier.
@@ -111,7 +111,7 @@ fn request_page(conns: &mut Connections, slot: u32, place: usize, hits_max: usiz
 }
 
 /// A page of retained messages has arrived.
-pub(in crate::worker) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, page: RetainedPage) {
+pub(crate) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, page: RetainedPage) {
     if page.tag & TAG_REPLAY == 0 {
         return resend_retained(conns, delivery, &page);
     }

@@ -16,13 +16,13 @@ use super::shared_reads::Plan;
 use super::{Delivery, Offer};
 use crate::session::Lag;
 use crate::session::Session;
-use crate::worker::client_events::message_dropped;
-use crate::worker::connections::Connections;
-use crate::worker::environment::Environment;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::environment::Environment;
+use crate::worker::matching::receiver::{Receiver, live_receiver, receiver_of_session};
 use crate::worker::order::{BacklogReader, LiveOrder, ReadAhead, TAG_READ_AHEAD};
-use crate::worker::origin::{LogPosition, Message, Origin};
-use crate::worker::receiver::{Receiver, live_receiver, receiver_of_session};
+use crate::worker::reports::client_events::message_dropped;
 use crate::worker::tail::TailRead;
+use crate::worker::tail::origin::{LogPosition, Message, Origin};
 
 /// Messages that one session gets in one turn at most, so that the other sessions get their share.
 const TURN_MESSAGES_MAX: usize = 512;

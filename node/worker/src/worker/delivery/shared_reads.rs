@@ -11,7 +11,7 @@ use holdfast_node_base::message::records;
 use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
 
-use crate::worker::connections::Connections;
+use crate::worker::connection::connections::Connections;
 use crate::worker::tail::Tails;
 
 /// Marks the tag of a shared read.
@@ -29,7 +29,7 @@ type ReadKey = (u16, Arc<[String]>);
 
 /// The shared reads of one worker.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct SharedReads {
+pub(crate) struct SharedReads {
     unmatched: BTreeMap<ReadKey, Unmatched>,
     /// Sessions that wait for the read of another one.
     waiting: BTreeMap<ReadKey, Waiting>,
@@ -104,7 +104,7 @@ impl SharedReads {
     }
 
     /// Lets the sessions read for themselves that have waited too long.
-    pub(in crate::worker) fn release_late(&mut self, conns: &mut Connections) {
+    pub(crate) fn release_late(&mut self, conns: &mut Connections) {
         let now = conns.env.now.monotonic;
         for ((partition, _), waiting) in self.waiting.iter_mut().filter(|(_, waiting)| now >= waiting.until) {
             for session in std::mem::take(&mut waiting.sessions) {
@@ -119,12 +119,7 @@ impl SharedReads {
     }
 
     /// Learns from an answer, also if its session has gone, and lets the waiting sessions go on.
-    pub(in crate::worker) fn answered(
-        &mut self,
-        conns: &mut Connections,
-        tails: &Tails,
-        answer: &ReadAnswer,
-    ) {
+    pub(crate) fn answered(&mut self, conns: &mut Connections, tails: &Tails, answer: &ReadAnswer) {
         let Some((from, key)) = self.open.remove(&answer.tag) else { return };
         let found = answer.entries.iter().rev().find(|entry| {
             records(&entry.payload)

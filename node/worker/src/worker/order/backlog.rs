@@ -23,7 +23,7 @@ use super::reader::{BacklogReader, Merge, Stop};
 use super::reorder::{Key, Ticket};
 use super::unread::Unread;
 use crate::session::{Head, Lag};
-use crate::worker::origin::{LogPosition, LogRecord, Origin, records_from};
+use crate::worker::tail::origin::{LogPosition, LogRecord, Origin, records_from};
 use crate::worker::tail::{TailRead, Tails};
 
 /// Bytes of the loaded records of one reader. Beyond them the oldest no longer waits.
@@ -43,7 +43,7 @@ const NEAR: u64 = 1_000;
 
 /// What one reader has in memory of the partitions in which it lags. Times are monotonic, ms.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Backlog {
+pub(crate) struct Backlog {
     pages: Pages,
     read_aheads: ReadAheads,
     loaded: Loaded,
@@ -56,43 +56,43 @@ pub(in crate::worker) struct Backlog {
 }
 
 impl Backlog {
-    pub(in crate::worker) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.pages.bytes() + self.loaded.bytes()
     }
 
-    pub(in crate::worker) fn has_qos0(&self) -> bool {
+    pub(crate) fn has_qos0(&self) -> bool {
         !self.qos0.is_empty()
     }
 
     /// Whether the log reader has been silent for so long that the other partitions go on.
-    pub(in crate::worker) fn is_read_overdue(&self, now: u64) -> bool {
+    pub(crate) fn is_read_overdue(&self, now: u64) -> bool {
         self.reading_since.is_some_and(|since| now >= since + WAIT_MAX)
     }
 
     /// Whether the caller has to [`Backlog::overtake`].
-    pub(in crate::worker) fn is_qos0_overdue(&self, now: u64) -> bool {
+    pub(crate) fn is_qos0_overdue(&self, now: u64) -> bool {
         self.qos0
             .front()
             .is_some_and(|(_, since)| now >= since + WAIT_MAX || self.loaded.bytes() > LOADED_BYTES_MAX)
     }
 
     /// A lag begins.
-    pub(in crate::worker) fn lag_started(&mut self, partition: u16) {
+    pub(crate) fn lag_started(&mut self, partition: u16) {
         self.loaded.lag_started(partition);
     }
 
     /// Sets the offsets of a partition that the reader has got already.
-    pub(in crate::worker) fn set_ahead(&mut self, partition: u16, ranges: Vec<Range<u64>>) {
+    pub(crate) fn set_ahead(&mut self, partition: u16, ranges: Vec<Range<u64>>) {
         self.pages.set_ahead(partition, ranges);
     }
 
     /// Whether it has got the record at its cursor already.
-    pub(in crate::worker) fn is_ahead(&mut self, position: LogPosition) -> bool {
+    pub(crate) fn is_ahead(&mut self, position: LogPosition) -> bool {
         self.pages.is_ahead(position.partition, position.offset)
     }
 
     /// A function from a partition and the offset that the reader has come to, to what it has still to get there.
-    pub(in crate::worker) fn unread(&self) -> impl FnMut(u16, u64) -> Unread {
+    pub(crate) fn unread(&self) -> impl FnMut(u16, u64) -> Unread {
         let mut loaded: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
         let positions: Vec<_> =
             self.loaded.reorder.iter().filter_map(|(_, record)| record.position()).collect();
@@ -107,7 +107,7 @@ impl Backlog {
     }
 
     /// Frees the memory of all stored records. They are read again.
-    pub(in crate::worker) fn rewind(&mut self, lags: &mut [Lag]) {
+    pub(crate) fn rewind(&mut self, lags: &mut [Lag]) {
         let mut unread = self.unread();
         let all: Vec<_> = lags
             .iter_mut()
@@ -128,12 +128,7 @@ impl Backlog {
     }
 
     /// Whether a QoS 0 record has to wait here. `is_behind`: the reader has stored messages still to get.
-    pub(in crate::worker) fn must_hold(
-        &self,
-        record: &Record<'_>,
-        is_behind: bool,
-        live: &mut LiveOrder,
-    ) -> bool {
+    pub(crate) fn must_hold(&self, record: &Record<'_>, is_behind: bool, live: &mut LiveOrder) -> bool {
         let follows = is_behind && record.order.awaits() >= Awaits::Committed
             || self.has_qos0() && self.loaded.reorder.has_publisher(record.publisher);
         live.count_timeouts((follows && self.is_overtaken).into());
@@ -141,13 +136,13 @@ impl Backlog {
     }
 
     /// Frees the memory of the entries that the reader has not come to, and cancels the read-aheads that no lag waits for.
-    pub(in crate::worker) fn forget_pages(&mut self) {
+    pub(crate) fn forget_pages(&mut self) {
         self.pages.forget_entries();
         self.read_aheads.cancel();
     }
 
     /// Keeps a QoS 0 record until the reader has passed the tails of this moment.
-    pub(in crate::worker) fn hold(
+    pub(crate) fn hold(
         &mut self,
         reader: &mut impl BacklogReader,
         record: &Record<'_>,
@@ -173,7 +168,7 @@ impl Backlog {
     }
 
     /// Lets the QoS 0 records leave before the backlog.
-    pub(in crate::worker) fn overtake(&mut self, reader: &mut impl BacklogReader) {
+    pub(crate) fn overtake(&mut self, reader: &mut impl BacklogReader) {
         self.rewind(reader.state().0);
         reader.worker().1.count_timeouts(std::mem::take(&mut self.qos0).len());
         self.is_overtaken = true;
@@ -185,7 +180,7 @@ impl Backlog {
     }
 
     /// Takes an answer of the log reader. Returns the offsets that the log no longer has. `is_sparing`: memory is short.
-    pub(in crate::worker) fn add_page(
+    pub(crate) fn add_page(
         &mut self,
         lags: &mut [Lag],
         tails: &Tails,
@@ -217,17 +212,14 @@ impl Backlog {
     }
 
     /// Requests the pages behind those that run low.
-    pub(in crate::worker) fn read_ahead(
-        &mut self,
-        mut request: impl FnMut(LogPosition) -> Option<ReadAhead>,
-    ) {
+    pub(crate) fn read_ahead(&mut self, mut request: impl FnMut(LogPosition) -> Option<ReadAhead>) {
         for end in self.pages.take_low() {
             self.read_aheads.start(end.partition, || request(end));
         }
     }
 
     /// Gives a reader records for as long as it has room, and ends the lags that reach their tails.
-    pub(in crate::worker) fn read(&mut self, reader: &mut impl BacklogReader, merge: Merge) -> Stop {
+    pub(crate) fn read(&mut self, reader: &mut impl BacklogReader, merge: Merge) -> Stop {
         let takes_turns = Fault::LagsTakeTurns.is_in(reader.worker().0.settings.fault);
         let lags = reader.state().0;
         lags.sort_by_key(|lag| lag.partition);

@@ -19,9 +19,9 @@ use super::WAIT_MAX;
 use super::prefetch::{RECORD_BYTES, prefetch};
 use super::progress::{Progress, Wait};
 use super::reorder::{Key, Reorder, Ticket};
-use crate::worker::environment::Environment;
-use crate::worker::origin::{LogPosition, LogRecord, Message, Origin};
-use crate::worker::receiver::{Matches, Receiver};
+use crate::worker::context::environment::Environment;
+use crate::worker::matching::receiver::{Matches, Receiver};
+use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
 
 /// Bytes that wait in one worker. Beyond them the oldest waits are given up.
 const BYTES_MAX: usize = 64 << 20;
@@ -34,7 +34,7 @@ const ALL_SLOTS: u32 = u32::MAX;
 
 /// Records that came together.
 #[derive(Clone, Debug)]
-pub(in crate::worker) enum Source {
+pub(crate) enum Source {
     Log(u16, Arc<Entry>),
     /// The fields are those of a [`holdfast_node_channel::Qos0Batch`].
     Qos0 {
@@ -48,7 +48,7 @@ pub(in crate::worker) enum Source {
 impl Source {
     /// The bytes that contain the records.
     #[inline]
-    pub(in crate::worker) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         match self {
             Self::Log(_, entry) => &entry.payload,
             Self::Qos0 { records, .. } => records,
@@ -89,40 +89,40 @@ impl Source {
 
 /// A source while its records are looked at.
 #[derive(Debug)]
-pub(in crate::worker) struct Arrival {
+pub(crate) struct Arrival {
     source: Rc<Source>,
     /// By [`Awaits`].
     waits: [Option<Wait>; 4],
 }
 
 impl Arrival {
-    pub(in crate::worker) fn new(source: Source) -> Self {
+    pub(crate) fn new(source: Source) -> Self {
         Self { source: Rc::new(source), waits: [Some(Wait::default()), None, None, None] }
     }
 }
 
 /// A record that waits.
 #[derive(Clone, Debug)]
-pub(in crate::worker) struct LiveRecord {
-    pub(in crate::worker) source: Rc<Source>,
+pub(crate) struct LiveRecord {
+    pub(crate) source: Rc<Source>,
     start: u32,
     offset: u64,
     /// Its receivers when it came; `None`: it was a broadcast.
-    pub(in crate::worker) receivers: Option<Rc<[Receiver]>>,
+    pub(crate) receivers: Option<Rc<[Receiver]>>,
     /// Version of the subscriptions at that time.
-    pub(in crate::worker) version: u64,
+    pub(crate) version: u64,
 }
 
 impl LiveRecord {
     #[inline]
-    pub(in crate::worker) fn decode(&self) -> (Record<'_>, Origin<'_>) {
+    pub(crate) fn decode(&self) -> (Record<'_>, Origin<'_>) {
         self.source.record(self.start, self.offset)
     }
 }
 
 /// The waiting records of one worker.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct LiveOrder {
+pub(crate) struct LiveOrder {
     reorder: Reorder<(LiveRecord, Wait)>,
     progress: Progress,
     /// By partition: offsets and tickets of stored records. Only the first one certainly waits.
@@ -142,19 +142,19 @@ pub(in crate::worker) struct LiveOrder {
 
 impl LiveOrder {
     /// Forgets all records and paths, because the feeds begin anew.
-    pub(in crate::worker) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self =
             Self { timeouts: self.timeouts, published_timeouts: self.published_timeouts, ..Self::default() };
     }
 
     /// Whether a record can be delivered without a closer look.
     #[inline]
-    pub(in crate::worker) fn passes(&self, record: &Record<'_>) -> bool {
+    pub(crate) fn passes(&self, record: &Record<'_>) -> bool {
         self.reorder.is_empty() && record.order.awaits() == Awaits::Nothing
     }
 
     /// Whether any record has waited, so that a session may have got offsets out of order.
-    pub(in crate::worker) fn has_reordered(&self) -> bool {
+    pub(crate) fn has_reordered(&self) -> bool {
         self.reorder.tickets().end > 0
     }
 
@@ -164,7 +164,7 @@ impl LiveOrder {
     }
 
     #[inline]
-    pub(in crate::worker) fn has_publisher(&self, publisher: u64) -> bool {
+    pub(crate) fn has_publisher(&self, publisher: u64) -> bool {
         self.reorder.has_publisher(publisher)
     }
 
@@ -184,7 +184,7 @@ impl LiveOrder {
     /// Keeps a message unless it may be delivered now. Returns whether it has. The bytes are those of the source from its
     /// record on.
     #[inline]
-    pub(in crate::worker) fn hold(
+    pub(crate) fn hold(
         &mut self,
         env: &Environment,
         arrival: &mut Arrival,
@@ -239,7 +239,7 @@ impl LiveOrder {
     }
 
     /// The stored records that wait and may be for the session in a slot.
-    pub(in crate::worker) fn waiting_for(&self, slot: u32) -> impl Iterator<Item = LogPosition> {
+    pub(crate) fn waiting_for(&self, slot: u32) -> impl Iterator<Item = LogPosition> {
         let lists = [slot, ALL_SLOTS]
             .into_iter()
             .filter(|_| !self.reorder.is_empty())
@@ -263,22 +263,22 @@ impl LiveOrder {
 
     /// The lowest offset of a partition that waits.
     #[inline]
-    pub(in crate::worker) fn first_waiting(&self, partition: u16) -> Option<u64> {
+    pub(crate) fn first_waiting(&self, partition: u16) -> Option<u64> {
         Some(self.offsets.get(usize::from(partition))?.front()?.0)
     }
 
     /// All records of an entry have come.
-    pub(in crate::worker) fn entry_arrived(&mut self, partition: u16, proposer: Proposer) {
+    pub(crate) fn entry_arrived(&mut self, partition: u16, proposer: Proposer) {
         let (path, point) = point_of(partition, proposer);
         self.reached(path, point);
     }
 
-    pub(in crate::worker) fn reached(&mut self, path: Path, point: PathPoint) {
+    pub(crate) fn reached(&mut self, path: Path, point: PathPoint) {
         self.has_news |= self.progress.advance(path, point);
     }
 
     /// Begins a pass if a record may leave, or too many wait. Returns whether it has.
-    pub(in crate::worker) fn begin_pass(&mut self) -> bool {
+    pub(crate) fn begin_pass(&mut self) -> bool {
         if !self.has_news
             && self.bytes + self.reorder.bytes() > BYTES_MAX
             && let Some(oldest) = self.progress.oldest()
@@ -293,13 +293,13 @@ impl LiveOrder {
 
     /// The next record whose turn it is. It counts as waiting until it is removed.
     #[inline]
-    pub(in crate::worker) fn next(&mut self) -> Option<(Ticket, LiveRecord)> {
+    pub(crate) fn next(&mut self) -> Option<(Ticket, LiveRecord)> {
         let ticket = self.reorder.next(|_, (_, wait)| wait.is_over())?;
         Some((ticket, self.reorder.get(ticket)?.0.clone()))
     }
 
     #[inline]
-    pub(in crate::worker) fn remove(&mut self, ticket: Ticket, record: LiveRecord) {
+    pub(crate) fn remove(&mut self, ticket: Ticket, record: LiveRecord) {
         self.reorder.remove(ticket);
         if let Some((record, _)) = self.reorder.upcoming() {
             record.source.prefetch(record.start);
@@ -314,17 +314,17 @@ impl LiveOrder {
     }
 
     /// Keeps the answer to a barrier until the records have left that came before it: they are older than its subscriptions.
-    pub(in crate::worker) fn push_barrier(&mut self, answer: Event) {
+    pub(crate) fn push_barrier(&mut self, answer: Event) {
         self.barriers.push_back((self.reorder.tickets().end, answer));
     }
 
     #[inline]
-    pub(in crate::worker) fn next_barrier(&mut self) -> Option<Event> {
+    pub(crate) fn next_barrier(&mut self) -> Option<Event> {
         Some(self.barriers.pop_front_if(|(end, _)| *end <= self.reorder.tickets().start)?.1)
     }
 
     /// Updates the metric, and asks the hub for the paths that are still awaited.
-    pub(in crate::worker) fn end_turn(&mut self, env: &mut Environment) {
+    pub(crate) fn end_turn(&mut self, env: &mut Environment) {
         if self.timeouts > self.published_timeouts {
             count_order_timeouts(
                 self.timeouts - std::mem::replace(&mut self.published_timeouts, self.timeouts),
@@ -337,7 +337,7 @@ impl LiveOrder {
     }
 
     /// Ends the waits that have taken too long, and frees memory. `now` is monotonic, ms.
-    pub(in crate::worker) fn tick(&mut self, now: u64) {
+    pub(crate) fn tick(&mut self, now: u64) {
         if self.progress.oldest().is_some_and(|oldest| now >= oldest + WAIT_MAX) {
             self.give_up(now - WAIT_MAX);
         }
@@ -360,7 +360,7 @@ impl LiveOrder {
         self.timeouts += waits as u64;
     }
 
-    pub(in crate::worker) fn timeouts(&self) -> u64 {
+    pub(crate) fn timeouts(&self) -> u64 {
         self.timeouts
     }
 }

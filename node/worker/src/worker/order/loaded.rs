@@ -16,8 +16,8 @@ use super::live::{LiveOrder, Source, point_of};
 use super::progress::Wait;
 use super::reorder::{Key, Reorder, Ticket};
 use crate::session::{Head, Lag};
-use crate::worker::environment::Environment;
-use crate::worker::origin::{LogPosition, Origin};
+use crate::worker::context::environment::Environment;
+use crate::worker::tail::origin::{LogPosition, Origin};
 
 /// Records of one source with the same dependencies.
 #[derive(Debug)]

@@ -17,11 +17,11 @@ mod unread;
 #[cfg(test)]
 mod tests;
 
-pub(super) use backlog::Backlog;
-pub(super) use live::{Arrival, LiveOrder, Source};
-pub(super) use read_ahead::{ReadAhead, TAG_READ_AHEAD};
-pub(super) use reader::{BacklogReader, Merge, Stop};
-pub(super) use unread::Unread;
+pub(crate) use backlog::Backlog;
+pub(crate) use live::{Arrival, LiveOrder, Source};
+pub(crate) use read_ahead::{ReadAhead, TAG_READ_AHEAD};
+pub(crate) use reader::{BacklogReader, Merge, Stop};
+pub(crate) use unread::Unread;
 
 /// Milliseconds for which a message waits for an earlier one. Group times have to agree as closely.
 const WAIT_MAX: u64 = 3_000;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_log::Entry;
 use holdfast_node_channel::ReadAnswer;
 
-use crate::worker::origin::LogPosition;
+use crate::worker::tail::origin::LogPosition;
 
 /// By partition.
 #[derive(Debug, Default)]

@@ -10,14 +10,14 @@ use holdfast_node_channel::ReadAnswer;
 use crate::session::Lag;
 
 /// Marks the tag of a read-ahead.
-pub(in crate::worker) const TAG_READ_AHEAD: u64 = 1 << 62;
+pub(crate) const TAG_READ_AHEAD: u64 = 1 << 62;
 
 /// A read that begins at the end of a page.
 #[derive(Debug)]
-pub(in crate::worker) struct ReadAhead {
-    pub(in crate::worker) tag: u64,
+pub(crate) struct ReadAhead {
+    pub(crate) tag: u64,
     /// Ends at the tail of the time of the request, because later subscriptions start there or behind it.
-    pub(in crate::worker) offsets: Range<u64>,
+    pub(crate) offsets: Range<u64>,
 }
 
 /// What an answer of the log reader is for.

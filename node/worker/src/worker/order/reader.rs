@@ -5,13 +5,13 @@ use holdfast_node_base::message::Record;
 use super::live::LiveOrder;
 use super::reorder::Key;
 use crate::session::Lag;
-use crate::worker::environment::Environment;
-use crate::worker::origin::{LogPosition, Origin};
+use crate::worker::context::environment::Environment;
 use crate::worker::tail::TailRead;
+use crate::worker::tail::origin::{LogPosition, Origin};
 
 /// The order that a reader needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::worker) enum Merge {
+pub(crate) enum Merge {
     /// That of each partition.
     Partitions,
     /// That of each connection. The reader gets stored records as they arrive, and lags to order them.
@@ -30,7 +30,7 @@ impl Merge {
 }
 
 /// A session or dispatcher, as its backlog sees it.
-pub(in crate::worker) trait BacklogReader {
+pub(crate) trait BacklogReader {
     /// Its lags, and the records that wait in its worker.
     fn state(&mut self) -> (&mut Vec<Lag>, &LiveOrder);
     fn worker(&mut self) -> (&Environment, &mut LiveOrder);
@@ -47,7 +47,7 @@ pub(in crate::worker) trait BacklogReader {
 
 /// Reason why a reader gets no more now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::worker) enum Stop {
+pub(crate) enum Stop {
     /// It has no room.
     Full,
     /// Its records wait for others that the worker has not got or released.

@@ -11,9 +11,9 @@ use holdfast_node_channel::ReadAnswer;
 
 use super::*;
 use crate::session::Lag;
-use crate::worker::connections::Connections;
-use crate::worker::environment::Environment;
-use crate::worker::origin::Origin;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::environment::Environment;
+use crate::worker::tail::origin::Origin;
 use crate::worker::tail::{TailRead, Tails};
 
 const PARTITION: Partition = Partition::new(0);

@@ -4,15 +4,15 @@ use std::ops::Range;
 
 /// All offsets from `next` on, except those of `ahead`.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::worker) struct Unread {
-    pub(in crate::worker) next: u64,
+pub(crate) struct Unread {
+    pub(crate) next: u64,
     /// Rising, and above `next` or at it.
-    pub(in crate::worker) ahead: Vec<Range<u64>>,
+    pub(crate) ahead: Vec<Range<u64>>,
 }
 
 impl Unread {
     /// The offsets `waiting`, and all from `end` on.
-    pub(in crate::worker) fn new(mut waiting: Vec<u64>, end: u64) -> Self {
+    pub(crate) fn new(mut waiting: Vec<u64>, end: u64) -> Self {
         waiting.retain(|offset| *offset < end);
         waiting.sort_unstable();
         let between = waiting

@@ -14,6 +14,8 @@
 //! SUBSCRIBE is in place, see [`crate::session::Session::defers`]. SUBSCRIBEs are handled side by side, and take effect
 //! in order.
 
+pub(crate) mod rights;
+pub(crate) mod quotas;
 mod operator;
 mod replay;
 mod subscribe;
@@ -31,26 +33,28 @@ use holdfast_node_channel::{ConnectionKey, Refused};
 use holdfast_node_state::session::op::{Kind, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
 
-use super::connections::Connections;
+use super::connection::connections::Connections;
+use super::context::tags;
 use super::delivery::Delivery;
-use super::{client_events, shared, tags};
+use super::delivery::replays_changed;
+use super::reports::client_events;
+use super::shared;
 use crate::session::{Session, Subscription};
-use crate::worker::delivery::replays_changed;
 
-pub(super) use operator::change_subscription;
+pub(crate) use operator::change_subscription;
 
 /// SUBSCRIBEs and UNSUBSCRIBEs that are not answered.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     open: BTreeMap<RequestKey, Request>,
-    pub(super) barriers: own_writes::HeldBarriers,
+    pub(crate) barriers: own_writes::HeldBarriers,
 }
 
 /// A request of a connection. Requests of one connection are ordered by arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RequestKey {
-    pub(super) connection: ConnectionKey,
-    pub(super) number: u64,
+pub(crate) struct RequestKey {
+    pub(crate) connection: ConnectionKey,
+    pub(crate) number: u64,
 }
 
 impl RequestKey {
@@ -76,7 +80,7 @@ struct Request {
 }
 
 /// A SUBSCRIBE or UNSUBSCRIBE of a client, or of an operator for it.
-pub(super) struct Received<'a, P> {
+pub(crate) struct Received<'a, P> {
     packet: &'a P,
     operator: Option<SubscriptionReply>,
 }
@@ -118,17 +122,17 @@ struct RequestedFilter {
 
 impl Requests {
     /// The node serves under another boot epoch: no request is answered any more.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.open.clear();
     }
 
     /// The connection has ended: its requests are not answered.
-    pub(super) fn remove_connection(&mut self, key: ConnectionKey) {
+    pub(crate) fn remove_connection(&mut self, key: ConnectionKey) {
         self.open.retain(|request, _| request.connection != key);
     }
 
     /// A commit of a request is done, or was refused.
-    pub(super) fn committed(
+    pub(crate) fn committed(
         &mut self,
         conns: &mut Connections,
         delivery: &mut Delivery,
@@ -292,7 +296,7 @@ impl Requests {
     }
 
     /// The dispatcher of a shared subscription knows the member here, or there is no member any more.
-    pub(super) fn member_known(
+    pub(crate) fn member_known(
         &mut self,
         conns: &mut Connections,
         delivery: &mut Delivery,

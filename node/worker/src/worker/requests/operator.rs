@@ -8,11 +8,11 @@ use holdfast_node_state::session::op::SubscriptionOutcome;
 
 use super::{Received, Requests};
 use crate::session::Session;
-use crate::worker::connections::Connections;
+use crate::worker::connection::connections::Connections;
 use crate::worker::delivery::Delivery;
 
 /// Begins the change, unless the connection has a request of its own under way.
-pub(in crate::worker) fn change_subscription(
+pub(crate) fn change_subscription(
     conns: &mut Connections,
     delivery: &mut Delivery,
     requests: &mut Requests,

@@ -2,14 +2,14 @@
 
 use holdfast_node_channel::{ConnectionKey, Request};
 
-use crate::worker::connections::Connections;
+use crate::worker::connection::connections::Connections;
 
 /// Time after which a SUBSCRIBE goes on all the same: the publish may wait for a partition without a leader. Unit: ms.
 const WAIT_MAX: u64 = 1_000;
 
 /// Requests for barriers that wait for earlier publishes of their connections, in order.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct HeldBarriers(Vec<HeldBarrier>);
+pub(crate) struct HeldBarriers(Vec<HeldBarrier>);
 
 #[derive(Debug)]
 struct HeldBarrier {
@@ -31,7 +31,7 @@ impl HeldBarriers {
     }
 
     /// End of turn: sends those that wait no longer.
-    pub(in crate::worker) fn send_due(&mut self, conns: &mut Connections) {
+    pub(crate) fn send_due(&mut self, conns: &mut Connections) {
         for held in std::mem::take(&mut self.0) {
             match conns.session(held.connection).map(|session| session.inbound.is_retaining()) {
                 Some(true) if conns.env.now.monotonic < held.until => self.0.push(held),

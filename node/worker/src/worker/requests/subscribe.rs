@@ -11,13 +11,14 @@ use holdfast_node_state::session::op::{self, Kind};
 use holdfast_node_state::session::record::{self, Position, Positions};
 use prost::Message;
 
+use super::quotas;
 use super::replay::{REPLAYS_MAX, replay_start, requested_start};
 use super::{Received, Request, RequestKey, RequestedFilter, Requests, Stage};
 use crate::session::{RetainedReplay, Subscription};
-use crate::worker::client_events::named_filters;
-use crate::worker::connections::Connections;
+use crate::worker::connection::connections::Connections;
 use crate::worker::delivery::{Delivery, hold_newer_messages, positions, replays_changed};
-use crate::worker::{client_log, quotas};
+use crate::worker::reports::client_events::named_filters;
+use crate::worker::reports::client_log;
 
 /// Bytes of subscriptions in one commit, about. A SUBSCRIBE may hold more than one entry of the log takes.
 const COMMIT_BYTES: usize = 256 * 1024;
@@ -32,7 +33,7 @@ struct Started {
 
 impl Requests {
     /// Handles a SUBSCRIBE: its subscriptions match from now on, and the hub is asked for their starts.
-    pub(in crate::worker) fn subscribe(
+    pub(crate) fn subscribe(
         &mut self,
         conns: &mut Connections,
         delivery: &mut Delivery,
@@ -120,7 +121,7 @@ impl Requests {
     }
 
     /// The hub has answered with the next offset of each partition; `None`: some partition has no leader.
-    pub(in crate::worker) fn starts_known(
+    pub(crate) fn starts_known(
         &mut self,
         conns: &mut Connections,
         delivery: &mut Delivery,
@@ -192,7 +193,7 @@ impl Requests {
 
     /// Handles an UNSUBSCRIBE: its subscriptions match no longer. The removal is committed where a session group keeps
     /// them.
-    pub(in crate::worker) fn unsubscribe(
+    pub(crate) fn unsubscribe(
         &mut self,
         conns: &mut Connections,
         delivery: &mut Delivery,

@@ -8,8 +8,8 @@ use holdfast_node_state::session::op::Kind;
 
 use super::*;
 use crate::worker::Settings;
-use crate::worker::origin::{Message, Origin};
 use crate::worker::shared::Dispatcher;
+use crate::worker::tail::origin::{Message, Origin};
 
 /// A client, and the parts that handle its requests.
 struct Client {

@@ -16,9 +16,9 @@ use super::buckets::Choice;
 use super::members::BoundSession;
 use super::members::HeldBy;
 use super::subscription::SharedSubscription;
-use crate::worker::environment::Environment;
-use crate::worker::origin::{LogPosition, LogRecord};
+use crate::worker::context::environment::Environment;
 use crate::worker::tail::Tails;
+use crate::worker::tail::origin::{LogPosition, LogRecord};
 
 /// Free messages that are assigned in one turn at most.
 const FREE_MAX: usize = 256;

@@ -12,7 +12,7 @@ use holdfast_node_base::strategy::SharedStrategy;
 use siphasher::sip::SipHasher13;
 
 use super::members::{HeldBy, Members};
-use crate::worker::origin::{LogPosition, LogRecord};
+use crate::worker::tail::origin::{LogPosition, LogRecord};
 
 const BUCKETS: u64 = 1_024;
 

@@ -9,8 +9,8 @@ use holdfast_node_state::session::record::Position;
 
 use crate::session::Lag;
 use crate::worker::order::Backlog;
-use crate::worker::origin::LogPosition;
 use crate::worker::tail::Tails;
+use crate::worker::tail::origin::LogPosition;
 
 /// The next offset in each partition, and exceptions from it.
 #[derive(Debug)]

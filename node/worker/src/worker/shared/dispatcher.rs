@@ -17,11 +17,11 @@ use holdfast_node_state::session::record::Owner;
 use super::reading::ShareContext;
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
-use crate::worker::environment::Environment;
+use crate::worker::context::environment::Environment;
+use crate::worker::matching::subscriptions::LocalSubscriptions;
 use crate::worker::order::{LiveOrder, Stop};
-use crate::worker::origin::{LogPosition, Message, Origin};
-use crate::worker::subscriptions::LocalSubscriptions;
 use crate::worker::tail::Tails;
+use crate::worker::tail::origin::{LogPosition, Message, Origin};
 
 /// Milliseconds between commits of a window that no member waits for.
 const COMMIT_INTERVAL: u64 = 100;
@@ -30,7 +30,7 @@ const IDLE_COMMIT_INTERVAL: u64 = 5_000;
 
 /// The shared subscriptions that this worker dispatches.
 #[derive(Debug)]
-pub(in crate::worker) struct Dispatcher {
+pub(crate) struct Dispatcher {
     shares: Vec<Option<SharedSubscription>>,
     /// Index in `shares` by `$share/name/filter`.
     names: HashMap<Arc<str>, usize>,
@@ -56,17 +56,17 @@ pub(in crate::worker) struct Dispatcher {
 
 /// A message that a member has finished.
 #[derive(Debug)]
-pub(in crate::worker) struct MemberFinished<'a> {
+pub(crate) struct MemberFinished<'a> {
     /// `$share/name/filter`.
-    pub(in crate::worker) share: &'a str,
-    pub(in crate::worker) client_id: &'a str,
-    pub(in crate::worker) position: LogPosition,
+    pub(crate) share: &'a str,
+    pub(crate) client_id: &'a str,
+    pub(crate) position: LogPosition,
     /// Owner of a QoS 2 message, which waits until its end is committed.
-    pub(in crate::worker) notify: Option<Owner>,
+    pub(crate) notify: Option<Owner>,
 }
 
 impl Dispatcher {
-    pub(in crate::worker) fn new(session_groups: u16) -> Self {
+    pub(crate) fn new(session_groups: u16) -> Self {
         Self {
             shares: Vec::new(),
             names: HashMap::new(),
@@ -83,22 +83,22 @@ impl Dispatcher {
     }
 
     /// Whether there are messages to read or to assign without waiting for anything.
-    pub(in crate::worker) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         !self.to_read.is_empty()
     }
 
     /// Sets the terms that the router of the next QoS 0 messages knows. Returns the old ones.
-    pub(in crate::worker) fn set_router_terms(&mut self, terms: Arc<[u64]>) -> Arc<[u64]> {
+    pub(crate) fn set_router_terms(&mut self, terms: Arc<[u64]>) -> Arc<[u64]> {
         std::mem::replace(&mut self.router_terms, terms)
     }
 
     /// The terms that the router of the current QoS 0 messages knows.
-    pub(in crate::worker) fn router_terms(&self) -> &Arc<[u64]> {
+    pub(crate) fn router_terms(&self) -> &Arc<[u64]> {
         &self.router_terms
     }
 
     /// This worker dispatches the shared subscriptions of a session group in this term; 0: it no longer does.
-    pub(in crate::worker) fn term_changed(
+    pub(crate) fn term_changed(
         &mut self,
         env: &Environment,
         subscriptions: &mut LocalSubscriptions,
@@ -114,7 +114,7 @@ impl Dispatcher {
     }
 
     /// All nodes have reported their members: messages that nobody holds may be assigned.
-    pub(in crate::worker) fn group_ready(&mut self, group: GroupId, term: u64) {
+    pub(crate) fn group_ready(&mut self, group: GroupId, term: u64) {
         let known = &mut self.terms[row(group)];
         if known.term != term {
             return;
@@ -129,7 +129,7 @@ impl Dispatcher {
     }
 
     /// Continues a shared subscription from its committed window.
-    pub(in crate::worker) fn start(
+    pub(crate) fn start(
         &mut self,
         env: &mut Environment,
         tails: &Tails,
@@ -157,7 +157,7 @@ impl Dispatcher {
     }
 
     /// The feeds have the filter of a shared subscription from here on, so it begins to read.
-    pub(in crate::worker) fn feeds_complete(&mut self, env: &Environment, tails: &Tails, number: u64) {
+    pub(crate) fn feeds_complete(&mut self, env: &Environment, tails: &Tails, number: u64) {
         let mut shares =
             self.shares.iter_mut().enumerate().filter_map(|(at, share)| Some((at, share.as_mut()?)));
         if let Some((at, share)) = shares.find(|(_, share)| share.cursor.awaits_feeds == Some(number)) {
@@ -167,7 +167,7 @@ impl Dispatcher {
     }
 
     /// The feed of a partition has skipped the offsets from `next` on: its shared subscriptions read them from the log.
-    pub(in crate::worker) fn start_lags(&mut self, env: &Environment, partition: Partition, next: u64) {
+    pub(crate) fn start_lags(&mut self, env: &Environment, partition: Partition, next: u64) {
         for at in 0..self.shares.len() {
             let Some(share) = &mut self.shares[at] else { continue };
             if env.context.route.covers(share.filter()).contains(partition) {
@@ -178,12 +178,7 @@ impl Dispatcher {
     }
 
     /// A shared subscription has no members any more, not even absent sessions.
-    pub(in crate::worker) fn remove(
-        &mut self,
-        env: &Environment,
-        subscriptions: &mut LocalSubscriptions,
-        share: &str,
-    ) {
+    pub(crate) fn remove(&mut self, env: &Environment, subscriptions: &mut LocalSubscriptions, share: &str) {
         if let Some(at) = self.names.get(share).copied() {
             self.drop_share(env, subscriptions, at);
         }
@@ -197,7 +192,7 @@ impl Dispatcher {
     }
 
     /// An operator lets a shared subscription continue elsewhere.
-    pub(in crate::worker) fn reset(&mut self, env: &Environment, tails: &Tails, reset: &ShareReset) {
+    pub(crate) fn reset(&mut self, env: &Environment, tails: &Tails, reset: &ShareReset) {
         let Some(at) = self.names.get(&*reset.share).copied() else { return };
         // Answers of the log reader to the old number are ignored.
         self.last_number += 1;
@@ -208,12 +203,7 @@ impl Dispatcher {
     }
 
     /// A member has joined, has joined again, or was asked to report itself.
-    pub(in crate::worker) fn member_joined(
-        &mut self,
-        env: &mut Environment,
-        tails: &Tails,
-        joined: &ShareMember,
-    ) {
+    pub(crate) fn member_joined(&mut self, env: &mut Environment, tails: &Tails, joined: &ShareMember) {
         let group = env.context.route.session_group(&joined.share);
         if self.terms[row(group)].term != joined.term {
             return;
@@ -226,7 +216,7 @@ impl Dispatcher {
     }
 
     /// The connection of a member has ended, or the member has unsubscribed.
-    pub(in crate::worker) fn member_gone(&mut self, env: &Environment, gone: &ShareMemberGone) {
+    pub(crate) fn member_gone(&mut self, env: &Environment, gone: &ShareMemberGone) {
         let lose = Fault::LoseShared.is_in(env.settings.fault);
         let Some((at, share)) = self.find(&gone.share) else { return };
         if share.member_gone(gone, lose) {
@@ -235,7 +225,7 @@ impl Dispatcher {
     }
 
     /// A member has left permanently, or its session has ended.
-    pub(in crate::worker) fn member_left(&mut self, env: &mut Environment, share: &str, client_id: &str) {
+    pub(crate) fn member_left(&mut self, env: &mut Environment, share: &str, client_id: &str) {
         let Some((at, share)) = self.find(share) else { return };
         let dropped = share.member_left(client_id);
         (0..dropped).for_each(|_| env.counters.dropped(Dropped::SessionEnded));
@@ -243,7 +233,7 @@ impl Dispatcher {
     }
 
     /// The boots of a node up to this one have ended, or the node cannot be reached: its members are gone.
-    pub(in crate::worker) fn node_lost(&mut self, node: u64, boot: u64) {
+    pub(crate) fn node_lost(&mut self, node: u64, boot: u64) {
         for at in 0..self.shares.len() {
             if self.shares[at].as_mut().is_some_and(|share| share.node_lost(node, boot)) {
                 self.schedule_read(at);
@@ -252,7 +242,7 @@ impl Dispatcher {
     }
 
     /// A member has finished a message.
-    pub(in crate::worker) fn member_finished(&mut self, env: &mut Environment, finished: MemberFinished<'_>) {
+    pub(crate) fn member_finished(&mut self, env: &mut Environment, finished: MemberFinished<'_>) {
         let MemberFinished { share, client_id, position, notify } = finished;
         if let Some((at, share)) = self.find(share) {
             share.message_finished(client_id, position, notify);
@@ -264,12 +254,7 @@ impl Dispatcher {
     }
 
     /// A message matches the shared subscription at this index.
-    pub(in crate::worker) fn dispatch(
-        &mut self,
-        context: &mut ShareContext<'_>,
-        at: u32,
-        message: Message<'_>,
-    ) {
+    pub(crate) fn dispatch(&mut self, context: &mut ShareContext<'_>, at: u32, message: Message<'_>) {
         let Some(Some(share)) = self.shares.get_mut(at as usize) else { return };
         let must_read = match message.origin {
             Origin::Qos0 { stamp } => {
@@ -284,19 +269,19 @@ impl Dispatcher {
     }
 
     /// Whether the shared subscription at this index keeps the order of each publisher.
-    pub(in crate::worker) fn orders_connections(&self, at: u32) -> bool {
+    pub(crate) fn orders_connections(&self, at: u32) -> bool {
         matches!(self.shares.get(at as usize), Some(Some(share)) if share.orders_connections())
     }
 
     /// Records have arrived or left the worker.
-    pub(in crate::worker) fn wake_blocked(&mut self) {
+    pub(crate) fn wake_blocked(&mut self) {
         while let Some(at) = self.blocked.pop_first() {
             self.schedule_read(at);
         }
     }
 
     /// Entries came from the log.
-    pub(in crate::worker) fn log_read(&mut self, env: &mut Environment, tails: &Tails, answer: &ReadAnswer) {
+    pub(crate) fn log_read(&mut self, env: &mut Environment, tails: &Tails, answer: &ReadAnswer) {
         let is = |share: &SharedSubscription| share.number == answer.tag / 2;
         let Some(at) = self.shares.iter().position(|share| share.as_ref().is_some_and(is)) else { return };
         if self.shares[at].as_mut().is_some_and(|share| share.log_read(env, tails, answer)) {
@@ -305,12 +290,7 @@ impl Dispatcher {
     }
 
     /// End of turn: reads on for members with room, and commits windows that a member waits for.
-    pub(in crate::worker) fn end_turn(
-        &mut self,
-        env: &mut Environment,
-        tails: &Tails,
-        order: &mut LiveOrder,
-    ) {
+    pub(crate) fn end_turn(&mut self, env: &mut Environment, tails: &Tails, order: &mut LiveOrder) {
         let due = env.now.monotonic >= self.committed_at + COMMIT_INTERVAL;
         if due {
             self.committed_at = env.now.monotonic;
@@ -379,7 +359,7 @@ impl Dispatcher {
     }
 
     /// A window is committed: messages that waited for it are sent.
-    pub(in crate::worker) fn window_committed(&mut self, env: &mut Environment, tag: u64) {
+    pub(crate) fn window_committed(&mut self, env: &mut Environment, tag: u64) {
         let Some((group, after)) = self.after_commit.remove(&tag) else { return };
         let of_group = self.shares.iter_mut().flatten().filter(|share| share.group == group);
         of_group.filter_map(|share| share.buckets.as_mut()).for_each(|buckets| buckets.queued_qos0_bytes = 0);

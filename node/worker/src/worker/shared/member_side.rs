@@ -14,15 +14,15 @@ use holdfast_node_state::session::record::Positions;
 
 use super::row;
 use crate::session::{Outbound, Session, Step, Subscription};
-use crate::worker::conn::Phase;
-use crate::worker::connections::Connections;
-use crate::worker::environment::Environment;
-use crate::worker::origin::LogPosition;
-use crate::worker::tags;
+use crate::worker::connection::conn::Phase;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::environment::Environment;
+use crate::worker::context::tags;
+use crate::worker::tail::origin::LogPosition;
 
 /// The dispatchers that this worker knows, and the members that they do not know yet.
 #[derive(Debug)]
-pub(in crate::worker) struct MemberSide {
+pub(crate) struct MemberSide {
     /// By session group; `None`: none is known.
     dispatchers: Vec<Option<KnownDispatcher>>,
     /// Members that were reported to their dispatcher, which has not answered.
@@ -41,16 +41,16 @@ struct KnownDispatcher {
 
 /// A message of a shared subscription that a session here has finished.
 #[derive(Debug)]
-pub(in crate::worker) struct Finished {
+pub(crate) struct Finished {
     /// `$share/name/filter`.
-    pub(in crate::worker) share: Arc<str>,
-    pub(in crate::worker) position: LogPosition,
+    pub(crate) share: Arc<str>,
+    pub(crate) position: LogPosition,
     /// Whether it was delivered at QoS 2: the session keeps it until the dispatcher has recorded its end.
-    pub(in crate::worker) exactly_once: bool,
+    pub(crate) exactly_once: bool,
 }
 
 impl MemberSide {
-    pub(in crate::worker) fn new(session_groups: u16) -> Self {
+    pub(crate) fn new(session_groups: u16) -> Self {
         Self {
             dispatchers: vec![None; usize::from(session_groups)],
             registering: BTreeSet::new(),
@@ -64,17 +64,12 @@ impl MemberSide {
 
     /// Whether an assigned message comes from the current dispatcher. An earlier one assigned it without the knowledge
     /// of the current one.
-    pub(in crate::worker) fn accepts(&self, assign: &Assign) -> bool {
+    pub(crate) fn accepts(&self, assign: &Assign) -> bool {
         self.dispatchers[row(assign.group)].is_none_or(|known| assign.term >= known.term)
     }
 
     /// Reports a member and the messages that it holds to the dispatcher, if one is known.
-    pub(in crate::worker) fn register(
-        &mut self,
-        conns: &mut Connections,
-        key: ConnectionKey,
-        share: &Arc<str>,
-    ) {
+    pub(crate) fn register(&mut self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, share) else { return };
         let (owner, share_window) = (conns.env.owner(key), conns.env.settings.share_window);
         let needs_records = lacks_partition(&conns.env);
@@ -100,7 +95,7 @@ impl MemberSide {
     }
 
     /// Reports all members again when this node begins to lack a partition: they need their records from then on.
-    pub(in crate::worker) fn check_local_partitions(&mut self, conns: &mut Connections) {
+    pub(crate) fn check_local_partitions(&mut self, conns: &mut Connections) {
         let lacks = lacks_partition(&conns.env);
         if std::mem::replace(&mut self.lacked_partition, lacks) || !lacks {
             return;
@@ -116,17 +111,13 @@ impl MemberSide {
     }
 
     /// The dispatcher knows a member.
-    pub(in crate::worker) fn registered(&mut self, key: ConnectionKey, share: &Arc<str>) {
+    pub(crate) fn registered(&mut self, key: ConnectionKey, share: &Arc<str>) {
         self.registering.remove(&(key, Arc::clone(share)));
     }
 
     /// Nodes dispatch the shared subscriptions of session groups from now on, and ask for all members here. One walk over
     /// the connections serves all of them. Ends of QoS 2 messages that were not recorded are reported again.
-    pub(in crate::worker) fn members_requested(
-        &mut self,
-        conns: &mut Connections,
-        requests: &[(u64, MembersRequest)],
-    ) {
+    pub(crate) fn members_requested(&mut self, conns: &mut Connections, requests: &[(u64, MembersRequest)]) {
         let mut accepted = BTreeMap::new();
         for (node, request) in requests.iter().copied() {
             let (group, term) = (GroupId::new(request.group), request.term);
@@ -158,7 +149,7 @@ impl MemberSide {
     }
 
     /// A connection leaves a shared subscription. Assigned messages that wait for room go back to the dispatcher.
-    pub(in crate::worker) fn leave(&mut self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
+    pub(crate) fn leave(&mut self, conns: &mut Connections, key: ConnectionKey, share: &Arc<str>) {
         self.registering.remove(&(key, Arc::clone(share)));
         let owner = conns.env.owner(key);
         let Some(session) = conns.session(key) else { return };
@@ -172,12 +163,7 @@ impl MemberSide {
     }
 
     /// Tells the dispatcher that a session has finished a message.
-    pub(in crate::worker) fn finished(
-        &mut self,
-        conns: &mut Connections,
-        key: ConnectionKey,
-        finished: Finished,
-    ) {
+    pub(crate) fn finished(&mut self, conns: &mut Connections, key: ConnectionKey, finished: Finished) {
         let Finished { share, position, exactly_once } = finished;
         let Some(KnownDispatcher { node, term }) = self.dispatcher_of(&conns.env, &share) else { return };
         let client_id = Arc::clone(&conns.open_session(key).client_id);
@@ -216,7 +202,7 @@ fn send(env: &mut Environment, node: u64, kind: ShareMessageKind) {
 
 /// Commits the membership of a session, which has the subscription already. `number` is that of the SUBSCRIBE, 0 for a
 /// resumed session; the answer carries `tag`.
-pub(in crate::worker) fn join(
+pub(crate) fn join(
     conns: &mut Connections,
     key: ConnectionKey,
     subscription: &Subscription,
@@ -237,12 +223,7 @@ pub(in crate::worker) fn join(
 }
 
 /// Commits the membership of a resumed session again: the last owner may have been interrupted before it was committed.
-pub(in crate::worker) fn rejoin(
-    conns: &mut Connections,
-    key: ConnectionKey,
-    share: &str,
-    starts: &Positions,
-) {
+pub(crate) fn rejoin(conns: &mut Connections, key: ConnectionKey, share: &str, starts: &Positions) {
     let session = conns.open_session(key);
     let Some(at) = session.place_of(share) else { return };
     let Some(mut subscription) = session.subscriptions[at].clone() else { return };
@@ -304,7 +285,11 @@ mod tests {
             starts,
             replayed_from: None,
         };
-        crate::worker::subscriptions::LocalSubscriptions::default().add(&mut conns, key, subscription);
+        crate::worker::matching::subscriptions::LocalSubscriptions::default().add(
+            &mut conns,
+            key,
+            subscription,
+        );
         let group = conns.env.context.route.session_group(SHARE);
         members.members_requested(&mut conns, &[(1, MembersRequest { group: group.get(), term: 3 })]);
         let mut finish = |members: &mut MemberSide, offset| {

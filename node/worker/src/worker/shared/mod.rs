@@ -31,12 +31,12 @@ use holdfast_node_channel::{
 };
 use holdfast_node_state::session::record::Owner;
 
-use super::environment::Environment;
-use super::origin::LogPosition;
+use super::context::environment::Environment;
+use super::tail::origin::LogPosition;
 
-pub(super) use dispatcher::{Dispatcher, MemberFinished};
-pub(super) use member_side::{Finished, MemberSide, join, rejoin};
-pub(super) use reading::ShareContext;
+pub(crate) use dispatcher::{Dispatcher, MemberFinished};
+pub(crate) use member_side::{Finished, MemberSide, join, rejoin};
+pub(crate) use reading::ShareContext;
 
 /// A message of a dispatcher to a member.
 #[derive(Debug)]

@@ -12,16 +12,16 @@ use holdfast_node_channel::{ReadAnswer, ReadRequest};
 use super::buckets::Buckets;
 use super::subscription::SharedSubscription;
 use crate::session::Lag;
-use crate::worker::environment::Environment;
+use crate::worker::context::environment::Environment;
 use crate::worker::order::{Backlog, BacklogReader, LiveOrder, Merge, Stop};
-use crate::worker::origin::{LogRecord, Origin};
+use crate::worker::tail::origin::{LogRecord, Origin};
 use crate::worker::tail::{TailRead, Tails};
 
 /// The parts of a worker that a dispatcher reads from.
-pub(in crate::worker) struct ShareContext<'a> {
-    pub(in crate::worker) env: &'a mut Environment,
-    pub(in crate::worker) tails: &'a Tails,
-    pub(in crate::worker) order: &'a mut LiveOrder,
+pub(crate) struct ShareContext<'a> {
+    pub(crate) env: &'a mut Environment,
+    pub(crate) tails: &'a Tails,
+    pub(crate) order: &'a mut LiveOrder,
 }
 
 /// A shared subscription as the reader of its backlog.

@@ -15,10 +15,10 @@ use super::cursor::ShareCursor;
 use super::members::HeldBy;
 use super::members::{BoundSession, Member, Members};
 use super::{MemberEvent, position_of};
-use crate::worker::delivery_cutoff::DeliveryCutoff;
-use crate::worker::environment::Environment;
-use crate::worker::origin::LogPosition;
+use crate::worker::connection::delivery_cutoff::DeliveryCutoff;
+use crate::worker::context::environment::Environment;
 use crate::worker::tail::Tails;
+use crate::worker::tail::origin::LogPosition;
 
 /// The term in which this worker dispatches the shared subscriptions of a session group.
 #[derive(Clone, Copy, Debug, Default)]

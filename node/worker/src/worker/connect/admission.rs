@@ -1,0 +1,111 @@
+//! A client that has authenticated gets its rules, its mount point, and the owner of its session and will.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use holdfast_codec::{ReasonCode, topic_name_valid};
+use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_access::{
+    AccessRefusal, Action, PacketFlags, Policy, Principal, Proof, Quotas, Rights, SecurityContext,
+};
+use holdfast_node_base::metrics::{Dropped, Limited};
+use holdfast_node_channel::ConnectionKey;
+use holdfast_node_state::session::op::AttachQuotas;
+use holdfast_node_state::session::record::{Will, WillClient};
+
+use crate::worker::connection::conn::AcceptedConnect;
+use crate::worker::connection::connections::Connections;
+use crate::worker::reports::client_events::will_refused;
+
+/// A refusal: its code for the client, and its reason for operators.
+pub(crate) type Refused = (ReasonCode, ProviderReason);
+
+fn by_roles(code: ReasonCode, reason: impl Into<String>) -> Refused {
+    (code, ProviderReason::failure("roles", reason))
+}
+
+/// Completes a CONNECT with what follows from the rules for its client.
+pub(crate) fn admit(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    policy: &Arc<Policy>,
+    connect: &mut AcceptedConnect,
+    principal: Principal,
+) -> Result<(), Refused> {
+    let AcceptedConnect { pending, attach } = connect;
+    let context = SecurityContext::new(policy, principal).map_err(|refusal| match refusal {
+        AccessRefusal::UnusableName(_) => by_roles(ReasonCode::ClientIdentifierNotValid, refusal.to_string()),
+        AccessRefusal::Denied | AccessRefusal::MountPoint(_) => {
+            by_roles(ReasonCode::NotAuthorized, refusal.to_string())
+        }
+        AccessRefusal::Withdrawn => by_roles(ReasonCode::NotAuthorized, "its access was just revoked"),
+    })?;
+    let allows_level_7 = conns.env.context.shared.allows_level_7.load(Ordering::Acquire);
+    if !allows_level_7 && context.needs_level_7(attach.will.is_some()) {
+        let reason = "rules of listeners, and a will under the rules of EMQX, need feature level 7: upgrade all nodes first";
+        return Err(by_roles(ReasonCode::ServerUnavailable, reason));
+    }
+    attach.username = if allows_level_7 { context.subject() } else { context.principal().subject() };
+    // The leader of its session group may have no such listener.
+    attach.checks_user = policy.has_listener_rules();
+    if let Some(will) = attach.will.take() {
+        let listener = policy.listener().map(|listener| listener.name.clone());
+        attach.will =
+            admit_will(conns, key, &context, Will { listener, username: attach.username.clone(), ..will })?;
+    }
+    let Quotas { sessions, retained_messages, retained_bytes, .. } = context.quotas();
+    attach.quotas = (!context.quotas().is_empty())
+        .then(|| Box::new(AttachQuotas { sessions, retained_messages, retained_bytes }));
+    pending.access = Some(Box::new(context));
+    Ok(())
+}
+
+/// The will as it is stored. `None`: an ACL file or imported rules forbid it, and as in mosquitto its client connects without it.
+fn admit_will(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    context: &SecurityContext,
+    mut will: Will,
+) -> Result<Option<Will>, Refused> {
+    will.topic.insert_str(0, context.mount_point().unwrap_or_default());
+    if !topic_name_valid(&will.topic, &conns.env.settings.limits) {
+        return Err(by_roles(
+            ReasonCode::TopicNameInvalid,
+            "its will topic is too long with its `mount_point`",
+        ));
+    }
+    let (client, flags) = (context.principal(), PacketFlags { qos: will.qos as u8, retain: will.retain });
+    if !context.decide(Action::Publish, &will.topic)
+        || !context.allows_flags(Action::Publish, &will.topic, flags)
+    {
+        will_refused(conns, key, &client.client_id, client.user.as_deref(), &will.topic);
+        if !context.follows_acl_file() && !context.has_first_match() {
+            return Err(by_roles(ReasonCode::NotAuthorized, "it may not publish to its will topic"));
+        }
+        conns.env.counters.dropped(Dropped::NotAuthorized);
+        return Ok(None);
+    }
+    if context.quotas().will_bytes.is_some_and(|max| will.bytes() > max) {
+        conns.env.counters.limited(Limited::Quota);
+        return Err(by_roles(ReasonCode::QuotaExceeded, "its will is larger than quotas.will_bytes"));
+    }
+    will.is_owned = will.retain && context.quotas().limits_retained();
+    will.address =
+        client.address.filter(|_| context.has_first_match()).map(|address| address.to_string().into());
+    set_client(&mut will, client);
+    Ok(Some(will))
+}
+
+/// Notes in a will who has left it: its rights are checked again when it is published.
+fn set_client(will: &mut Will, client: &Principal) {
+    let names = |roles: &[Box<str>]| roles.iter().map(|role| role.to_string()).collect();
+    let (roles, rules) = match &client.rights {
+        Rights::File => return,
+        Rights::Roles(roles) => (names(roles), None),
+        Rights::Own { rules, roles } => (names(roles), Some(rules.text().to_owned())),
+    };
+    let text = |part: &Option<Box<str>>| part.as_deref().map(str::to_owned);
+    let (user, common_name) = (text(&client.user), text(&client.common_name));
+    will.client = Some(Box::new(WillClient { user, common_name, roles, rules }));
+    debug_assert!(!matches!(client.proof, Proof::Nothing), "an anonymous client has the rights of the file");
+}

@@ -1,0 +1,6 @@
+//! A connection from its CONNECT to its session: checks, authentication and admission.
+
+pub(crate) mod authentication;
+pub(crate) mod admission;
+pub(crate) mod handshake;
+pub(crate) mod renewals;

@@ -1,0 +1,126 @@
+//! Who gets a message: the matching subscriptions of a session as one receiver, or a shared subscription.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use holdfast_codec::Qos;
+use holdfast_node_access::AuthorizedDelivery;
+use holdfast_node_base::fault::Fault;
+use holdfast_node_base::message::Record;
+use smallvec::SmallVec;
+
+use crate::session::{Session, Subscription};
+use crate::worker::connection::connections::Connections;
+use crate::worker::tail::origin::LogPosition;
+
+/// The receivers of a message.
+pub(crate) struct Matches {
+    pub(crate) receivers: Rc<[Receiver]>,
+    /// The sessions of a broadcast. `receivers` has only shared subscriptions then.
+    pub(crate) broadcast: Option<SlotSet>,
+    /// The version of the subscriptions and rights for which they hold.
+    pub(crate) version: u64,
+}
+
+/// Slots among which some sessions are.
+#[derive(Clone, Debug)]
+pub(crate) enum SlotSet {
+    Listed(Vec<u32>),
+    Below(u32),
+}
+
+/// One receiver of a message. Overlapping subscriptions of a session are one receiver.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Receiver {
+    /// Slot of the connection, or index of the shared subscription.
+    pub(crate) slot: u32,
+    /// Whether it is a shared subscription.
+    pub(crate) shared: bool,
+    /// Largest QoS of the subscriptions.
+    pub(crate) qos: Qos,
+    /// Whether all of them have No Local.
+    pub(crate) no_local: bool,
+    /// Whether one of them has Retain As Published.
+    pub(crate) retain_as_published: bool,
+    /// Their Subscription Identifiers [MQTT-3.3.4-3].
+    pub(crate) ids: SmallVec<[u32; 2]>,
+    /// The shared subscription that assigned the message, for a member's session.
+    pub(crate) share: Option<Arc<str>>,
+    /// Proof that the client may receive the message; `None` for a shared subscription.
+    pub(crate) authorized: Option<AuthorizedDelivery>,
+}
+
+impl Receiver {
+    /// One subscription of the session in `slot`.
+    #[inline]
+    pub(crate) fn of(slot: u32, subscription: &Subscription, authorized: AuthorizedDelivery) -> Self {
+        let options = subscription.options;
+        Self {
+            slot,
+            shared: false,
+            qos: options.qos,
+            no_local: options.no_local,
+            retain_as_published: options.retain_as_published,
+            ids: subscription.id.map_or_else(Default::default, |id| std::iter::once(id).collect()),
+            share: None,
+            authorized: Some(authorized),
+        }
+    }
+
+    /// Adds another subscription of the session that matches.
+    pub(crate) fn merge(&mut self, subscription: &Subscription) {
+        let options = subscription.options;
+        self.qos = self.qos.max(options.qos);
+        self.no_local &= options.no_local;
+        self.retain_as_published |= options.retain_as_published;
+        self.ids.extend(subscription.id);
+    }
+}
+
+/// A session as the receiver of a live message: what the index would give for it.
+pub(crate) fn live_receiver(session: &Session, slot: u32, topic: &str) -> Option<Receiver> {
+    let mut matching = session.plain_subscriptions().filter(|one| one.matches(topic));
+    let mut receiver = Receiver::of(slot, matching.next()?, session.client.authorize(topic)?);
+    matching.for_each(|subscription| receiver.merge(subscription));
+    Some(receiver)
+}
+
+/// The session in `slot` as a receiver of a logged message, by its own filters and starts; `None`: no subscription matches, or
+/// its client may not read the topic.
+#[inline]
+pub(crate) fn receiver_in_slot(
+    conns: &mut Connections,
+    slot: u32,
+    record: &Record<'_>,
+    position: LogPosition,
+) -> Option<Receiver> {
+    let ignore_filters = Fault::IgnoreFilter.is_in(conns.env.settings.fault);
+    receiver_of_session((slot, conns.session_at(slot)?), record, position, ignore_filters)
+}
+
+/// As [`receiver_in_slot`]. `ignore_filters` is a planted fault.
+#[inline(always)]
+pub(crate) fn receiver_of_session(
+    (slot, session): (u32, &Session),
+    record: &Record<'_>,
+    position: LogPosition,
+    ignore_filters: bool,
+) -> Option<Receiver> {
+    // A flight has no offset here. It may name a queued message, which has no recipient then.
+    let is_of_flight = position.offset == u64::MAX && record.extension.is_queued();
+    if !(is_of_flight || session.reads(record)) {
+        return None;
+    }
+    let mut matching = session.plain_subscriptions().filter(|subscription| {
+        subscription.starts.as_ref().is_some_and(|starts| {
+            position.offset >= starts.get(position.partition.into()).unwrap_or(0)
+                && (ignore_filters || subscription.matches(record.topic))
+        })
+    });
+    let (first, authorized) = (matching.next()?, session.client.authorize(record.topic)?);
+    // Mostly one matches. This return builds its receiver where the caller keeps it, which saves a copy.
+    let Some(second) = matching.next() else { return Some(Receiver::of(slot, first, authorized)) };
+    let mut receiver = Receiver::of(slot, first, authorized);
+    std::iter::once(second).chain(matching).for_each(|further| receiver.merge(further));
+    Some(receiver)
+}

@@ -1,0 +1,258 @@
+//! Pauses the connections whose next PUBLISH exceeds the budget, and gives them their turns.
+//!
+//! The PUBLISH stays in the input of its connection, and the socket is not read, so TCP slows the client. All other connections
+//! are read, and a paused one is still written to. Turns follow self-clocked fair queueing: a connection's finish tag is the virtual
+//! time plus the bytes of its turn, and the lowest tag is next. So all get about the same bytes, and a small message passes large ones.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+
+use foldhash::fast::RandomState;
+use holdfast_codec::{Publish, Qos};
+use holdfast_node_base::metrics::Limited;
+use holdfast_node_base::routing::Partition;
+use holdfast_node_channel::ConnectionKey;
+
+use super::client_topics::resolve_topic;
+use super::publish_budget::{BASE_BYTES, PublishBudget, Room};
+use crate::worker::connection::conn::List;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::environment::Environment;
+
+/// Bytes of small messages that a connection may publish after one look at the budget.
+const TURN_BYTES_MIN: usize = 8 * 1024;
+const TURN_BYTES_MAX: usize = 64 * 1024;
+/// Between them a turn has one of so many parts of its partition's budget.
+const TURNS_IN_BUDGET: usize = 64;
+
+/// Bytes that a connection may still publish from one read, without another look at the budget.
+#[derive(Debug, Default)]
+pub(crate) struct Allowance {
+    routed_bytes: usize,
+    logged_bytes: usize,
+}
+
+impl Allowance {
+    /// The allowance for messages like this one.
+    #[inline(always)]
+    pub(crate) fn of(&mut self, publish: &Publish<'_>) -> &mut usize {
+        if is_logged(publish) { &mut self.logged_bytes } else { &mut self.routed_bytes }
+    }
+}
+
+#[inline(always)]
+fn is_logged(publish: &Publish<'_>) -> bool {
+    publish.qos > Qos::AtMostOnce || publish.retain
+}
+
+/// The PUBLISH at the front of a connection's input.
+#[derive(Clone, Copy)]
+pub(crate) struct NextPublish<'a> {
+    pub(crate) key: ConnectionKey,
+    pub(crate) publish: &'a Publish<'a>,
+    /// Size of the packet.
+    pub(crate) bytes: usize,
+    /// The input from its first byte on.
+    pub(crate) input: &'a [u8],
+}
+
+/// The paused connections of a worker.
+#[derive(Debug, Default)]
+pub(crate) struct BackPressure {
+    /// By the partition of their PUBLISH, in the order of their turns. `None`: QoS 0, which only the hard bound stops. No queue is
+    /// empty.
+    queues: BTreeMap<Option<Partition>, BTreeMap<(u64, ConnectionKey), Waiting>>,
+    places: HashMap<ConnectionKey, Place, RandomState>,
+    /// Connections whose QoS 0 waits until their own deferred publishes have continued.
+    behind_deferred: Vec<ConnectionKey>,
+    /// Sum of [`Waiting::buffered_bytes`].
+    buffered_bytes: usize,
+    /// Whether connections wait at the hard bound. Others do not pass them when there is room again.
+    is_at_bound: bool,
+    /// Connections that had a turn at the end of the worker's last one.
+    pub(crate) resumed: Vec<ConnectionKey>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    partition: Option<Partition>,
+    tag: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Waiting {
+    /// Size of its PUBLISH.
+    bytes: usize,
+    /// Bytes behind it that have been read from the socket.
+    buffered_bytes: usize,
+}
+
+impl BackPressure {
+    /// Admits a PUBLISH, and returns the bytes that may follow it. `None`: its connection is paused until its turn.
+    ///
+    /// `free_bytes` are left below the hard bound; `None`: the worker is above it.
+    pub(crate) fn admit(
+        &mut self,
+        budget: &mut PublishBudget,
+        conns: &mut Connections,
+        next: NextPublish<'_>,
+        free_bytes: Option<usize>,
+    ) -> Option<usize> {
+        let NextPublish { key, publish, bytes, .. } = next;
+        // Without a session, or with an invalid topic, the PUBLISH closes its connection.
+        let Some(conn) = conns.get(key) else { return Some(0) };
+        let has_turn = conn.listed.has(List::HasTurn);
+        let Some(inbound) = conn.session().map(|session| &session.inbound) else { return Some(0) };
+        // The size of this message stands for that of the earlier ones, which saves a count in each session.
+        let earlier_bytes = inbound.unacknowledged().max(inbound.deferred.len()).saturating_mul(bytes);
+        let partition = if is_logged(publish) {
+            let Ok(resolved) = resolve_topic(conns, key, publish) else { return Some(0) };
+            Some(conns.env.context.route.partition(resolved.as_deref().unwrap_or(publish.topic)))
+        } else if inbound.deferred.len().saturating_mul(bytes) >= BASE_BYTES {
+            self.behind_deferred.push(key);
+            pause(conns, key);
+            return None;
+        } else {
+            None
+        };
+        let env = &conns.env;
+        let turn_bytes = partition.map_or(TURN_BYTES_MAX, |partition| {
+            (budget.settled_bytes_of(partition) / TURNS_IN_BUDGET).clamp(TURN_BYTES_MIN, TURN_BYTES_MAX)
+        });
+        // One that has nothing under way is likely to send only this message.
+        let cost = bytes.max(earlier_bytes.min(turn_bytes));
+        let tag = env.context.shared.publish_load.virtual_time() + cost as u64;
+        let place = Place { partition, tag };
+        if let Some(free_bytes) = free_bytes {
+            if has_turn || self.admit_without_turn(budget, env, place, bytes) {
+                return Some(turn_bytes.min(free_bytes).saturating_sub(bytes));
+            }
+            let backlog_bytes = earlier_bytes.saturating_add(bytes);
+            if partition.is_none_or(|partition| budget.admit_light(env, partition, bytes, backlog_bytes)) {
+                return Some(0);
+            }
+        }
+        self.is_at_bound |= free_bytes.is_none();
+        self.enqueue(key, place, Waiting { bytes, buffered_bytes: next.input.len() - bytes });
+        pause(conns, key);
+        None
+    }
+
+    /// Whether the budget has room for a publish, and nobody waits for that room.
+    fn admit_without_turn(
+        &self,
+        budget: &mut PublishBudget,
+        env: &Environment,
+        place: Place,
+        bytes: usize,
+    ) -> bool {
+        let Some(partition) = place.partition else { return true };
+        if self.is_at_bound || self.queues.contains_key(&place.partition) {
+            return false;
+        }
+        match budget.room(env, partition, bytes) {
+            Room::Partition => true,
+            Room::Exhausted => false,
+            Room::Node => {
+                let is_admitted = self.queues.is_empty()
+                    && budget.highest_admitted_tag(env).is_some_and(|highest| place.tag <= highest);
+                if is_admitted {
+                    budget.report(env, bytes);
+                }
+                is_admitted
+            }
+        }
+    }
+
+    fn enqueue(&mut self, key: ConnectionKey, place: Place, waiting: Waiting) {
+        self.buffered_bytes += waiting.buffered_bytes;
+        self.queues.entry(place.partition).or_default().insert((place.tag, key), waiting);
+        self.places.insert(key, place);
+    }
+
+    /// Takes a connection out of its queue, if it is in one.
+    pub(crate) fn remove(&mut self, key: ConnectionKey) {
+        let Some(Place { partition, tag }) = self.places.remove(&key) else { return };
+        let queue = self.queues.get_mut(&partition).expect("a place is in a queue");
+        self.buffered_bytes -= queue.remove(&(tag, key)).expect("a place is in a queue").buffered_bytes;
+        if queue.is_empty() {
+            self.queues.remove(&partition);
+        }
+    }
+
+    /// Ends the pause of the connection whose turn has come. The caller handles its input at once.
+    ///
+    /// `is_above_bound`: the worker is above its hard bound.
+    pub(crate) fn next_turn(
+        &mut self,
+        budget: &mut PublishBudget,
+        conns: &mut Connections,
+        is_above_bound: bool,
+    ) -> Option<ConnectionKey> {
+        let env = &conns.env;
+        let load = &env.context.shared.publish_load;
+        if self.queues.is_empty() || is_above_bound {
+            self.is_at_bound = !self.queues.is_empty();
+            load.set_first_tag(env.context.worker, None);
+            return None;
+        }
+        let highest_tag = budget.highest_admitted_tag(env);
+        let mut next = None;
+        let mut first_for_node = None;
+        for (partition, queue) in &self.queues {
+            let (&(tag, key), waiting) = queue.first_key_value().expect("no queue is empty");
+            let room =
+                partition.map_or(Room::Partition, |partition| budget.room(env, partition, waiting.bytes));
+            match room {
+                Room::Exhausted => {}
+                Room::Node if highest_tag.is_none_or(|highest| tag > highest) => {
+                    first_for_node = Some(first_for_node.map_or(tag, |first| tag.min(first)));
+                }
+                Room::Node | Room::Partition => {
+                    let candidate = (tag, key, waiting.bytes);
+                    next = Some(next.map_or(candidate, |best| candidate.min(best)));
+                }
+            }
+        }
+        load.set_first_tag(env.context.worker, first_for_node);
+        let Some((tag, key, bytes)) = next else {
+            self.is_at_bound = false;
+            return None;
+        };
+        load.advance_virtual_time(tag);
+        budget.report(env, bytes);
+        self.remove(key);
+        if let Some(conn) = conns.get(key) {
+            conn.listed.leave(List::Paused);
+            conn.listed.enter(List::HasTurn);
+        }
+        Some(key)
+    }
+
+    /// Ends the pauses of the connections whose deferred publishes have all continued.
+    pub(crate) fn resume_undeferred(&mut self, conns: &mut Connections) {
+        self.behind_deferred.retain(|key| {
+            let waits = conns.session(*key).is_some_and(|session| !session.inbound.deferred.is_empty());
+            if !waits && let Some(conn) = conns.get(*key) {
+                conn.listed.leave(List::Paused);
+                conns.resume_reading(*key);
+            }
+            waits
+        });
+    }
+
+    /// Bytes that paused connections have read beyond their next PUBLISH.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
+    }
+}
+
+fn pause(conns: &mut Connections, key: ConnectionKey) {
+    conns.env.counters.limited(Limited::BackPressure);
+    if let Some(conn) = conns.get(key) {
+        conn.listed.enter(List::Paused);
+        conn.input_waits = true;
+    }
+}

@@ -1,0 +1,93 @@
+//! From the topics and filters that a client writes to those of the broker: topic aliases, `$queue/`, and its mount point.
+//!
+//! A reserved topic is never mounted, so it is refused as one outside the mount point.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use holdfast_codec::{Limits, Publish, ReasonCode, Subscribe, TopicFilter, topic_name_valid};
+use holdfast_node_base::topic::{expand_queue, is_reserved};
+use holdfast_node_channel::ConnectionKey;
+
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+
+/// The topic of a PUBLISH; `None`: the one that it names.
+#[inline(always)]
+pub(crate) fn resolve_topic(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    publish: &Publish<'_>,
+) -> Result<Option<Rc<str>>, Close> {
+    let aliased = topic_by_alias(conns, key, publish)?;
+    let topic = aliased.as_deref().unwrap_or(publish.topic);
+    let Some(prefix) = conns.open_session(key).client.mount_point().filter(|_| !is_reserved(topic)) else {
+        return Ok(aliased);
+    };
+    let mounted = [prefix, topic].concat();
+    if !topic_name_valid(&mounted, &conns.env.settings.limits) {
+        return Err(Close::ByBroker(ReasonCode::TopicNameInvalid));
+    }
+    Ok(Some(mounted.into()))
+}
+
+/// The filters as the session keeps them; `None`: as the client has written them. Invalid ones stay invalid.
+pub(crate) fn resolve_filters<'a>(
+    mount_point: Option<&str>,
+    written: impl Iterator<Item = &'a str> + Clone,
+) -> Option<Vec<Cow<'a, str>>> {
+    let resolve = |text| {
+        let text = expand_queue(text);
+        let filter =
+            TopicFilter::parse(&text, &Limits::WIDEST).filter(|filter| !is_reserved(filter.filter()));
+        match mount_point.zip(filter.map(|filter| filter.share())) {
+            // A Share Name has no `/`.
+            Some((prefix, Some((name, plain)))) => {
+                format!("$share/{}{name}/{prefix}{plain}", prefix.replace('/', ":")).into()
+            }
+            Some((prefix, None)) => format!("{prefix}{text}").into(),
+            None => text,
+        }
+    };
+    (mount_point.is_some() || written.clone().any(|text| expand_queue(text) != text))
+        .then(|| written.map(resolve).collect())
+}
+
+/// A SUBSCRIBE with the result of [`resolve_filters`].
+pub(crate) fn with_filters<'a>(
+    packet: &Subscribe<'a>,
+    texts: &'a [Cow<'_, str>],
+    limits: &Limits,
+) -> Subscribe<'a> {
+    let mut packet = packet.clone();
+    for ((filter, options), text) in packet.filters.iter_mut().zip(texts) {
+        *filter = TopicFilter::parse(text, limits).ok_or(text);
+        // The codec has not taken `$queue/` for a shared subscription [MQTT-3.8.3-4].
+        options.no_local &= filter.is_ok_and(|filter| filter.share().is_none());
+    }
+    packet
+}
+
+/// The topic for which a PUBLISH names an alias alone; `None`: it names the topic itself.
+#[inline]
+fn topic_by_alias(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    publish: &Publish<'_>,
+) -> Result<Option<Rc<str>>, Close> {
+    let Some(alias) = publish.properties.topic_alias else { return Ok(None) };
+    let maximum = conns.env.settings.topic_alias_maximum;
+    debug_assert!(
+        publish.topic.is_empty() || topic_name_valid(publish.topic, &conns.env.settings.limits),
+        "the codec has checked it"
+    );
+    let aliases = &mut conns.open_session(key).aliases.incoming;
+    if publish.topic.is_empty() {
+        // An alias that was never set is a protocol error. MQTT 5.0, 3.3.2.3.4.
+        return aliases.get(alias).map(Some).ok_or(Close::ByBroker(ReasonCode::ProtocolError));
+    }
+    if !aliases.set(alias, publish.topic, maximum) {
+        return Err(Close::ByBroker(ReasonCode::TopicAliasInvalid));
+    }
+    Ok(None)
+}

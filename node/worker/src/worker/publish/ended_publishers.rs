@@ -1,0 +1,49 @@
+//! Deferred publishes of connections that have ended. They continue as if the client were there, without acknowledgements.
+//!
+//! After a refusal, or intents that came too late, only QoS 0 continues: the client sends the rest again, and nothing may overtake that.
+
+use holdfast_node_channel::ConnectionKey;
+
+use super::publisher::Publisher;
+use crate::session::{Outbound, Session};
+use crate::worker::connection::connections::Connections;
+
+/// Keeps the session of a connection that has ended, if it has deferred publishes.
+pub(crate) fn keep_ended(
+    publisher: &mut Publisher,
+    conns: &mut Connections,
+    key: ConnectionKey,
+    mut session: Box<Session>,
+) {
+    if session.inbound.deferred.is_empty() {
+        return;
+    }
+    if !session.inbound.refusals.is_empty() {
+        publisher.budget.remove_deferred(session.inbound.keep_only_qos0());
+    }
+    session.outbound = Outbound::default();
+    conns.ended.insert(key, session);
+    publisher.deferring.push(key);
+}
+
+/// The intents of an ended connection were not committed, because its session has a newer owner.
+pub(crate) fn intents_stale(publisher: &mut Publisher, conns: &mut Connections, key: ConnectionKey) {
+    let Some(session) = conns.ended.get_mut(&key) else { return };
+    publisher.budget.remove_deferred(session.inbound.keep_only_qos0());
+    session.inbound.committing = None;
+    publisher.deferring.push(key);
+}
+
+pub(crate) fn release_if_settled(publisher: &mut Publisher, conns: &mut Connections, key: ConnectionKey) {
+    let inbound = conns.ended.get(&key).map(|session| &session.inbound);
+    if inbound.is_some_and(|inbound| inbound.deferred.is_empty() && inbound.unsettled() == 0) {
+        conns.ended.remove(&key);
+        publisher.released.push(key);
+    }
+}
+
+/// The boot epoch has ended, so nothing continues.
+pub(crate) fn drop_ended(publisher: &mut Publisher, conns: &mut Connections) {
+    let deferred = conns.ended.drain().flat_map(|(_, session)| session.inbound.deferred);
+    publisher.budget.remove_deferred(deferred);
+}

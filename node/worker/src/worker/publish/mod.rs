@@ -1,0 +1,14 @@
+//! Incoming PUBLISH packets, from their checks to their acknowledgements.
+
+pub(crate) mod ended_publishers;
+pub(crate) mod on_demand;
+pub(crate) mod qos2_inbound;
+pub(crate) mod publisher;
+pub(crate) mod back_pressure;
+pub(crate) mod publish_budget;
+pub(crate) mod retained_limits;
+pub(crate) mod publish_checks;
+pub(crate) mod client_topics;
+pub(crate) mod qos0;
+pub(crate) mod numbering;
+pub(crate) mod partition_batch;

@@ -1,0 +1,39 @@
+//! Numbers for the records of connections that publish on several paths.
+
+use std::sync::atomic::Ordering;
+
+use holdfast_node_base::message::{Order, PathMasks};
+
+use crate::session::{Inbound, UsedPath};
+use crate::worker::context::environment::Environment;
+
+/// One counter for all connections of a worker.
+#[derive(Debug, Default)]
+pub(crate) struct Numbering {
+    last: u64,
+    /// Whether the feature level allows numbers.
+    pub(crate) is_allowed: bool,
+    /// Monotonic time of the input, seconds.
+    second: u32,
+}
+
+impl Numbering {
+    /// Takes over the feature level and the time.
+    #[inline]
+    pub(crate) fn update(&mut self, env: &Environment) {
+        (self.is_allowed, self.second) =
+            (env.context.shared.allows_order.load(Ordering::Acquire), env.second());
+    }
+
+    /// The order of the next message of a connection, and the paths that it depends on.
+    #[inline(always)]
+    pub(crate) fn next(&mut self, inbound: &mut Inbound, path: UsedPath) -> (Order, PathMasks) {
+        match inbound.paths.note(path, inbound.has_unacknowledged(), self.second) {
+            Some(awaits) if self.is_allowed => {
+                self.last += 1;
+                (Order::new(self.last, awaits), inbound.paths.masks(matches!(path, UsedPath::Log(_))))
+            }
+            _ => Default::default(),
+        }
+    }
+}

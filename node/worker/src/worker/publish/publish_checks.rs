@@ -1,0 +1,62 @@
+//! Publishes that may end their connection.
+
+use holdfast_codec::{Publish, Qos, ReasonCode, Version};
+use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::topic::is_reserved;
+use holdfast_node_channel::ConnectionKey;
+
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::reports::{client_events, refusals};
+
+/// Counts a PUBLISH to a topic that the client has no right to.
+///
+/// # Errors
+/// The reason to close the connection, if the settings say so.
+#[cold]
+pub(crate) fn report_forbidden(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    topic: &str,
+) -> Result<(), Close> {
+    let closes = conns.open_session(key).version < Version::V5 && conns.env.settings.close_refused_3x;
+    conns.env.counters.dropped(Dropped::NotAuthorized);
+    crate::worker::reports::drop_samples::note(conns, key.slot, Dropped::NotAuthorized, topic, true);
+    client_events::authorization_failed(conns, key, "publish", topic);
+    if closes {
+        let reason =
+            ProviderReason::failure("roles", "it has published to a forbidden topic (access.refused_3x)");
+        refusals::report(conns, key, None, vec![reason]);
+        return Err(Close::ByBroker(ReasonCode::NotAuthorized));
+    }
+    Ok(())
+}
+
+/// Checks a PUBLISH against what the CONNACK has announced.
+#[inline]
+pub(crate) fn check_limits(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    topic: &str,
+    publish: &Publish<'_>,
+) -> Result<(), Close> {
+    let settings = &conns.env.settings;
+    if publish.retain && !settings.retained_available && !is_reserved(topic) {
+        // [MQTT-3.2.2-14]
+        return Err(Close::ByBroker(ReasonCode::RetainNotSupported));
+    }
+    // Otherwise a client that sends too much is read more slowly, like one of 3.1.1.
+    if settings.receive_maximum_strict && publish.qos > Qos::AtMostOnce {
+        let (receive_maximum, session) = (usize::from(settings.receive_maximum), conns.open_session(key));
+        if !session.inbound.is_below(receive_maximum)
+            && session.client.integration.is_none()
+            && session.version == Version::V5
+            && session.inbound.outstanding() >= receive_maximum
+            && !publish.packet_id.is_some_and(|id| session.inbound.is_counted(id.get()))
+        {
+            return Err(Close::ByBroker(ReasonCode::ReceiveMaximumExceeded));
+        }
+    }
+    Ok(())
+}

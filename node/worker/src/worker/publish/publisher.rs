@@ -1,0 +1,590 @@
+//! Publishes of clients until they are acknowledged. QoS 0 without RETAIN is routed at once; all other messages go to
+//! the log, in one batch for each partition and turn.
+
+use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
+use holdfast_node_access::Action;
+use holdfast_node_base::message::{
+    ENTRY_BYTES_MAX, EntryFlags, ExtensionFields, PackedRecords, Record, low_epoch,
+};
+use holdfast_node_base::message::{Order, PathMasks};
+use holdfast_node_base::metrics::{Dropped, Limited};
+use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::is_reserved;
+use holdfast_node_channel::history::without_position;
+use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
+
+use super::back_pressure::BackPressure;
+use super::client_topics::resolve_topic;
+use super::numbering::Numbering;
+use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
+use super::publish_budget::PublishBudget;
+use super::publish_checks::{check_limits, report_forbidden};
+use super::qos0::Qos0Path;
+use super::retained_limits;
+use crate::session::{Ack, DeferredPublish};
+use crate::session::{Inbound, UsedPath};
+use crate::worker::connection::conn::Phase;
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::context::environment::Environment;
+use crate::worker::reports::{client_events, refusals};
+
+/// Publishes that are not acknowledged.
+pub(crate) struct Publisher {
+    /// By partition.
+    batches: Vec<PartitionBatch>,
+    /// Partitions with records in their batch.
+    filled: Vec<Partition>,
+    /// See [`PublishBatch::is_urgent`].
+    is_urgent: bool,
+    /// Connections whose deferred publishes may continue.
+    pub(crate) deferring: Vec<ConnectionKey>,
+    /// Ended connections whose last deferred publish was settled in this turn.
+    pub(crate) released: Vec<ConnectionKey>,
+    pub(crate) budget: PublishBudget,
+    pub(crate) back_pressure: BackPressure,
+    /// Bytes of copies and events that are not settled.
+    pub(crate) unawaited_bytes: usize,
+    /// Buffer for the extension block of a record.
+    pub(crate) block: Vec<u8>,
+    pub(crate) numbering: Numbering,
+}
+
+/// Acknowledgement that a publish needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AckForm {
+    pub(crate) ack: Ack,
+    /// Packet Identifier; 0 at QoS 0.
+    pub(crate) packet_id: u16,
+}
+
+/// Records of a partition that are being settled. [`Publisher::settle`] takes them one after another.
+#[derive(Debug)]
+pub(crate) struct SettledRun {
+    partition: Partition,
+    /// Number of records that are left.
+    count: u32,
+    /// Reason why they were not appended; `None`: they were.
+    refused: Option<Refused>,
+    /// Connection of the last record, whose acknowledgements are not sent yet.
+    unacknowledged: Option<ConnectionKey>,
+}
+
+/// Something that the worker has to do before more records are settled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SettleAction {
+    /// Close a connection.
+    Close(ConnectionKey, Close),
+    /// A publish of a connection that has ended is settled.
+    SettledAfterClose(ConnectionKey),
+}
+
+impl Publisher {
+    pub(crate) fn new(partitions: u16) -> Self {
+        let mut batches = Vec::new();
+        batches.resize_with(usize::from(partitions), PartitionBatch::default);
+        Self {
+            batches,
+            filled: Vec::new(),
+            is_urgent: false,
+            deferring: Vec::new(),
+            released: Vec::new(),
+            budget: PublishBudget::new(partitions),
+            back_pressure: BackPressure::default(),
+            unawaited_bytes: 0,
+            block: Vec::new(),
+            numbering: Numbering::default(),
+        }
+    }
+
+    /// The node serves under another boot epoch: nothing of the old one is settled any more.
+    pub(crate) fn clear(&mut self) {
+        for (partition, batch) in (0..).map(Partition::new).zip(&mut self.batches) {
+            let unsettled = std::mem::take(&mut batch.unsettled);
+            let awaited = unsettled.iter().filter(|record| matches!(record.waiter, Waiter::Client { .. }));
+            self.budget.remove(Some(partition), awaited.map(|record| record.bytes as usize).sum());
+            *batch = PartitionBatch::default();
+        }
+        self.filled.clear();
+        self.unawaited_bytes = 0;
+    }
+
+    /// Handles a PUBLISH.
+    ///
+    /// # Errors
+    /// The reason to close the connection.
+    pub(crate) fn publish(
+        &mut self,
+        conns: &mut Connections,
+        qos0: &mut Qos0Path<'_>,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+    ) -> Result<(), Close> {
+        conns.env.counters.message_in(publish.qos);
+        let resolved = resolve_topic(conns, key, publish)?;
+        let topic = resolved.as_deref().unwrap_or(publish.topic);
+        check_limits(conns, key, topic, publish)?;
+        let session = conns.open_session(key);
+        if is_reserved(topic) {
+            return self.refuse_publish(conns, key, publish);
+        }
+        // A QoS 2 message that is repeated may be stored already.
+        if let Some(limit) = session.client.refused_by()
+            && !publish.packet_id.is_some_and(|id| session.inbound.is_counted(id.get()))
+        {
+            return self.refuse_limited(conns, key, publish, limit);
+        }
+        if !session.client.may_publish(topic)
+            || !session.client.allows_flags(Action::Publish, topic, publish.qos, publish.retain)
+        {
+            report_forbidden(conns, key, topic)?;
+            return self.refuse_publish(conns, key, publish);
+        }
+        let (publisher, epoch) = (session.publisher, low_epoch(session.epoch));
+        let follows_logged = publish.qos == Qos::AtMostOnce
+            && (session.inbound.must_defer() || session.inbound.must_defer_qos0());
+        if publish.retain
+            && let Some(limit) = retained_limits::count(conns, key, topic, publish)
+        {
+            return self.refuse_limited(conns, key, publish, limit);
+        }
+        if publish.retain {
+            conns.open_session(key).inbound.note_retained();
+        }
+        let properties = without_position(&publish.properties.forward);
+        let record = Record {
+            order: Default::default(),
+            qos: publish.qos,
+            retain: publish.retain,
+            slot: 0,
+            publisher,
+            epoch,
+            expiry: publish.properties.message_expiry,
+            token: None,
+            extension: Default::default(),
+            topic,
+            properties: &properties,
+            payload: publish.payload,
+        };
+        conns.env.topic_counts.count(&record, conns.env.now.wall);
+        if let Some(topic) = retained_limits::certificate_topic(&conns.env, topic) {
+            self.add_certificate(conns, key, Record { topic: &topic, ..record }, publish);
+        }
+        if publish.qos > Qos::AtMostOnce || publish.retain {
+            self.store_with_names(conns, key, record, publish)?;
+        } else if follows_logged || qos0.router.is_paused(conns.env.context.route, topic) {
+            // An earlier message waits for its intent, a retained one of QoS 0 for its commit, or a leader moves.
+            self.defer(conns, key, DeferredPublish::qos0(&record));
+        } else {
+            self.publish_qos0(conns, qos0, key, &record);
+        }
+        Ok(())
+    }
+
+    /// Stores a message, with the names of its client if an integration reads it or a quota counts it.
+    #[inline]
+    fn store_with_names(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        record: Record<'_>,
+        publish: &Publish<'_>,
+    ) -> Result<(), Close> {
+        let is_owned = publish.retain && conns.open_session(key).client.retained_usage.is_some();
+        if !is_owned && !conns.env.demand.of_topic(record.topic).names {
+            return self.store(conns, key, record, publish);
+        }
+        let (mut block, session) = (std::mem::take(&mut self.block), conns.open_session(key));
+        let owner = is_owned.then(|| session.client.subject()).flatten();
+        let extension = ExtensionFields { owner: owner.as_deref(), ..session.names() }.encode(&mut block);
+        self.store(conns, key, Record { extension, ..record }, publish)?;
+        self.block = block;
+        Ok(())
+    }
+
+    /// Sends the record of a PUBLISH on its way to the log.
+    #[inline(always)]
+    fn store(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        record: Record<'_>,
+        publish: &Publish<'_>,
+    ) -> Result<(), Close> {
+        let ack = match publish.qos {
+            Qos::AtMostOnce => Ack::None,
+            Qos::AtLeastOnce => Ack::PubAck,
+            Qos::ExactlyOnce => return self.publish_qos2(conns, key, record, publish),
+        };
+        let packet_id = publish.packet_id.map_or(0, PacketId::get);
+        self.publish_logged(conns, key, record, AckForm { ack, packet_id });
+        Ok(())
+    }
+
+    /// Acknowledges a PUBLISH to a topic that the client may not publish to, and drops the message.
+    fn refuse_publish(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+    ) -> Result<(), Close> {
+        let Some(packet_id) = publish.packet_id else { return Ok(()) };
+        let session = conns.open_session(key);
+        let ack = if publish.qos == Qos::ExactlyOnce { Ack::PubRec } else { Ack::PubAck };
+        // Before 5.0 a client can be refused only by closing its connection. A positive acknowledgement only means that
+        // the message was received [MQTT-3.3.5-2].
+        let reason =
+            if session.version == Version::V5 { ReasonCode::NotAuthorized } else { ReasonCode::Success };
+        if ack == Ack::PubRec && !reason.is_error() {
+            session.inbound.qos2_arrives(packet_id.get(), 0, false);
+        }
+        self.settle_at_once(conns, key, AckForm { ack, packet_id: packet_id.get() }, reason)
+    }
+
+    /// Refuses a PUBLISH that is over a rate limit.
+    fn refuse_limited(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        publish: &Publish<'_>,
+        limit: Limited,
+    ) -> Result<(), Close> {
+        conns.env.counters.limited(limit);
+        let Some(packet_id) = publish.packet_id else {
+            client_events::message_dropped(conns, key.slot, Dropped::Limited, publish.topic);
+            return Ok(());
+        };
+        let ack = if publish.qos == Qos::ExactlyOnce { Ack::PubRec } else { Ack::PubAck };
+        let form = AckForm { ack, packet_id: packet_id.get() };
+        self.settle_at_once(conns, key, form, ReasonCode::QuotaExceeded)
+    }
+
+    /// Acknowledges a publish that goes to no partition, after those before it.
+    pub(crate) fn settle_at_once(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        form: AckForm,
+        reason: ReasonCode,
+    ) -> Result<(), Close> {
+        let inbound = &mut conns.open_session(key).inbound;
+        let number = inbound.push(form.packet_id, form.ack);
+        inbound.settle(number, reason);
+        self.acknowledge(conns, key)
+    }
+
+    /// Puts a record into the batch of its partition, or defers it behind earlier publishes.
+    #[inline(always)]
+    pub(crate) fn publish_logged(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        mut record: Record<'_>,
+        form: AckForm,
+    ) {
+        let AckForm { ack, packet_id } = form;
+        record.slot = conns.env.context.route.topic_slot(record.topic);
+        let partition = conns.env.context.route.partition_of_slot(record.slot);
+        let (now, session) = (conns.env.now.monotonic, conns.open_session(key));
+        let flags = record.entry_flags();
+        if session.inbound.must_defer() || self.is_refusing(partition) {
+            let deferred = DeferredPublish {
+                partition: Some(partition),
+                ack,
+                packet_id,
+                flags,
+                ..DeferredPublish::qos0(&record)
+            };
+            return self.defer(conns, key, deferred);
+        }
+        self.is_urgent |= session.inbound.note_publish(now);
+        record.order = self.number_logged(&mut session.inbound, partition);
+        let number = session.inbound.push(packet_id, ack);
+        let waiter = Waiter::Client { key, number };
+        self.add_record(partition, flags, waiter, |batch| record.encode(batch));
+    }
+
+    /// Puts a deferred publish into the batch of its partition.
+    pub(crate) fn send_deferred_record(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        partition: Partition,
+        deferred: &DeferredPublish,
+    ) {
+        let inbound = &mut conns.known_publisher(key).inbound;
+        let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
+        let record = Record { order: self.number_logged(inbound, partition), ..record };
+        let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
+        let waiter = Waiter::Client { key, number };
+        self.is_urgent = true;
+
+        self.add_record(partition, deferred.flags, waiter, |batch| record.encode(batch));
+    }
+
+    #[inline(always)]
+    fn number_logged(&mut self, inbound: &mut Inbound, partition: Partition) -> Order {
+        let (order, paths) = self.numbering.next(inbound, UsedPath::Log(partition.get()));
+        self.depend_on(partition, paths);
+        order
+    }
+
+    /// Lets the records of this turn for a partition depend on some paths.
+    #[inline]
+    pub(crate) fn depend_on(&mut self, partition: Partition, paths: PathMasks) {
+        self.batches[partition.index()].paths.include(paths);
+    }
+
+    /// Whether no record may be added to a partition, because records from before a refusal are not settled.
+    pub(crate) fn is_refusing(&self, partition: Partition) -> bool {
+        self.batches[partition.index()].is_refusing
+    }
+
+    /// Whether the first deferred publish of a connection goes to such a partition. It continues when that ends.
+    pub(crate) fn waits_for_refusals(&mut self, key: ConnectionKey, first: Option<&DeferredPublish>) -> bool {
+        let partition = first.and_then(|first| first.partition).filter(|one| self.is_refusing(*one));
+        partition.inspect(|partition| self.batches[partition.index()].waiting.push(key)).is_some()
+    }
+
+    #[inline(always)]
+    pub(crate) fn add_record(
+        &mut self,
+        partition: Partition,
+        flags: EntryFlags,
+        waiter: Waiter,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let batch = &mut self.batches[partition.index()];
+        if batch.entries.is_empty() {
+            self.filled.push(partition);
+            batch.refusals_at_first = batch.refusals;
+            batch.entries.push(PackedRecords::with_capacity(batch.last_bytes + batch.last_bytes / 4));
+        }
+        let entry = batch.entries.last_mut().expect("pushed when empty");
+        let before = entry.bytes();
+        let next = entry.push(flags, encode);
+        let bytes = next.as_ref().map_or_else(|| entry.bytes() - before, PackedRecords::bytes);
+        batch.entries.extend(next);
+        let unsettled =
+            UnsettledRecord { waiter, bytes: u32::try_from(bytes).expect("a record fits a packet") };
+        match waiter {
+            Waiter::Client { .. } => self.budget.add(Some(partition), bytes),
+            Waiter::Nobody(_) => self.unawaited_bytes += bytes,
+        }
+        batch.unsettled.push_back(unsettled);
+    }
+
+    /// End of turn: sends the batches to the hub.
+    pub(crate) fn send_batches(&mut self, env: &mut Environment) {
+        let (worker, boot) = (env.context.worker, env.context.boot);
+        let is_urgent = std::mem::take(&mut self.is_urgent);
+        for partition in self.filled.drain(..) {
+            let batch = &mut self.batches[partition.index()];
+            batch.last_bytes = batch.entries[0].bytes().min(ENTRY_BYTES_MAX);
+            let paths = std::mem::take(&mut batch.paths);
+            for records in batch.entries.drain(..) {
+                env.settle_times.sent(partition, records.count(), env.now.monotonic);
+                env.out.requests.push(Request::Publish(PublishBatch {
+                    worker,
+                    boot,
+                    partition,
+                    refusals: batch.refusals_at_first,
+                    is_urgent,
+                    records,
+                    paths,
+                }));
+            }
+        }
+    }
+
+    /// The oldest `count` records of a partition are settled. The caller passes the result to [`Publisher::settle`].
+    pub(crate) fn begin_settle(
+        &mut self,
+        partition: Partition,
+        count: u32,
+        refused: Option<Refused>,
+    ) -> SettledRun {
+        if refused == Some(Refused::Full) {
+            let batch = &mut self.batches[partition.index()];
+            (batch.refusals, batch.is_refusing) = (batch.refusals + 1, true);
+        }
+        SettledRun { partition, count, refused, unacknowledged: None }
+    }
+
+    /// Settles records until the worker has something to do. `None`: all are settled. Otherwise the caller does it and
+    /// calls again.
+    pub(crate) fn settle(&mut self, conns: &mut Connections, run: &mut SettledRun) -> Option<SettleAction> {
+        while let Some(left) = run.count.checked_sub(1) {
+            run.count = left;
+            let batch = &mut self.batches[run.partition.index()];
+            let record = batch.unsettled.pop_front().expect("as many are unsettled as were sent");
+            let (key, number) = match record.waiter {
+                Waiter::Client { key, number } => (key, number),
+                Waiter::Nobody(dropped) => {
+                    self.unawaited_bytes -= record.bytes as usize;
+                    conns.env.counters.dropped_some(dropped, u32::from(run.refused.is_some()));
+                    continue;
+                }
+            };
+            self.budget.remove(Some(run.partition), record.bytes as usize);
+            let Some(session) = conns.session(key) else {
+                if self.settle_ended(conns, key, number, run.refused.is_some()) {
+                    continue;
+                }
+                return Some(SettleAction::SettledAfterClose(key));
+            };
+            let reason = match run.refused {
+                None => ReasonCode::Success,
+                Some(Refused::Full) => ReasonCode::QuotaExceeded,
+            };
+            let forgotten = session.inbound.settle(number, reason);
+            if let Some(packet_id) = forgotten.filter(|_| session.durable()) {
+                self.record_refusal(conns, key, packet_id);
+            }
+            if run.unacknowledged != Some(key)
+                && let Some(last) = run.unacknowledged.replace(key)
+                && let Err(close) = self.acknowledge(conns, last)
+            {
+                return Some(SettleAction::Close(last, close));
+            }
+        }
+        let batch = &mut self.batches[run.partition.index()];
+        if batch.is_refusing && batch.unsettled.is_empty() {
+            batch.is_refusing = false;
+            self.deferring.append(&mut batch.waiting);
+        }
+        let last = run.unacknowledged.take()?;
+        self.acknowledge(conns, last).err().map(|close| SettleAction::Close(last, close))
+    }
+
+    /// Sends the acknowledgements that wait for no earlier one.
+    fn acknowledge(&mut self, conns: &mut Connections, key: ConnectionKey) -> Result<(), Close> {
+        let Some((conn, env)) = conns.get_with_env(key) else { return Ok(()) };
+        let Phase::Open(session) = &mut conn.phase else { return Ok(()) };
+        session.inbound.paths.settled(env.second());
+        let (version, out) = (session.version, &mut conn.output);
+        let (before, mut refused_before_v5) = (out.len(), false);
+        while let Some(ready) = session.inbound.next_ack() {
+            if ready.reason.is_error() && version < Version::V5 {
+                refused_before_v5 = true;
+                continue;
+            }
+            let kind = if ready.ack == Ack::PubRec { AckKind::PubRec } else { AckKind::PubAck };
+            let packet_id = PacketId::new(ready.packet_id).expect("QoS 1 and 2 have one");
+            let start = out.len();
+            encode_ack(out, version, kind, packet_id, ready.reason);
+            env.counters.packet_out(out[start], out.len() - start);
+        }
+        if session.inbound.committing.is_none() && !session.inbound.deferred.is_empty() {
+            self.deferring.push(key);
+        }
+        if out.len() > before {
+            conns.mark_output(key.slot);
+        }
+        if refused_before_v5 {
+            let reason = "its message was refused, and MQTT 3 cannot be told so (storage.bytes_max, storage.reserve_bytes, memory_max, \
+                storage.retained_index_bytes, limits.action, quotas of its roles)";
+            refusals::limit(conns, key, reason);
+            self.budget.remove_deferred(conns.open_session(key).inbound.keep_only_qos0());
+            return Err(Close::ByBroker(ReasonCode::QuotaExceeded));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Publishes QoS 1 messages of these connections to one topic. Returns its partition.
+    fn publish(publisher: &mut Publisher, conns: &mut Connections, from: &[ConnectionKey]) -> Partition {
+        for (packet_id, key) in (1..).zip(from) {
+            let form = AckForm { ack: Ack::PubAck, packet_id };
+            publisher.publish_logged(conns, *key, Record::sample("a", b"x"), form);
+        }
+        publisher.send_batches(&mut conns.env);
+        let [Request::Publish(batch)] = &std::mem::take(&mut conns.env.out.requests)[..] else {
+            panic!("one batch for one partition")
+        };
+        assert_eq!(batch.records.count() as usize, from.len());
+        batch.partition
+    }
+
+    fn output(conns: &mut Connections, key: ConnectionKey) -> Vec<u8> {
+        conns.get(key).map(|conn| std::mem::take(&mut conn.output)).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_publish_is_acknowledged_when_it_is_settled() {
+        let (mut publisher, mut conns) = (Publisher::new(4), Connections::sample());
+        let key = conns.add_client("diver", Version::V4, 0);
+        let partition = publish(&mut publisher, &mut conns, &[key, key]);
+        assert!(publisher.budget.unsettled_bytes_of(partition) > 0 && output(&mut conns, key).is_empty());
+        let mut run = publisher.begin_settle(partition, 1, None);
+        assert_eq!(publisher.settle(&mut conns, &mut run), None);
+        assert_eq!(output(&mut conns, key), [0x40, 2, 0, 1]);
+        let mut run = publisher.begin_settle(partition, 1, None);
+        assert_eq!(publisher.settle(&mut conns, &mut run), None);
+        assert_eq!(
+            (output(&mut conns, key), publisher.budget.unsettled_bytes_of(partition)),
+            (vec![0x40, 2, 0, 2], 0)
+        );
+    }
+
+    #[test]
+    fn a_publish_does_not_pass_a_refusal_of_its_turn_and_later_ones_wait_until_the_refusals_end() {
+        let (mut publisher, mut conns) = (Publisher::new(4), Connections::sample());
+        let key = conns.add_client("diver", Version::V5, 0);
+        let partition = publish(&mut publisher, &mut conns, &[key]);
+        let add = |publisher: &mut Publisher, conns: &mut Connections, packet_id| {
+            publisher.publish_logged(
+                conns,
+                key,
+                Record::sample("a", b"x"),
+                AckForm { ack: Ack::PubAck, packet_id },
+            );
+        };
+        let refuse = |publisher: &mut Publisher, conns: &mut Connections| {
+            let mut run = publisher.begin_settle(partition, 1, Some(Refused::Full));
+            assert_eq!(publisher.settle(conns, &mut run), None);
+        };
+        add(&mut publisher, &mut conns, 2);
+        refuse(&mut publisher, &mut conns);
+        add(&mut publisher, &mut conns, 3);
+        publisher.send_batches(&mut conns.env);
+        let [Request::Publish(batch)] = &conns.env.out.requests[..] else { panic!("one batch") };
+        assert_eq!((batch.refusals, batch.records.count()), (0, 1), "the hub refuses 2, and 3 is deferred");
+
+        publisher.deferring.clear();
+        assert!(publisher.waits_for_refusals(key, conns.open_session(key).inbound.deferred.front()));
+        assert_eq!(conns.open_session(key).inbound.unsettled(), 1);
+        let forbidden = AckForm { ack: Ack::PubAck, packet_id: 4 };
+        publisher.settle_at_once(&mut conns, key, forbidden, ReasonCode::NotAuthorized).expect("it stays");
+        refuse(&mut publisher, &mut conns);
+        assert!(!publisher.is_refusing(partition) && publisher.deferring.contains(&key));
+        let deferred = conns.open_session(key).inbound.deferred.pop_front().expect("message 3");
+        publisher.send_deferred_record(&mut conns, key, partition, &deferred);
+        publisher.send_batches(&mut conns.env);
+        let [_, Request::Publish(batch)] = &conns.env.out.requests[..] else { panic!("two batches") };
+        assert_eq!(batch.refusals, 2);
+        assert_eq!(output(&mut conns, key), [0x40, 3, 0, 1, 0x97, 0x40, 3, 0, 2, 0x97]);
+        let mut run = publisher.begin_settle(partition, 1, None);
+        assert_eq!(publisher.settle(&mut conns, &mut run), None);
+        assert_eq!(output(&mut conns, key), [0x40, 2, 0, 3, 0x40, 3, 0, 4, 0x87]);
+    }
+
+    #[test]
+    fn a_client_of_mqtt_3_is_closed_before_its_later_messages_are_settled() {
+        let (mut publisher, mut conns) = (Publisher::new(4), Connections::sample());
+        let old = conns.add_client("old", Version::V4, 0);
+        let new = conns.add_client("new", Version::V5, 0);
+        let partition = publish(&mut publisher, &mut conns, &[old, new, old]);
+        let mut run = publisher.begin_settle(partition, 3, Some(Refused::Full));
+        let close = SettleAction::Close(old, Close::ByBroker(ReasonCode::QuotaExceeded));
+        assert_eq!(publisher.settle(&mut conns, &mut run), Some(close));
+        conns.remove(old);
+        assert_eq!(publisher.settle(&mut conns, &mut run), Some(SettleAction::SettledAfterClose(old)));
+        assert_eq!(publisher.settle(&mut conns, &mut run), None);
+        assert_eq!(output(&mut conns, new), [0x40, 3, 0, 2, 0x97]);
+    }
+}

@@ -1,0 +1,252 @@
+//! QoS 2 messages from clients: intents of durable sessions, publishes that are deferred behind them, and refusals.
+//!
+//! ```text
+//! PUBLISH -> deferred -> intent committed -> partition -> PUBREC
+//!                                        \-> refused: PUBREC 0x97, committed before any later publish is stored
+//! ```
+
+use std::hash::Hasher;
+
+use holdfast_codec::{Ack as AckPacket, AckKind, PacketId, Publish, ReasonCode, Version, encode_ack};
+use holdfast_node_base::message::Record;
+use holdfast_node_channel::ConnectionKey;
+use holdfast_node_state::session::op::{Intents, Kind, Release};
+use holdfast_node_state::session::record::Intent;
+use siphasher::sip::SipHasher13;
+
+use super::ended_publishers::release_if_settled;
+use super::publisher::{AckForm, Publisher};
+use super::qos0::Qos0Path;
+use crate::session::{Ack, DeferredPublish, Qos2Arrival, Session};
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::context::tags;
+
+/// Tells a repeated message from another one with its Packet Identifier, also after a reconnect to another node. The
+/// key is secret, so nobody can choose a payload that is taken for another message.
+fn content_hash(session: &Session, record: &Record<'_>) -> u64 {
+    let mut hasher = SipHasher13::new_with_keys(session.publisher, session.incarnation);
+    hasher.write(record.topic.as_bytes());
+    // No topic contains this byte.
+    hasher.write_u8(0xff);
+    hasher.write(record.payload);
+    hasher.finish()
+}
+
+impl Publisher {
+    /// Handles a QoS 2 PUBLISH. A session that ends with its connection keeps the identifier in memory. A durable one
+    /// commits it first, so that another owner recognizes a repeated message.
+    pub(crate) fn publish_qos2(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        mut record: Record<'_>,
+        publish: &Publish<'_>,
+    ) -> Result<(), Close> {
+        let Some(packet_id) = publish.packet_id else { return Ok(()) };
+        record.slot = conns.env.context.route.topic_slot(record.topic);
+        let partition = conns.env.context.route.partition_of_slot(record.slot);
+        let session = conns.open_session(key);
+        let known = session
+            .inbound
+            .known_hash(packet_id.get())
+            .filter(|known| *known == Intent::unkeyed_hash(&record));
+        let hash = known.unwrap_or_else(|| content_hash(session, &record));
+        let form = AckForm { ack: Ack::PubRec, packet_id: packet_id.get() };
+        match session.inbound.qos2_arrives(form.packet_id, hash, publish.dup) {
+            Qos2Arrival::UnderWay => {}
+            Qos2Arrival::Refused => {
+                return self.settle_at_once(conns, key, form, ReasonCode::QuotaExceeded);
+            }
+            Qos2Arrival::Stored => {
+                let version = session.version;
+                let reason = ReasonCode::Success;
+                conns.write(key, |out| encode_ack(out, version, AckKind::PubRec, packet_id, reason));
+            }
+            Qos2Arrival::Propose(_) if !session.durable() => self.publish_logged(conns, key, record, form),
+            Qos2Arrival::Propose(token) => {
+                record.token = Some(session.inbound.token(session.incarnation, token));
+                let mut bytes = Vec::new();
+                record.encode(&mut bytes);
+                let intent = Intent {
+                    packet_id: u32::from(form.packet_id),
+                    hash,
+                    token,
+                    partition: Some(u32::from(partition.get())),
+                };
+                let deferred = DeferredPublish {
+                    partition: Some(partition),
+                    record: bytes,
+                    flags: record.entry_flags(),
+                    ack: form.ack,
+                    packet_id: form.packet_id,
+                    intent: Some(intent),
+                    number: None,
+                };
+                self.defer(conns, key, deferred);
+            }
+        }
+        Ok(())
+    }
+
+    /// Defers a publish behind earlier ones of its session.
+    pub(crate) fn defer(&mut self, conns: &mut Connections, key: ConnectionKey, deferred: DeferredPublish) {
+        let inbound = &mut conns.open_session(key).inbound;
+        self.budget.add(deferred.partition, deferred.record.len());
+        inbound.defer(deferred);
+        // Later ones continue with the first.
+        if inbound.committing.is_none() && inbound.deferred.len() == 1 {
+            self.deferring.push(key);
+        }
+    }
+
+    /// A publish is settled after the end of its connection. Returns whether its session is still kept.
+    pub(crate) fn settle_ended(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        number: u64,
+        is_refused: bool,
+    ) -> bool {
+        let Some(session) = conns.ended.get_mut(&key) else { return false };
+        session.inbound.settle(number, ReasonCode::Success);
+        if is_refused {
+            self.budget.remove_deferred(session.inbound.keep_only_qos0());
+        }
+        if self.deferring.last() != Some(&key) {
+            self.deferring.push(key);
+        }
+        true
+    }
+
+    /// End of turn: deferred publishes continue as far as they may, with one commit for all intents of a session.
+    pub(crate) fn continue_deferred(&mut self, conns: &mut Connections, qos0: &mut Qos0Path<'_>) {
+        let route = conns.env.context.route;
+        while let Some(key) = self.deferring.pop() {
+            let Some(session) = conns.publisher(key) else { continue };
+            let inbound = &mut session.inbound;
+            if inbound.committing.is_some() {
+                continue;
+            }
+            if inbound.refusals.is_empty() && self.waits_for_refusals(key, inbound.deferred.front()) {
+                continue;
+            }
+            if inbound.refusals.is_empty()
+                && qos0.router.waits_for_pause(route, key, inbound.deferred.front())
+            {
+                continue;
+            }
+            let ready = inbound.ready_deferred();
+            let intents: Vec<Intent> =
+                inbound.deferred.iter().take(ready).filter_map(|deferred| deferred.intent).collect();
+            if intents.is_empty() && inbound.refusals.is_empty() {
+                self.send_deferred(conns, qos0, key, ready);
+                release_if_settled(self, conns, key);
+            } else {
+                commit_intents(conns, key, ready, intents);
+            }
+        }
+    }
+
+    /// Intents are committed: the publishes that they cover go to their partitions, in order.
+    pub(crate) fn intents_committed(
+        &mut self,
+        conns: &mut Connections,
+        qos0: &mut Qos0Path<'_>,
+        key: ConnectionKey,
+    ) {
+        let Some(session) = conns.publisher(key) else { return };
+        let count = session.inbound.committing.take().unwrap_or_default();
+        // They may have to wait for their partition. Their intents are not committed again then.
+        session.inbound.deferred.iter_mut().take(count).for_each(|deferred| deferred.intent = None);
+        if !session.inbound.refusals.is_empty() {
+            // A message was refused meanwhile. That is committed before the deferred publishes are stored.
+            return commit_intents(conns, key, count, Vec::new());
+        }
+        self.send_deferred(conns, qos0, key, count);
+        self.deferring.push(key);
+    }
+
+    fn send_deferred(
+        &mut self,
+        conns: &mut Connections,
+        qos0: &mut Qos0Path<'_>,
+        key: ConnectionKey,
+        count: usize,
+    ) {
+        let route = conns.env.context.route;
+        for _ in 0..count {
+            let queue = &mut conns.known_publisher(key).inbound.deferred;
+            if self.waits_for_refusals(key, queue.front())
+                || qos0.router.waits_for_pause(route, key, queue.front())
+            {
+                return;
+            }
+            let Some(deferred) = queue.pop_front() else { break };
+            self.budget.remove(deferred.partition, deferred.record.len());
+            if let Some(partition) = deferred.partition {
+                self.send_deferred_record(conns, key, partition, &deferred);
+            } else {
+                let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
+                self.publish_qos0(conns, qos0, key, &record);
+            }
+        }
+    }
+
+    /// Records that a QoS 2 message was refused. The connection may end before the client learns of it, so no later
+    /// publish of the client is stored before the refusal is committed.
+    pub(crate) fn record_refusal(&mut self, conns: &mut Connections, key: ConnectionKey, packet_id: u16) {
+        let session = conns.open_session(key);
+        let packet_id = u32::from(packet_id);
+        if session.version == Version::V5 {
+            session.inbound.refusals.push(packet_id);
+            if session.inbound.committing.is_none() {
+                self.deferring.push(key);
+            }
+            return;
+        }
+        // Before 5.0 the client learns of it by the end of its connection alone, and may send the message again.
+        let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
+        let release = Release { client_id, epoch, packet_ids: vec![packet_id] };
+        conns.env.send_unanswered_op(group, Kind::Release(release));
+    }
+}
+
+/// Commits intents, with the refusals before them. The first `ready` deferred publishes continue then.
+fn commit_intents(conns: &mut Connections, key: ConnectionKey, ready: usize, intents: Vec<Intent>) {
+    let session = conns.known_publisher(key);
+    session.inbound.committing = Some(ready);
+    let refused = std::mem::take(&mut session.inbound.refusals);
+    let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
+    let op = Kind::Intents(Intents { client_id, epoch, intents, refused });
+    conns.env.send_session_op(key, tags::INTENTS, group, op);
+}
+
+/// Handles a PUBREL for a message that the client sent. A durable session commits it before the PUBCOMP.
+pub(crate) fn pubrel(conns: &mut Connections, key: ConnectionKey, ack: &AckPacket<'_>) {
+    let session = conns.open_session(key);
+    let (id, version) = (ack.packet_id.get(), session.version);
+    if session.inbound.is_releasing(id) {
+        return;
+    }
+    if !session.inbound.release(id) {
+        let is_v5 = version == Version::V5;
+        let reason = if is_v5 { ReasonCode::PacketIdentifierNotFound } else { ReasonCode::Success };
+        return conns.write(key, |out| encode_ack(out, version, AckKind::PubComp, ack.packet_id, reason));
+    }
+    if !session.durable() {
+        return pubrel_committed(conns, key, id);
+    }
+    let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
+    let release = Release { client_id, epoch, packet_ids: vec![u32::from(id)] };
+    conns.env.send_session_op(key, tags::RELEASE | u64::from(id), group, Kind::Release(release));
+}
+
+/// A PUBREL is committed, or needs no commit: the identifier is forgotten, and PUBCOMP follows.
+pub(crate) fn pubrel_committed(conns: &mut Connections, key: ConnectionKey, packet_id: u16) {
+    let Some(session) = conns.session(key) else { return };
+    session.inbound.released(packet_id);
+    let version = session.version;
+    let packet_id = PacketId::new(packet_id).expect("it came in a packet");
+    conns.write(key, |out| encode_ack(out, version, AckKind::PubComp, packet_id, ReasonCode::Success));
+}

@@ -1,0 +1,261 @@
+//! Lifecycle events of the clients of a worker.
+//!
+//! For `connected` and `disconnected` the worker only marks its operations; the session group writes them. It writes
+//! the other kinds itself, within the rate limit of the node, and nobody waits for their commit. There is no event
+//! about a topic that begins with `$`, so events cannot cause events.
+
+use std::sync::Arc;
+
+use holdfast_codec::{ReasonCode, TopicFilter};
+use holdfast_node_api::answer::Time;
+use holdfast_node_base::events::EventKind;
+use holdfast_node_base::metrics::Dropped;
+use holdfast_node_base::topic::is_reserved;
+use holdfast_node_channel::ConnectionKey;
+use holdfast_node_channel::demand::EVENTS_PER_SECOND;
+use holdfast_node_channel::event_message::EventMessage;
+use holdfast_node_state::session::event::{BY_OPERATOR, NODE_LOST, TAKEN_OVER};
+use holdfast_node_state::session::op::DetachEvent;
+use holdfast_node_state::session::record::WantedEvents;
+use serde_json::{Value, json};
+
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::context::environment::Environment;
+use crate::worker::context::event_queue::EventClient;
+
+/// Bytes of the filters in one event, at most.
+const FILTER_BYTES_MAX: usize = 16 * 1024;
+
+/// Characters of a name that a refused client has claimed, at most. Anybody can cause such events.
+const CLAIMED_NAME_MAX: usize = 256;
+
+/// The events that a CONNECT asks its session group for.
+pub(crate) fn of_attach(env: &Environment, user: Option<&str>) -> Option<Box<WantedEvents>> {
+    let [connected, disconnected] =
+        [EventKind::Connected, EventKind::Disconnected].map(|kind| env.demand.wants(kind));
+    (connected || disconnected)
+        .then(|| Box::new(WantedEvents { connected, disconnected, user: user.map(str::to_owned) }))
+}
+
+/// The event that the end of a connection asks its session group for.
+pub(crate) fn of_detach(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    client_id: &str,
+    close: Close,
+) -> Option<Box<DetachEvent>> {
+    if !conns.env.demand.wants(EventKind::Disconnected) || !is_client(client_id) {
+        return None;
+    }
+    let reason = match close {
+        Close::ByClient { .. } => "client",
+        Close::Lost => "network",
+        Close::Blocked { .. } => "blocked",
+        Close::ByBroker(reason) => match reason {
+            ReasonCode::KeepAliveTimeout => "keep_alive",
+            ReasonCode::SessionTakenOver => TAKEN_OVER,
+            ReasonCode::ServerShuttingDown => "shutdown",
+            ReasonCode::AdministrativeAction => BY_OPERATOR,
+            ReasonCode::QuotaExceeded => "quota",
+            ReasonCode::NotAuthorized | ReasonCode::MaximumConnectTime => "not_authorized",
+            ReasonCode::UseAnotherServer | ReasonCode::ServerBusy => NODE_LOST,
+            _ => "protocol",
+        },
+    };
+    let user = conns.session(key).and_then(|session| session.client.user().map(str::to_owned));
+    Some(Box::new(DetachEvent { reason: reason.to_owned(), user }))
+}
+
+/// A client that has claimed these names is refused.
+pub(crate) fn authentication_failed(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    client_id: &str,
+    user: Option<&str>,
+    reason: &str,
+) {
+    let kind = EventKind::AuthenticationFailed;
+    if let Some(client) = claimed(conns, key, client_id, user).filter(|_| admit(&conns.env, kind, 1)) {
+        write(&mut conns.env, kind, Some(&client), json!({ "reason": reason }));
+    }
+}
+
+/// A client is refused because it may not publish to the topic of its will.
+pub(crate) fn will_refused(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    client_id: &str,
+    user: Option<&str>,
+    topic: &str,
+) {
+    let kind = EventKind::AuthorizationFailed;
+    if let Some(client) = claimed(conns, key, client_id, user).filter(|_| admit(&conns.env, kind, 1)) {
+        write(&mut conns.env, kind, Some(&client), json!({ "action": "will", "topic": topic }));
+    }
+}
+
+/// A client may not `publish` to a topic, or not `subscribe` to a filter.
+#[cold]
+pub(crate) fn authorization_failed(conns: &mut Connections, key: ConnectionKey, action: &str, topic: &str) {
+    report(conns, key, EventKind::AuthorizationFailed, || json!({ "action": action, "topic": topic }));
+}
+
+/// The filters of a SUBSCRIBE or UNSUBSCRIBE that events name, each with its index in the packet.
+pub(crate) fn named_filters<'a>(
+    env: &Environment,
+    filters: impl Iterator<Item = Option<TopicFilter<'a>>>,
+) -> Vec<(usize, String)> {
+    let kinds = [EventKind::Subscribed, EventKind::Unsubscribed, EventKind::AuthorizationFailed];
+    if !kinds.into_iter().any(|kind| env.demand.wants(kind)) {
+        return Vec::new();
+    }
+    let (mut named, mut bytes) = (Vec::new(), 0);
+    for (at, filter) in filters.enumerate() {
+        let Some(filter) = filter.filter(|filter| !is_reserved(filter.filter())) else { continue };
+        // The other fields of a filter count too.
+        bytes += filter.as_str().len() + 48;
+        if bytes > FILTER_BYTES_MAX {
+            break;
+        }
+        named.push((at, filter.as_str().to_owned()));
+    }
+    named
+}
+
+/// A SUBSCRIBE or UNSUBSCRIBE is answered with `reasons`. `filters` are from [`named_filters`].
+pub(crate) fn request_answered(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    kind: EventKind,
+    filters: &[(usize, String)],
+    reasons: &[ReasonCode],
+) {
+    if filters.is_empty() {
+        return;
+    }
+    for (_, filter) in filters.iter().filter(|(at, _)| reasons[*at] == ReasonCode::NotAuthorized) {
+        authorization_failed(conns, key, "subscribe", filter);
+    }
+    let describe = |(at, filter): &(usize, String)| {
+        let reason = reasons[*at];
+        let result = match reason {
+            ReasonCode::NoSubscriptionExisted => "not_subscribed",
+            ReasonCode::NotAuthorized => "not_authorized",
+            ReasonCode::QuotaExceeded => "quota",
+            _ if reason.is_error() => "failed",
+            _ => "success",
+        };
+        if kind == EventKind::Subscribed {
+            json!({ "filter": filter, "qos": (!reason.is_error()).then_some(reason as u8), "result": result })
+        } else {
+            json!({ "filter": filter, "result": result })
+        }
+    };
+    report(conns, key, kind, || json!({ "filters": filters.iter().map(describe).collect::<Value>() }));
+}
+
+/// Counts a dropped message to or from the session in `slot`, in the metrics and for its event.
+#[cold]
+pub(crate) fn message_dropped(conns: &mut Connections, slot: u32, why: Dropped, topic: &str) {
+    conns.env.counters.dropped(why);
+    super::drop_samples::note(conns, slot, why, topic, false);
+    if !is_reserved(topic) {
+        add_drops(conns, slot, why, 1);
+    }
+}
+
+/// Counts dropped messages for the event of the session in `slot`.
+pub(crate) fn add_drops(conns: &mut Connections, slot: u32, why: Dropped, messages: u64) {
+    if !conns.env.demand.wants(EventKind::MessageDropped) {
+        return;
+    }
+    let key = conns.key_at(slot);
+    let queue = &mut conns.env.events;
+    if let Some((_, count)) = queue.drops.get_mut(&(key, why.label())) {
+        *count += messages;
+    } else if queue.drops.len() >= EVENTS_PER_SECOND {
+        queue.other_drops += messages;
+    } else if let Some(client) = connected(conns, key) {
+        conns.env.events.drops.insert((key, why.label()), (client, messages));
+    }
+}
+
+/// Once a second: writes the events of dropped messages, and those that sum up what was above the rate limit.
+pub(crate) fn write_counts(env: &mut Environment) {
+    let (second, kind) = (env.second(), EventKind::MessageDropped);
+    if !env.events.begin_second(second) {
+        return;
+    }
+    for ((_, reason), (client, count)) in std::mem::take(&mut env.events.drops) {
+        if admit(env, kind, count) {
+            write(env, kind, Some(&client), json!({ "reason": reason, "count": count }));
+        }
+    }
+    let mut limit = env.context.shared.demand().event_limit();
+    limit.omit(kind, std::mem::take(&mut env.events.other_drops));
+    let omitted = limit.take_omitted(second);
+    drop(limit);
+    for (kind, count) in omitted {
+        write(env, kind, None, json!({ "count": count }));
+    }
+}
+
+/// Whether the session belongs to a client. Those of integrations have no events.
+fn is_client(client_id: &str) -> bool {
+    !client_id.starts_with("$integration/")
+}
+
+fn connected(conns: &mut Connections, key: ConnectionKey) -> Option<EventClient> {
+    let address = conns.get(key)?.peer.address();
+    let session = conns.session(key).filter(|session| is_client(&session.client_id))?;
+    let (client_id, user) = (Arc::clone(&session.client_id), session.client.user().map(str::to_owned));
+    Some(EventClient { client_id, user, address, epoch: Some(session.epoch) })
+}
+
+fn claimed(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    client_id: &str,
+    user: Option<&str>,
+) -> Option<EventClient> {
+    let short = |name: &str| name.chars().take(CLAIMED_NAME_MAX).collect::<String>();
+    let address = conns.get(key)?.peer.address();
+    Some(EventClient { client_id: short(client_id).into(), user: user.map(short), address, epoch: None })
+}
+
+/// Writes an event of a connected client, if it is wanted and within the rate limit.
+fn report(conns: &mut Connections, key: ConnectionKey, kind: EventKind, details: impl FnOnce() -> Value) {
+    if conns.session(key).is_some_and(|session| is_client(&session.client_id)) && admit(&conns.env, kind, 1) {
+        let client = connected(conns, key);
+        write(&mut conns.env, kind, client.as_ref(), details());
+    }
+}
+
+/// Whether an event is wanted and within the rate limit. Above the limit it adds `count` to the sum of its kind.
+fn admit(env: &Environment, kind: EventKind, count: u64) -> bool {
+    if !env.demand.wants(kind) {
+        return false;
+    }
+    let mut limit = env.context.shared.demand().event_limit();
+    let admitted = limit.admit(env.second());
+    if !admitted {
+        limit.omit(kind, count);
+    }
+    admitted
+}
+
+fn write(env: &mut Environment, event: EventKind, client: Option<&EventClient>, details: Value) {
+    let address = client.map(|client| client.address.to_string());
+    let message = EventMessage {
+        event,
+        client_id: client.map(|client| &*client.client_id),
+        user: client.and_then(|client| client.user.as_deref()),
+        address: address.as_deref(),
+        node: env.context.node,
+        time: Time(env.now.wall),
+        epoch: client.and_then(|client| client.epoch),
+        details,
+    };
+    message.write(|record| record.encode(&mut env.events.records));
+}

@@ -1,0 +1,138 @@
+//! Sessions that follow changed users, rules and credentials.
+
+use std::sync::Arc;
+
+use holdfast_codec::ReasonCode;
+use holdfast_log::GroupId;
+use holdfast_node_access::{AccessRefusal, Block, ClientNames, CredentialId, FoundCredential, Policy};
+use holdfast_node_base::routing::Routing;
+use holdfast_node_channel::{ConnectionKey, CountClosed};
+
+use crate::session::Session;
+use crate::worker::connection::conn::{Conn, Phase};
+use crate::worker::connection::connections::Connections;
+use crate::worker::context::close::Close;
+use crate::worker::delivery::Delivery;
+use crate::worker::requests::Requests;
+
+/// Changed credentials with their new state; `None`: deleted.
+pub(crate) type ChangedCredentials = [(CredentialId, Option<FoundCredential>)];
+
+/// Lets the session of a connection follow a new policy.
+///
+/// # Errors
+/// The reason to close the connection, if its client is no longer allowed to connect.
+pub(crate) fn follow_policy(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    requests: &mut Requests,
+    key: ConnectionKey,
+    policy: &Arc<Policy>,
+) -> Result<(), Close> {
+    let now = conns.env.date();
+    let Some(conn) = conns.get(key) else { return Ok(()) };
+    let (address, policy) = (conn.peer.address().ip(), policy.of_listener(conn.peer.listener()));
+    if let Some(session) = conn.session() {
+        if session.client.integration.is_some() {
+            // The hub starts it anew when its role changes.
+            return Ok(());
+        }
+        let client = ClientNames { client_id: &session.client_id, user: session.client.user(), address };
+        if let Some(Block { discard_will, .. }) = policy.blocks().find(client, now) {
+            return Err(Close::Blocked { discard_will: *discard_will });
+        }
+    }
+    follow(conns, delivery, requests, key, |session| {
+        let Session { client, client_id, .. } = session;
+        client.follow(policy, client_id)
+    })
+}
+
+/// Lets a connection follow changed credentials, also one whose CONNECT is not answered yet.
+///
+/// # Errors
+/// The reason to close the connection, if the credential of its client is withdrawn.
+pub(crate) fn follow_credentials(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    requests: &mut Requests,
+    key: ConnectionKey,
+    changed: &ChangedCredentials,
+) -> Result<(), Close> {
+    match conns.get(key).map(|conn| &mut conn.phase) {
+        Some(Phase::Authenticating(Some(pending))) => {
+            for (id, now) in changed {
+                pending.attempt.follow_credential(id, now.as_ref());
+            }
+            Ok(())
+        }
+        Some(Phase::Connecting(pending)) => {
+            let Some(access) = &mut pending.access else { return Ok(()) };
+            let mut changed = changed.iter();
+            changed.try_for_each(|(id, now)| access.follow_credential(id, now.as_ref())).map_err(refused)
+        }
+        Some(Phase::Open(_)) => follow(conns, delivery, requests, key, |session| {
+            let mut changed = changed.iter();
+            changed.try_for_each(|(id, now)| session.client.follow_credential(id, now.as_ref()))
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a client has authenticated by a credential in one of these sorted groups, or is about to.
+pub(crate) fn uses_credential_of(conn: &Conn, groups: &[GroupId], route: Routing) -> bool {
+    let is_in = |id: &CredentialId| groups.binary_search(&route.session_group(id.group_name())).is_ok();
+    match &conn.phase {
+        Phase::Authenticating(Some(pending)) => pending.attempt.credentials().any(is_in),
+        Phase::Connecting(pending) => {
+            pending.access.as_ref().and_then(|access| access.principal().credential()).is_some_and(is_in)
+        }
+        Phase::Open(session) => session.client.credential().is_some_and(is_in),
+        _ => false,
+    }
+}
+
+/// Changes the rights of a session. It leaves each shared subscription of which it may no longer read all messages, so that the
+/// other members get them, and returns to it when it may again.
+fn follow(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    requests: &mut Requests,
+    key: ConnectionKey,
+    change: impl FnOnce(&mut Session) -> Result<(), AccessRefusal>,
+) -> Result<(), Close> {
+    let Some(session) = conns.session(key) else { return Ok(()) };
+    let before = readable_shares(session);
+    change(session).map_err(refused)?;
+    let after = readable_shares(session);
+    for share in before.iter().filter(|share| !after.contains(share)) {
+        delivery.members.leave(conns, key, share);
+        requests.member_known(conns, delivery, key, share);
+    }
+    for share in after.iter().filter(|share| !before.contains(share)) {
+        delivery.members.register(conns, key, share);
+    }
+    Ok(())
+}
+
+fn refused(_refusal: AccessRefusal) -> Close {
+    Close::ByBroker(ReasonCode::NotAuthorized)
+}
+
+/// Shared subscriptions of which the client may read all messages.
+fn readable_shares(session: &Session) -> Vec<Arc<str>> {
+    let shared = session.subscriptions.iter().flatten().filter(|subscription| subscription.is_shared());
+    let readable = shared.filter(|subscription| session.client.may_subscribe(subscription));
+    readable.map(|subscription| Arc::clone(&subscription.filter)).collect()
+}
+
+/// Whether a change of access would close a connection. `now` is group time, ms.
+pub(crate) fn would_close(conn: &Conn, question: &CountClosed, now: u64) -> bool {
+    let Phase::Open(session) = &conn.phase else { return false };
+    let Session { client, client_id, .. } = &**session;
+    let names = ClientNames { client_id, user: client.user(), address: conn.peer.address().ip() };
+    client.integration.is_none()
+        && (question.policy.blocks().find(names, now).is_some()
+            || client.credential().is_some_and(|id| question.ended.contains(id))
+            || !client.is_admitted_by(question.policy.of_listener(conn.peer.listener()), client_id))
+}

@@ -1,0 +1,112 @@
+//! A message that is offered to receivers, and its position in the log if it has one.
+
+use std::sync::Arc;
+
+use holdfast_log::Entry;
+use holdfast_node_base::message::Record;
+use holdfast_node_base::message::records;
+
+/// A position in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LogPosition {
+    /// Number of the partition.
+    pub(crate) partition: u16,
+    /// Offset in the partition.
+    pub(crate) offset: u64,
+}
+
+impl LogPosition {
+    pub(crate) fn new(partition: u16, offset: u64) -> Self {
+        Self { partition, offset }
+    }
+}
+
+/// As events between workers carry it.
+impl From<(u16, u64)> for LogPosition {
+    fn from((partition, offset): (u16, u64)) -> Self {
+        Self { partition, offset }
+    }
+}
+
+impl From<LogPosition> for (u16, u64) {
+    fn from(position: LogPosition) -> Self {
+        (position.partition, position.offset)
+    }
+}
+
+/// A record in the log, with the entry that holds it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogRecord<'a> {
+    pub(crate) position: LogPosition,
+    pub(crate) entry: &'a Arc<Entry>,
+}
+
+/// The source of a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin<'a> {
+    /// QoS 0: the message is in memory only.
+    Qos0 {
+        /// Group time at which it was routed, ms.
+        stamp: u64,
+    },
+    /// The log.
+    Log(LogRecord<'a>),
+}
+
+/// A message that is offered to receivers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Message<'a> {
+    pub(crate) record: &'a Record<'a>,
+    /// Seconds that are left of its Message Expiry Interval.
+    pub(crate) expiry: Option<u32>,
+    pub(crate) origin: Origin<'a>,
+}
+
+/// Records of an entry, each with its offset and the bytes that begin with it.
+pub(crate) struct OffsetRecords<'a> {
+    offset: u64,
+    rest: &'a [u8],
+    last_topic: &'a str,
+}
+
+impl<'a> Iterator for OffsetRecords<'a> {
+    type Item = (u64, Record<'a>, &'a [u8]);
+
+    /// Inlined, so that a record is not copied from one iterator to the next.
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.rest.is_empty() {
+            return None;
+        }
+        let (offset, bytes) = (self.offset, self.rest);
+        let (record, rest) =
+            Record::decode_after(bytes, self.last_topic).expect("a committed record was encoded whole");
+        *self = Self { offset: offset + 1, rest, last_topic: record.topic };
+        Some((offset, record, bytes))
+    }
+}
+
+/// The records of an entry from an offset on.
+#[inline]
+pub(crate) fn records_from(entry: &Entry, from: u64) -> OffsetRecords<'_> {
+    let (base, mut walk) = (entry.base.get(), records(&entry.payload));
+    walk.skip_records(from.saturating_sub(base));
+    OffsetRecords { offset: from.max(base), rest: walk.rest(), last_topic: "" }
+}
+
+impl Origin<'_> {
+    /// `None`: the message is not stored.
+    #[inline]
+    pub(crate) fn position(self) -> Option<LogPosition> {
+        if let Self::Log(from) = self { Some(from.position) } else { None }
+    }
+
+    /// Group time at which the message was stored or routed, ms.
+    #[inline]
+    pub(crate) fn stamp(self) -> u64 {
+        match self {
+            Self::Qos0 { stamp } => stamp,
+            Self::Log(from) => from.entry.stamp.get(),
+        }
+    }
+}
