@@ -12,7 +12,8 @@
 #   scripts/tools.sh fuzz     cargo-fuzz, into .tools/bin
 #   scripts/tools.sh test     mosquitto and its clients, Prometheus, pytest with paho-mqtt into .tools/python, and the clients
 #                             of node/tests/interop
-#                             and for the console Chromium, Playwright, axe-core and nginx; Schemathesis
+#                             and for the console Chromium, Playwright, axe-core and nginx; Schemathesis; HAProxy
+#   scripts/tools.sh differential   mosquitto, and Hypothesis into .tools; a part of `test`
 #   scripts/tools.sh fonts    the fonts of the pictures of the console
 #   scripts/tools.sh kafka    the Kafka server Tansu and Kafka clients, into .tools; a part of `test`
 #   scripts/tools.sh databases   PostgreSQL, InfluxDB, VictoriaMetrics and ClickHouse; a part of `test`
@@ -43,6 +44,7 @@ main() {
     fuzz) need_rust && need_fuzzer ;;
     bench) need_mosquitto_broker && need_kafka ;;
     browser) need_browser ;;
+    differential) need_differential ;;
     fonts) need_fonts ;;
     release) need_dpkg_dev ;;
     containers) need_iproute && need_kubernetes ;;
@@ -50,7 +52,7 @@ main() {
     kafka) need_kafka ;;
     databases) need_databases ;;
     test) need_mosquitto && need_mosquitto_broker && need_prometheus && need_python_packages && need_other_clients &&
-        need_kafka && need_databases && need_console_tools && need_linters &&
+        need_kafka && need_databases && need_console_tools && need_linters && need_differential && need_haproxy &&
         need_requirements sparkplug "$root/node/tests/clients/requirements-sparkplug.txt" &&
         need_requirements schemathesis "$root/node/tests/clients/requirements-schemathesis.txt" ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" && exit 2 ;;
@@ -186,6 +188,11 @@ need_mosquitto_broker() {
     no_service mosquitto
 }
 
+need_differential() {
+    need_mosquitto_broker
+    need_requirements hypothesis "$root/node/tests/differential/requirements.txt"
+}
+
 # Prometheus scrapes three nodes, and runs every query of grafana/.
 need_prometheus() {
     have prometheus && have promtool && return
@@ -193,6 +200,14 @@ need_prometheus() {
     apt_install prometheus
     no_service prometheus
     no_service prometheus-node-exporter
+}
+
+# HAProxy ends TLS in front of a node, and passes on the name in the client's certificate.
+need_haproxy() {
+    have haproxy || [ -x /usr/sbin/haproxy ] && return
+    can_apt || refuse haproxy
+    apt_install haproxy
+    no_service haproxy
 }
 
 need_dpkg_dev() {
