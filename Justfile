@@ -50,6 +50,13 @@ interop *args: rocksdb
     {{env}} {{build_programs}}
     {{env}} scripts/clients.sh interop {{args}}
 
+# Play generated scripts on mosquitto and Holdfast, and compare: `./just differential seed=7 --scripts 2000 --nodes 3`
+[positional-arguments]
+differential *args: rocksdb
+    @scripts/tools.sh differential
+    {{env}} {{build_programs}}
+    {{env}} scripts/differential.sh "$@"
+
 # Take the pictures of docs/console.md from three nodes, after an hour of traffic: `./just screenshots --minutes 6` is quicker
 screenshots *args: build
     @scripts/tools.sh test

@@ -6,7 +6,7 @@
 # A step that fails does not stop the others. The times of all steps follow at the end.
 set -eu
 cd "$(dirname "$0")/.."
-beside_sim="rust clients without-replicas interop"
+beside_sim="rust clients without-replicas interop differential"
 all="sim $beside_sim upgrade fuzz"
 
 run_step() {
@@ -34,6 +34,10 @@ run_step() {
         ;;
     without-replicas) scripts/without-replicas.sh all ;;
     interop) scripts/clients.sh interop ;;
+    differential)
+        scripts/differential.sh "seed=$seed" --scripts 8000 &&
+            scripts/differential.sh "seed=$((seed + 100))" --scripts 2000 --nodes 3
+        ;;
     upgrade) scripts/upgrade-test.sh ;;
     fuzz) scripts/tools.sh fuzz && scripts/fuzz.sh "${FUZZ_SECONDS:-20}" ;;
     esac

@@ -1,0 +1,180 @@
+"""Accepted differences in mosquitto's messages.
+
+Mosquitto decides which messages a session gets, and with what content. A `Session` stands between it and the client. It
+merges the copies for overlapping subscriptions, and applies the two limits that mosquitto gets wrong.
+"""
+
+import itertools
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+import raw
+
+from . import encoding
+from .allowances import Allowances
+from .client import Client
+from .packets import Packet
+from .steps import FOREVER, OBSERVER, Connect, Publish, Will
+from .subscriptions import Subscription
+
+numbers = itertools.count()
+
+
+@dataclass
+class Delivery:
+    message: Packet
+    # Whether a SUBSCRIBE brought it as a retained message.
+    is_replay: bool
+    may_be_shared: bool
+    number: int = field(default_factory=numbers.__next__)
+
+    @property
+    def stream(self) -> tuple[bytes, bool] | None:
+        """Messages of one stream keep their order. A payload begins with the name of its publisher's connection."""
+        publisher, dot, _ = self.message.payload.partition(b".")
+        return (publisher, self.message.dup) if dot and not self.is_replay and not self.may_be_shared else None
+
+    def must_precede(self, other: "Delivery") -> bool:
+        if self.may_be_shared or other.may_be_shared or self.number > other.number:
+            return False
+        if self.message.dup != other.message.dup:
+            return self.message.dup
+        if self.is_replay and not other.is_replay:
+            return not self.message.dup
+        return self.stream is not None and self.stream == other.stream
+
+
+class Session:
+    def __init__(self, options: Connect, allowances: Allowances) -> None:
+        self.options = options
+        self.allowances = allowances
+        self.is_durable = options.is_durable
+        # A will that has a Will Delay Interval, and that is not cancelled.
+        self.delayed_will: Will | None = None
+        self.subscriptions: dict[str, Subscription] = {}
+        # Those that are older than the present connection.
+        self.resumed_filters: set[str] = set()
+        # By mosquitto's Packet Identifier, which it does not use twice within a script.
+        self.known: dict[int, Delivery] = {}
+        self.discarded: set[int] = set()
+        # These wait for room in the Receive Maximum.
+        self.waiting: list[Delivery] = []
+        # The client has got these during the present step.
+        self.passed: list[Delivery] = []
+
+    def resume(self, options: Connect) -> None:
+        self.options = options
+        self.is_durable = options.is_durable
+        self.delayed_will = options.will if options.delays_will else None
+        self.resumed_filters = set(self.subscriptions)
+        # Mosquitto sends them again.
+        self.waiting.clear()
+
+    def matching(self, topic: str) -> list[Subscription]:
+        return [subscription for subscription in self.subscriptions.values() if subscription.matches(topic)]
+
+    def check_change(self, client: Client, text: str, new: Subscription | None) -> None:
+        """Skips a change of a subscription if it can change a message that is still to be sent, or to be sent again."""
+        old = self.subscriptions.get(text)
+        if not old or old == new:
+            return
+        matches = old.matches
+        if any(matches(delivery.message.topic) for delivery in self.waiting):
+            self.allowances.skip_step("changed-subscription" if new else "unsubscribe-drops-backlog")
+        marks_messages = any(one and (one.identifiers or one.retain_as_published) for one in (old, new))
+        may_be_resent = ([*client.flights.values(), *self.waiting] if self.is_durable
+                         else [delivery for delivery in self.waiting if delivery.message.dup])
+        if marks_messages and any(matches(entry.message.topic) for entry in may_be_resent):
+            self.allowances.skip_step("changed-subscription")
+
+    def accept(self, client: Client, messages: list[Packet], is_replay: bool) -> None:
+        """Takes the messages that one step has caused."""
+        copies: dict[object, list[Packet]] = defaultdict(list)
+        for position, message in enumerate(messages):
+            if message.packet_id in self.known:
+                self.accept_again(client, message)
+                continue
+            overlaps = not is_replay and len(self.matching(message.topic)) > 1
+            copies[(message.topic, message.payload) if overlaps else position].append(message)
+        for group in copies.values():
+            for message in self.merge(client, group):
+                may_be_shared = not is_replay and any(match.is_shared for match in self.matching(message.topic))
+                self.waiting.append(Delivery(message, is_replay, may_be_shared))
+                if message.qos:
+                    self.known[message.packet_id] = self.waiting[-1]
+
+    def accept_again(self, client: Client, message: Packet) -> None:
+        """Mosquitto repeats only the copy that was kept, and does not know whether the client has seen it."""
+        delivery = self.known[message.packet_id]
+        if self.options.version == 5 and (identifiers := delivery.message.property("subscription_ids")):
+            message = message.with_properties(subscription_ids=identifiers)
+        delivery.message = message._replace(dup=message.dup and message.packet_id in client.flights,
+                                            retain=delivery.message.retain)
+        self.waiting.append(delivery)
+
+    def merge(self, client: Client, copies: list[Packet]) -> list[Packet]:
+        matches = self.matching(copies[0].topic)
+        unshared = [match for match in matches if not match.is_shared]
+        if len(copies) == 1 or len(unshared) <= 1 or not self.allowances.use("overlapping-subscriptions"):
+            return copies
+        if len(unshared) < len(matches):
+            # The copy for a shared subscription stays separate, but looks like the others.
+            self.allowances.skip_step("overlapping-subscriptions")
+        kept, *others = sorted(copies, key=lambda copy: -copy.qos)
+        for copy in others:
+            self.discard(client, copy)
+        identifiers = tuple(sorted(number for copy in copies for number in copy.property("subscription_ids", ())))
+        return [kept._replace(retain=any(copy.retain for copy in copies)).with_properties(subscription_ids=identifiers or None)]
+
+    def discard(self, client: Client, message: Packet) -> None:
+        if message.qos:
+            self.discarded.add(message.packet_id)
+            kinds = [raw.PUBACK] if message.qos == 1 else [raw.PUBREC, raw.PUBCOMP]
+            client.connection.send(b"".join(raw.acknowledge(kind, message.packet_id) for kind in kinds))
+
+    def next_message(self, client: Client) -> Packet | None:
+        """The next message for which the client has room."""
+        size_max = self.options.number("maximum_packet_size", FOREVER)
+        is_full = len(client.current_flights) >= self.options.number("receive_maximum", 65535)
+        for delivery in list(self.waiting):
+            message = delivery.message
+            if message.qos and is_full and self.allowances.use("receive-maximum"):
+                continue
+            self.waiting.remove(delivery)
+            if size_max < FOREVER and encoding.size(message) > size_max and self.allowances.use("maximum-packet-size"):
+                self.discard(client, message)
+                client.flights.pop(message.packet_id, None)
+                continue
+            self.passed.append(delivery)
+            return message
+        return None
+
+    def check_publish(self, client: Client, message: Publish | Will) -> None:
+        """Skips a publish or a will if mosquitto's result does not tell what this session must get."""
+        replays = (delivery.message.topic for delivery in (*self.passed, *self.waiting) if delivery.is_replay)
+        if message.retain and message.topic in replays:
+            self.allowances.skip_step("overwritten-retained")
+        shares = [one for one in self.subscriptions.values() if one.is_shared and one.matches(message.topic)]
+        # The observer publishes only wills, in mosquitto's place.
+        is_will = isinstance(message, Will) or message.client == OBSERVER
+        is_stored = is_will or message.qos > 0 or message.retain
+        is_absent = self.is_durable and not client.connection.is_open
+        if is_absent and is_stored and any(min(share.qos, message.qos) == 0 for share in shares):
+            self.allowances.skip_step("backlog-of-share")
+        is_rejoining = client.connection.is_open and any(share.text in self.resumed_filters for share in shares)
+        if is_rejoining and not is_stored and message.client != self.options.client:
+            self.allowances.skip_step("returning-member")
+
+    def end_step(self) -> list[list[Packet]]:
+        """The sequences of messages whose order is promised."""
+        for passed, waiting in itertools.product(self.passed, self.waiting):
+            if not passed.must_precede(waiting):
+                self.allowances.skip_step("open-order" if passed.message.qos else "qos0-behind-backlog")
+        streams = defaultdict(list)
+        for delivery in self.passed:
+            streams[delivery.stream].append(delivery.message)
+        streams.pop(None, None)
+        pairs = [[first.message, second.message] for first, second in itertools.combinations(self.passed, 2)
+                 if first.stream != second.stream and first.must_precede(second)]
+        self.passed = []
+        return [*streams.values(), *pairs]
