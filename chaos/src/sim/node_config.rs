@@ -59,6 +59,8 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
         keep_alive_max: u16::MAX,
         session_expiry_max: u32::MAX - 1,
         inflight_max: [1, 3, 10, 100][seed.below(4) as usize],
+        inflight_default: 0,
+        queue_qos0_subscriptions: true,
         out_bytes_max: [1_024, 65_536][seed.below(2) as usize],
         queued_qos0_bytes_max: 16_384,
         large_outputs_bytes_max: usize::MAX,

@@ -364,6 +364,12 @@ pub struct Mqtt {
     pub session_expiry_max: Duration,
     /// Maximum number of unacknowledged QoS 1 and 2 messages to one client, even if its Receive Maximum is higher.
     pub inflight_max: u16,
+    /// Stands in for the Receive Maximum of a client that states none; 0: its window adapts.
+    pub inflight_default: u16,
+    /// Maximum number of unfinished messages of one shared subscription at one member.
+    pub shared_inflight_max: u16,
+    /// Whether the subscriptions at QoS 0 of a durable session get the messages that were published while it was offline.
+    pub queue_qos0_subscriptions: bool,
     /// Maximum length of a client id, in bytes.
     pub client_id_bytes_max: usize,
     /// Maximum number of levels of a topic or filter.

@@ -11,8 +11,6 @@ const CHUNKS_PER_SECOND_MIN: u64 = 16;
 const CHUNK_BYTES_MAX: u64 = 256 * 1024;
 /// Bytes of unsettled publishes at which every PUBLISH of a worker waits.
 const OUTSTANDING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Maximum number of unfinished messages of a shared subscription at one member.
-const SHARE_WINDOW: u32 = 64;
 
 pub(super) fn settings(config: &Config) -> Settings {
     let mqtt = &config.mqtt;
@@ -35,6 +33,8 @@ pub(super) fn settings(config: &Config) -> Settings {
         shared_strategies: config.shared_strategies.clone(),
         session_expiry_max: u32::try_from(mqtt.session_expiry_max.as_secs()).unwrap_or(u32::MAX),
         inflight_max: mqtt.inflight_max,
+        inflight_default: mqtt.inflight_default,
+        queue_qos0_subscriptions: mqtt.queue_qos0_subscriptions,
         out_bytes_max: mqtt.outgoing_bytes_max,
         queued_qos0_bytes_max: if mqtt.queues_qos0 { mqtt.outgoing_node_bytes / 2 } else { 0 },
         large_outputs_bytes_max: mqtt.outgoing_node_bytes / 2,
@@ -47,7 +47,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         subscribe_filters_max: mqtt.subscribe_filters_max,
         outstanding_bytes_max: OUTSTANDING_BYTES_MAX,
         tail_bytes_max: config.storage.memory.worker_tail as u64,
-        share_window: SHARE_WINDOW,
+        share_window: u32::from(mqtt.shared_inflight_max),
         listeners: listeners.chain([HTTP_LISTENER.to_owned()]).collect(),
         close_refused_3x: config.access.close_refused_3x,
         events: config.events,

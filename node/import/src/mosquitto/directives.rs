@@ -21,7 +21,7 @@ const UNUSED: &str = "it has no effect with the other settings";
 const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Global, "per_listener_settings include_dir persistence retained_persistence persistence_file persistence_location \
         persistent_client_expiration max_packet_size message_size_limit max_keepalive max_inflight_messages retain_available \
-        sys_interval global_max_clients global_max_connections", NotNeeded, UNUSED),
+        sys_interval global_max_clients global_max_connections queue_qos0_messages", NotNeeded, UNUSED),
     (Global, "autosave_interval autosave_on_changes", NotNeeded, "each message is on the disk before it is acknowledged"),
     (Global, "log_* connection_messages websockets_log_level", NotNeeded, "the log goes to standard error; HOLDFAST_LOG sets its level"),
     (Global, "pid_file user", NotNeeded, "the service manager handles this"),
@@ -29,7 +29,6 @@ const DIRECTIVES: &[(Scope, &str, Outcome, &str)] = &[
     (Global, "set_tcp_nodelay retry_interval store_clean_interval retain_expiry_interval packet_buffer_size websockets_headers_size",
         NotNeeded, "the node handles this automatically"),
     (Global, "memory_limit", NotSupported, "set memory_max, which also counts the caches"),
-    (Global, "queue_qos0_messages", NotSupported, "QoS 0 is not queued for offline clients; publish with QoS 1"),
     (Global, "upgrade_outgoing_qos", NotSupported, "the QoS of a message is never raised; publish with the QoS that subscribers need"),
     (Global, "allow_duplicate_messages", NotSupported, "a client gets a message once; use Subscription Identifiers to see which filters matched"),
     (Global, "check_retain_source", NotSupported, "a retained message stays when its publisher loses its permissions; delete it in the console"),
@@ -79,7 +78,7 @@ const PLUGINS: &str =
 const PSK: &str = "there are no pre-shared keys; use certificates, or a proxy that terminates TLS";
 
 /// Directives with the value at which they ask for what a node does anyway.
-const AS_HERE: &str = "queue_qos0_messages=false upgrade_outgoing_qos=false allow_duplicate_messages=false check_retain_source=false \
+const AS_HERE: &str = "upgrade_outgoing_qos=false allow_duplicate_messages=false check_retain_source=false \
     memory_limit=0 enable_control_api=false allow_zero_length_clientid=true tls_version=tlsv1.2 tls_keyform=pem max_qos=2 maximum_qos=2 \
     disable_client_cert_date_checks=false use_username_as_clientid=false use_subject_as_username=false cleansession=false \
     notifications=false start_type=automatic round_robin=false bridge_insecure=false bridge_require_ocsp=false";

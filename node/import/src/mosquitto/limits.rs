@@ -55,6 +55,9 @@ pub(super) fn read(conf: &Conf, settings: &mut Settings) {
     if let Some(is_on) = conf.global.switch("retain_available", "mqtt.retained_available") {
         settings.set("mqtt.retained_available", is_on);
     }
+    let taken_as = "mqtt.queue_qos0_subscriptions; a message that is published with QoS 0 is not queued";
+    let queues_qos0 = conf.global.switch("queue_qos0_messages", taken_as);
+    settings.set("mqtt.queue_qos0_subscriptions", queues_qos0.unwrap_or(false));
     let aliases = conf.listeners.iter().filter_map(|section| {
         section.get("max_topic_alias")?.taken("mqtt.topic_alias_max, the highest of all listeners").number()
     });

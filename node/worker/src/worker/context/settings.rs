@@ -31,6 +31,10 @@ pub struct Settings {
     pub shared_strategies: SharedStrategies,
     /// Messages of QoS 1 and 2 in flight to a client at most.
     pub inflight_max: u16,
+    /// Stands in for the Receive Maximum of a client that states none; 0: its window adapts.
+    pub inflight_default: u16,
+    /// Whether the subscriptions at QoS 0 of a durable session get the messages that were published while it was offline.
+    pub queue_qos0_subscriptions: bool,
     /// Bytes that wait for a socket before QoS 0 messages to it are queued and others wait in the log.
     pub out_bytes_max: usize,
     /// Bytes of queued QoS 0 messages of the node at most; 0: they are dropped at once.
@@ -82,6 +86,8 @@ impl Default for Settings {
             session_expiry_max: u32::MAX,
             shared_strategies: SharedStrategies::default(),
             inflight_max: u16::MAX,
+            inflight_default: 0,
+            queue_qos0_subscriptions: true,
             out_bytes_max: 1 << 20,
             queued_qos0_bytes_max: 0,
             large_outputs_bytes_max: usize::MAX,
