@@ -328,7 +328,6 @@ impl Inbound {
     }
 
     /// A publish is settled. Returns the Packet Identifier of a refused QoS 2 message, whose intent is to be deleted.
-    #[inline(always)]
     pub fn settle(&mut self, number: u64, reason: ReasonCode) -> Option<u16> {
         let at = usize::try_from(number - self.base).expect("a queue fits memory");
         let queued = &mut self.queue[at];
@@ -344,7 +343,6 @@ impl Inbound {
         None
     }
 
-    #[inline(never)]
     fn settle_qos2(&mut self, packet_id: u16, reason: ReasonCode) -> Option<u16> {
         let once = self.qos2().open.get_mut(&packet_id)?;
         if once.superseded > 0 {

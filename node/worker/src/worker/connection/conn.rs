@@ -397,7 +397,7 @@ impl Conn {
     }
 
     /// Whether reading is paused: a packet must wait, or an answer must be sent first or be read by the client.
-    #[inline(always)]
+    #[inline]
     pub fn reads_paused(&self) -> bool {
         let waits = match &self.phase {
             Phase::Authenticating(pending) => {

@@ -13,7 +13,7 @@ use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 
 /// The topic of a PUBLISH; `None`: the one that it names.
-#[inline(always)]
+#[inline]
 pub(crate) fn resolve_topic(
     conns: &mut Connections,
     key: ConnectionKey,

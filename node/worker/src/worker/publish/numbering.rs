@@ -26,7 +26,7 @@ impl Numbering {
     }
 
     /// The order of the next message of a connection, and the paths that it depends on.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn next(&mut self, inbound: &mut Inbound, path: UsedPath) -> (Order, PathMasks) {
         match inbound.paths.note(path, inbound.has_unacknowledged(), self.second) {
             Some(awaits) if self.is_allowed => {

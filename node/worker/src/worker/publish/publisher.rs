@@ -12,6 +12,7 @@ use holdfast_node_base::routing::Partition;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::history::without_position;
 use holdfast_node_channel::{ConnectionKey, PublishBatch, Refused, Request};
+use smallvec::SmallVec;
 
 use super::back_pressure::BackPressure;
 use super::client_topics::resolve_topic;
@@ -21,9 +22,8 @@ use super::publish_budget::PublishBudget;
 use super::publish_checks::{check_limits, report_forbidden};
 use super::qos0::Qos0Path;
 use super::retained_limits;
-use crate::session::{Ack, DeferredPublish};
+use crate::session::{Ack, DeferredPublish, ReadyAck};
 use crate::session::{Inbound, UsedPath};
-use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
 use crate::worker::context::environment::Environment;
@@ -203,7 +203,7 @@ impl Publisher {
     }
 
     /// Sends the record of a PUBLISH on its way to the log.
-    #[inline(always)]
+    #[inline]
     fn store(
         &mut self,
         conns: &mut Connections,
@@ -274,7 +274,6 @@ impl Publisher {
     }
 
     /// Puts a record into the batch of its partition, or defers it behind earlier publishes.
-    #[inline(always)]
     pub(crate) fn publish_logged(
         &mut self,
         conns: &mut Connections,
@@ -322,7 +321,7 @@ impl Publisher {
         self.add_record(partition, deferred.flags, waiter, |batch| record.encode(batch));
     }
 
-    #[inline(always)]
+    #[inline]
     fn number_logged(&mut self, inbound: &mut Inbound, partition: Partition) -> Order {
         let (order, paths) = self.numbering.next(inbound, UsedPath::Log(partition.get()));
         self.depend_on(partition, paths);
@@ -346,7 +345,6 @@ impl Publisher {
         partition.inspect(|partition| self.batches[partition.index()].waiting.push(key)).is_some()
     }
 
-    #[inline(always)]
     pub(crate) fn add_record(
         &mut self,
         partition: Partition,
@@ -459,27 +457,23 @@ impl Publisher {
 
     /// Sends the acknowledgements that wait for no earlier one.
     fn acknowledge(&mut self, conns: &mut Connections, key: ConnectionKey) -> Result<(), Close> {
-        let Some((conn, env)) = conns.get_with_env(key) else { return Ok(()) };
-        let Phase::Open(session) = &mut conn.phase else { return Ok(()) };
-        session.inbound.paths.settled(env.second());
-        let (version, out) = (session.version, &mut conn.output);
-        let (before, mut refused_before_v5) = (out.len(), false);
+        let second = conns.env.second();
+        let Some(session) = conns.session(key) else { return Ok(()) };
+        session.inbound.paths.settled(second);
+        let version = session.version;
+        let mut refused_before_v5 = false;
+        let mut acks: SmallVec<[ReadyAck; 32]> = SmallVec::new();
         while let Some(ready) = session.inbound.next_ack() {
-            if ready.reason.is_error() && version < Version::V5 {
-                refused_before_v5 = true;
-                continue;
-            }
-            let kind = if ready.ack == Ack::PubRec { AckKind::PubRec } else { AckKind::PubAck };
-            let packet_id = PacketId::new(ready.packet_id).expect("QoS 1 and 2 have one");
-            let start = out.len();
-            encode_ack(out, version, kind, packet_id, ready.reason);
-            env.counters.packet_out(out[start], out.len() - start);
+            refused_before_v5 |= ready.reason.is_error() && version < Version::V5;
+            acks.push(ready);
         }
         if session.inbound.committing.is_none() && !session.inbound.deferred.is_empty() {
             self.deferring.push(key);
         }
-        if out.len() > before {
-            conns.mark_output(key.slot);
+        for ready in acks.iter().filter(|ready| !ready.reason.is_error() || version == Version::V5) {
+            let kind = if ready.ack == Ack::PubRec { AckKind::PubRec } else { AckKind::PubAck };
+            let packet_id = PacketId::new(ready.packet_id).expect("QoS 1 and 2 have one");
+            conns.write(key, |out| encode_ack(out, version, kind, packet_id, ready.reason));
         }
         if refused_before_v5 {
             let reason = "its message was refused, and MQTT 3 cannot be told so (storage.bytes_max, storage.reserve_bytes, memory_max, \
