@@ -5,11 +5,9 @@ use std::collections::BTreeSet;
 use holdfast_cluster::placement::MemberState;
 use holdfast_log::{Body, BootEpoch, CommittedEntry, Effects, GroupId, NodeId, Role, Term};
 use holdfast_node_base::routing::{META, Partition};
-use holdfast_node_channel::query::AccessError;
-use holdfast_node_channel::query::access_answer::AccessAnswer;
 use holdfast_node_channel::{Event, MembersRequest, ShareMessageKind};
-use holdfast_node_state::access::{AccessOp, AccessOutcome};
-use holdfast_node_state::meta::{MetaKind, MetaOutcome};
+use holdfast_node_state::access::AccessOutcome;
+use holdfast_node_state::meta::MetaOutcome;
 use holdfast_node_state::session::Outcome;
 use holdfast_node_state::session::op::{Kind, OutboxDone, SubscriptionOutcome};
 
@@ -18,13 +16,11 @@ use crate::groups::state_machines::Applied;
 use crate::groups::table::group_kind;
 use crate::kafka;
 use crate::membership::members::last_serving_member_refusal;
-use crate::peers::peer_message::{ChangeConfirmed, ConfirmChange, PeerMessageKind};
-use crate::proposals::confirmations::{ChangeAnswer, Confirmed};
 use crate::proposals::on_commit::{OnApplied, OnCommit};
 use crate::queries::subscription_changes;
 use crate::serving::Serving;
 use crate::sessions::takeover_driver as takeover;
-use crate::{Hub, access, clock_jumps, credentials};
+use crate::{Hub, clock_jumps, credentials};
 
 impl Hub {
     /// Applies a committed entry and informs those who wait for it.
@@ -115,82 +111,6 @@ impl Hub {
             }
         }
         Ok(())
-    }
-
-    /// Proposes a change of access control. The reply follows when it is in force.
-    pub(crate) fn change_access(&mut self, op: AccessOp, answer: ChangeAnswer) {
-        let group = access::queries::session_group(&op, &self.groups);
-        let is_change = op.actions.is_empty() || !op.changes.is_empty();
-        let level = access::queries::feature_level(&op);
-        let refusal = match &mut self.serving {
-            None => AccessError::NotServing,
-            Some(_) if self.groups.meta().level() < level => {
-                if self.groups.meta().common_level() >= level {
-                    // The leader of the meta group raises the level now.
-                    return self.access.wait_for_level(op, answer);
-                }
-                AccessError::FeatureLevel
-            }
-            Some(_) if access::queries::is_in_file(&op, &self.groups) => AccessError::InFile,
-            Some(_) if is_change && group.is_none() && !self.access.admit_change(self.clock.monotonic()) => {
-                AccessError::TooMany
-            }
-            Some(serving) => {
-                return match group {
-                    Some(group) => {
-                        serving.proposals.push_op(group, Kind::Access(op), OnApplied::Access(answer))
-                    }
-                    None => serving.proposals.push_meta(MetaKind::Access(op), OnCommit::Access(answer)),
-                };
-            }
-        };
-        answer.send(Err(refusal));
-    }
-
-    /// Answers an operator when a change is in force on all nodes that serve clients, or at once if it was refused.
-    fn access_changed(&mut self, group: GroupId, outcome: AccessOutcome, answer: ChangeAnswer) {
-        let AccessOutcome::Applied(version) = outcome else {
-            return answer.send(Err(AccessError::Refused(outcome)));
-        };
-        credentials::changed(self, group, version);
-        if !answer.confirm {
-            return answer.send(Ok(AccessAnswer { version, pending: Vec::new() }));
-        }
-        let (now, own) = (self.clock.monotonic(), self.groups.node);
-        let nodes: BTreeSet<NodeId> = self.lease.cluster.alive().chain([own]).collect();
-        let others: Vec<NodeId> = nodes.iter().copied().filter(|node| *node != own).collect();
-        let confirmations = &mut self.access.confirmations;
-        let request = confirmations.request(version, answer.reply, nodes, now);
-        confirmations.wait(Confirmed { node: own, request }, group, version);
-        let message = ConfirmChange { request, group: group.get(), version };
-        for node in others {
-            // A node that cannot be reached is named in the answer, unless its lease ends before.
-            let _ = self.peers.send(node, PeerMessageKind::ConfirmChange(message));
-        }
-    }
-
-    /// Answers those who wait for a change of access control that is in force here now.
-    pub(crate) fn confirm_access_changes(&mut self) {
-        let now = self.clock.monotonic();
-        // A change is known only when the actions that follow from it are done.
-        credentials::advance(self);
-        self.access.send_credentials(now, &mut self.workers);
-        let is_known = |group: GroupId, version: u64| match group {
-            META => self.groups.meta().version_at(self.groups.applied(META)) >= version,
-            _ => self.serving.as_ref().is_none_or(|serving| serving.credentials.knows(group, version)),
-        };
-        for Confirmed { node, request } in self.access.confirm(is_known) {
-            if node == self.groups.node {
-                self.access.confirmations.confirmed(node, request);
-            } else {
-                // If the answer is lost, the operator is told that this node has not confirmed.
-                let answer = PeerMessageKind::ChangeConfirmed(ChangeConfirmed { request });
-                let _ = self.peers.send(node, answer);
-            }
-        }
-        let (own, leases) = (self.groups.node, &self.lease.cluster);
-        let serves = |node: NodeId| node == own || leases.is_alive(node.get());
-        self.access.confirmations.check_deadlines(now, serves);
     }
 
     fn start_outbox(&mut self, group: GroupId) {
