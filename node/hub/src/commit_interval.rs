@@ -24,12 +24,11 @@ pub(crate) struct CommitInterval {
     has_urgent: bool,
     /// Whether entries of another node have come in this turn.
     has_peer_entries: bool,
-    pub(crate) lockstep: Lockstep,
 }
 
 impl CommitInterval {
     pub(crate) fn new(length: Duration) -> Self {
-        Self { length, lockstep: Lockstep::new(length), ..Self::default() }
+        Self { length, ..Self::default() }
     }
 
     pub(crate) fn hold(&mut self, batch: PublishBatch) {
@@ -48,26 +47,39 @@ impl CommitInterval {
     }
 
     /// Another node has proposed an entry. Records late in an interval end it, so nodes come to share their syncs.
-    pub(crate) fn proposal_arrived(&mut self, from: NodeId, group: GroupId, now: Duration) {
+    pub(crate) fn proposal_arrived(
+        &mut self,
+        lockstep: &mut Lockstep,
+        from: NodeId,
+        group: GroupId,
+        now: Duration,
+    ) {
         if Partition::of_group(group).is_none() {
-            return self.lockstep.end();
+            return lockstep.end();
         }
         self.has_peer_entries = true;
-        self.lockstep.proposal_arrived(from, now);
+        lockstep.proposal_arrived(from, now);
     }
 
     /// The same for the entries of a leader.
-    pub(crate) fn append_arrived(&mut self, from: NodeId, group: GroupId, now: Duration) {
+    pub(crate) fn append_arrived(
+        &mut self,
+        lockstep: &mut Lockstep,
+        from: NodeId,
+        group: GroupId,
+        now: Duration,
+    ) {
         if Partition::of_group(group).is_none() {
-            return self.lockstep.end();
+            return lockstep.end();
         }
         self.has_peer_entries = true;
-        self.lockstep.append_arrived(from, now);
+        lockstep.append_arrived(from, now);
     }
 
     /// The publishes that have to be handled before this request.
     pub(crate) fn release_before(
         &mut self,
+        lockstep: &mut Lockstep,
         request: &Request,
         now: impl FnOnce() -> Duration,
     ) -> Vec<PublishBatch> {
@@ -81,23 +93,28 @@ impl CommitInterval {
             | Request::Delivery(_) => true,
             _ => false,
         };
-        if is_independent || self.is_empty() { Vec::new() } else { self.release(now()) }
+        if is_independent || self.is_empty() { Vec::new() } else { self.release(lockstep, now()) }
     }
 
     /// The publishes that are due after the input of a turn. `is_writing`: a write of the log is in flight.
-    pub(crate) fn release_due(&mut self, now: Duration, is_writing: bool) -> Vec<PublishBatch> {
+    pub(crate) fn release_due(
+        &mut self,
+        lockstep: &mut Lockstep,
+        now: Duration,
+        is_writing: bool,
+    ) -> Vec<PublishBatch> {
         let is_due = std::mem::take(&mut self.has_peer_entries) && self.left(now) <= self.length / 2
             || !self.is_empty() && now >= self.ends_at
             || self.has_urgent && !is_writing
             || self.held_bytes >= HELD_BYTES_MAX;
-        if is_due { self.release(now) } else { Vec::new() }
+        if is_due { self.release(lockstep, now) } else { Vec::new() }
     }
 
-    fn release(&mut self, now: Duration) -> Vec<PublishBatch> {
+    fn release(&mut self, lockstep: &mut Lockstep, now: Duration) -> Vec<PublishBatch> {
         if self.has_urgent || self.left(now) > self.length / 2 {
-            self.lockstep.suspend(now);
+            lockstep.suspend(now);
         } else {
-            self.lockstep.begin(now);
+            lockstep.begin(now);
         }
         (self.ends_at, self.held_bytes, self.has_urgent) = (now + self.length, 0, false);
         std::mem::take(&mut self.held)
@@ -130,7 +147,7 @@ mod tests {
     fn holding(held: PublishBatch) -> CommitInterval {
         let mut interval = CommitInterval::new(4 * MS);
         interval.hold(batch(false, 1));
-        assert_eq!(interval.release_due(Duration::ZERO, false).len(), 1);
+        assert_eq!(interval.release_due(&mut Lockstep::default(), Duration::ZERO, false).len(), 1);
         interval.hold(held);
         interval
     }
@@ -138,22 +155,37 @@ mod tests {
     #[test]
     fn a_publish_waits_for_the_end_of_the_interval() {
         let mut interval = holding(batch(false, 1));
-        assert_eq!([3, 4].map(|at| interval.release_due(at * MS, false).len()), [0, 1]);
+        assert_eq!(
+            [3, 4].map(|at| interval.release_due(&mut Lockstep::default(), at * MS, false).len()),
+            [0, 1]
+        );
     }
 
     #[test]
     fn an_urgent_publish_waits_only_for_the_write_in_flight_and_a_large_one_for_nothing() {
         let mut interval = holding(batch(true, 1));
-        assert_eq!([true, false].map(|is_writing| interval.release_due(MS, is_writing).len()), [0, 1]);
-        assert_eq!(holding(batch(false, HELD_BYTES_MAX)).release_due(MS, true).len(), 1);
+        assert_eq!(
+            [true, false]
+                .map(|is_writing| interval.release_due(&mut Lockstep::default(), MS, is_writing).len()),
+            [0, 1]
+        );
+        assert_eq!(
+            holding(batch(false, HELD_BYTES_MAX)).release_due(&mut Lockstep::default(), MS, true).len(),
+            1
+        );
     }
 
     #[test]
     fn entries_of_another_node_end_the_second_half_of_an_interval_even_if_nothing_is_held() {
         let mut interval = holding(batch(false, 1));
         let released = [1, 2, 5].map(|at| {
-            interval.append_arrived(NodeId::new(2), Partition::new(0).group(), at * MS);
-            interval.release_due(at * MS, false).len()
+            interval.append_arrived(
+                &mut Lockstep::default(),
+                NodeId::new(2),
+                Partition::new(0).group(),
+                at * MS,
+            );
+            interval.release_due(&mut Lockstep::default(), at * MS, false).len()
         });
         assert_eq!((released, interval.left(5 * MS)), ([0, 1, 0], 4 * MS));
     }
@@ -162,6 +194,9 @@ mod tests {
     fn another_request_does_not_pass_a_publish() {
         let mut interval = holding(batch(false, 1));
         let requests = [Request::Publish(batch(false, 1)), Request::Stop];
-        assert_eq!(requests.map(|request| interval.release_before(&request, || MS).len()), [0, 1]);
+        assert_eq!(
+            requests.map(|request| interval.release_before(&mut Lockstep::default(), &request, || MS).len()),
+            [0, 1]
+        );
     }
 }

@@ -42,7 +42,7 @@ impl Hub {
         match applied {
             Applied::Records(partition) => {
                 self.feeds.entry_applied(partition, entry, &mut self.workers);
-                kafka::wake_fetches(self.groups.leaders.shared(), &self.workers);
+                kafka::wake_fetches(&self.shared, &self.workers);
                 self.maintenance.space.written(entry.payload.len());
                 if let (Some(OnCommit::Publishes(runs)), Some(serving)) = (tag, &mut self.serving) {
                     serving.proposals.settle(partition, runs, &mut self.workers);
@@ -68,7 +68,7 @@ impl Hub {
             Applied::Meta(MetaOutcome::Access(outcome)) => {
                 // Administrators and their logins concern no client.
                 if outcome == AccessOutcome::Applied(self.groups.meta().access().clients_version()) {
-                    self.access.load(self.groups.meta(), &mut self.workers);
+                    self.access.load(self.groups.meta(), &mut self.integrations, &mut self.workers);
                 }
                 if let Some(OnCommit::Access(reply)) = tag {
                     self.access_changed(group, outcome, reply);
@@ -77,7 +77,7 @@ impl Hub {
             Applied::Meta(MetaOutcome::DateOffsets { ahead_ms: Some(ahead_ms) }) => {
                 clock_jumps::log(ahead_ms);
                 // A block that seemed to be over may apply again, also to clients that have connected meanwhile.
-                self.access.load(self.groups.meta(), &mut self.workers);
+                self.access.load(self.groups.meta(), &mut self.integrations, &mut self.workers);
             }
             Applied::Meta(outcome) => self.meta_applied(outcome, tag),
             Applied::BootClosed(node, boot) => {
@@ -102,7 +102,7 @@ impl Hub {
             if group == META {
                 self.clock.load_offsets(self.groups.meta().date_offsets(), false);
                 self.lease.cluster.load(self.groups.meta(), self.clock.monotonic());
-                self.access.load(self.groups.meta(), &mut self.workers);
+                self.access.load(self.groups.meta(), &mut self.integrations, &mut self.workers);
                 self.update_peers();
             }
             tracing::info!(%group, "installed a snapshot");
@@ -135,7 +135,7 @@ impl Hub {
     /// Handles a session operation as every node does, whichever proposed it.
     fn observe_committed_op(&mut self, group: GroupId, op: &Kind, outcome: &Outcome) {
         match (op, outcome) {
-            (Kind::Attach(op), _) => self.access.new_sessions.committed(&op.client_id),
+            (Kind::Attach(op), _) => self.new_sessions.committed(&op.client_id),
             (_, Outcome::Access(AccessOutcome::Applied(version))) if self.groups.is_local(group) => {
                 credentials::changed(self, group, *version);
             }

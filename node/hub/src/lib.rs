@@ -33,7 +33,7 @@ mod lockstep;
 mod stop_phase;
 
 use std::collections::VecDeque;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use holdfast_log::{GroupId, LogWrite, Refusal};
@@ -41,6 +41,7 @@ use holdfast_node_base::message::PathMasks;
 use holdfast_node_base::metrics::set_retained_index_bytes;
 use holdfast_node_base::routing::META;
 use holdfast_node_channel::query::Query;
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_channel::{Event, Qos0Batch, Request};
 use holdfast_node_state::meta::{HIBERNATION_LEVEL, MetaKind};
 use holdfast_node_state::session::op::{Detach, Kind};
@@ -48,10 +49,15 @@ use holdfast_node_state::session::record::Owner;
 
 use access::control::AccessControl;
 use delivery::feeds::{self, PartitionFeeds};
+use delivery::fetches::Fetches;
+use delivery::retained_reads::RetainedReads;
 use delivery::sys_topics::SysTopicsPublisher;
 use delivery::{barriers, fetches};
 use groups::group_time::HubClock;
 use groups::table::Groups;
+use integrations::Integrations;
+use kafka::KafkaRelay;
+use lockstep::Lockstep;
 use membership::lease::BootLease;
 use membership::members::ClusterNodes;
 use membership::{leadership, lease_renewal, replicas};
@@ -105,6 +111,15 @@ pub struct Hub {
     lists: VecDeque<Query>,
     stop: StopPhase,
     node_questions: NodeQuestions,
+    kafka: KafkaRelay,
+    /// Reads of the log that pass between the reader threads of two nodes.
+    fetches: Fetches,
+    retained_reads: RetainedReads,
+    integrations: Integrations,
+    new_sessions: NewSessions,
+    lockstep: Lockstep,
+    /// What the other threads of this node read without a message.
+    shared: Arc<SharedState>,
 }
 
 impl Hub {
@@ -137,6 +152,7 @@ impl Hub {
     fn view(&self) -> ClusterView<'_> {
         ClusterView {
             groups: &self.groups,
+            shared: &self.shared,
             peers: &self.peers,
             nodes: &self.nodes,
             lease: &self.lease,
@@ -224,7 +240,7 @@ impl Hub {
         let timeout = events
             .into_iter()
             .chain(barriers)
-            .chain(interval.lockstep.due_at(now))
+            .chain(self.lockstep.due_at(now))
             .min()
             .map_or(TICK, |due| due.saturating_sub(now).min(TICK));
         if interval.is_empty() { timeout } else { timeout.min(interval.left(now)) }
@@ -281,7 +297,7 @@ impl Hub {
         self.finish_reads();
         watermarks::advance(self);
         integrations::advance(self);
-        self.node_questions.kafka.send_topology(start, &self.groups, &self.peers, &self.workers);
+        self.kafka.send_topology(start, &self.groups, &self.peers, &self.workers);
         self.confirm_access_changes();
         takeover_driver::flush(self);
         if let Some(serving) = &mut self.serving {
@@ -315,7 +331,7 @@ impl Hub {
                 }
                 other => other.map_err(HubError::Refused)?,
             };
-            if round > 0 && !new && !replication::is_busy(&self.groups, &self.workers.interval.lockstep) {
+            if round > 0 && !new && !replication::is_busy(&self.groups, &self.lockstep) {
                 return Ok(());
             }
             self.commit_and_apply()?;
@@ -340,9 +356,8 @@ impl Hub {
     /// Writes the log and applies committed entries. They may lead to new proposals.
     fn commit_and_apply(&mut self) -> Result<(), HubError> {
         let mut effects = std::mem::take(&mut self.groups.effects);
-        let Self { groups, peers, feeds, workers, maintenance, clock, .. } = self;
-        let parts =
-            Replication { groups, peers, feeds, lockstep: &mut workers.interval.lockstep, maintenance };
+        let Self { groups, peers, feeds, lockstep, maintenance, clock, .. } = self;
+        let parts = Replication { groups, peers, feeds, lockstep, maintenance };
         replication::send_and_write(parts, clock, &mut effects)?;
         let start = self.clock.monotonic();
         if let Some((group, fault)) = effects.stopped.first() {
@@ -383,7 +398,7 @@ impl Hub {
     /// Extends the lease by the renewals that count, and stops serving if it is over.
     fn check_lease(&mut self) {
         self.lease.count_renewals(|| self.groups.applied(META));
-        self.lease.publish_end(self.boot(), &self.groups.leaders.shared().liveness);
+        self.lease.publish_end(self.boot(), &self.shared.liveness);
         if self.lease.is_over(self.clock.monotonic()) {
             self.stop_serving(membership::lease::LEASE_ENDED);
         }
@@ -397,7 +412,7 @@ impl Hub {
             self.start_leader_duties(group);
         }
         self.groups.machines.index_publishers();
-        self.access.load(self.groups.meta(), &mut self.workers);
+        self.access.load(self.groups.meta(), &mut self.integrations, &mut self.workers);
         self.workers.boot_changed(self.boot());
         self.send_status();
     }
@@ -413,7 +428,7 @@ impl Hub {
                 self.workers.send_to_all(|| Event::DispatcherTerm(group, 0));
             }
         }
-        self.access.new_sessions = NewSessions::default();
+        self.new_sessions = NewSessions::default();
         self.workers.boot_changed(None);
     }
 

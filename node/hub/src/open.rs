@@ -23,6 +23,8 @@ use crate::Hub;
 use crate::access::control::AccessControl;
 use crate::commit_interval::CommitInterval;
 use crate::delivery::feeds::PartitionFeeds;
+use crate::delivery::fetches::Fetches;
+use crate::delivery::retained_reads::RetainedReads;
 use crate::delivery::sys_topics::SysTopicsPublisher;
 use crate::groups::error::HubError;
 use crate::groups::group_time::HubClock;
@@ -30,6 +32,9 @@ use crate::groups::leaders::Leaders;
 use crate::groups::reads::subscribe_time_max;
 use crate::groups::state_machines::{StateMachineError, StateMachines};
 use crate::groups::table::Groups;
+use crate::integrations::Integrations;
+use crate::kafka::KafkaRelay;
+use crate::lockstep::Lockstep;
 use crate::membership::feature_level::KnownLevel;
 use crate::membership::lease::BootLease;
 use crate::membership::members::{ClusterNodes, LocalNode};
@@ -37,6 +42,7 @@ use crate::membership::placement::{PlacementPlanner, PlacementSettings};
 use crate::membership::replicas::should_be_local;
 use crate::peers::link::{NonMemberAnswer, Peers};
 use crate::queries::node_questions::NodeQuestions;
+use crate::sessions::session_limit::NewSessions;
 use crate::shared::exchange::ShareExchange;
 use crate::stop_phase::StopPhase;
 use crate::storage::disk_space::StorageLimits;
@@ -165,12 +171,12 @@ impl OpenedHub {
     /// Connects the Kafka thread, which gets its events in this mailbox. Returns its number among the workers.
     #[doc(hidden)]
     pub fn connect_kafka(&mut self, inbox: Arc<Mailbox<Event>>) -> u32 {
-        let Hub { workers, access, groups, node_questions, .. } = &mut self.hub;
+        let Hub { workers, access, groups, kafka, integrations, .. } = &mut self.hub;
         // A single node has had turns already, whose topology nobody got.
-        node_questions.kafka = Default::default();
+        *kafka = KafkaRelay::default();
         inbox.send_one(Event::Boot(self.boot));
         workers.kafka = Some(inbox);
-        access.add_kafka(groups.meta(), workers);
+        access.add_kafka(groups.meta(), integrations, workers);
         workers.numbers().end
     }
 }
@@ -226,10 +232,17 @@ pub fn open(config: HubConfig) -> Result<OpenedHub, OpenError> {
         lists: VecDeque::new(),
         stop: StopPhase::default(),
         node_questions: NodeQuestions::new(node, config.seed),
+        kafka: KafkaRelay::default(),
+        fetches: Fetches::new(config.seed),
+        retained_reads: RetainedReads::default(),
+        integrations: Integrations::default(),
+        new_sessions: NewSessions::default(),
+        lockstep: Lockstep::new(config.commit_interval),
+        shared: Arc::clone(&shared),
     };
     hub.workers.interval = CommitInterval::new(config.commit_interval);
     hub.nodes.local.level.check(hub.groups.meta())?;
-    hub.access.load(hub.groups.meta(), &mut hub.workers);
+    hub.access.load(hub.groups.meta(), &mut hub.integrations, &mut hub.workers);
     hub.update_peers();
     if single_node {
         serve_as_single_node(&mut hub)?;

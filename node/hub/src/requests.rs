@@ -38,14 +38,18 @@ impl Hub {
     /// Handles the requests of a turn, and the publishes that are due.
     pub(crate) fn handle_requests(&mut self, requests: &mut Vec<Request>) -> Result<(), HubError> {
         for request in requests.drain(..) {
-            for batch in self.workers.interval.release_before(&request, || self.clock.monotonic()) {
+            for batch in
+                self.workers.interval.release_before(&mut self.lockstep, &request, || self.clock.monotonic())
+            {
                 publishes::accept(self, batch);
             }
             self.handle_request(request)?;
         }
-        for batch in
-            self.workers.interval.release_due(self.clock.monotonic(), self.groups.engine.is_writing())
-        {
+        for batch in self.workers.interval.release_due(
+            &mut self.lockstep,
+            self.clock.monotonic(),
+            self.groups.engine.is_writing(),
+        ) {
             publishes::accept(self, batch);
         }
         Ok(())
@@ -101,7 +105,8 @@ impl Hub {
             Request::Query(query) => self.answer_query(query)?,
             Request::Kafka(request) => self.relay_kafka(*request),
             Request::AccessFiles(files) => {
-                self.access.files_changed(files, self.groups.meta(), &mut self.workers);
+                let Self { access, groups, integrations, workers, .. } = self;
+                access.files_changed(files, groups.meta(), integrations, workers);
             }
             Request::AccessInForce { worker, number } => self.access.worker_follows(worker, number),
             Request::FindCredentials { from, user, client_id } => {
@@ -125,7 +130,7 @@ impl Hub {
 
     fn relay_kafka(&mut self, request: KafkaRequest) {
         let now = self.clock.monotonic();
-        self.node_questions.kafka.handle(request, self.serving.as_mut(), &mut self.peers, now);
+        self.kafka.handle(request, self.serving.as_mut(), &mut self.peers, now);
     }
 
     fn propose_for_session(&mut self, from: ReplyTo, group: GroupId, op: Kind) {
@@ -147,8 +152,7 @@ impl Hub {
         message: Box<PublishedMessage>,
         reply: oneshot::Sender<PublishOutcome>,
     ) {
-        let (memory, retains) =
-            (&self.groups.leaders.shared().memory, message.retain && !message.payload.is_empty());
+        let (memory, retains) = (&self.shared.memory, message.retain && !message.payload.is_empty());
         let full = self.maintenance.space.refuses(self.groups.route.partition(&message.topic).group())
             || retains && memory.is_low();
         let must_exist = (retains && memory.is_index_full()).then(|| message.topic.clone());
@@ -315,6 +319,7 @@ impl Hub {
                             self.peers.traffic.raft(message.kind(), Direction::In, size);
                             if message.has_entries() {
                                 self.workers.interval.append_arrived(
+                                    &mut self.lockstep,
                                     from,
                                     message.group(),
                                     self.peers.received_at,
@@ -416,7 +421,7 @@ impl Hub {
             self.sys_topics.receive(from, report, now);
         }
         let digests = std::mem::take(&mut status.verified_secrets);
-        self.groups.leaders.shared().logins.receive_digests(&digests, now.group);
+        self.shared.logins.receive_digests(&digests, now.group);
         if let Some(report) = status.quota.take() {
             let view = QuotaView { groups: &self.groups, leases: &self.lease.cluster, now: now.monotonic };
             self.access.quotas.receive_report(from, &report, view, &mut self.peers);
@@ -433,14 +438,14 @@ impl Hub {
             leads: self.groups.leaders.announcement(),
             full: self.maintenance.space.is_full(),
             slow: self.maintenance.syncs.is_slow(),
-            memory_low: self.groups.leaders.shared().memory.is_low_here(),
+            memory_low: self.shared.memory.is_low_here(),
             retained_index_full: self.maintenance.is_index_full(&self.groups),
             catching_up: self.groups.catching_up(),
             serving: boot.is_some(),
-            kafka: self.node_questions.kafka.endpoints.clone(),
+            kafka: self.kafka.endpoints.clone(),
             stopping: self.stop.is_leaving(),
             report: Some(self.sys_topics.report(boot, now, &mut self.groups)),
-            verified_secrets: self.groups.leaders.shared().logins.take_new_digests(),
+            verified_secrets: self.shared.logins.take_new_digests(),
             groups: self.groups.make_reports(),
             figures: Some(self.view().figures()),
             quota: self.access.quotas.report(&self.groups, now.monotonic),

@@ -79,7 +79,10 @@ impl Hub {
             META => self.groups.meta().version_at(self.groups.applied(META)) >= version,
             _ => self.serving.as_ref().is_none_or(|serving| serving.credentials.knows(group, version)),
         };
-        for Confirmed { node, request } in self.access.confirm(is_known) {
+        // A change of an integration is in force only when its run has followed it.
+        let confirmed =
+            if self.integrations.is_changing() { Vec::new() } else { self.access.confirm(is_known) };
+        for Confirmed { node, request } in confirmed {
             if node == self.groups.node {
                 self.access.confirmations.confirmed(node, request);
             } else {

@@ -26,7 +26,6 @@ use tokio::sync::oneshot::Sender;
 use super::quotas::QuotaExchange;
 use crate::integrations::Integrations;
 use crate::proposals::confirmations::{ChangeAnswer, Confirmations, Confirmed};
-use crate::sessions::session_limit::NewSessions;
 use crate::worker_queues::WorkerQueues;
 
 /// Time for which changes of credentials are collected.
@@ -55,9 +54,7 @@ pub(crate) struct AccessControl {
     /// Changes that are proposed when the feature level of the cluster is raised.
     waiting: Vec<(AccessOp, ChangeAnswer)>,
     pub(crate) confirmations: Confirmations,
-    pub(crate) new_sessions: NewSessions,
     pub(crate) quotas: QuotaExchange,
-    pub(crate) integrations: Integrations,
 }
 
 impl AccessControl {
@@ -77,14 +74,12 @@ impl AccessControl {
             files_sent: None,
             waiting: Vec::new(),
             confirmations: Confirmations::default(),
-            new_sessions: NewSessions::default(),
             quotas: QuotaExchange::default(),
-            integrations: Integrations::default(),
         }
     }
 
     /// Puts the rows of the meta group in force.
-    pub(crate) fn load(&mut self, meta: &Meta, workers: &mut WorkerQueues) {
+    pub(crate) fn load(&mut self, meta: &Meta, integrations: &mut Integrations, workers: &mut WorkerQueues) {
         self.follow_level(meta);
         let table = meta.access();
         self.stored.set_roles(documents(table, AccessKind::Role));
@@ -95,13 +90,13 @@ impl AccessControl {
         self.stored.set_has_credentials(table.get(AccessKind::Setting, CREDENTIALS_IN_USE).is_some());
         self.stored.has_passwordless = table.get(AccessKind::Setting, PASSWORDLESS_IN_USE).is_some();
         let views = Arc::new(load_views(table));
-        let views_changed = views != self.integrations.views;
+        let views_changed = views != integrations.views;
         workers.send_to_kafka(KafkaEvent::Views(
             Arc::clone(&views),
             table.audit(u64::MAX).next().map_or(0, |(version, _)| version),
         ));
-        self.integrations.views = views;
-        self.integrations.load(table, &self.shared);
+        integrations.views = views;
+        integrations.load(table, &self.shared);
         if let Some(founding) = meta.founding() {
             self.shared.demand().cluster_id.get_or_init(|| founding.cluster_id.clone());
         }
@@ -169,10 +164,16 @@ impl AccessControl {
     }
 
     /// Puts changed files in force.
-    pub(crate) fn files_changed(&mut self, files: Arc<FileAccess>, meta: &Meta, workers: &mut WorkerQueues) {
+    pub(crate) fn files_changed(
+        &mut self,
+        files: Arc<FileAccess>,
+        meta: &Meta,
+        integrations: &mut Integrations,
+        workers: &mut WorkerQueues,
+    ) {
         self.shared.set_secrets(files.secrets.clone());
         self.files = files;
-        self.load(meta, workers);
+        self.load(meta, integrations, workers);
         self.files_sent = Some(self.sent);
     }
 
@@ -252,9 +253,14 @@ impl AccessControl {
     }
 
     /// The Kafka thread confirms changes from now on, as a worker does.
-    pub(crate) fn add_kafka(&mut self, meta: &Meta, workers: &mut WorkerQueues) {
+    pub(crate) fn add_kafka(
+        &mut self,
+        meta: &Meta,
+        integrations: &mut Integrations,
+        workers: &mut WorkerQueues,
+    ) {
         self.in_force.push(self.sent);
-        self.load(meta, workers);
+        self.load(meta, integrations, workers);
     }
 
     /// Number of the last change that all workers use.
@@ -264,7 +270,7 @@ impl AccessControl {
 
     /// Changes that are in force on this node since the last call. `is_known`: whether the hub has a version of a group.
     pub(crate) fn confirm(&mut self, is_known: impl Fn(GroupId, u64) -> bool) -> Vec<Confirmed> {
-        if self.confirmations.is_idle() || self.integrations.is_changing() {
+        if self.confirmations.is_idle() {
             return Vec::new();
         }
         let next = self.sent + u64::from(!self.credentials.is_empty());

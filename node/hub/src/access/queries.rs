@@ -207,7 +207,7 @@ pub(crate) fn answer(query: Query, hub: &mut Hub) {
 /// Reads a credential. A user of the password file has version 0.
 fn get_credential(hub: &mut Hub, name: String, reply: Sender<Option<AccessDocument>>) {
     let Some(id) = CredentialId::from_row_name(&name) else { return drop(reply.send(None)) };
-    let policy = hub.groups.leaders.shared().policy();
+    let policy = hub.shared.policy();
     let in_file = policy.zip(id.user.as_deref()).is_some_and(|(policy, user)| policy.is_user(user));
     if in_file && id.client_id.is_none() {
         let (version, changed, document) = (0, Time(0), "{}".into());

@@ -75,7 +75,7 @@ pub(crate) fn read(
     if found.iter().all(|found| found.location == RecordLocation::Cache) {
         return then(hub, Some(found.into_iter().map(|found| found.hit).collect()));
     }
-    let reads = &mut hub.node_questions.retained_reads;
+    let reads = &mut hub.retained_reads;
     reads.last += 1;
     reads.open.insert(reads.last, Box::new(then));
     reads.unsent.push(FetchEvent::ReadRetained(reads.last, found));

@@ -122,21 +122,21 @@ impl Integrations {
 
 /// Starts and stops runs, once in each turn of the hub.
 pub(crate) fn advance(hub: &mut Hub) {
-    let Hub { access, groups, peers, serving, lease, clock, workers, .. } = hub;
-    let (own, now) = (&mut access.integrations, clock.now());
+    let Hub { integrations, groups, peers, serving, lease, clock, workers, .. } = hub;
+    let now = clock.now();
     let lease_end = lease.remaining(now.monotonic).map_or(u64::MAX, |left| millis(now.monotonic + left));
-    own.lease_end.store(lease_end, Ordering::Release);
+    integrations.lease_end.store(lease_end, Ordering::Release);
     let mut serving = serving.as_mut().filter(|_| lease.serving());
-    let is_sample_due = now.monotonic >= own.sampled_at + SAMPLE_INTERVAL;
+    let is_sample_due = now.monotonic >= integrations.sampled_at + SAMPLE_INTERVAL;
     if is_sample_due {
-        own.sample(now, groups);
+        integrations.sample(now, groups);
         if let Some(serving) = &mut serving {
             forget_deleted(groups, &mut serving.proposals);
         }
     }
-    let (thread, lease_end) = (own.thread.as_ref(), &own.lease_end);
+    let (thread, lease_end) = (integrations.thread.as_ref(), &integrations.lease_end);
     let mut context = SupervisorContext { now: now.monotonic, groups, peers, serving, thread, lease_end };
-    own.supervisors.retain(|_, one| {
+    integrations.supervisors.retain(|_, one| {
         if one.advance(&mut context) {
             // The next turn sends the proposal.
             workers.wake_hub();
@@ -151,7 +151,7 @@ pub(crate) fn advance(hub: &mut Hub) {
 /// Asks the leaders of partitions about the backlogs of the integrations that this node runs, and then calls `then`.
 fn measure_backlogs(hub: &mut Hub, then: impl FnOnce(&mut Hub) + Send + 'static) {
     let (groups, mut keys, mut queries) = (&hub.groups, Vec::new(), Vec::new());
-    for (name, one) in &mut hub.access.integrations.supervisors {
+    for (name, one) in &mut hub.integrations.supervisors {
         let own =
             if groups.leads(one.group(groups)) { size_queries(&client_id(name), groups) } else { Vec::new() };
         if own.is_empty() {
@@ -165,7 +165,7 @@ fn measure_backlogs(hub: &mut Hub, then: impl FnOnce(&mut Hub) + Send + 'static)
     }
     ask_all(hub, queries, MEASURE_MAX, |hub, sizes| {
         for ((name, group), size) in keys.into_iter().zip(sizes.unwrap_or_default()) {
-            if let Some(one) = hub.access.integrations.supervisors.get_mut(&name) {
+            if let Some(one) = hub.integrations.supervisors.get_mut(&name) {
                 one.sizes.insert(group, size);
             }
         }
@@ -188,7 +188,7 @@ fn forget_deleted(groups: &Groups, proposals: &mut ProposalQueue) {
 
 /// Answers a query. The receiver of a reply may have given up.
 pub(crate) fn answer(hub: &mut Hub, query: IntegrationQuery) {
-    let (own, groups) = (&mut hub.access.integrations, &hub.groups);
+    let (own, groups) = (&mut hub.integrations, &hub.groups);
     match query {
         IntegrationQuery::ThreadStarted(thread) => own.thread = Some(thread),
         IntegrationQuery::Publish { record, reply } => match (&mut hub.serving, Record::decode(&record)) {
@@ -206,7 +206,7 @@ pub(crate) fn answer(hub: &mut Hub, query: IntegrationQuery) {
             _ => drop(reply.send(PublishOutcome::NotServing)),
         },
         IntegrationQuery::Status { name, reply } => measure_backlogs(hub, move |hub| {
-            drop(reply.send(hub.access.integrations.statuses(name.as_deref(), hub.clock.now(), &hub.groups)));
+            drop(reply.send(hub.integrations.statuses(name.as_deref(), hub.clock.now(), &hub.groups)));
         }),
         IntegrationQuery::Facts { reply } => {
             let policy = groups.leaders.shared().policy();

@@ -19,7 +19,7 @@ use holdfast_node_takeover::producer_gate::producer_of;
 
 /// Appends a proposal of another node. It gets the group time of this node.
 pub(crate) fn receive_proposal(hub: &mut Hub, from: NodeId, mut proposal: Proposal, wants_result: bool) {
-    hub.workers.interval.proposal_arrived(from, proposal.group, hub.peers.received_at);
+    hub.workers.interval.proposal_arrived(&mut hub.lockstep, from, proposal.group, hub.peers.received_at);
     if matches!(proposal.body, Body::Records { .. }) {
         hub.clock.records_proposed(proposal.stamp.get());
     }

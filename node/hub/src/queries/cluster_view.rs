@@ -10,6 +10,7 @@ use holdfast_node_base::metrics::CatchUpReport;
 use holdfast_node_base::routing::{META, Partition};
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::status::{LeaderChange, NodeSample};
+use holdfast_node_channel::shared_state::SharedState;
 use holdfast_node_state::meta::Node as Row;
 use holdfast_node_state::session::SLOW_BEHIND;
 
@@ -35,6 +36,7 @@ const MOVES_PER_SECOND: usize = 4;
 /// A read-only view of the hub.
 pub(crate) struct ClusterView<'a> {
     pub(crate) groups: &'a Groups,
+    pub(crate) shared: &'a SharedState,
     pub(crate) peers: &'a Peers,
     pub(crate) nodes: &'a ClusterNodes,
     pub(crate) lease: &'a BootLease,
@@ -53,7 +55,7 @@ impl ClusterView<'_> {
         match query {
             Query::Ready { reply } => drop(reply.send(self.not_ready_reasons())),
             Query::Cluster { reply } => drop(reply.send(self.cluster())),
-            Query::Policy { reply } => drop(reply.send(self.groups.leaders.shared().policy())),
+            Query::Policy { reply } => drop(reply.send(self.shared.policy())),
             // The hash needs the key of the cluster.
             Query::PublisherHash { .. } if self.groups.meta().founding().is_none() => {}
             Query::PublisherHash { client_id, reply } => {
@@ -81,7 +83,7 @@ impl ClusterView<'_> {
             time,
             is_serving: self.lease.serving(),
             cluster: self.cluster(),
-            activity: self.groups.leaders.shared().totals().activity(),
+            activity: self.shared.totals().activity(),
             leader_changes: changes.take_while(|change| change.to + CHANGE_AGE_MAX > time).collect(),
             clock_jumps: self.groups.meta().date_offsets().jumps.clone(),
             slow,
@@ -194,7 +196,7 @@ impl ClusterView<'_> {
         let usage = self.maintenance.space.usage();
         NodeFigures {
             retention_bytes: self.maintenance.space.retention_bytes(),
-            clients: self.groups.leaders.shared().totals().clients(),
+            clients: self.shared.totals().clients(),
             disk_bytes: usage.total,
             disk_free_bytes: usage.free,
             stored_bytes: usage.used,
@@ -338,7 +340,7 @@ impl ClusterView<'_> {
                 .is_some_and(|figures| figures.low_bytes.is_some_and(|low| figures.stored_bytes > low)),
             disk_slow,
             memory_low: if own.is_some() {
-                self.groups.leaders.shared().memory.is_low_here()
+                self.shared.memory.is_low_here()
             } else {
                 self.peers.is_memory_low(node)
             },

@@ -27,7 +27,7 @@ use crate::storage::log_bounds;
 
 /// Answers a query, or passes it on to leaders or workers.
 pub(crate) fn answer_status(hub: &mut Hub, query: StatusQuery) {
-    let shared = hub.groups.leaders.shared();
+    let shared = &hub.shared;
     match query {
         StatusQuery::Sample { reply } => drop(reply.send(hub.view().sample())),
         StatusQuery::Shared { reply } => drop(reply.send(Arc::clone(shared))),

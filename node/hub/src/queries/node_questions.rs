@@ -10,8 +10,6 @@ use holdfast_node_channel::query::nodes::{AskedBy, NodeAnswers, NodesQuery};
 use holdfast_node_state::meta::Meta;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::delivery::fetches::Fetches;
-use crate::delivery::retained_reads::RetainedReads;
 use crate::peers::link::Peers;
 use crate::peers::peer_message::{NumberedDocument, PeerMessageKind};
 
@@ -29,10 +27,6 @@ pub(crate) struct NodeQuestions {
     unclaimed: Option<mpsc::Receiver<(AskedBy, Bytes)>>,
     open: BTreeMap<u64, OpenQuestion>,
     last: u64,
-    /// Questions of the reader threads, which the hub passes on too.
-    pub(crate) fetches: Fetches,
-    pub(crate) retained_reads: RetainedReads,
-    pub(crate) kafka: crate::kafka::KafkaRelay,
 }
 
 struct OpenQuestion {
@@ -47,16 +41,7 @@ impl NodeQuestions {
     /// `first`: a random number, so that an answer to an earlier process fits no question.
     pub(crate) fn new(own: NodeId, first: u64) -> Self {
         let (admin, unclaimed) = mpsc::channel(QUEUED_MAX);
-        Self {
-            own,
-            admin,
-            unclaimed: Some(unclaimed),
-            open: BTreeMap::new(),
-            last: first / 2,
-            retained_reads: RetainedReads::default(),
-            fetches: Fetches::new(first),
-            kafka: Default::default(),
-        }
+        Self { own, admin, unclaimed: Some(unclaimed), open: BTreeMap::new(), last: first / 2 }
     }
 
     /// Handles a query of the admin thread.

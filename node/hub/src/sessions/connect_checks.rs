@@ -21,7 +21,7 @@ pub(crate) fn check(
     attach: Attach,
     then: impl FnOnce(&mut Hub, Result<Attach, ReasonCode>) + Send + 'static,
 ) {
-    let memory = &hub.groups.leaders.shared().memory;
+    let memory = &hub.shared.memory;
     if memory.is_low() && adds_state(&attach, &hub.groups)
         || large_restore(&attach, &hub.groups).is_some_and(|bytes| !memory.try_reserve(bytes))
     {
@@ -66,8 +66,7 @@ fn check_subject(
     let record = hub.groups.sessions(&attach.client_id).get(&attach.client_id);
     let (subject, client) = (record.map(|record| &record.core.username), Subject::parse(&attach.username));
     let is_scoped = client.is_scoped() || subject.is_some_and(|subject| Subject::parse(subject).is_scoped());
-    let Some(policy) = hub.groups.leaders.shared().policy().filter(|policy| policy.has_users() || is_scoped)
-    else {
+    let Some(policy) = hub.shared.policy().filter(|policy| policy.has_users() || is_scoped) else {
         return then(hub, Ok(attach));
     };
     attach.checks_user = true;

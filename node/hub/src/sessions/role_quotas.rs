@@ -48,7 +48,7 @@ impl LeaderQuery for ReadUsage {
         let partition = Partition::of_group(group)
             .and_then(|partition| hub.groups.machines.partitions.get(partition.index()));
         Usage {
-            sessions: count_sessions(&self.subject, group, &hub.groups, &hub.access.new_sessions),
+            sessions: count_sessions(&self.subject, group, &hub.groups, &hub.new_sessions),
             retained: partition.map(|partition| partition.retained_of(&self.subject)).unwrap_or_default(),
         }
     }
@@ -105,11 +105,7 @@ pub(super) fn admit(
     let (boot, route, record) =
         (hub.boot(), hub.groups.route, hub.groups.sessions(&attach.client_id).get(&attach.client_id));
     let is_counted = record.is_some_and(|record| record.core.username == attach.username)
-        || hub
-            .access
-            .new_sessions
-            .admitted_for(&attach.username)
-            .any(|client_id| client_id == attach.client_id);
+        || hub.new_sessions.admitted_for(&attach.username).any(|client_id| client_id == attach.client_id);
     let sessions_max = quotas.sessions.filter(|_| !is_counted);
     let owns_will = attach.will.as_ref().is_some_and(|will| will.is_owned);
     let partitions = route.all_partitions().filter(|_| owns_will).map(Partition::group);
@@ -131,7 +127,7 @@ pub(super) fn admit(
             let Some(answers) = answers else { return then(hub, Err(ReasonCode::QuotaExceeded)) };
             // This leader may have admitted others meanwhile.
             let count = |(group, usage): (GroupId, &Usage)| {
-                let here = || count_sessions(&attach.username, group, &hub.groups, &hub.access.new_sessions);
+                let here = || count_sessions(&attach.username, group, &hub.groups, &hub.new_sessions);
                 if hub.groups.leads(group) { here() } else { usage.sessions }
             };
             let sessions: u64 = asked.into_iter().zip(&answers).map(count).sum();
@@ -142,7 +138,7 @@ pub(super) fn admit(
                 return then(hub, Err(ReasonCode::QuotaExceeded));
             }
             if sessions_max.is_some() {
-                hub.access.new_sessions.admit_for_user(&attach, hub.clock.monotonic());
+                hub.new_sessions.admit_for_user(&attach, hub.clock.monotonic());
             }
             then(hub, Ok(attach));
         },

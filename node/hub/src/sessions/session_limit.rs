@@ -73,7 +73,7 @@ impl LeaderQuery for CountSessions {
         if !hub.groups.is_session_group(group) {
             return 0;
         }
-        let admitted = hub.access.new_sessions.admitted.keys();
+        let admitted = hub.new_sessions.admitted.keys();
         let admitted = admitted.filter(|client_id| hub.groups.route.session_group(client_id) == group);
         (hub.groups.machines.sessions_of(group).len() + admitted.count()) as u64
     }
@@ -89,11 +89,10 @@ pub(crate) fn admit(
         local_total(groups)
             .map_or_else(|| reported_total(groups) + REPORTED_MARGIN, |total| total + LOCAL_MARGIN)
     };
-    if try_admit(&mut hub.access.new_sessions, &hub.groups, hub.clock.monotonic(), &attach.client_id, at_most)
-    {
+    if try_admit(&mut hub.new_sessions, &hub.groups, hub.clock.monotonic(), &attach.client_id, at_most) {
         then(hub, Some(attach));
     } else {
-        hub.access.new_sessions.waiting.push((attach, Box::new(then)));
+        hub.new_sessions.waiting.push((attach, Box::new(then)));
     }
 }
 
@@ -131,7 +130,7 @@ fn reported_total(groups: &Groups) -> u64 {
 
 /// Begins a count for the CONNECTs that wait, if it is time.
 pub(crate) fn advance(hub: &mut Hub) {
-    let (boot, route, new) = (hub.boot(), hub.groups.route, &mut hub.access.new_sessions);
+    let (boot, route, new) = (hub.boot(), hub.groups.route, &mut hub.new_sessions);
     new.admitted_by_quota.retain(|_, (_, since)| hub.clock.monotonic() < *since + ADMITTED_MAX);
     if new.is_counting || new.waiting.is_empty() && new.admitted.is_empty() {
         return;
@@ -152,12 +151,12 @@ pub(crate) fn advance(hub: &mut Hub) {
         if hub.boot() != boot {
             return;
         }
-        hub.access.new_sessions.is_counting = false;
+        hub.new_sessions.is_counting = false;
         let total =
             counts.map_or_else(|| reported_total(&hub.groups), |counts| counted_total(counts, &hub.groups));
         for (attach, then) in waiting {
             let is_admitted = try_admit(
-                &mut hub.access.new_sessions,
+                &mut hub.new_sessions,
                 &hub.groups,
                 hub.clock.monotonic(),
                 &attach.client_id,

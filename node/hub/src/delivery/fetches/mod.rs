@@ -69,16 +69,16 @@ impl Fetches {
 
 /// Handles a request of a reader thread.
 pub(crate) fn handle(hub: &mut Hub, request: FetchRequest) {
-    let fetches = &mut hub.node_questions.fetches;
+    let fetches = &mut hub.fetches;
     match request {
         FetchRequest::Listen(kind, mailbox) => {
             if kind == FetchKind::Records {
-                hub.node_questions.retained_reads.reader_started(Arc::clone(&mailbox));
+                hub.retained_reads.reader_started(Arc::clone(&mailbox));
             }
             fetches.readers.insert(kind, mailbox);
         }
         FetchRequest::RetainedRead(number, hits) => {
-            if let Some(then) = hub.node_questions.retained_reads.finish(number) {
+            if let Some(then) = hub.retained_reads.finish(number) {
                 then(hub, hits);
             }
         }
@@ -92,7 +92,7 @@ pub(crate) fn handle(hub: &mut Hub, request: FetchRequest) {
 
 /// Handles a message of a node, which may be this one.
 pub(crate) fn receive(hub: &mut Hub, from: NodeId, message: FetchMessage) {
-    let (fetches, number) = (&mut hub.node_questions.fetches, message.number);
+    let (fetches, number) = (&mut hub.fetches, message.number);
     match message.body {
         Some(FetchBody::Question(question)) => {
             let accepted = fetches.accept(FetchId { node: from, number }, question, &hub.groups);
@@ -108,7 +108,7 @@ pub(crate) fn receive(hub: &mut Hub, from: NodeId, message: FetchMessage) {
         Some(FetchBody::Refused(())) => {
             if let Some(partition) = fetches.open.refused(from, number, hub.clock.monotonic()) {
                 let confirmed = move |hub: &mut Hub, end: Option<u64>| {
-                    hub.node_questions.fetches.open.end_confirmed(number, end);
+                    hub.fetches.open.end_confirmed(number, end);
                 };
                 leader_queries::ask(hub, partition.group(), &EndQuery {}, END_TIMEOUT, confirmed);
             }
@@ -119,7 +119,7 @@ pub(crate) fn receive(hub: &mut Hub, from: NodeId, message: FetchMessage) {
 
 /// Sends and repeats fetches.
 pub(crate) fn advance(hub: &mut Hub) {
-    let fetches = &mut hub.node_questions.fetches;
+    let fetches = &mut hub.fetches;
     if fetches.open.is_empty() {
         return;
     }

@@ -73,10 +73,10 @@ impl LeaderQuery for ReadFloors {
             .iter()
             .filter_map(|number| Some((*number, all.get(*number as usize)?.0)))
             .collect();
-        let mut integrations = hub.access.integrations.floors(origin.group, now.group, groups);
+        let mut integrations = hub.integrations.floors(origin.group, now.group, groups);
         if !Fault::FloorIgnoresGroup.is_in(groups.fault) {
             let stored = &groups.machines.sessions_of(origin.group).consumer_groups;
-            integrations.extend(limited_floors(stored, &hub.access.integrations.views, now.group));
+            integrations.extend(limited_floors(stored, &hub.integrations.views, now.group));
         }
         integrations.retain(|one| floors.contains_key(&one.partition));
         let on_low_disk = floors
