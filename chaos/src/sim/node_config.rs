@@ -51,6 +51,7 @@ fn draw_worker_settings(seed: &mut Seed, fault: Option<Fault>) -> Settings {
     Settings {
         limits: PacketLimits::default(),
         connect_bytes_max: 65_536,
+        allow_control_characters: false,
         connect_timeout_ms: 10_000,
         receive_maximum: 100,
         receive_maximum_strict: true,

@@ -3,6 +3,7 @@
 use holdfast_codec::{Property, RawProperties};
 use serde::{Deserialize, Serialize};
 
+use crate::characters::is_disallowed;
 use crate::message::Record;
 
 /// Topic Filter that matches all lifecycle events.
@@ -113,9 +114,7 @@ pub fn event_topic(client_id: &str) -> String {
         if topic.len() >= TOPIC_BYTES_MAX {
             break;
         }
-        let code = u32::from(character);
-        let noncharacter = code & 0xfffe == 0xfffe || (0xfdd0..=0xfdef).contains(&code);
-        if matches!(character, '/' | '+' | '#' | '%') || character.is_control() || noncharacter {
+        if matches!(character, '/' | '+' | '#' | '%') || is_disallowed(character) {
             topic.extend(character.encode_utf8(&mut [0; 4]).bytes().map(|byte| format!("%{byte:02X}")));
         } else {
             topic.push(character);

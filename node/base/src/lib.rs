@@ -10,6 +10,7 @@ pub mod strategy;
 pub mod limits;
 pub mod units;
 pub mod events;
+pub mod characters;
 pub mod message;
 pub mod metrics;
 pub mod topic;

@@ -54,6 +54,9 @@ pub struct OpenedFeed {
     pub limits: Limits,
     /// Whether it accepts retained messages.
     pub retain_available: bool,
+    /// Whether it accepts control characters and noncharacters.
+    #[doc(hidden)]
+    pub allow_control_characters: bool,
     /// The state at the target, as far as it is known.
     pub target: TargetSession,
 }

@@ -206,6 +206,7 @@ pub const KEYS: &[Key] = &[
     // Client ids of 23 bytes must be accepted [MQTT-3.1.3-5].
     key("mqtt.client_id_bytes_max", count(23, 65_535), "1024"),
     key("mqtt.topic_levels_max", count(1, 65_535), "128"),
+    key("mqtt.allow_control_characters", Kind::Switch, "false"),
     key("mqtt.outgoing_bytes_max", size(64 * KIB, GIB), "1MiB"),
     key("mqtt.outgoing_node_bytes", size(MIB, 1024 * GIB), ""),
     key("mqtt.subscriptions_max", count(1, 10_000_000), "10000"),

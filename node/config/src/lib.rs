@@ -374,6 +374,8 @@ pub struct Mqtt {
     pub client_id_bytes_max: usize,
     /// Maximum number of levels of a topic or filter.
     pub topic_levels_max: usize,
+    /// Whether new topics, filters and properties may contain control characters and noncharacters.
+    pub allow_control_characters: bool,
     /// Maximum number of bytes that wait for the socket of a client. Beyond it, QoS 0 messages are queued, and others
     /// stay in the log.
     pub outgoing_bytes_max: usize,

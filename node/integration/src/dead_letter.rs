@@ -4,6 +4,7 @@
 //! message and failure. They are always the last ones, so a publisher cannot forge them.
 
 use holdfast_codec::{Property, Qos, RawProperties};
+use holdfast_node_base::characters::is_disallowed;
 use holdfast_node_base::cluster_time::{date_of, stamp_of};
 use holdfast_node_base::logged_message::LoggedMessage;
 use holdfast_node_base::message::{ExtensionFields, Record};
@@ -38,12 +39,12 @@ impl DeadLetter {
         let Self { message, failure, attempts } = self;
         let record = message.record();
         let values = [
-            record.topic.to_owned(),
+            escape_topic(record.topic),
             MessageId { partition: message.partition.get(), offset: message.offset }.text(cluster),
             record.qos.get().to_string(),
             record.retain.to_string(),
             date_of(message.stamp).to_string(),
-            failure.reason.chars().filter(|one| !one.is_control()).take(ERROR_MAX).collect(),
+            failure.reason.chars().filter(|character| !is_disallowed(*character)).take(ERROR_MAX).collect(),
             failure.status.map(|status| status.to_string()).unwrap_or_default(),
             attempts.to_string(),
             time,
@@ -102,11 +103,49 @@ pub fn original(record: &Record<'_>) -> Option<LoggedMessage> {
     let (qos, retain) = (Qos::from_u8(qos.parse().ok()?)?, retain.parse().ok()?);
     let (mut properties, mut bytes) = (Vec::new(), Vec::new());
     own.iter().for_each(|property| property.encode(&mut properties));
-    Record { topic, qos, retain, properties: &properties, ..*record }.encode(&mut bytes);
+    Record { topic: &unescape_topic(topic)?, qos, retain, properties: &properties, ..*record }
+        .encode(&mut bytes);
     Some(LoggedMessage { partition, offset, stamp: stamp_of(date.parse().ok()?), record: bytes.into() })
 }
 
 /// Whether a dead letter, or its retry, is of the integration that was created at these offsets.
 pub fn is_own(letter: &LoggedMessage, created_at: &[u64]) -> bool {
     Some(&letter.offset) >= created_at.get(letter.partition.index())
+}
+
+/// Writes each character for which a subscriber may close as its hexadecimal code point between two `#`. No topic contains a `#`,
+/// so all other topics stay as they are.
+fn escape_topic(topic: &str) -> String {
+    let mut escaped = String::with_capacity(topic.len());
+    for character in topic.chars() {
+        if is_disallowed(character) {
+            escaped.extend(["#", &format!("{:02X}", u32::from(character)), "#"]);
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
+fn unescape_topic(escaped: &str) -> Option<String> {
+    let mut parts = escaped.split('#');
+    let mut topic = parts.next()?.to_owned();
+    while let Some(code) = parts.next() {
+        topic.push(char::from_u32(u32::from_str_radix(code, 16).ok()?)?);
+        topic.push_str(parts.next()?);
+    }
+    Some(topic)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_topic_of_a_dead_letter_has_no_control_character_and_is_restored_for_a_retry() {
+        for (topic, escaped) in [("a/%0A", "a/%0A"), ("a\r\n", "a#0D##0A#"), ("\u{ffff}0", "#FFFF#0")] {
+            assert_eq!(escape_topic(topic), escaped);
+            assert_eq!(unescape_topic(escaped).as_deref(), Some(topic));
+        }
+    }
 }

@@ -234,7 +234,15 @@ impl BatchSender {
             return None;
         }
         let (payload, qos) = (payload.into(), qos.get());
-        let message = PublishedMessage { topic, payload, qos, retain: false, expiry: None, properties };
+        let message = PublishedMessage {
+            topic,
+            payload,
+            qos,
+            retain: false,
+            expiry: None,
+            properties,
+            is_silent: false,
+        };
         let mut bytes = Vec::new();
         Record { epoch: low_epoch(self.epoch), ..message.record(self.run.assignment.publisher) }
             .encode(&mut bytes);

@@ -23,6 +23,7 @@ pub(super) fn settings(config: &Config) -> Settings {
     let listeners = config.listeners.mqtt.iter().map(|listener| listener.name.clone());
     Settings {
         limits,
+        allow_control_characters: mqtt.allow_control_characters,
         connect_bytes_max: mqtt.connect_bytes_max,
         connect_timeout_ms: u64::try_from(mqtt.connect_timeout.as_millis()).unwrap_or(u64::MAX),
         receive_maximum: mqtt.receive_maximum,

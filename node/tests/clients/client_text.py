@@ -15,7 +15,7 @@ ACTS = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202e]|\nforged")
 
 
 def test_commands_and_the_log_show_control_characters(tmp_path):
-    node = Broker(tmp_path, config="allow_anonymous = true")
+    node = Broker(tmp_path, config="allow_anonymous = true\nmqtt.allow_control_characters = true")
     node.environment = {"HOLDFAST_LOG": "info,holdfast_node=debug"}
     node.start()
     try:

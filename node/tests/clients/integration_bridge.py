@@ -422,3 +422,15 @@ def test_a_runner_that_is_cut_off_never_connects_again_and_nothing_arrives_twice
             for node in cluster.nodes:
                 if node.process:
                     node.kill()
+
+
+def test_a_control_character_from_the_target_is_dropped_and_stops_nothing(node, listener, speak, name):
+    reader = speak(broker=node).subscribe(f"{name}/#")
+    save(node, name, document(listener, incoming=[f"{name}/#"]))
+    target = Accepted(listener, props=b"\x26" + string("holdfast-cluster") + string("\n"))
+    target.answer(SUBSCRIBE, 2)
+    for qos in range(3):
+        target.publish(f"{name}/a\r\n", b"bad", qos).publish(name, b"bad", qos, props=b"\x03" + string("\n"))
+    target.publish(name, b"good")
+    assert reader.message().payload == b"good"
+    node.status(name, lambda status: "mqtt.allow_control_characters" in str(status))

@@ -9,6 +9,7 @@ use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use holdfast_codec::{Limits, Qos, RetainHandling, SubscribeOptions, TopicFilter};
 use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_base::characters;
 use holdfast_node_base::topic::expand_queue;
 use holdfast_node_channel::query::Query;
 use holdfast_node_channel::query::subscription::SubscriptionRequest;
@@ -215,6 +216,9 @@ async fn subscribe(
     let (client_id, mut body) = (checked_id(id)?, checked_body(body)?);
     body.filter = expand_queue(&body.filter).into_owned();
     let mqtt = &api.node.get()?.config.mqtt;
+    if !mqtt.allow_control_characters && characters::has_disallowed(&body.filter) {
+        return Err(Problem::bad_request(format!("`filter` {}", characters::REFUSAL)));
+    }
     let topic_levels_max = u16::try_from(mqtt.topic_levels_max).unwrap_or(u16::MAX);
     let options = body.options(&Limits { topic_levels_max, ..Limits::default() });
     let change = SubscriptionChange {

@@ -169,8 +169,15 @@ async fn test(
 fn test_message(settings: &IntegrationSettings) -> LoggedMessage {
     let topic = settings.subscriptions().next().map_or("#", |(filter, _)| filter).replace(['+', '#'], "test");
     let payload = br#"{"test":true}"#.to_vec();
-    let message =
-        PublishedMessage { topic, payload, qos: 1, retain: false, expiry: None, properties: Vec::new() };
+    let message = PublishedMessage {
+        topic,
+        payload,
+        qos: 1,
+        retain: false,
+        expiry: None,
+        properties: Vec::new(),
+        is_silent: false,
+    };
     let (mut record, now) = (Vec::new(), cluster_time::group_time());
     message.record(0).encode(&mut record);
     LoggedMessage { partition: NO_PARTITION, offset: now, stamp: now, record: record.into() }

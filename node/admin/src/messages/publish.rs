@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_codec::Property;
 use holdfast_node_api::rights::OPERATOR;
+use holdfast_node_base::characters::{self, Verdict};
 use holdfast_node_base::cluster_time;
 use holdfast_node_base::topic::{is_reserved, is_wildcard, sparkplug};
 use holdfast_node_channel::history::POSITION;
@@ -91,8 +92,20 @@ async fn publish(
     Extension(requester): Extension<Requester>,
     body: Body<Message>,
 ) -> Result<StatusCode, Problem> {
-    let message = message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
-    check_limits(&message, &api.node.get()?.config).map_err(Problem::bad_request)?;
+    let mut message =
+        message(checked_body(body)?).map_err(|detail| Problem::bad_request(detail.to_owned()))?;
+    let config = &api.node.get()?.config;
+    check_limits(&message, config).map_err(Problem::bad_request)?;
+    if !config.mqtt.allow_control_characters {
+        let is_deletion = message.retain && message.payload.is_empty();
+        match characters::check_message(&message.topic, &message.properties, is_deletion) {
+            Verdict::Publish => {}
+            Verdict::DeleteSilently => message.is_silent = true,
+            Verdict::Refuse => {
+                return Err(Problem::bad_request(format!("the topic or a property {}", characters::REFUSAL)));
+            }
+        }
+    }
     api.topic_access(requester.topic_roles()).await?.check_publish(&message.topic)?;
     let mut counted = TopicBatch::default();
     counted.add(&message.topic, &message.payload, cluster_time::group_time(), 1);
@@ -179,5 +192,5 @@ fn message(message: Message) -> Result<PublishedMessage, &'static str> {
     for UserProperty { name, value } in message.user_properties.iter().filter(|one| one.name != POSITION) {
         Property::UserProperty(name, value).encode(&mut properties);
     }
-    Ok(PublishedMessage { topic, payload, qos, retain, expiry: expiry_seconds, properties })
+    Ok(PublishedMessage { topic, payload, qos, retain, expiry: expiry_seconds, properties, is_silent: false })
 }

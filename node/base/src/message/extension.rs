@@ -10,7 +10,8 @@
 use super::take_u16;
 
 const COPY: u8 = 0b1000;
-/// The record was imported from the queues of sessions. It also has `COPY`, so history and shared subscriptions pass it.
+/// The record was imported from the queues of sessions, or is a silent deletion.
+/// It also has `COPY`, so history and shared subscriptions pass it.
 const QUEUED: u8 = 0b10_0000;
 /// Bit of the owner, which follows the other names.
 const OWNER_BIT: u8 = 4;
@@ -55,6 +56,10 @@ impl ExtensionFields<'_> {
 }
 
 impl<'a> Extension<'a> {
+    /// The block of a record that only deletes a retained message. It is queued for no recipient, so every reader passes it.
+    #[doc(hidden)]
+    pub const SILENT: Self = Self(&[COPY | QUEUED]);
+
     /// The block of an imported message that was queued. Only the `recipient` finds it in the log, and those whose flights name it.
     #[doc(hidden)]
     pub fn queued(recipient: Option<&str>, buffer: &'a mut Vec<u8>) -> Self {

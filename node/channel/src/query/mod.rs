@@ -17,7 +17,7 @@ use holdfast_node_access::logins::Refusal;
 use holdfast_node_api::answer::{Client, ClientFilter, Cluster, Reason, Retained, SharedSubscription, Time};
 use holdfast_node_api::page::{Page, PageQuery};
 use holdfast_node_base::limits::Limits;
-use holdfast_node_base::message::Record;
+use holdfast_node_base::message::{Extension, Record};
 use holdfast_node_state::access::{
     AccessKind, AccessOp, AccessOutcome, AuditRecord, AuditedAction, AuditedChange, Author,
 };
@@ -284,6 +284,9 @@ pub struct PublishedMessage {
     pub expiry: Option<u32>,
     /// Properties to forward, as on the wire.
     pub properties: Vec<u8>,
+    /// Whether it only deletes a retained message, and reaches no subscriber.
+    #[doc(hidden)]
+    pub is_silent: bool,
 }
 
 impl PublishedMessage {
@@ -298,7 +301,7 @@ impl PublishedMessage {
             epoch: 0,
             expiry: self.expiry,
             token: None,
-            extension: Default::default(),
+            extension: if self.is_silent { Extension::SILENT } else { Extension::default() },
             topic: &self.topic,
             properties: &self.properties,
             payload: &self.payload,

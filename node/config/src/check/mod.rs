@@ -194,6 +194,7 @@ fn mqtt(layers: &Layers, memory_max: u64) -> Option<Mqtt> {
         queue_qos0_subscriptions: layers.switch("mqtt.queue_qos0_subscriptions")?,
         client_id_bytes_max: wide(layers.number("mqtt.client_id_bytes_max")?),
         topic_levels_max: wide(layers.number("mqtt.topic_levels_max")?),
+        allow_control_characters: layers.switch("mqtt.allow_control_characters")?,
         outgoing_bytes_max: wide(layers.number("mqtt.outgoing_bytes_max")?),
         queues_qos0: layers.origin("mqtt.outgoing_bytes_max") == Origin::Default,
         outgoing_node_bytes: budget("mqtt.outgoing_node_bytes"),

@@ -6,6 +6,7 @@ use std::io::{BufReader, ErrorKind};
 use std::path::Path;
 
 use holdfast_codec::{Limits, TopicFilter, topic_name_valid};
+use holdfast_node_base::characters::{has_disallowed, has_disallowed_property};
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_integration::row::CLIENT_ID_PREFIX;
 
@@ -126,6 +127,16 @@ pub(super) fn clean(
             ),
         );
     }
+    for (_, message) in messages.extract_if(|_, message| {
+        has_disallowed(&message.topic) || has_disallowed_property(&message.properties)
+    }) {
+        let fault = "its topic or a property contains a control character or a noncharacter";
+        report.add(
+            place,
+            Outcome::NeedsConsent,
+            format!("a message to {:?}: {fault}; delete it", short(&message.topic)),
+        );
+    }
     retained.retain(|number| messages.contains_key(number));
     for (id, _) in sessions.extract_if(.., |id, _| id.is_empty() || id.starts_with(CLIENT_ID_PREFIX)) {
         report.add(
@@ -136,9 +147,9 @@ pub(super) fn clean(
     }
     bind_to_users(sessions, place, listeners, report);
     for (id, session) in sessions {
-        for (filter, _) in
-            session.subscriptions.extract_if(.., |filter, _| TopicFilter::parse(filter, &limits).is_none())
-        {
+        for (filter, _) in session.subscriptions.extract_if(.., |filter, _| {
+            TopicFilter::parse(filter, &limits).is_none() || has_disallowed(filter)
+        }) {
             report.add(
                 place,
                 Outcome::NeedsConsent,

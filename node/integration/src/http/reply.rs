@@ -1,6 +1,7 @@
 //! Replies: the body of an answer as a message (MQTT 5.0, 4.10).
 
 use holdfast_codec::{Limits, Property, Qos, topic_name_valid};
+use holdfast_node_base::characters::has_disallowed;
 use holdfast_node_base::topic::is_reserved;
 use hyper::header::CONTENT_TYPE;
 
@@ -50,7 +51,7 @@ impl ReplyFormat {
             return Err(Failure { status: Some(answer.status.as_u16()), ..failure });
         }
         let content_type = answer.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        let content_type = content_type.filter(|text| !text.contains(char::is_control));
+        let content_type = content_type.filter(|text| !has_disallowed(text));
         let mut properties = Vec::new();
         let all = [
             content_type.map(Property::ContentType),
@@ -62,5 +63,5 @@ impl ReplyFormat {
 }
 
 fn is_valid(topic: &str) -> bool {
-    topic_name_valid(topic, &Limits::default()) && !is_reserved(topic) && !topic.contains(char::is_control)
+    topic_name_valid(topic, &Limits::default()) && !is_reserved(topic) && !has_disallowed(topic)
 }

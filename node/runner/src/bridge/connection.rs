@@ -5,6 +5,7 @@ use std::num::NonZero;
 use holdfast_codec::{
     ConnAck, Connect, Limits, Packet, Property, Qos, RawProperties, ReasonCode, Side, Version, decode,
 };
+use holdfast_node_base::characters::has_disallowed;
 use holdfast_node_integration::bridge::mapping::{CLUSTER_PROPERTY, cluster_property};
 use holdfast_node_integration::bridge::settings::{BridgeAuth, BridgeSettings};
 use holdfast_node_integration::connection::secret::SecretValue;
@@ -106,7 +107,9 @@ impl<'a> TargetConnection<'a> {
         let answer = self.receive(|packet| match packet {
             Packet::ConnAck(connack) => Ok((
                 accept(settings, connack)?,
-                cluster_property(&connack.properties.user_properties).map(str::to_owned),
+                cluster_property(&connack.properties.user_properties)
+                    .filter(|id| !has_disallowed(id))
+                    .map(str::to_owned),
             )),
             other => Err(unexpected(other)),
         });

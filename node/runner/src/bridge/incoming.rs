@@ -5,6 +5,7 @@ use holdfast_codec::{
     Ack, AckKind, PacketId, Publish, PublishHead, Qos, ReasonCode, Version, encode_publish,
 };
 use holdfast_node_access::{Action, SecurityContext};
+use holdfast_node_base::characters::{self, Verdict};
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::OpenedFeed;
 use holdfast_node_integration::assignment::Assignment;
@@ -58,6 +59,9 @@ impl<'a> Incoming<'a> {
             Ok(head) if is_reserved(head.topic) => Some("its local topic is reserved".to_owned()),
             Ok(head) if self.rights.as_ref().is_some_and(|own| !own.decide(Action::Publish, head.topic)) => {
                 Some("the role may not publish to its topic".to_owned())
+            }
+            Ok(head) if refuses_characters(self.local, &head, publish.payload) => {
+                Some(format!("its topic or a property {}", characters::REFUSAL))
             }
             Ok(mut head) => {
                 head.retain &= self.local.retain_available;
@@ -119,4 +123,11 @@ impl<'a> Incoming<'a> {
         effects.ack_to_target(kind, ack.packet_id);
         Ok(())
     }
+}
+
+/// Whether the session would close its connection for a string of this message.
+fn refuses_characters(local: &OpenedFeed, head: &PublishHead<'_>, payload: &[u8]) -> bool {
+    let is_deletion = head.retain && local.retain_available && payload.is_empty();
+    !local.allow_control_characters
+        && characters::check_message(head.topic, head.forward, is_deletion) == Verdict::Refuse
 }

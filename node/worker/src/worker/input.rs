@@ -14,7 +14,7 @@ use super::connection::conn::{AcceptedConnect, List};
 use super::connection::delivery_cutoff::DeliveryCutoff;
 use super::delivery::{broadcasts, take_direct_pubacks};
 use super::publish::back_pressure::{Allowance, NextPublish};
-use super::publish::client_topics::{resolve_filters, with_filters};
+use super::publish::client_topics::{checked_filters, with_filters};
 use super::publish::publisher::Publisher;
 use super::publish::{qos2_inbound, retained_limits};
 use super::reports::{client_events, client_log, refusals};
@@ -239,16 +239,13 @@ impl Worker {
                     .filters
                     .iter()
                     .map(|(filter, _)| filter.map_or_else(|text| text, |filter| filter.as_str()));
-                let texts = resolve_filters(conns.open_session(key).client.mount_point(), written);
+                let texts = checked_filters(conns, key, written)?;
                 let resolved =
                     texts.as_ref().map(|texts| with_filters(subscribe, texts, &conns.env.settings.limits));
                 self.requests.subscribe(conns, delivery, key, resolved.as_ref().unwrap_or(subscribe).into());
             }
             Packet::Unsubscribe(unsubscribe) => {
-                let texts = resolve_filters(
-                    conns.open_session(key).client.mount_point(),
-                    unsubscribe.filters.iter().copied(),
-                );
+                let texts = checked_filters(conns, key, unsubscribe.filters.iter().copied())?;
                 let resolved = texts.as_ref().map(|texts| Unsubscribe {
                     filters: texts.iter().map(|text| &**text).collect(),
                     ..(**unsubscribe).clone()
@@ -334,7 +331,10 @@ impl Worker {
     ) -> Result<(), Close> {
         self.conns.env.counters.refused(reason);
         refusals::connect_by_code(&mut self.conns, key, reason);
-        self.conns.write(key, |out| ConnAck::new(false, reason).encode(version, out));
+        // Before 5.0 a malformed CONNECT gets no CONNACK [MQTT-3.1.4-1 of 3.1.1].
+        if version == Version::V5 || reason != ReasonCode::MalformedPacket {
+            self.conns.write(key, |out| ConnAck::new(false, reason).encode(version, out));
+        }
         Err(Close::Lost)
     }
 

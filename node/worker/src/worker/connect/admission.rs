@@ -8,6 +8,7 @@ use holdfast_node_access::logins::ProviderReason;
 use holdfast_node_access::{
     AccessRefusal, Action, PacketFlags, Policy, Principal, Proof, Quotas, Rights, SecurityContext,
 };
+use holdfast_node_base::characters;
 use holdfast_node_base::metrics::{Dropped, Limited};
 use holdfast_node_channel::ConnectionKey;
 use holdfast_node_state::session::op::AttachQuotas;
@@ -40,6 +41,15 @@ pub(crate) fn admit(
         }
         AccessRefusal::Withdrawn => by_roles(ReasonCode::NotAuthorized, "its access was just revoked"),
     })?;
+    // The mount point may contain the user name, and other clients see it in each topic.
+    if !conns.env.settings.allow_control_characters
+        && context.mount_point().is_some_and(characters::has_disallowed)
+    {
+        return Err(by_roles(
+            ReasonCode::NotAuthorized,
+            format!("its `mount_point` {}", characters::REFUSAL),
+        ));
+    }
     let allows_level_7 = conns.env.context.shared.allows_level_7.load(Ordering::Acquire);
     if !allows_level_7 && context.needs_level_7(attach.will.is_some()) {
         let reason = "rules of listeners, and a will under the rules of EMQX, need feature level 7: upgrade all nodes first";

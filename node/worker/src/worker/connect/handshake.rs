@@ -10,6 +10,7 @@ use holdfast_codec::{
     connect_version, topic_name_valid,
 };
 use holdfast_node_access::{Mechanism, Policy};
+use holdfast_node_base::characters::{has_disallowed, has_disallowed_property};
 use holdfast_node_base::fault::Fault;
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::topic::is_reserved;
@@ -48,6 +49,11 @@ pub(crate) fn check(
     let Some(will) = &connect.will else { return Ok(()) };
     if !topic_name_valid(will.topic, &settings.limits) {
         return Err(ReasonCode::TopicNameInvalid);
+    }
+    if !settings.allow_control_characters
+        && (has_disallowed(will.topic) || has_disallowed_property(&will.forward))
+    {
+        return Err(ReasonCode::MalformedPacket);
     }
     if will.retain && !settings.retained_available && !is_reserved(will.topic) {
         // [MQTT-3.2.2-13]

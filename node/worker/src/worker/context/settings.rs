@@ -10,6 +10,8 @@ use holdfast_node_base::strategy::SharedStrategies;
 pub struct Settings {
     /// Limits of packets.
     pub limits: Limits,
+    /// Whether new topics, filters and properties may contain control characters and noncharacters.
+    pub allow_control_characters: bool,
     /// Bytes of the CONNECT packet at most, so that unknown clients need little memory.
     pub connect_bytes_max: u32,
     /// Milliseconds from accept to a complete CONNECT.
@@ -77,6 +79,7 @@ impl Default for Settings {
         Self {
             limits: Limits::default(),
             connect_bytes_max: 4_096,
+            allow_control_characters: false,
             connect_timeout_ms: 10_000,
             receive_maximum: 100,
             receive_maximum_strict: true,

@@ -6,11 +6,13 @@ use std::borrow::Cow;
 use std::rc::Rc;
 
 use holdfast_codec::{Limits, Publish, ReasonCode, Subscribe, TopicFilter, topic_name_valid};
+use holdfast_node_base::characters::has_disallowed;
 use holdfast_node_base::topic::{expand_queue, is_reserved};
 use holdfast_node_channel::ConnectionKey;
 
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::close::Close;
+use crate::worker::reports::refusals;
 
 /// The topic of a PUBLISH; `None`: the one that it names.
 #[inline]
@@ -31,8 +33,30 @@ pub(crate) fn resolve_topic(
     Ok(Some(mounted.into()))
 }
 
+/// Checks the filters of a SUBSCRIBE or UNSUBSCRIBE, and returns the result of [`resolve_filters`].
+///
+/// # Errors
+/// The reason to close the connection. No filter of the packet takes effect then.
+pub(crate) fn checked_filters<'a>(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    written: impl Iterator<Item = &'a str> + Clone,
+) -> Result<Option<Vec<Cow<'a, str>>>, Close> {
+    let refuses_characters = !conns.env.settings.allow_control_characters;
+    let session = conns.open_session(key);
+    let resolved = resolve_filters(session.client.mount_point(), written.clone());
+    for (at, text) in written.enumerate() {
+        let kept = resolved.as_ref().map_or(text, |resolved| &resolved[at]);
+        // A subscription that is stored already can be renewed and removed.
+        if refuses_characters && has_disallowed(text) && session.subscriptions.place_of(kept).is_none() {
+            return Err(refusals::disallowed_character(conns, key, "a topic filter"));
+        }
+    }
+    Ok(resolved)
+}
+
 /// The filters as the session keeps them; `None`: as the client has written them. Invalid ones stay invalid.
-pub(crate) fn resolve_filters<'a>(
+fn resolve_filters<'a>(
     mount_point: Option<&str>,
     written: impl Iterator<Item = &'a str> + Clone,
 ) -> Option<Vec<Cow<'a, str>>> {

@@ -2,6 +2,7 @@
 
 use holdfast_codec::{Publish, Qos, ReasonCode, Version};
 use holdfast_node_access::logins::ProviderReason;
+use holdfast_node_base::characters::{self, Verdict};
 use holdfast_node_base::metrics::Dropped;
 use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::ConnectionKey;
@@ -59,4 +60,27 @@ pub(crate) fn check_limits(
         }
     }
     Ok(())
+}
+
+/// Checks the strings of a PUBLISH. `topic` is the resolved one, because a deletion may have given it a Topic Alias.
+///
+/// # Errors
+/// The reason to close the connection, instead of [`Verdict::Refuse`].
+#[inline]
+pub(crate) fn check_characters(
+    conns: &mut Connections,
+    key: ConnectionKey,
+    topic: &str,
+    publish: &Publish<'_>,
+) -> Result<Verdict, Close> {
+    if conns.env.settings.allow_control_characters {
+        return Ok(Verdict::Publish);
+    }
+    let is_deletion = publish.retain && publish.payload.is_empty();
+    match characters::check_message(topic, &publish.properties.forward, is_deletion) {
+        Verdict::Refuse => {
+            Err(refusals::disallowed_character(conns, key, "the topic or a property of a message"))
+        }
+        verdict => Ok(verdict),
+    }
 }

@@ -3,8 +3,9 @@
 
 use holdfast_codec::{AckKind, PacketId, Publish, Qos, ReasonCode, Version, encode_ack};
 use holdfast_node_access::Action;
+use holdfast_node_base::characters::Verdict;
 use holdfast_node_base::message::{
-    ENTRY_BYTES_MAX, EntryFlags, ExtensionFields, PackedRecords, Record, low_epoch,
+    ENTRY_BYTES_MAX, EntryFlags, Extension, ExtensionFields, PackedRecords, Record, low_epoch,
 };
 use holdfast_node_base::message::{Order, PathMasks};
 use holdfast_node_base::metrics::{Dropped, Limited};
@@ -19,7 +20,7 @@ use super::client_topics::resolve_topic;
 use super::numbering::Numbering;
 use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
 use super::publish_budget::PublishBudget;
-use super::publish_checks::{check_limits, report_forbidden};
+use super::publish_checks::{check_characters, check_limits, report_forbidden};
 use super::qos0::Qos0Path;
 use super::retained_limits;
 use crate::session::{Ack, DeferredPublish, ReadyAck};
@@ -123,6 +124,7 @@ impl Publisher {
         conns.env.counters.message_in(publish.qos);
         let resolved = resolve_topic(conns, key, publish)?;
         let topic = resolved.as_deref().unwrap_or(publish.topic);
+        let verdict = check_characters(conns, key, topic, publish)?;
         check_limits(conns, key, topic, publish)?;
         let session = conns.open_session(key);
         if is_reserved(topic) {
@@ -166,6 +168,9 @@ impl Publisher {
             properties: &properties,
             payload: publish.payload,
         };
+        if verdict == Verdict::DeleteSilently {
+            return self.store(conns, key, Record { extension: Extension::SILENT, ..record }, publish);
+        }
         conns.env.topic_counts.count(&record, conns.env.now.wall);
         if let Some(topic) = retained_limits::certificate_topic(&conns.env, topic) {
             self.add_certificate(conns, key, Record { topic: &topic, ..record }, publish);

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use holdfast_codec::{ReasonCode, Violation};
 use holdfast_node_access::logins::{ProviderReason, RefusedClient};
+use holdfast_node_base::characters;
 use holdfast_node_channel::ConnectionKey;
 
 use super::client_log;
@@ -35,6 +36,13 @@ pub(crate) fn report(
 
 pub(crate) fn limit(conns: &mut Connections, key: ConnectionKey, reason: &str) {
     report(conns, key, None, vec![ProviderReason::failure("limits", reason)]);
+}
+
+/// Reports a string with a control character, and returns the close for it. MQTT 5.0, 1.5.4.
+#[cold]
+pub(crate) fn disallowed_character(conns: &mut Connections, key: ConnectionKey, field: &str) -> Close {
+    limit(conns, key, &format!("{field} {}", characters::REFUSAL));
+    Close::ByBroker(ReasonCode::MalformedPacket)
 }
 
 /// Reports a refused CONNECT, also on the page of its client. Only the first call for a connection counts.
@@ -86,6 +94,10 @@ pub(crate) fn connect_by_code(conns: &mut Connections, key: ConnectionKey, code:
         ReasonCode::BadAuthenticationMethod => ("access", "no provider offers its Authentication Method"),
         ReasonCode::NotAuthorized => {
             ("session", "its client id belongs to a session of another user, password file or mount point")
+        }
+        ReasonCode::MalformedPacket => {
+            let reason = format!("the topic or a property of its will {}", characters::REFUSAL);
+            return connect(conns, key, code, None, &[ProviderReason::failure("limits", reason)]);
         }
         ReasonCode::Banned => return blocked(conns, key, None),
         _ => return connect(conns, key, code, None, &[]),
