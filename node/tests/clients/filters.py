@@ -174,3 +174,22 @@ def test_a_shared_qos_2_message_waits_for_the_member_that_it_was_given_to(speak,
     speak().publish(f"{name}/a", b"y", 2)
     assert other.message().payload == b"y"
     other.nothing()
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_a_malformed_filter_closes_a_3_x_connection_and_its_packet_has_no_effect(speak, name, version, holdfast_only):
+    for bad in [*BAD_FILTERS, "$share/g/a#", "$queue/a+", "a/" * 200 + "b#"]:
+        both = mqtt.packet(0x82, b"\0\1" + mqtt.string(name) + b"\1" + mqtt.string(bad) + b"\1")
+        for packet in (both, mqtt.unsubscribe(bad)):
+            assert speak(version, name, clean=False).send(packet).receive() is None, bad
+    client = speak(version, name, clean=False).subscribe(f"{name}/end", 1)
+    speak().publish(name).publish(f"{name}/end")
+    assert client.message().topic == f"{name}/end"
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_a_limit_or_a_mistake_in_a_share_only_refuses_the_filter(speak, version, holdfast_only):
+    client = speak(version)
+    for bad in ["$share/g", "$share//a", "$share/g/", "$share/g+/a", "$share/#/a", "$queue/", "a/" * 200, "a" * 5000]:
+        assert client.send(mqtt.subscribe(bad)).expect(mqtt.SUBACK)[-1] == 0x80, bad
+        client.send(mqtt.unsubscribe(bad)).expect(mqtt.UNSUBACK)

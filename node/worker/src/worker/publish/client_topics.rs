@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::rc::Rc;
 
-use holdfast_codec::{Limits, Publish, ReasonCode, Subscribe, TopicFilter, topic_name_valid};
+use holdfast_codec::{Limits, Publish, ReasonCode, Subscribe, TopicFilter, Version, topic_name_valid};
 use holdfast_node_base::characters::has_disallowed;
 use holdfast_node_base::topic::{expand_queue, is_reserved};
 use holdfast_node_channel::ConnectionKey;
@@ -46,6 +46,9 @@ pub(crate) fn checked_filters<'a>(
     let session = conns.open_session(key);
     let resolved = resolve_filters(session.client.mount_point(), written.clone());
     for (at, text) in written.enumerate() {
+        if session.version < Version::V5 && is_malformed(text) {
+            return Err(refusals::malformed_filter(conns, key));
+        }
         let kept = resolved.as_ref().map_or(text, |resolved| &resolved[at]);
         // A subscription that is stored already can be renewed and removed.
         if refuses_characters && has_disallowed(text) && session.subscriptions.place_of(kept).is_none() {
@@ -53,6 +56,17 @@ pub(crate) fn checked_filters<'a>(
         }
     }
     Ok(resolved)
+}
+
+/// Whether a filter is empty or has a misplaced wildcard: a protocol violation in MQTT 3.1.1, 4.7. That version knows no shared
+/// subscriptions, so a bad Share Name or a missing filter behind it is only refused.
+fn is_malformed(text: &str) -> bool {
+    let filter = match text.strip_prefix("$share/") {
+        Some(shared) => shared.split_once('/').unwrap_or_default().1,
+        None => text,
+    };
+    let has_wildcard_in_level = filter.split('/').any(|level| level.len() > 1 && level.contains(['+', '#']));
+    text.is_empty() || has_wildcard_in_level || filter.contains("#/")
 }
 
 /// The filters as the session keeps them; `None`: as the client has written them. Invalid ones stay invalid.

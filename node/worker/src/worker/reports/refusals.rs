@@ -45,6 +45,13 @@ pub(crate) fn disallowed_character(conns: &mut Connections, key: ConnectionKey, 
     Close::ByBroker(ReasonCode::MalformedPacket)
 }
 
+/// Reports a malformed filter of a 3.x client, and returns the close for it [MQTT-4.8.0-1 of 3.1.1].
+pub(crate) fn malformed_filter(conns: &mut Connections, key: ConnectionKey) -> Close {
+    let reason = "it breaks the protocol: a topic filter is empty or has a misplaced wildcard (section 4.7)";
+    report(conns, key, None, vec![ProviderReason::failure("mqtt", reason)]);
+    Close::ByBroker(ReasonCode::MalformedPacket)
+}
+
 /// Reports a refused CONNECT, also on the page of its client. Only the first call for a connection counts.
 pub(crate) fn connect(
     conns: &mut Connections,
