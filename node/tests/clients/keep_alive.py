@@ -1,9 +1,11 @@
 """Keep alive: silence of one and a half times the interval closes, pings keep open."""
 
+import pathlib
 import time
 
 import pytest
 import raw as mqtt
+from broker import until
 
 
 @pytest.mark.parametrize("version", [3, 4, 5])
@@ -38,3 +40,20 @@ def test_keep_alive_zero_never_closes(raw, name):
     socket.send(mqtt.connect(name, keep_alive=0)).expect(mqtt.CONNACK)
     time.sleep(3)  # twice what an interval of one second would allow
     socket.send(mqtt.PING).expect(mqtt.PINGRESP)
+
+
+def seconds_to_probe(client):
+    """The keep-alive timer of the broker's socket: 0 without a timer, None while another timer runs."""
+    ports = [f"{address[1]:04X}" for address in (client.socket.getpeername(), client.socket.getsockname())]
+    for row in map(str.split, pathlib.Path("/proc/net/tcp").read_text().splitlines()):
+        if [row[1][-4:], row[2][-4:]] == ports:
+            kind, left = row[5].split(":")
+            return {"00": 0, "02": int(left, 16) / 100}.get(kind)
+    return None
+
+
+@pytest.mark.parametrize("version", [4, 5])
+@pytest.mark.parametrize(("keep_alive", "expected"), [(0, 300), (60, 300), (300, 450), (7200, 10_800), (65_535, 0)])
+def test_no_tcp_probe_is_sent_within_the_keep_alive(speak, version, keep_alive, expected, holdfast_only):
+    client = speak(version, keep_alive=keep_alive)
+    assert expected - 30 < until(lambda: seconds_to_probe(client), lambda left: left is not None) <= expected

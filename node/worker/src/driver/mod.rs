@@ -9,6 +9,7 @@ mod input_budget;
 mod layered;
 mod reasons;
 mod revocation;
+mod tcp_probes;
 
 pub use holdfast_node_transport as transport;
 
@@ -322,6 +323,7 @@ impl Driver {
         let at = self.socket_of_slot.borrow().get(slot as usize).copied().flatten();
         let Some(socket) = at.and_then(|at| sockets.get(at)) else { return };
         let key = socket.key;
+        tcp_probes::follow_keep_alive(conn, socket.write.as_ref());
         let mut broken = false;
         let was_paused = conn.reads_paused();
         let was_blocked = socket.is_blocked();

@@ -283,7 +283,10 @@ impl Worker {
         if let Err(reason) = checked {
             return self.refuse_connect(key, connect.version, reason);
         }
-        let Some(peer) = self.conns.get(key).map(|conn| conn.peer.address()) else { return Ok(()) };
+        let Some(conn) = self.conns.get(key) else { return Ok(()) };
+        // A client that asks for no Keep Alive may get one of 18 hours. Only the probes notice earlier that it is gone.
+        conn.peer.must_postpone_probes = connect.keep_alive > 0;
+        let peer = conn.peer.address();
         if !self.conns.env.admits_address(peer.ip()) {
             return self.refuse_connect(key, connect.version, ReasonCode::ConnectionRateExceeded);
         }

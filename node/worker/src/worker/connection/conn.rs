@@ -33,6 +33,8 @@ pub struct Peer {
     listener: u16,
     /// Whether it is a web page of another site, which must show a password or token.
     pub(crate) is_foreign_page: bool,
+    /// Whether it has asked for a Keep Alive that the TCP probes of its socket do not respect yet.
+    pub(crate) must_postpone_probes: bool,
     /// Client id of a CONNECT that is not answered yet.
     pub(crate) claimed_id: Option<Arc<str>>,
     pub(crate) followed: Followed,
@@ -47,6 +49,7 @@ impl Peer {
             permit: None,
             listener: 0,
             is_foreign_page: false,
+            must_postpone_probes: false,
             claimed_id: None,
             followed: Followed::default(),
         }
