@@ -188,7 +188,7 @@ pub const KEYS: &[Key] = &[
     key("mqtt.packet_bytes_max", size(KIB, 256 * MIB), "8MiB"),
     key("mqtt.incoming_node_bytes", size(MIB, 1024 * GIB), ""),
     key("mqtt.connect_bytes_max", size(KIB, 256 * MIB), "64KiB"),
-    key("mqtt.connect_timeout", seconds(1, 600), "10s"),
+    key("mqtt.connect_timeout", seconds(1, 600), "30s"),
     key("mqtt.receive_maximum", count(1, 65_535), "1000"),
     key("mqtt.receive_maximum_strict", Kind::Switch, "false"),
     key("mqtt.topic_alias_max", count(0, 65_535), "32"),

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use super::bucket::Buckets;
-use super::connects::{ConnectLimiter, client_address};
+use super::connects::{ConnectLimiter, OrderlyClients, client_address};
 use super::quota::Quota;
 use super::rate::Rates;
 use super::settings::Limits;
@@ -31,6 +31,7 @@ pub enum TotalKind {
 #[derive(Debug, Default)]
 struct Connects {
     client_ids: ConnectLimiter,
+    orderly: OrderlyClients,
     addresses: ConnectLimiter,
     node: Buckets,
 }
@@ -103,10 +104,30 @@ impl SharedLimits {
 
     /// Whether a client may connect with this client id now.
     pub fn admits_client_id(&self, client_id: &str, now: u64) -> bool {
+        self.reserve_client_id(client_id, now, 0).is_some()
+    }
+
+    /// The time until a client may connect with this client id, ms. `None`: it is longer than `wait_max`, and nothing is counted.
+    #[doc(hidden)]
+    pub fn reserve_client_id(&self, client_id: &str, now: u64, wait_max: u64) -> Option<u64> {
         match &self.get().connects.client_id {
-            Some(rates) if !rates.is_empty() => self.connects().client_ids.admits(client_id, rates, now),
-            _ => true,
+            Some(rates) if !rates.is_empty() => {
+                self.connects().client_ids.reserve(client_id, rates, now, wait_max)
+            }
+            _ => Some(0),
         }
+    }
+
+    /// Notes that a client has ended its connection with a DISCONNECT.
+    #[doc(hidden)]
+    pub fn note_disconnect(&self, subject: Option<&str>, client_id: &str) {
+        self.connects().orderly.disconnected((subject, client_id));
+    }
+
+    /// Counts a connect of a client, and returns whether it closely follows such an end.
+    #[doc(hidden)]
+    pub fn take_orderly_connect(&self, subject: Option<&str>, client_id: &str) -> bool {
+        self.connects().orderly.take_connect((subject, client_id))
     }
 
     /// Whether a client may connect from this address now.

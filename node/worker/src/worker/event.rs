@@ -388,6 +388,7 @@ impl Worker {
         for key in due {
             self.check_timeout(key, second, &unread);
         }
+        self.delayed_connects.send_due(&mut self.conns);
         for refusal in self.authentication.take_due(&mut self.conns) {
             if let Err(close) = self.refuse_connect(refusal.key, refusal.version, refusal.code) {
                 self.close(refusal.key, close);

@@ -9,9 +9,8 @@ use holdfast_node_channel::{ConnectionKey, FeedEvent, Request};
 use holdfast_node_state::session::op::Kind;
 
 use super::connect::authentication::ConnectStep;
-use super::connect::handshake;
+use super::connect::{handshake, rate_limit};
 use super::connection::conn::{AcceptedConnect, List};
-use super::connection::delivery_cutoff::DeliveryCutoff;
 use super::delivery::{broadcasts, take_direct_pubacks};
 use super::publish::back_pressure::{Allowance, NextPublish};
 use super::publish::client_topics::{checked_filters, with_filters};
@@ -304,25 +303,24 @@ impl Worker {
             ConnectStep::End(close) => return Err(close),
         };
         // Only after authentication: strangers could use up the limits of others.
-        if !pending.assigned && !self.conns.env.admits_client(&attach) {
+        let Some(wait_ms) = rate_limit::reserve(&mut self.conns.env, &pending, &attach) else {
             return self.refuse_connect(key, pending.version, ReasonCode::ConnectionRateExceeded);
-        }
+        };
         let listener_has_room = self.conns.get(key).is_some_and(|conn| conn.peer.admit());
         let env = &mut self.conns.env;
         let user = pending.access.as_ref().and_then(|access| access.principal().user.as_deref());
         attach.events = client_events::of_attach(env, user);
         let connected = env.context.connected_clients.fetch_add(1, Ordering::Relaxed);
         let group = env.context.route.session_group(&attach.client_id);
-        if listener_has_room && connected < env.settings.connections_max {
-            env.send_session_op(key, 0, group, Kind::Attach(attach));
+        let request = if listener_has_room && connected < env.settings.connections_max {
+            Request::SessionOp { from: env.reply_to(key, 0), group, op: Box::new(Kind::Attach(attach)) }
         } else {
-            env.out.requests.push(Request::Reconnect(Box::new(attach)));
-        }
-        let cutoff = DeliveryCutoff::now(env.now);
+            Request::Reconnect(Box::new(attach))
+        };
         if let Some(conn) = self.conns.get(key) {
             conn.phase = Phase::Connecting(Box::new(pending));
-            conn.qos0_cutoff = cutoff;
         }
+        self.delayed_connects.send_after(&mut self.conns, key, request, wait_ms);
         Ok(())
     }
 
@@ -347,6 +345,7 @@ impl Worker {
             // An expiry of 0 cannot be raised at DISCONNECT. MQTT 5.0, 3.14.2.2.2.
             return Close::ByBroker(ReasonCode::ProtocolError);
         }
+        rate_limit::note_disconnect(&mut self.conns, key);
         let expiry_max = self.conns.env.settings.session_expiry_max;
         let expiry = disconnect.session_expiry.map(|expiry| expiry.min(expiry_max));
         Close::ByClient { discard_will: disconnect.reason == ReasonCode::Success, expiry }

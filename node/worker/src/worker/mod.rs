@@ -43,6 +43,7 @@ use holdfast_node_state::session::op::Detach;
 
 use closing::ClosingConnections;
 use connect::authentication::Authentication;
+use connect::rate_limit::DelayedConnects;
 use connection::connections::Connections;
 use connection::wheel::Wheel;
 use context::environment::Environment;
@@ -70,6 +71,7 @@ pub struct Worker {
     pub now: Now,
     conns: Connections,
     authentication: Authentication,
+    delayed_connects: DelayedConnects,
     delivery: Delivery,
     catch_up: CatchUp,
     dispatcher: Dispatcher,
@@ -91,6 +93,7 @@ impl Worker {
         Self {
             now: Now::default(),
             authentication: Authentication::default(),
+            delayed_connects: DelayedConnects::default(),
             delivery: Delivery::new(&env),
             catch_up: CatchUp::default(),
             dispatcher: Dispatcher::new(route.session_groups()),

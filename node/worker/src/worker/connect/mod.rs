@@ -4,3 +4,4 @@ pub(crate) mod authentication;
 pub(crate) mod admission;
 pub(crate) mod handshake;
 pub(crate) mod renewals;
+pub(crate) mod rate_limit;

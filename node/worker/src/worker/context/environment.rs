@@ -14,7 +14,7 @@ use holdfast_node_channel::topic_rates::TopicBatch;
 use holdfast_node_channel::{
     ConnectionKey, Event, ReadRequest, ReplayRequest, ReplyTo, Request, SecretCheck, ServiceCall,
 };
-use holdfast_node_state::session::op::{Attach, Kind};
+use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::record::Owner;
 
 use super::counters::WorkerCounters;
@@ -152,17 +152,6 @@ impl Environment {
         let admitted = self.context.shared.limits().admits_address(address, self.now.monotonic);
         if !admitted {
             self.counters.limited(Limited::ConnectsAddress);
-        }
-        admitted
-    }
-
-    /// Whether the rate limit allows another connect with this client id. Each user has a limit of its own, so that none can use up
-    /// that of another.
-    pub(crate) fn admits_client(&mut self, attach: &Attach) -> bool {
-        let name = format!("{}\0{}", attach.username, attach.client_id);
-        let admitted = self.context.shared.limits().admits_client_id(&name, self.now.monotonic);
-        if !admitted {
-            self.counters.limited(Limited::ConnectsClientId);
         }
         admitted
     }
