@@ -29,7 +29,7 @@ type Handler = fn(Bytes, QueryOrigin, &mut Hub) -> Option<Bytes>;
 const KINDS: &[(u32, Handler)] = &[
     // Leases and publishes.
     kind::<crate::membership::lease_renewal::RenewLease>(),
-    kind::<crate::proposals::publishes::FindTokens>(),
+    kind::<crate::proposals::publishes::FindStored>(),
     // Session owners.
     kind::<crate::sessions::takeover_driver::FindOwner>(),
     // Feeds.

@@ -85,6 +85,11 @@ def test_near_the_memory_limit_of_one_node_all_refuse_new_state_and_go_on_servin
         assert findings(large)["memory_low"]["level"] == "bad" and metric(small, "holdfast_memory_low") == 1
         known, visitor = enter(large, "known", durable=True), enter(small, "visitor").subscribe("t", 1)
         assert [granted(client, topic) for client in (known, visitor) for topic in ("new", "a/" * 100)] == [0, EXCEEDED] * 2
+        reader = enter(small, "").subscribe("r/0")
+        assert reader.message().payload == b"x"
+        filler.publish("r/0", b"live", 0, retain=True)
+        assert reader.message().payload == b"live"
+        assert call(large, "GET", "retained?filter=r/0")[1]["items"] == []
         assert [store(filler, "t"), store(filler, "r/0", b"", retain=True)] == [0, 0]
         assert known.message().topic == visitor.message().topic == "t"
         assert attempt(small, "new", durable=True)[1] == attempt(large, "new", will=mqtt.Will("w", bytes(65_000)))[1] == EXCEEDED

@@ -103,6 +103,28 @@ impl<'a> Record<'a> {
         self.extension.is_copy()
     }
 
+    /// Whether it is a QoS 0 message with RETAIN. If it cannot be stored, it is still delivered, and the older retained
+    /// message is deleted [MQTT-3.3.1-7 of 3.1.1].
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_retained_qos0(&self) -> bool {
+        self.retain && self.qos == Qos::AtMostOnce
+    }
+
+    /// The record that deletes the retained message of its topic, and that no subscriber gets.
+    #[doc(hidden)]
+    pub fn silent_deletion(&self) -> Self {
+        Self {
+            retain: true,
+            order: Order::default(),
+            expiry: None,
+            extension: Extension::SILENT,
+            properties: &[],
+            payload: &[],
+            ..*self
+        }
+    }
+
     /// Flags that an entry with this record needs.
     pub fn entry_flags(&self) -> EntryFlags {
         let stateful = self.retain || self.token.is_some();

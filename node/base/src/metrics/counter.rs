@@ -197,10 +197,12 @@ pub enum Limited {
     RetainedIndex,
     /// A client publishes faster than the cluster commits.
     BackPressure,
+    /// A QoS 0 message was delivered and not retained, because the disks are full.
+    RetainedDisk,
 }
 
 impl Limited {
-    const LABELS: [&str; 15] = [
+    const LABELS: [&str; 16] = [
         "messages_in",
         "bytes_in",
         "subscribes",
@@ -216,6 +218,7 @@ impl Limited {
         "memory",
         "retained_index",
         "back_pressure",
+        "retained_disk",
     ];
 
     /// Name of the limit.

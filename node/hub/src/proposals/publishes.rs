@@ -2,13 +2,19 @@
 //!
 //! A record whose token is in the log is not refused: its client would send it again as a new message. The leader is
 //! asked for the tokens, because a local replica may lag. Later batches of the partition wait for the answer.
+//!
+//! A refused QoS 0 message with RETAIN deletes the older retained message, and its worker delivers it when that is committed.
+//! The same query finds the topics that have one, so a topic that is published again and again costs the reserve one deletion.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_node_base::fault::Fault;
-use holdfast_node_base::message::Token;
+use holdfast_node_base::message::{Record, Token};
 use holdfast_node_base::routing::Partition;
+use holdfast_node_base::topic::is_reserved;
 use holdfast_node_channel::PublishBatch;
+use holdfast_node_state::meta::REFUSED_RETAINED_LEVEL;
 use holdfast_node_state::partition::PartitionState;
 
 use super::queue::reversed;
@@ -18,50 +24,60 @@ use crate::peers::leader_queries::{self, LeaderQuery, QueryOrigin};
 /// Time after which a query for tokens begins anew.
 const TOKENS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks which tokens a partition has stored.
+/// Asks which tokens and retained messages a partition has stored.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct FindTokens {
+pub(crate) struct FindStored {
     /// The three fields of each [`Token`], one token after the other.
     #[prost(uint64, repeated, tag = "1")]
     fields: Vec<u64>,
+    /// Topics that may have a retained message. From feature level 13 on.
+    #[prost(string, repeated, tag = "2")]
+    topics: Vec<String>,
 }
 
-/// Answer to [`FindTokens`].
+/// Answer to [`FindStored`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct FoundTokens {
+pub(crate) struct FoundStored {
     /// For each token, whether it is stored.
     #[prost(bool, repeated, tag = "1")]
     stored: Vec<bool>,
+    /// Those of the topics that have a retained message.
+    #[prost(string, repeated, tag = "2")]
+    retained: Vec<String>,
 }
 
-impl FindTokens {
-    fn of(batch: &PublishBatch) -> Self {
+impl FindStored {
+    fn of(batch: &PublishBatch, level: u32) -> Self {
         if !batch.records.flags().stateful() {
             return Self::default();
         }
         let tokens = batch.records.records().filter_map(|record| record.token);
+        let replacing = replacing_records(batch).filter(|_| level >= REFUSED_RETAINED_LEVEL);
+        let topics: BTreeSet<&str> = replacing.map(|record| record.topic).collect();
         Self {
             fields: tokens.flat_map(|token| [token.incarnation, token.token, token.lowest_open]).collect(),
+            topics: topics.into_iter().map(str::to_owned).collect(),
         }
     }
 
-    /// Looks the tokens up in this node's replica.
-    fn find(&self, partition: &PartitionState) -> Vec<bool> {
+    /// Looks the tokens and topics up in this node's replica.
+    fn find(mut self, partition: &PartitionState) -> FoundStored {
         let stored = |&[incarnation, token, lowest_open]: &[u64; 3]| {
             partition.is_repeated(Token { incarnation, token, lowest_open })
         };
-        self.fields.as_chunks().0.iter().map(stored).collect()
+        self.topics.retain(|topic| partition.retained(topic).is_some());
+        FoundStored { stored: self.fields.as_chunks().0.iter().map(stored).collect(), retained: self.topics }
     }
 }
 
-impl LeaderQuery for FindTokens {
+impl LeaderQuery for FindStored {
     const KIND: u32 = 41;
-    type Answer = FoundTokens;
+    type Answer = FoundStored;
 
-    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> FoundTokens {
-        let stored = Partition::of_group(origin.group)
+    fn answer(self, origin: QueryOrigin, hub: &mut Hub) -> FoundStored {
+        let found = Partition::of_group(origin.group)
             .map(|partition| self.find(&hub.groups.machines.partitions[partition.index()]));
-        FoundTokens { stored: stored.unwrap_or_default() }
+        found.unwrap_or_default()
     }
 }
 
@@ -89,22 +105,37 @@ pub(crate) fn accept(hub: &mut Hub, batch: PublishBatch) {
     proposals.push_publishes(batch);
 }
 
+/// The messages of clients that end the older retained message of their topic, even if they are refused.
+fn replacing_records(batch: &PublishBatch) -> impl Iterator<Item = Record<'_>> {
+    batch.records.records().filter(|record| record.is_retained_qos0() && !is_reserved(record.topic))
+}
+
 fn refuse(hub: &mut Hub, batch: PublishBatch) {
-    let (query, group) = (FindTokens::of(&batch), batch.partition.group());
-    if query.fields.is_empty() {
-        return finish_refusal(hub, &batch, &[]);
-    }
     let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == batch.boot) else { return };
+    let mut query = FindStored::of(&batch, hub.groups.meta().level());
+    // The leader cannot know of a retained message that is still on its way, so any of the topics may have one.
+    let has_open_batches = serving.proposals.has_open_batches(batch.partition);
+    let assumed = if has_open_batches { std::mem::take(&mut query.topics) } else { Vec::new() };
+    if query.fields.is_empty() && query.topics.is_empty() {
+        return finish_refusal(hub, &batch, &FoundStored { stored: Vec::new(), retained: assumed });
+    }
     serving.proposals.deferred.entry(batch.partition).or_default();
-    leader_queries::ask(hub, group, &query, TOKENS_TIMEOUT, |hub, found| match found {
-        Some(found) => finish_refusal(hub, &batch, &found.stored),
+    leader_queries::ask(hub, batch.partition.group(), &query, TOKENS_TIMEOUT, |hub, found| match found {
+        Some(mut found) => {
+            found.retained.extend(assumed);
+            finish_refusal(hub, &batch, &found);
+        }
         None => refuse(hub, batch),
     });
 }
 
-fn finish_refusal(hub: &mut Hub, batch: &PublishBatch, stored: &[bool]) {
+fn finish_refusal(hub: &mut Hub, batch: &PublishBatch, found: &FoundStored) {
     let Some(serving) = hub.serving.as_mut().filter(|serving| serving.boot == batch.boot) else { return };
-    serving.proposals.refuse_publishes(batch, stored, &mut hub.workers);
+    let mut retained: BTreeSet<&str> = found.retained.iter().map(String::as_str).collect();
+    for record in replacing_records(batch).filter(|record| retained.remove(record.topic)) {
+        serving.proposals.push_deletion(batch.partition, &record);
+    }
+    serving.proposals.refuse_publishes(batch, &found.stored, &mut hub.workers);
     for batch in serving.proposals.deferred.remove(&batch.partition).unwrap_or_default() {
         accept(hub, batch);
     }

@@ -46,6 +46,8 @@ pub(crate) struct ProposalQueue {
     partitions: Vec<Vec<EntryBuilder>>,
     /// Partitions with an entry that is packed in this turn.
     touched: Vec<Partition>,
+    /// By partition: batches of workers that are proposed and not settled.
+    open_batches: Vec<usize>,
     /// Operations of this turn by session group.
     ops: BTreeMap<GroupId, (Vec<Op>, Vec<OnApplied>)>,
     /// Partitions whose leader is asked for the tokens of a refused batch, with the batches that wait behind it.
@@ -78,6 +80,7 @@ impl ProposalQueue {
             times: CommitTimes::new(),
             paths: SentPaths::new(node, boot),
             touched: Vec::new(),
+            open_batches: vec![0; usize::from(route.partitions())],
             ops: BTreeMap::new(),
             deferred: BTreeMap::new(),
             closed_boots: HighestEpochs::default(),
@@ -195,8 +198,19 @@ impl ProposalQueue {
         &mut self,
         PublishBatch { worker, partition, records, paths, .. }: PublishBatch,
     ) {
+        self.open_batches[partition.index()] += 1;
         let run = RecordRun::Worker { worker, count: records.count() };
         self.add_records(partition, records, Some(run)).paths.include(paths);
+    }
+
+    /// Whether publishes of the workers are on their way to the log of a partition.
+    pub(crate) fn has_open_batches(&self, partition: Partition) -> bool {
+        self.open_batches[partition.index()] > 0
+    }
+
+    /// Adds the silent deletion of the retained message that `refused` would have replaced.
+    pub(crate) fn push_deletion(&mut self, partition: Partition, refused: &Record<'_>) {
+        self.add_records(partition, [refused.silent_deletion()].into_iter().collect(), None);
     }
 
     fn add_records(
@@ -268,7 +282,10 @@ impl ProposalQueue {
     pub(crate) fn settle(&mut self, partition: Partition, parts: Vec<RecordRun>, workers: &mut WorkerQueues) {
         for part in parts {
             match part {
-                RecordRun::Worker { worker, count } => workers.settle(worker, partition, count, None),
+                RecordRun::Worker { worker, count } => {
+                    self.open_batches[partition.index()] -= 1;
+                    workers.settle(worker, partition, count, None);
+                }
                 RecordRun::WithoutEntry { worker, count, refused } => {
                     workers.settle(worker, partition, count, refused);
                 }

@@ -16,7 +16,7 @@
 /// | 10 | databases: integrations and providers for them, `when`, `ndjson`, `${time}`, defaults with a type; logins by single sign-on, mass disconnects as events |
 /// | 11 | order across topics: numbers of records, dependencies of entries and wills, offsets ahead of a cursor |
 /// | 12 | Kafka consumers: views, consumer groups, `kafka_groups` of roles |
-/// | 13 | offsets between stamps and dates, jumps of the clock as events; `raw_line_breaks` of integrations; probes of proposers; pauses of QoS 0 |
+/// | 13 | offsets between stamps and dates, jumps of the clock as events; `raw_line_breaks` of integrations; probes of proposers; pauses of QoS 0; queries for retained topics on a full disk |
 pub const LEVEL: u32 = 13;
 /// Feature level from which the meta group keeps the offsets between stamps and dates.
 pub const DATE_OFFSETS_LEVEL: u32 = 13;
@@ -29,6 +29,9 @@ pub const PROBES_LEVEL: u32 = 13;
 
 /// Feature level from which nodes pause QoS 0 for a planned transfer of a leader.
 pub const QOS0_PAUSE_LEVEL: u32 = 13;
+
+/// Feature level from which leaders say which topics of a refused batch have a retained message.
+pub const REFUSED_RETAINED_LEVEL: u32 = 13;
 
 /// Feature level from which views and consumer groups exist.
 pub const KAFKA_LEVEL: u32 = 12;

@@ -212,6 +212,8 @@ impl Worker {
                 }
             }
         }
+        let (publisher, conns, mut qos0) = self.publishing();
+        publisher.route_unretained(conns, &mut qos0);
         if refused.is_none() {
             let budget = &mut self.publisher.budget;
             budget.committed(partition, unsettled_bytes - budget.unsettled_bytes_of(partition), waited_ms);

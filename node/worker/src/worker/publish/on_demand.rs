@@ -45,7 +45,12 @@ impl Publisher {
             if order.is_numbered() {
                 self.depend_on(partition, conns.known_publisher(key).inbound.paths.masks(true));
             }
-            self.add_copy(conns, key, &Record { order: order.of_copy(), ..*record }, demand.names);
+            self.add_copy(
+                conns,
+                key,
+                &Record { order: order.of_copy(), retain: false, ..*record },
+                demand.names,
+            );
         }
         let origin = Qos0Origin { key, partition, paths };
         if order.is_numbered() && !Fault::Qos0Unnumbered.is_in(fault) {

@@ -21,7 +21,7 @@ use super::numbering::Numbering;
 use super::partition_batch::{PartitionBatch, UnsettledRecord, Waiter};
 use super::publish_budget::PublishBudget;
 use super::publish_checks::{check_characters, check_limits, report_forbidden};
-use super::qos0::Qos0Path;
+use super::qos0::{Qos0Origin, Qos0Path};
 use super::retained_limits;
 use crate::session::{Ack, DeferredPublish, ReadyAck};
 use crate::session::{Inbound, UsedPath};
@@ -42,6 +42,8 @@ pub(crate) struct Publisher {
     pub(crate) deferring: Vec<ConnectionKey>,
     /// Ended connections whose last deferred publish was settled in this turn.
     pub(crate) released: Vec<ConnectionKey>,
+    /// QoS 0 records with RETAIN that the log has just refused, until [`Publisher::route_unretained`].
+    unretained: Vec<(ConnectionKey, Vec<u8>)>,
     pub(crate) budget: PublishBudget,
     pub(crate) back_pressure: BackPressure,
     /// Bytes of copies and events that are not settled.
@@ -90,6 +92,7 @@ impl Publisher {
             is_urgent: false,
             deferring: Vec::new(),
             released: Vec::new(),
+            unretained: Vec::new(),
             budget: PublishBudget::new(partitions),
             back_pressure: BackPressure::default(),
             unawaited_bytes: 0,
@@ -145,14 +148,6 @@ impl Publisher {
         let (publisher, epoch) = (session.publisher, low_epoch(session.epoch));
         let follows_logged = publish.qos == Qos::AtMostOnce
             && (session.inbound.must_defer() || session.inbound.must_defer_qos0());
-        if publish.retain
-            && let Some(limit) = retained_limits::count(conns, key, topic, publish)
-        {
-            return self.refuse_limited(conns, key, publish, limit);
-        }
-        if publish.retain {
-            conns.open_session(key).inbound.note_retained();
-        }
         let properties = without_position(&publish.properties.forward);
         let record = Record {
             order: Default::default(),
@@ -168,6 +163,12 @@ impl Publisher {
             properties: &properties,
             payload: publish.payload,
         };
+        if publish.retain {
+            if let Some(limit) = retained_limits::count(conns, key, topic, publish) {
+                return self.refuse_retained(conns, key, &record, publish, limit);
+            }
+            conns.open_session(key).inbound.note_retained();
+        }
         if verdict == Verdict::DeleteSilently {
             return self.store(conns, key, Record { extension: Extension::SILENT, ..record }, publish);
         }
@@ -246,6 +247,29 @@ impl Publisher {
         self.settle_at_once(conns, key, AckForm { ack, packet_id: packet_id.get() }, reason)
     }
 
+    /// Handles a PUBLISH that may not be retained. If the nodes lack the room, one of QoS 0 is still delivered.
+    #[cold]
+    fn refuse_retained(
+        &mut self,
+        conns: &mut Connections,
+        key: ConnectionKey,
+        record: &Record<'_>,
+        publish: &Publish<'_>,
+        limit: Limited,
+    ) -> Result<(), Close> {
+        if !record.is_retained_qos0() || matches!(limit, Limited::Quota) {
+            return self.refuse_limited(conns, key, publish, limit);
+        }
+        conns.env.counters.limited(limit);
+        // A full index refuses only topics that have no older message.
+        if matches!(limit, Limited::Memory) {
+            conns.open_session(key).inbound.note_retained();
+            self.store(conns, key, record.silent_deletion(), publish)?;
+        }
+        self.defer(conns, key, DeferredPublish::qos0(record));
+        Ok(())
+    }
+
     /// Refuses a PUBLISH that is over a rate limit.
     fn refuse_limited(
         &mut self,
@@ -304,7 +328,7 @@ impl Publisher {
         self.is_urgent |= session.inbound.note_publish(now);
         record.order = self.number_logged(&mut session.inbound, partition);
         let number = session.inbound.push(packet_id, ack);
-        let waiter = Waiter::Client { key, number };
+        let waiter = self.batches[partition.index()].add_waiter(key, number, &record);
         self.add_record(partition, flags, waiter, |batch| record.encode(batch));
     }
 
@@ -320,7 +344,7 @@ impl Publisher {
         let (record, _) = Record::decode(&deferred.record).expect("it was encoded here");
         let record = Record { order: self.number_logged(inbound, partition), ..record };
         let number = deferred.number.unwrap_or_else(|| inbound.push(deferred.packet_id, deferred.ack));
-        let waiter = Waiter::Client { key, number };
+        let waiter = self.batches[partition.index()].add_waiter(key, number, &record);
         self.is_urgent = true;
 
         self.add_record(partition, deferred.flags, waiter, |batch| record.encode(batch));
@@ -422,7 +446,15 @@ impl Publisher {
             let batch = &mut self.batches[run.partition.index()];
             let record = batch.unsettled.pop_front().expect("as many are unsettled as were sent");
             let (key, number) = match record.waiter {
-                Waiter::Client { key, number } => (key, number),
+                Waiter::Client { key, number, is_retained_qos0 } => {
+                    if is_retained_qos0
+                        && let Some(bytes) = batch.retained_qos0.pop_front()
+                        && run.refused.is_some()
+                    {
+                        self.unretained.push((key, bytes));
+                    }
+                    (key, number)
+                }
                 Waiter::Nobody(dropped) => {
                     self.unawaited_bytes -= record.bytes as usize;
                     conns.env.counters.dropped_some(dropped, u32::from(run.refused.is_some()));
@@ -458,6 +490,22 @@ impl Publisher {
         }
         let last = run.unacknowledged.take()?;
         self.acknowledge(conns, last).err().map(|close| SettleAction::Close(last, close))
+    }
+
+    /// Routes the QoS 0 messages with RETAIN that [`Publisher::settle`] has found refused. Later QoS 0 messages of their
+    /// connections are still deferred, so they keep their order.
+    pub(crate) fn route_unretained(&mut self, conns: &mut Connections, qos0: &mut Qos0Path<'_>) {
+        for (key, bytes) in std::mem::take(&mut self.unretained) {
+            let (record, _) = Record::decode(&bytes).expect("it was encoded here");
+            conns.env.counters.limited(Limited::RetainedDisk);
+            if conns.publisher(key).is_some() {
+                self.publish_qos0(conns, qos0, key, &record);
+            } else {
+                // The connection has ended, and with it the paths that its messages depend on.
+                let partition = conns.env.context.route.partition_of_slot(record.slot);
+                qos0.route(conns, &record, Qos0Origin { key, partition, paths: PathMasks::default() });
+            }
+        }
     }
 
     /// Sends the acknowledgements that wait for no earlier one.
