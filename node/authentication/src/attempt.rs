@@ -23,7 +23,8 @@ const UNKNOWN: &str = "unknown name or wrong password";
 
 const NO_PASSWORD: &str = "the client has sent no password";
 
-const NO_COMMON_NAME: &str = "listener.*.user_from_certificate needs a certificate with exactly one Common Name, and does not work with SCRAM";
+const NO_COMMON_NAME: &str = "listener.*.user_from_certificate needs a certificate with exactly one Common Name, and does not work with SCRAM; \
+    a load balancer that terminates TLS must verify the certificate and send the name in a PROXY v2 header";
 
 /// Reason why a secret is not looked at.
 pub(crate) const HELD_UP: &str = "too many failed logins came from the client's address";

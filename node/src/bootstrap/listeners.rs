@@ -75,6 +75,7 @@ impl Reserved {
             transports.push(TransportConfig {
                 name: listener.name.clone(),
                 proxy: !listener.proxy_from.is_empty(),
+                trusts_proxy_certificate: listener.access.user_from_certificate && tls.is_none(),
                 tls,
                 websocket,
                 clients: listener.connections_max.map(|max| Sockets::new(max, max)),

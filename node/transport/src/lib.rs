@@ -68,6 +68,9 @@ pub struct TransportConfig {
     pub name: String,
     /// Whether each connection begins with a PROXY header.
     pub proxy: bool,
+    /// Whether the load balancer terminates TLS, and is trusted to name the client's certificate in that header.
+    #[doc(hidden)]
+    pub trusts_proxy_certificate: bool,
     /// TLS configuration; `None`: no TLS.
     pub tls: Option<Arc<TlsConfig>>,
     /// Rules for WebSockets; `None`: no WebSocket.
@@ -156,6 +159,9 @@ pub struct Buffers {
 pub struct TransportLayers {
     /// Whether the PROXY header is still incomplete.
     proxy: bool,
+    trusts_proxy_certificate: bool,
+    /// The certificate that the header has named, until it is taken.
+    proxy_certificate: Option<Box<ClientCertificate>>,
     tls: Option<Box<Tls>>,
     websocket: Option<WebSocket>,
     /// Received part of the PROXY header.
@@ -175,6 +181,8 @@ impl TransportLayers {
         }
         Ok(Some(Self {
             proxy: *proxy,
+            trusts_proxy_certificate: config.trusts_proxy_certificate,
+            proxy_certificate: None,
             tls: tls.as_ref().map(|tls| Tls::new(Arc::clone(tls)).map(Box::new)).transpose()?,
             websocket: websocket.as_ref().map(|rules| WebSocket::new(Arc::clone(rules))),
             header: Vec::new(),
@@ -192,9 +200,12 @@ impl TransportLayers {
         self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
     }
 
-    /// The verified certificate of the client, once, when the handshake is complete.
+    /// The verified certificate of the client, once, when the handshake or the PROXY header is complete.
     pub fn take_client_certificate(&mut self) -> Option<ClientCertificate> {
-        self.tls.as_mut()?.take_client_certificate()
+        match &mut self.tls {
+            Some(tls) => tls.take_client_certificate(),
+            None => self.proxy_certificate.take().map(|certificate| *certificate),
+        }
     }
 
     /// Whether the client's certificate has been revoked since the connection was opened.
@@ -241,6 +252,9 @@ impl TransportLayers {
             self.proxy = false;
             self.header = Vec::new();
             self.peer = header.client.unwrap_or(self.peer);
+            if self.trusts_proxy_certificate {
+                self.proxy_certificate = proxy::verified_certificate(&received[..header.len]).map(Box::new);
+            }
             received = &mut received[header.len..];
         }
         let peer = &mut self.peer;

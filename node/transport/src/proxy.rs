@@ -2,6 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use holdfast_node_access::ClientCertificate;
+use holdfast_node_base::characters::has_disallowed;
+
 /// Longest header that is read, in bytes. Additional fields of version 2 count.
 const HEADER_BYTES_MAX: usize = 1_024;
 /// Longest header of version 1, in bytes, with its line end.
@@ -10,6 +13,16 @@ const V1_START: &[u8] = b"PROXY ";
 const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 /// Bytes of a header of version 2 before its addresses.
 const V2_FIXED: usize = 16;
+/// `PP2_TYPE_SSL`: the field about the TLS connection that the load balancer has terminated.
+const TYPE_SSL: u8 = 0x20;
+/// `PP2_SUBTYPE_SSL_CN`: the Common Name of the client's certificate, inside that field.
+const SUBTYPE_COMMON_NAME: u8 = 0x22;
+/// `PP2_CLIENT_SSL`: the client uses TLS.
+const CLIENT_SSL: u8 = 0b001;
+/// `PP2_CLIENT_CERT_CONN` and `PP2_CLIENT_CERT_SESS`: it has shown a certificate, on this connection or in a resumed session.
+const CLIENT_CERTIFICATE: u8 = 0b110;
+/// The end of the year 9999 in ms since 1970, which stands for an unknown expiry. RFC 5280, 4.1.2.5.
+const NO_EXPIRY: u64 = 253_402_300_799_000;
 
 /// A whole header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +115,44 @@ fn port(after_client: &[u8], skipped: usize) -> Result<u16, InvalidHeader> {
         Some([high, low, ..]) => Ok(u16::from_be_bytes([*high, *low])),
         _ => Err(InvalidHeader),
     }
+}
+
+/// The client certificate that a whole header vouches for. `None` in any doubt, so that the client has no identity.
+pub(super) fn verified_certificate(header: &[u8]) -> Option<ClientCertificate> {
+    let address_bytes = match header.strip_prefix(V2_START)? {
+        [0x21, 0x11, ..] => 12,
+        [0x21, 0x21, ..] => 36,
+        _ => return None,
+    };
+    let ssl = only_field(header.get(V2_FIXED + address_bytes..)?, TYPE_SSL)?;
+    let (flags, rest) = ssl.split_first()?;
+    let (verify_error, fields) = rest.split_first_chunk::<4>()?;
+    // The error alone proves nothing: there is none for a client without a certificate.
+    let has_certificate = flags & CLIENT_SSL != 0 && flags & CLIENT_CERTIFICATE != 0;
+    if !has_certificate || *verify_error != [0; 4] {
+        return None;
+    }
+    let name = str::from_utf8(only_field(fields, SUBTYPE_COMMON_NAME)?).ok()?;
+    let is_usable = !name.is_empty() && !has_disallowed(name);
+    is_usable.then(|| ClientCertificate {
+        names: vec![Some(name.into())],
+        serial: Box::default(),
+        expires_at: NO_EXPIRY,
+    })
+}
+
+/// The value of one type in a list of type-length-value fields. `None`: it is missing or repeated, or the list is cut short.
+fn only_field(mut fields: &[u8], wanted: u8) -> Option<&[u8]> {
+    let mut found = None;
+    while !fields.is_empty() {
+        let (&[kind, high, low], rest) = fields.split_first_chunk::<3>()?;
+        let (value, rest) = rest.split_at_checked(u16::from_be_bytes([high, low]).into())?;
+        if kind == wanted && found.replace(value).is_some() {
+            return None;
+        }
+        fields = rest;
+    }
+    found
 }
 
 #[cfg(test)]

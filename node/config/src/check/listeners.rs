@@ -272,13 +272,8 @@ impl Table<'_> {
             providers.get_or_insert_default().push(PASSWORD_FILE.to_owned());
         }
         let user_from_certificate = self.layers.switch(&self.key("user_from_certificate")) == Some(true);
-        if user_from_certificate
-            && (self.text("client_certificate") != Some("required") || providers.is_some())
-        {
-            self.wrong(
-                "user_from_certificate",
-                "needs client_certificate = \"required\", and excludes `password_file` and `providers`",
-            );
+        if user_from_certificate {
+            self.check_certificate_users(providers.is_some());
         }
         let is_closed = providers.is_some()
             || user_from_certificate
@@ -292,6 +287,28 @@ impl Table<'_> {
         let mount_point =
             mount_point.and_then(|parsed| parsed.map_err(|fault| self.wrong("mount_point", fault)).ok());
         ListenerRules { providers, anonymous, password_file, acl_file, mount_point, user_from_certificate }
+    }
+
+    /// Checks that somebody verifies the certificates of `user_from_certificate`: this listener, or its load balancers.
+    fn check_certificate_users(&mut self, has_providers: bool) {
+        let proxies = self.layers.list(&self.key("proxy_from")).unwrap_or_default();
+        let is_plain =
+            KINDS.into_iter().any(|(name, kind)| self.text("kind") == Some(name) && !kind.is_secure());
+        let trusts_proxies = is_plain && !proxies.is_empty();
+        let is_verified = trusts_proxies || self.text("client_certificate") == Some("required");
+        if !is_verified || has_providers {
+            let text = "needs client_certificate = \"required\", or `proxy_from` on a listener without TLS, \
+            and excludes `password_file` and `providers`";
+            self.wrong("user_from_certificate", text);
+        }
+        let is_everybody = |network: &String| {
+            network.rsplit_once('/').is_some_and(|(_, bits)| bits.trim().parse() == Ok(0_u8))
+        };
+        if trusts_proxies && proxies.iter().any(is_everybody) {
+            let text =
+                "lets any host claim any user with `user_from_certificate`; list only the load balancers";
+            self.wrong("proxy_from", text);
+        }
     }
 
     fn origins(&mut self) -> Vec<String> {
