@@ -103,13 +103,6 @@ impl<T: Copy + Eq + Hash> Trie<T> {
         }
     }
 
-    /// A quick test. `false`: no filter matches the topic.
-    #[doc(hidden)]
-    #[inline]
-    pub fn may_match(&self, topic: &str) -> bool {
-        self.has_wildcards() || self.exact.has_hash(self.hasher.hash_one(topic))
-    }
-
     /// The first levels of a topic with their separators, if no filter looks at the further ones. Each topic for which
     /// [`Trie::is_decided_by`] this prefix holds has the same matches.
     #[doc(hidden)]

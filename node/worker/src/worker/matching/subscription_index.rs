@@ -35,8 +35,6 @@ pub(crate) struct SubscriptionIndex {
     last: usize,
     fan_in: FanIn,
     found: Vec<u64>,
-    /// An empty list that all topics without receivers share.
-    nobody: Rc<[Receiver]>,
     /// Number of changes of rights.
     forgotten: u64,
 }
@@ -137,13 +135,7 @@ impl SubscriptionIndex {
     #[inline(never)]
     fn receivers_of_other(&mut self, topic: &str, conns: &mut Connections) -> Matches {
         let version = self.version();
-        let receivers = if self.trie.may_match(topic) {
-            self.fan_in.receivers(&self.trie, version, topic, conns)
-        } else {
-            // Each worker sees the topics of a whole fleet, and those of the others would push its own out of the cache.
-            Some(Rc::clone(&self.nobody))
-        };
-        match receivers {
+        match self.fan_in.receivers(&self.trie, version, topic, conns) {
             Some(receivers) => Matches { receivers, broadcast: None, version },
             None => self.find_receivers(topic, conns),
         }
