@@ -17,7 +17,6 @@ use super::WAIT_MAX;
 use super::live::{LiveOrder, Source};
 use super::loaded::{Condition, Loaded, index_of};
 use super::pages::Pages;
-use super::prefetch::{RECORD_BYTES, prefetch};
 use super::read_ahead::{Purpose, ReadAhead, ReadAheads};
 use super::reader::{BacklogReader, Merge, Stop};
 use super::reorder::{Key, Ticket};
@@ -319,7 +318,6 @@ impl Backlog {
             let Some(entry) = self.next_entry(reader, at) else { continue };
             let Lag { partition, next, .. } = reader.state().0[at];
             if !self.loaded.reorder.is_empty() || !dependencies(&entry.payload).0.is_empty() {
-                prefetch(&entry.payload, PASS_RECORDS * RECORD_BYTES);
                 self.loaded.see(partition, &entry, false);
             }
             let wanted = records_from(&entry, next)

@@ -16,7 +16,6 @@ use holdfast_node_base::metrics::count_order_timeouts;
 use holdfast_node_channel::{Event, Request};
 
 use super::WAIT_MAX;
-use super::prefetch::{RECORD_BYTES, prefetch};
 use super::progress::{Progress, Wait};
 use super::reorder::{Key, Reorder, Ticket};
 use crate::worker::context::environment::Environment;
@@ -65,12 +64,6 @@ impl Source {
             Self::Qos0 { stamp, .. } => Origin::Qos0 { stamp: *stamp },
         };
         (Record::decode(&self.bytes()[start as usize..]).expect("it was decoded before").0, origin)
-    }
-
-    /// The record that begins at a byte is needed soon.
-    #[inline]
-    pub(super) fn prefetch(&self, start: u32) {
-        prefetch(&self.bytes()[start as usize..], RECORD_BYTES);
     }
 
     /// The index of the byte at which `rest`, a part of the bytes, begins.
@@ -301,9 +294,6 @@ impl LiveOrder {
     #[inline]
     pub(crate) fn remove(&mut self, ticket: Ticket, record: LiveRecord) {
         self.reorder.remove(ticket);
-        if let Some((record, _)) = self.reorder.upcoming() {
-            record.source.prefetch(record.start);
-        }
         if let Source::Log(partition, _) = *record.source {
             let offsets = &mut self.offsets[usize::from(partition)];
             if offsets.pop_front_if(|(_, first)| *first == ticket).is_some() {

@@ -209,9 +209,6 @@ impl Loaded {
     #[inline(always)]
     pub(super) fn remove(&mut self, ticket: Ticket) {
         let LoadedRecord { run, .. } = self.reorder.remove(ticket);
-        if let Some(record) = self.reorder.upcoming() {
-            record.run.source.prefetch(record.start);
-        }
         if Rc::strong_count(&run) == 1 {
             self.bytes -= run.bytes();
         }

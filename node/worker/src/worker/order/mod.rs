@@ -11,7 +11,6 @@ mod read_ahead;
 mod live;
 mod progress;
 mod reorder;
-mod prefetch;
 mod unread;
 
 #[cfg(test)]

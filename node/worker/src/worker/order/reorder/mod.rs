@@ -17,8 +17,6 @@ use foldhash::fast::{FixedState, RandomState};
 use holdfast_node_base::message::{Order, Record};
 use slab::Slab;
 
-use super::prefetch::prefetch_value;
-
 /// Counts the records of one [`Reorder`] as they come.
 pub(super) type Ticket = u64;
 
@@ -27,9 +25,6 @@ const NONE: Ticket = u64::MAX;
 
 /// Unused places that the collections keep.
 const SPARE: usize = 4_096;
-
-/// Records by which [`Reorder::upcoming`] looks ahead.
-const LOOKAHEAD: usize = 2;
 
 /// The place of a record among those of its publisher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -344,16 +339,6 @@ impl<T> Reorder<T> {
             self.chain.iter().for_each(|(queue, _)| self.queues[*queue].blocked_in = self.pass);
             self.cut_chain(0);
         }
-    }
-
-    /// A record that will probably leave soon. The place of a later one is prefetched.
-    #[inline(always)]
-    pub(super) fn upcoming(&self) -> Option<&T> {
-        let records = &self.queues[self.chain.last()?.0].records;
-        if let Some((_, later)) = records.get(2 * LOOKAHEAD) {
-            prefetch_value(self.known(*later));
-        }
-        self.get(records.get(LOOKAHEAD)?.1)
     }
 
     /// The next queue of this pass that has records and is not known to be blocked.
