@@ -19,7 +19,7 @@ use crate::session::Session;
 use crate::worker::connection::connections::Connections;
 use crate::worker::context::environment::Environment;
 use crate::worker::matching::receiver::{Receiver, live_receiver, receiver_of_session};
-use crate::worker::order::{BacklogReader, LiveOrder, ReadAhead, TAG_READ_AHEAD};
+use crate::worker::order::{BacklogReader, LiveOrder};
 use crate::worker::reports::client_events::message_dropped;
 use crate::worker::tail::TailRead;
 use crate::worker::tail::origin::{LogPosition, Message, Origin};
@@ -42,19 +42,6 @@ pub(super) struct SessionReader<'a> {
 impl<'a> SessionReader<'a> {
     pub(super) fn new(conns: &'a mut Connections, delivery: &'a mut Delivery, slot: u32) -> Self {
         Self { conns, delivery, slot, budget: TURN_MESSAGES_MAX }
-    }
-
-    /// Asks the log reader for a page before a lag has come to it, unless the tail has those entries.
-    pub(super) fn read_ahead(&mut self, from: LogPosition) -> Option<ReadAhead> {
-        let lag = Lag { next: from.offset, ..*self.session().outbound.lag(from.partition)? };
-        let offsets = from.offset..self.delivery.tails.next(from.partition);
-        if offsets.is_empty() || !matches!(self.tail(&lag), TailRead::Missing) {
-            return None;
-        }
-        let tag = TAG_READ_AHEAD | self.conns.env.next_request();
-        let request = ReadRequest { tag, ..read_request(self.conns, self.slot, from) };
-        self.conns.env.out.reads.push(request);
-        Some(ReadAhead { tag, offsets })
     }
 
     #[inline]

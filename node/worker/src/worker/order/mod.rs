@@ -7,7 +7,6 @@ mod backlog;
 mod reader;
 mod loaded;
 mod pages;
-mod read_ahead;
 mod live;
 mod progress;
 mod reorder;
@@ -18,7 +17,6 @@ mod tests;
 
 pub(crate) use backlog::Backlog;
 pub(crate) use live::{Arrival, LiveOrder, Source};
-pub(crate) use read_ahead::{ReadAhead, TAG_READ_AHEAD};
 pub(crate) use reader::{BacklogReader, Merge, Stop};
 pub(crate) use unread::Unread;
 

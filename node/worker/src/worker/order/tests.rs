@@ -1,4 +1,4 @@
-//! A backlog that reads ahead, with answers that come when the test says so.
+//! A backlog that is read from the disk, page by page.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -71,8 +71,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A reader of a log that ends at `tail`. It has got six records, and has asked for the second page.
-    fn reading_ahead(tail: u64) -> Self {
+    /// A reader of a log that ends at `tail`. It has got six records of the first page.
+    fn within_first_page(tail: u64) -> Self {
         let (live, reads, received, room) = Default::default();
         let (conns, tails, lags) = (Connections::sample(), Tails::new(1, 0), vec![Lag::new(0, 0)]);
         let reader = Reader { conns, live, tails, lags, reads, received, room };
@@ -80,8 +80,7 @@ impl Fixture {
         fixture.reader.tails.start(&[tail]);
         fixture.expect(1, 0..0, &[0]);
         fixture.answer(0);
-        fixture.expect(5, 0..5, &[]);
-        fixture.expect(1, 5..6, &[PAGE]);
+        fixture.expect(6, 0..6, &[]);
         fixture
     }
 
@@ -91,11 +90,6 @@ impl Fixture {
         let Self { backlog, reader } = self;
         reader.room = room;
         backlog.read(reader, Merge::Session(0));
-        backlog.read_ahead(|from| {
-            let tag = TAG_READ_AHEAD | reader.conns.env.next_request();
-            reader.reads.push_back((tag, from.offset));
-            Some(ReadAhead { tag, offsets: from.offset..reader.tails.next(0) })
-        });
         assert_eq!(std::mem::take(&mut reader.received), Vec::from_iter(offsets));
         assert_eq!(Vec::from_iter(reader.reads.iter().map(|(_, from)| *from)), open);
     }
@@ -125,51 +119,28 @@ fn entry(offset: u64) -> Arc<Entry> {
 }
 
 #[test]
-fn a_reader_passes_the_end_of_a_page_without_waiting() {
-    let mut fixture = Fixture::reading_ahead(30);
+fn a_reader_asks_for_the_next_page_at_the_end_of_one() {
+    let mut fixture = Fixture::within_first_page(20);
+    fixture.expect(99, 6..10, &[10]);
+    fixture.backlog.rewind(&mut fixture.reader.lags);
     fixture.answer(0);
-    fixture.expect(10, 6..16, &[20]);
-    fixture.answer(0);
-    fixture.expect(99, 16..30, &[]);
+    fixture.expect(99, 10..20, &[]);
     assert_eq!((fixture.backlog.bytes(), fixture.reader.lags.len()), (0, 0));
 }
 
 #[test]
-fn a_reader_waits_for_a_late_read_ahead_also_over_a_rewind() {
-    let mut fixture = Fixture::reading_ahead(30);
-    fixture.expect(99, 6..10, &[10]);
-    fixture.backlog.rewind(&mut fixture.reader.lags);
-    fixture.answer(0);
-    fixture.expect(99, 10..20, &[20]);
-}
-
-#[test]
-fn a_cancelled_read_ahead_is_not_taken_for_the_answer_to_a_later_read() {
-    let mut fixture = Fixture::reading_ahead(30);
+fn the_rest_of_a_forgotten_page_is_read_again() {
+    let mut fixture = Fixture::within_first_page(30);
     fixture.backlog.forget_pages();
-    fixture.expect(99, 0..0, &[10, 6]);
-    fixture.answer(0);
     fixture.expect(99, 0..0, &[6]);
     fixture.answer(0);
     fixture.expect(99, 6..16, &[16]);
 }
 
 #[test]
-fn a_gap_behind_a_page_is_reported_once_when_the_reader_comes_to_it() {
-    let mut fixture = Fixture::reading_ahead(30);
-    assert!(fixture.answer(12).is_empty());
+fn a_gap_behind_a_page_is_reported_when_the_reader_comes_to_it() {
+    let mut fixture = Fixture::within_first_page(30);
     fixture.expect(99, 6..10, &[10]);
     assert_eq!(fixture.answer(12), [10, 11]);
     fixture.expect(99, 12..22, &[22]);
-}
-
-#[test]
-fn what_was_stored_after_the_request_is_read_again_with_the_filters_of_that_time() {
-    for (room, next) in [(0, 6), (99, 10)] {
-        let mut fixture = Fixture::reading_ahead(15);
-        fixture.reader.tails.start(&[30]);
-        fixture.expect(room, 6..next, &[10]);
-        fixture.answer(0);
-        fixture.expect(99, next..15, &[15]);
-    }
 }
