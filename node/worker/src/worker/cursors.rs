@@ -14,7 +14,7 @@ use holdfast_node_state::session::record::Position;
 use holdfast_node_state::session::record::{Positions, Window};
 
 use super::connection::connections::Connections;
-use super::context::tags;
+use super::context::awaited::Awaited;
 use super::delivery::Delivery;
 use super::delivery::backlogs::complete_window;
 use super::delivery::broadcasts;
@@ -173,9 +173,9 @@ fn commit_window(conns: &mut Connections, delivery: &Delivery, key: ConnectionKe
     count_window_commits(1);
     let window = window(conns, delivery, key, own);
     let session = conns.open_session(key);
-    let tag = tags::WINDOW | session.outbound.commit.start(&window);
+    let awaited = Awaited::Window { commit: session.outbound.commit.start(&window) };
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
-    conns.env.send_session_op(key, tag, group, Kind::Window(WindowOp { client_id, epoch, window }));
+    conns.env.send_session_op(key, awaited, group, Kind::Window(WindowOp { client_id, epoch, window }));
 }
 
 /// Cursor and window of a session as they are now. With `own` the session does not follow the watermark.

@@ -14,7 +14,7 @@ use holdfast_node_state::session::op::{Detach, Kind};
 use holdfast_node_state::session::{Attached, Outcome};
 
 use super::connect::handshake;
-use super::context::tags;
+use super::context::awaited::Awaited;
 use super::delivery::arrivals;
 use super::delivery::broadcasts;
 use super::delivery::check_holds;
@@ -275,7 +275,8 @@ impl Worker {
     }
 
     fn op_committed(&mut self, key: ConnectionKey, tag: u64, outcome: Result<Outcome, Refused>) {
-        if tag & tags::KIND == tags::WINDOW {
+        let Some(awaited) = Awaited::from_tag(tag) else { return };
+        if let Awaited::Window { .. } = awaited {
             self.cursors.commit_answered(self.now.monotonic);
         }
         if matches!(outcome, Ok(Outcome::Stale)) {
@@ -283,31 +284,28 @@ impl Worker {
             self.close(key, Close::ByBroker(ReasonCode::SessionTakenOver));
             return intents_stale(&mut self.publisher, &mut self.conns, key);
         }
-        let number = tag & !tags::KIND;
-        match tag & tags::KIND {
-            tags::INTENTS => {
+        match awaited {
+            Awaited::Intents => {
                 let (publisher, conns, mut qos0) = self.publishing();
                 publisher.intents_committed(conns, &mut qos0, key);
             }
-            tags::RELEASE => {
-                let packet_id = u16::try_from(number).expect("a packet identifier");
-                qos2_inbound::pubrel_committed(&mut self.conns, key, packet_id);
-            }
-            tags::SUBSCRIBE => {
+            Awaited::Release { packet_id } => qos2_inbound::pubrel_committed(&mut self.conns, key, packet_id),
+            Awaited::Request { number } => {
                 let request = RequestKey { connection: key, number };
                 self.requests.committed(&mut self.conns, &mut self.delivery, request, outcome.err());
             }
-            tags::TARGET => super::integration::notify(&mut self.conns, key, FeedEvent::TargetRecorded),
-            tags::REJOIN => self.membership_restored(key, number),
-            tags::WINDOW => self.delivery.window_committed(&mut self.conns, key, number),
+            Awaited::BridgeTarget => {
+                super::integration::notify(&mut self.conns, key, FeedEvent::TargetRecorded)
+            }
+            Awaited::Rejoin { subscription } => self.membership_restored(key, subscription),
+            Awaited::Window { commit } => self.delivery.window_committed(&mut self.conns, key, commit),
             _ => {}
         }
     }
 
-    /// The membership of a resumed session is committed; `number` is the index of its subscription.
-    fn membership_restored(&mut self, key: ConnectionKey, number: u64) {
+    /// The membership of a resumed session is committed; `at` is the index of its subscription.
+    fn membership_restored(&mut self, key: ConnectionKey, at: usize) {
         let Some(session) = self.conns.session(key) else { return };
-        let at = usize::try_from(number).unwrap_or(usize::MAX);
         let Some(Some(subscription)) = session.subscriptions.get(at) else { return };
         if subscription.is_shared() {
             let share = Arc::clone(&subscription.filter);
@@ -322,13 +320,14 @@ impl Worker {
         delivery.backlogs.rewind(conns, key);
         conns.schedule_catch_up(key.slot);
         let starts = starts.map(|starts| delivery.start_positions(starts));
-        match (tag == tags::RESTORE, starts.as_ref()) {
-            (true, Some(starts)) => delivery::finish_restore(conns, delivery, key, starts),
-            (true, None) => self.close(key, Close::ByBroker(ReasonCode::ServerBusy)),
-            (false, starts) => {
-                let request = RequestKey { connection: key, number: tag & !tags::KIND };
+        match (Awaited::from_tag(tag), starts.as_ref()) {
+            (Some(Awaited::Restore), Some(starts)) => delivery::finish_restore(conns, delivery, key, starts),
+            (Some(Awaited::Restore), None) => self.close(key, Close::ByBroker(ReasonCode::ServerBusy)),
+            (Some(Awaited::Request { number }), starts) => {
+                let request = RequestKey { connection: key, number };
                 self.requests.starts_known(conns, delivery, request, starts);
             }
+            (awaited, _) => unreachable!("{awaited:?} has no barrier"),
         }
     }
 
@@ -342,9 +341,9 @@ impl Worker {
         if conns.session(key).is_none() {
             return;
         }
-        match answer.tag {
-            delivery::TAG_RESEND => delivery::resends_read(conns, delivery, key, answer),
-            delivery::TAG_ASSIGNED => delivery::assigned_read(conns, delivery, key, answer),
+        match Awaited::from_tag(answer.tag) {
+            Some(Awaited::Resends) => delivery::resends_read(conns, delivery, key, answer),
+            Some(Awaited::Assigned) => delivery::assigned_read(conns, delivery, key, answer),
             _ => {
                 if let Err(close) = self.catch_up.log_read(conns, delivery, key, answer) {
                     self.close(key, close);

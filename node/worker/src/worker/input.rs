@@ -11,6 +11,7 @@ use holdfast_node_state::session::op::Kind;
 use super::connect::authentication::ConnectStep;
 use super::connect::{handshake, rate_limit};
 use super::connection::conn::{AcceptedConnect, List};
+use super::context::awaited::Awaited;
 use super::delivery::{broadcasts, take_direct_pubacks};
 use super::publish::back_pressure::{Allowance, NextPublish};
 use super::publish::client_topics::{checked_filters, with_filters};
@@ -313,7 +314,11 @@ impl Worker {
         let connected = env.context.connected_clients.fetch_add(1, Ordering::Relaxed);
         let group = env.context.route.session_group(&attach.client_id);
         let request = if listener_has_room && connected < env.settings.connections_max {
-            Request::SessionOp { from: env.reply_to(key, 0), group, op: Box::new(Kind::Attach(attach)) }
+            Request::SessionOp {
+                from: env.reply_to(key, Awaited::Connect.tag()),
+                group,
+                op: Box::new(Kind::Attach(attach)),
+            }
         } else {
             Request::Reconnect(Box::new(attach))
         };

@@ -11,7 +11,7 @@ use holdfast_node_state::session::record::NEVER;
 
 use super::connection::conn::{PendingConnack, Phase};
 use super::connection::connections::Connections;
-use super::context::tags;
+use super::context::awaited::Awaited;
 use crate::session::{Feed, IntegrationClient};
 
 /// Address of a connection without a socket.
@@ -54,7 +54,12 @@ pub(crate) fn attach(
     }));
     let env = &mut conns.env;
     env.context.connected_clients.fetch_add(1, Ordering::Relaxed);
-    env.send_session_op(key, 0, env.context.route.session_group(&attach.client_id), Kind::Attach(attach));
+    env.send_session_op(
+        key,
+        Awaited::Connect,
+        env.context.route.session_group(&attach.client_id),
+        Kind::Attach(attach),
+    );
 }
 
 /// The connections of this worker that have a feed instead of a socket.
@@ -99,7 +104,7 @@ impl Feeds {
                 let Some(session) = conns.session(key) else { return };
                 let (client_id, group) = (session.client_id.to_string(), session.group);
                 let op = Kind::RecordTarget(RecordTarget { client_id, target: *target });
-                conns.env.send_session_op(key, tags::TARGET, group, op);
+                conns.env.send_session_op(key, Awaited::BridgeTarget, group, op);
             }
             FeedRequest::Close(key) => {
                 self.connections

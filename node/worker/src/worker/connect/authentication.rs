@@ -23,6 +23,7 @@ use super::admission::admit;
 use super::renewals::{Renewals, send_auth};
 use crate::worker::connection::conn::{AcceptedConnect, PendingAuthentication, Phase, ScramProof};
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::close::Close;
 use crate::worker::reports::client_events::authentication_failed;
 use crate::worker::reports::refusals;
@@ -229,7 +230,7 @@ impl Authentication {
             }
             AttemptStep::FindCredentials => {
                 let (user, client_id) = pending.attempt.names();
-                let from = conns.env.reply_to(key, 0);
+                let from = conns.env.reply_to(key, Awaited::Connect.tag());
                 conns.env.out.requests.push(Request::FindCredentials { from, user, client_id });
             }
             AttemptStep::Check(secret) => {

@@ -11,6 +11,7 @@ use holdfast_node_access::{FoundCredential, Mechanism, ScramExchange};
 use holdfast_node_channel::{ConnectionKey, Request};
 
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::close::Close;
 use holdfast_node_authentication::{Attempt, AttemptStep, Login};
 
@@ -108,7 +109,7 @@ impl Renewals {
         match step {
             AttemptStep::FindCredentials => {
                 let (user, client_id) = attempt.names();
-                let from = conns.env.reply_to(key, 0);
+                let from = conns.env.reply_to(key, Awaited::Connect.tag());
                 conns.env.out.requests.push(Request::FindCredentials { from, user, client_id });
             }
             AttemptStep::Challenge(message) => {

@@ -17,6 +17,7 @@ use holdfast_node_channel::{
 use holdfast_node_state::session::op::Kind;
 use holdfast_node_state::session::record::Owner;
 
+use super::awaited::Awaited;
 use super::counters::WorkerCounters;
 use super::event_queue::EventQueue;
 use super::local_demand::LocalDemand;
@@ -169,9 +170,9 @@ impl Environment {
         Some(u32::try_from(left).ok())
     }
 
-    /// Sends an operation to a session group. The answer carries `tag`.
-    pub(crate) fn send_session_op(&mut self, key: ConnectionKey, tag: u64, group: GroupId, op: Kind) {
-        let from = self.reply_to(key, tag);
+    /// Sends an operation to a session group.
+    pub(crate) fn send_session_op(&mut self, key: ConnectionKey, awaited: Awaited, group: GroupId, op: Kind) {
+        let from = self.reply_to(key, awaited.tag());
         self.out.requests.push(Request::SessionOp { from, group, op: Box::new(op) });
     }
 

@@ -7,5 +7,5 @@ pub(crate) mod topic_counts;
 pub(crate) mod settle_times;
 pub(crate) mod counters;
 pub(crate) mod close;
-pub(crate) mod tags;
+pub(crate) mod awaited;
 pub(crate) mod settings;

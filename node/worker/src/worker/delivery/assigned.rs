@@ -16,13 +16,12 @@ use super::session_reader::follows_unwritten;
 use super::{Delivery, Offer};
 use crate::session::{Flight, Session};
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::matching::receiver::Receiver;
 use crate::worker::shared::Finished;
 use crate::worker::tail::Tails;
 use crate::worker::tail::origin::{LogPosition, LogRecord, Message, Origin};
 
-/// Tag of reads for assigned messages.
-pub(crate) const TAG_ASSIGNED: u64 = 2;
 /// Waiting messages of a session that keep their records in memory. Only a member at QoS 0 gets more; it reads them again.
 const IN_MEMORY_MAX: usize = 256;
 /// Messages of one partition that are read at once.
@@ -165,7 +164,7 @@ fn request_assigned(conns: &mut Connections, slot: u32, partition: u16, mut offs
     env.out.reads.push(ReadRequest {
         worker: env.context.worker,
         connection: Some(connection),
-        tag: TAG_ASSIGNED,
+        tag: Awaited::Assigned.tag(),
         partition: Partition::new(partition),
         from: 0,
         filters: Arc::from([]),

@@ -13,6 +13,7 @@ use holdfast_node_state::session::record::Positions;
 use super::Delivery;
 use super::backlogs::{LagStart, start_lag};
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::close::Close;
 use crate::worker::reports::refusals;
 use crate::worker::tail::origin::LogPosition;
@@ -44,7 +45,7 @@ pub(crate) fn hold_newer_messages(conns: &mut Connections, delivery: &mut Delive
 
 /// Asks for the next page of the first replay. If its subscription is gone, the replay ends.
 pub(super) fn request_log_page(conns: &mut Connections, slot: u32) {
-    let tag = conns.env.next_request();
+    let tag = Awaited::ReplayPage { number: conns.env.next_request() }.tag();
     let from = conns.env.reply_to(conns.key_at(slot), tag);
     let partitions = conns.env.context.route.partitions();
     let Some(session) = conns.session_at(slot) else { return };

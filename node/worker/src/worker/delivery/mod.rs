@@ -47,12 +47,12 @@ use holds::Holds;
 use large_outputs::{LargeOutputs, content_bytes};
 use qos0_queues::Qos0Queues;
 
-pub(crate) use assigned::{TAG_ASSIGNED, assigned_read};
+pub(crate) use assigned::assigned_read;
 pub(crate) use catch_up::CatchUp;
 pub(crate) use direct_qos1::take_direct_pubacks;
 pub(crate) use holds::{check_holds, replays_changed};
 pub(crate) use log_replay::{hold_newer_messages, log_page, positions};
-pub(crate) use resend::{TAG_RESEND, resends_read};
+pub(crate) use resend::resends_read;
 pub(crate) use restore::{begin_restore, finish_restore};
 pub(crate) use retained_replay::retained_page;
 

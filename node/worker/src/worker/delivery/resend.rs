@@ -21,9 +21,7 @@ use super::log_replay::with_position;
 use crate::session::{Flight, Source, Step};
 use crate::worker::connection::conn::List;
 use crate::worker::connection::connections::Connections;
-
-/// Tag of reads for messages that are sent again.
-pub(crate) const TAG_RESEND: u64 = 1;
+use crate::worker::context::awaited::Awaited;
 
 /// Sends PUBRELs again at once, and asks the log reader for the messages whose PUBLISH is sent again.
 pub(super) fn request_resends(conns: &mut Connections, key: ConnectionKey) {
@@ -44,7 +42,7 @@ pub(super) fn request_resends(conns: &mut Connections, key: ConnectionKey) {
         conns.env.out.reads.push(ReadRequest {
             worker,
             connection: Some(key),
-            tag: TAG_RESEND,
+            tag: Awaited::Resends.tag(),
             partition: Partition::new(partition),
             from: 0,
             filters: Arc::from([]),
@@ -82,7 +80,7 @@ pub(crate) fn resends_read(
     }
     let partitions = usize::from(conns.env.context.route.partitions());
     for (packet_id, filter, offset) in retained {
-        let from = conns.env.reply_to(key, u64::from(packet_id));
+        let from = conns.env.reply_to(key, Awaited::RetainedResend { packet_id }.tag());
         let below = vec![offset + 1; partitions];
         let scan = RetainedScan {
             from,
@@ -122,9 +120,13 @@ fn replayed(entry: &Arc<Entry>, partition: Partition, offset: u64) -> Source {
 }
 
 /// The hub has looked for a retained message that is sent again.
-pub(super) fn resend_retained(conns: &mut Connections, delivery: &mut Delivery, page: &RetainedPage) {
+pub(super) fn resend_retained(
+    conns: &mut Connections,
+    delivery: &mut Delivery,
+    page: &RetainedPage,
+    packet_id: u16,
+) {
     let key = page.connection;
-    let packet_id = u16::try_from(page.tag).expect("a packet identifier");
     let Some(session) = conns.session(key) else { return };
     let Some(flight) = session.outbound.by_id(packet_id) else { return };
     let offset = flight.offset;

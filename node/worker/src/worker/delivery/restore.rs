@@ -18,8 +18,8 @@ use super::log_replay::hold_newer_messages;
 use super::resend::request_resends;
 use crate::session::{RestoringSession, Subscription};
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
-use crate::worker::context::tags;
 use crate::worker::shared;
 
 /// The CONNECT of a durable session is committed. Its subscriptions are announced, and the hub is asked for the next
@@ -52,7 +52,7 @@ pub(crate) fn begin_restore(
         ahead: attached.record.window.ahead.clone(),
     }));
     delivery.subscriptions.send_filter_changes(&mut conns.env);
-    let from = conns.env.reply_to(key, tags::RESTORE);
+    let from = conns.env.reply_to(key, Awaited::Restore.tag());
     conns.env.out.requests.push(Request::Barrier(from, covers));
 }
 

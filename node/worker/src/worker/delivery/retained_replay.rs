@@ -18,11 +18,9 @@ use super::resend::resend_retained;
 use super::{Delivery, Offer, start_flight};
 use crate::session::{Flight, Lag, Session, Source, Step};
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::tail::origin::LogPosition;
 
-/// Tag of pages for new subscriptions, with a number in the low bits. Without it the page is for a message that is sent
-/// again, and the tag is its Packet Identifier.
-const TAG_REPLAY: u64 = 1 << 32;
 /// Messages of a prefetched page. All of them together have as many as the page of the first replay.
 const PREFETCH_HITS: usize = 16;
 
@@ -91,7 +89,7 @@ fn request_pages(conns: &mut Connections, slot: u32, hits_max: usize) {
 }
 
 fn request_page(conns: &mut Connections, slot: u32, place: usize, hits_max: usize) {
-    let tag = TAG_REPLAY | conns.env.next_request();
+    let tag = Awaited::ReplayPage { number: conns.env.next_request() }.tag();
     let from = conns.env.reply_to(conns.key_at(slot), tag);
     let partitions = conns.env.context.route.partitions();
     let Some(session) = conns.session_at(slot) else { return };
@@ -112,8 +110,8 @@ fn request_page(conns: &mut Connections, slot: u32, place: usize, hits_max: usiz
 
 /// A page of retained messages has arrived.
 pub(crate) fn retained_page(conns: &mut Connections, delivery: &mut Delivery, page: RetainedPage) {
-    if page.tag & TAG_REPLAY == 0 {
-        return resend_retained(conns, delivery, &page);
+    if let Some(Awaited::RetainedResend { packet_id }) = Awaited::from_tag(page.tag) {
+        return resend_retained(conns, delivery, &page, packet_id);
     }
     let Some(session) = conns.session(page.connection) else { return };
     // The subscription may be gone, and its replay with it.

@@ -17,6 +17,7 @@ use super::{Delivery, Offer};
 use crate::session::Lag;
 use crate::session::Session;
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::matching::receiver::{Receiver, live_receiver, receiver_of_session};
 use crate::worker::order::{BacklogReader, LiveOrder};
@@ -138,19 +139,19 @@ fn request_log_read(conns: &mut Connections, delivery: &mut Delivery, slot: u32,
     let plan = if is_shared {
         delivery.shared_reads.plan(conns, key, (partition, Arc::clone(&request.filters)), from)
     } else {
-        Plan::Read(0)
+        Plan::Read(Awaited::Backlog)
     };
     let lag = &mut conns.open_session(key).outbound.lags[at];
     match plan {
         Plan::Skip(end) => lag.next = end.min(tail),
         Plan::Wait | Plan::Read(_) => (lag.reading, lag.requested_to) = (true, u64::MAX),
     }
-    if let Plan::Read(tag) = plan {
-        conns.env.out.reads.push(ReadRequest { tag, ..request });
+    if let Plan::Read(awaited) = plan {
+        conns.env.out.reads.push(ReadRequest { tag: awaited.tag(), ..request });
     }
 }
 
-/// The request for the next page of a session, without a tag.
+/// The request for the next page of a session.
 fn read_request(conns: &mut Connections, slot: u32, from: LogPosition) -> ReadRequest {
     let (key, route, partition) =
         (conns.key_at(slot), conns.env.context.route, Partition::new(from.partition));
@@ -164,7 +165,7 @@ fn read_request(conns: &mut Connections, slot: u32, from: LogPosition) -> ReadRe
     ReadRequest {
         worker: conns.env.context.worker,
         connection: Some(key),
-        tag: 0,
+        tag: Awaited::Backlog.tag(),
         partition,
         from: from.offset,
         filters,

@@ -12,10 +12,9 @@ use holdfast_node_base::topic::matches_filter;
 use holdfast_node_channel::{ConnectionKey, ReadAnswer};
 
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::tail::Tails;
 
-/// Marks the tag of a shared read.
-const TAG_SHARED: u64 = 1 << 40;
 /// Ranges that are kept; then all are forgotten.
 const RANGES_MAX: usize = 4_096;
 /// Milliseconds after which nobody waits for a read any more: it may have met a damaged entry that others do not need.
@@ -60,8 +59,8 @@ pub(super) enum Plan {
     Skip(u64),
     /// Another session reads.
     Wait,
-    /// It reads, with this tag.
-    Read(u64),
+    /// It reads.
+    Read(Awaited),
 }
 
 impl SharedReads {
@@ -79,26 +78,26 @@ impl SharedReads {
         let is_large =
             key.1.len() > FILTERS_MAX || key.1.iter().map(String::len).sum::<usize>() > FILTER_BYTES_MAX;
         if is_large || known.is_some_and(|known| known.follows_match && from < known.range.start) {
-            return Plan::Read(0);
+            return Plan::Read(Awaited::Backlog);
         }
         match self.waiting.get_mut(&key) {
             Some(waiting)
                 if conns.env.now.monotonic >= waiting.until || known.is_some_and(|known| known.is_dense) =>
             {
-                Plan::Read(0)
+                Plan::Read(Awaited::Backlog)
             }
             Some(waiting) => {
                 waiting.sessions.push(session);
                 Plan::Wait
             }
             None => {
-                let tag = TAG_SHARED | conns.env.next_request();
+                let awaited = Awaited::SharedRead { number: conns.env.next_request() };
                 self.waiting.insert(
                     key.clone(),
                     Waiting { sessions: Vec::new(), until: conns.env.now.monotonic + WAIT_MAX },
                 );
-                self.open.insert(tag, (from, key));
-                Plan::Read(tag)
+                self.open.insert(awaited.tag(), (from, key));
+                Plan::Read(awaited)
             }
         }
     }
@@ -171,13 +170,13 @@ mod tests {
             conns.start_lag(session.slot, 1, from);
             (session, reads.plan(&mut conns, session, key.clone(), from))
         });
-        let (Plan::Read(tag), Plan::Wait, Plan::Wait) = (first.1, within.1, before.1) else {
+        let (Plan::Read(awaited), Plan::Wait, Plan::Wait) = (first.1, within.1, before.1) else {
             panic!("only the first reads")
         };
         let partition = holdfast_node_base::routing::Partition::new(1);
         let answer = ReadAnswer {
             connection: None,
-            tag,
+            tag: awaited.tag(),
             partition,
             entries: Vec::new(),
             through: 100,
@@ -191,7 +190,7 @@ mod tests {
         );
         assert_eq!(
             [20, 15].map(|from| reads.plan(&mut conns, before.0, key.clone(), from)),
-            [Plan::Skip(100), Plan::Read(0)]
+            [Plan::Skip(100), Plan::Read(Awaited::Backlog)]
         );
     }
 
@@ -204,6 +203,9 @@ mod tests {
         assert_eq!([0, 9].map(|from| reads.plan(&mut conns, session, key.clone(), from))[1], Plan::Wait);
         conns.env.now.monotonic += WAIT_MAX;
         reads.release_late(&mut conns);
-        assert_eq!((conns.catching_up(), reads.plan(&mut conns, session, key, 9)), (1, Plan::Read(0)));
+        assert_eq!(
+            (conns.catching_up(), reads.plan(&mut conns, session, key, 9)),
+            (1, Plan::Read(Awaited::Backlog))
+        );
     }
 }

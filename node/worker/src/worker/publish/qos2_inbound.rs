@@ -19,8 +19,8 @@ use super::publisher::{AckForm, Publisher};
 use super::qos0::Qos0Path;
 use crate::session::{Ack, DeferredPublish, Qos2Arrival, Session};
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::close::Close;
-use crate::worker::context::tags;
 
 /// Tells a repeated message from another one with its Packet Identifier, also after a reconnect to another node. The
 /// key is secret, so nobody can choose a payload that is taken for another message.
@@ -219,7 +219,7 @@ fn commit_intents(conns: &mut Connections, key: ConnectionKey, ready: usize, int
     let refused = std::mem::take(&mut session.inbound.refusals);
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
     let op = Kind::Intents(Intents { client_id, epoch, intents, refused });
-    conns.env.send_session_op(key, tags::INTENTS, group, op);
+    conns.env.send_session_op(key, Awaited::Intents, group, op);
 }
 
 /// Handles a PUBREL for a message that the client sent. A durable session commits it before the PUBCOMP.
@@ -239,7 +239,7 @@ pub(crate) fn pubrel(conns: &mut Connections, key: ConnectionKey, ack: &AckPacke
     }
     let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
     let release = Release { client_id, epoch, packet_ids: vec![u32::from(id)] };
-    conns.env.send_session_op(key, tags::RELEASE | u64::from(id), group, Kind::Release(release));
+    conns.env.send_session_op(key, Awaited::Release { packet_id: id }, group, Kind::Release(release));
 }
 
 /// A PUBREL is committed, or needs no commit: the identifier is forgotten, and PUBCOMP follows.

@@ -34,7 +34,7 @@ use holdfast_node_state::session::op::{Kind, Unsubscribe};
 use holdfast_node_state::session::record::Positions;
 
 use super::connection::connections::Connections;
-use super::context::tags;
+use super::context::awaited::Awaited;
 use super::delivery::Delivery;
 use super::delivery::replays_changed;
 use super::reports::client_events;
@@ -62,8 +62,8 @@ impl RequestKey {
         Self { connection, number: 0 }..=Self { connection, number: u64::MAX }
     }
 
-    fn tag(self) -> u64 {
-        tags::SUBSCRIBE | self.number
+    fn awaited(self) -> Awaited {
+        Awaited::Request { number: self.number }
     }
 }
 
@@ -215,7 +215,7 @@ impl Requests {
                 let shares = joining.iter().map(|share| Arc::clone(&share.filter)).collect();
                 request.stage = Stage::Joins { left: joining.len(), added, shares };
                 for share in &joining {
-                    shared::join(conns, key.connection, share, key.number, key.tag());
+                    shared::join(conns, key.connection, share, key.number, key.awaited());
                 }
                 return;
             }

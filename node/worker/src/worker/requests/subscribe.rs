@@ -101,7 +101,7 @@ impl Requests {
         let named = named_filters(&conns.env, packet.filters.iter().map(|(filter, _)| filter.ok()));
         self.open.insert(request, Request { packet_id: packet.packet_id, operator, reasons, stage, named });
         delivery.subscriptions.send_filter_changes(&mut conns.env);
-        let from = conns.env.reply_to(key, request.tag());
+        let from = conns.env.reply_to(key, request.awaited().tag());
         self.barriers.request(conns, key, channel::Request::Barrier(from, covers));
     }
 
@@ -230,7 +230,7 @@ impl Requests {
         if commits > 0 {
             let (client_id, epoch, group) = (session.client_id.to_string(), session.epoch, session.group);
             let op = Kind::Unsubscribe(op::Unsubscribe { client_id, epoch, filters: gone, number });
-            conns.env.send_session_op(key, request.tag(), group, op);
+            conns.env.send_session_op(key, request.awaited(), group, op);
         }
         let stage = Stage::Removal { left: commits };
         let parsed =
@@ -394,7 +394,7 @@ fn commit(
     }
     let commits = parts.len();
     for part in parts {
-        conns.env.send_session_op(key.connection, key.tag(), group, Kind::Subscribe(part));
+        conns.env.send_session_op(key.connection, key.awaited(), group, Kind::Subscribe(part));
     }
     commits
 }

@@ -16,6 +16,7 @@ use super::buckets::Choice;
 use super::members::BoundSession;
 use super::members::HeldBy;
 use super::subscription::SharedSubscription;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::tail::Tails;
 use crate::worker::tail::origin::{LogPosition, LogRecord};
@@ -197,7 +198,7 @@ impl SharedSubscription {
             env.out.reads.push(ReadRequest {
                 worker: env.context.worker,
                 connection: None,
-                tag: self.number * 2 + 1,
+                tag: Awaited::ShareFree { share: self.number }.tag(),
                 partition: Partition::new(partition),
                 from: 0,
                 filters: Arc::from([]),

@@ -17,6 +17,7 @@ use holdfast_node_state::session::record::Owner;
 use super::reading::ShareContext;
 use super::subscription::{DispatcherTerm, SharedSubscription};
 use super::{MemberEvent, row};
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::matching::subscriptions::LocalSubscriptions;
 use crate::worker::order::{LiveOrder, Stop};
@@ -282,7 +283,12 @@ impl Dispatcher {
 
     /// Entries came from the log.
     pub(crate) fn log_read(&mut self, env: &mut Environment, tails: &Tails, answer: &ReadAnswer) {
-        let is = |share: &SharedSubscription| share.number == answer.tag / 2;
+        let Some(Awaited::ShareBacklog { share: number } | Awaited::ShareFree { share: number }) =
+            Awaited::from_tag(answer.tag)
+        else {
+            return;
+        };
+        let is = |share: &SharedSubscription| share.number == number;
         let Some(at) = self.shares.iter().position(|share| share.as_ref().is_some_and(is)) else { return };
         if self.shares[at].as_mut().is_some_and(|share| share.log_read(env, tails, answer)) {
             self.schedule_read(at);

@@ -16,8 +16,8 @@ use super::row;
 use crate::session::{Outbound, Session, Step, Subscription};
 use crate::worker::connection::conn::Phase;
 use crate::worker::connection::connections::Connections;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
-use crate::worker::context::tags;
 use crate::worker::tail::origin::LogPosition;
 
 /// The dispatchers that this worker knows, and the members that they do not know yet.
@@ -201,13 +201,13 @@ fn send(env: &mut Environment, node: u64, kind: ShareMessageKind) {
 }
 
 /// Commits the membership of a session, which has the subscription already. `number` is that of the SUBSCRIBE, 0 for a
-/// resumed session; the answer carries `tag`.
+/// resumed session.
 pub(crate) fn join(
     conns: &mut Connections,
     key: ConnectionKey,
     subscription: &Subscription,
     number: u64,
-    tag: u64,
+    awaited: Awaited,
 ) {
     let route = conns.env.context.route;
     let starts = subscription.starts.iter().flat_map(Positions::iter).collect();
@@ -219,7 +219,7 @@ pub(crate) fn join(
         starts,
         at: RequestNumber { epoch: session.epoch, number },
     });
-    conns.env.send_session_op(key, tag, route.session_group(&subscription.filter), op);
+    conns.env.send_session_op(key, awaited, route.session_group(&subscription.filter), op);
 }
 
 /// Commits the membership of a resumed session again: the last owner may have been interrupted before it was committed.
@@ -228,7 +228,7 @@ pub(crate) fn rejoin(conns: &mut Connections, key: ConnectionKey, share: &str, s
     let Some(at) = session.place_of(share) else { return };
     let Some(mut subscription) = session.subscriptions[at].clone() else { return };
     subscription.starts = Some(starts.covered(conns.env.context.route.covers(subscription.plain())));
-    join(conns, key, &subscription, 0, tags::REJOIN | at as u64);
+    join(conns, key, &subscription, 0, Awaited::Rejoin { subscription: at });
 }
 
 /// Finished QoS 2 messages of shared subscriptions that the session no longer has, and whose end is not recorded.

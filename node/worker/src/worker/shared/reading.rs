@@ -12,6 +12,7 @@ use holdfast_node_channel::{ReadAnswer, ReadRequest};
 use super::buckets::Buckets;
 use super::subscription::SharedSubscription;
 use crate::session::Lag;
+use crate::worker::context::awaited::Awaited;
 use crate::worker::context::environment::Environment;
 use crate::worker::order::{Backlog, BacklogReader, LiveOrder, Merge, Stop};
 use crate::worker::tail::origin::{LogRecord, Origin};
@@ -116,7 +117,7 @@ impl SharedSubscription {
 
     /// Entries came from the log. Returns whether the dispatcher can read on at once.
     pub(super) fn log_read(&mut self, env: &mut Environment, tails: &Tails, answer: &ReadAnswer) -> bool {
-        if answer.tag % 2 == 1 {
+        if let Some(Awaited::ShareFree { .. }) = Awaited::from_tag(answer.tag) {
             self.free_read(env, answer);
             return self.buckets.is_some() && !self.can_assign_free();
         }
@@ -152,7 +153,7 @@ impl BacklogReader for ShareReader<'_, '_> {
         env.out.reads.push(ReadRequest {
             worker: env.context.worker,
             connection: None,
-            tag: self.share.number * 2,
+            tag: Awaited::ShareBacklog { share: self.share.number }.tag(),
             partition: Partition::new(lag.partition),
             from: lag.next,
             filters: Arc::from([self.share.filter().to_owned()]),
